@@ -7,7 +7,8 @@ use clap_complete::Shell;
 
 fn main() -> anyhow::Result<()> {
     let folder = PathBuf::from(std::env::args_os().nth(1).context("usage: manual FOLDER")?);
-    let (pages, completions) = (folder.join("man1"), folder.join("completions"));
+    let pages = folder.join("man1");
+    let completions = folder.join("completions");
     for folder in [&pages, &completions] {
         std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
     }

@@ -14,7 +14,8 @@ fuzz_target!(|input: &[u8]| {
     if let Some(header) = TailHeader::decode(input.to_vec().into()) {
         assert_eq!(header.encode(), input);
     }
-    let (member, end) = (Incarnation(Default::default()), input.len() as u64);
+    let member = Incarnation(Default::default());
+    let end = input.len() as u64;
     let header = TailHeader { shard: 1, epoch: 1, member, durable: 0, start: 0, end, origin: "".into() };
     if let Some(tail) = header.decode_records(input.to_vec().into()) {
         assert_eq!(tail.writes.iter().map(|write| 8 + write.len()).sum::<usize>(), input.len());

@@ -20,7 +20,8 @@ fn overwrite(mut valid: Vec<u8>, input: &[u8]) -> Vec<u8> {
 fuzz_target!(|input: &[u8]| {
     let login = Login { is_mutual: true, ..Login::at(NOW_MS) };
     let keys = Keytab::parse(&keytab(&[&login]), "kafka").expect("a valid keytab");
-    let (ticket, authenticator) = (login.ticket(), login.authenticator());
+    let ticket = login.ticket();
+    let authenticator = login.authenticator();
     let _ = Keytab::parse(input, "kafka");
     let _ = Keytab::parse(&overwrite(keytab(&[&login]), input), "kafka");
     let mut acceptor = Acceptor::new(300);

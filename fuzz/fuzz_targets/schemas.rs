@@ -3,8 +3,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use lockgate_schema_registry::model::{RegistryRecord, RegistryState, Request};
 use lockgate_schema_formats::{Budget, Notation, Schema, SchemaType, framing};
+use lockgate_schema_registry::model::{RegistryRecord, RegistryState, Request};
 
 fuzz_target!(|input: (&str, &[u8])| {
     let (text, bytes) = input;

@@ -190,7 +190,8 @@ mod tests {
 
     #[test]
     fn a_config_page_returns_what_each_topic_was_described_with() {
-        let (inherited, own) = (ConfigSource::Default, ConfigSource::Topic);
+        let inherited = ConfigSource::Default;
+        let own = ConfigSource::Topic;
         let described = [
             ("inherits", vec![entry("a", "1", inherited), entry("b", "2", inherited)]),
             ("overrides", vec![entry("a", "9", own), entry("b", "2", inherited)]),

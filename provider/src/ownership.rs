@@ -185,7 +185,9 @@ mod tests {
 
     #[test]
     fn an_object_is_removed_by_its_last_holder() {
-        let (ownership, object, none) = (Ownership::default(), objects(&["read"]), ObjectNames::new());
+        let ownership = Ownership::default();
+        let object = objects(&["read"]);
+        let none = ObjectNames::new();
         assert!(ownership.register_holder(&object).is_empty() && ownership.register_holder(&object).is_empty());
         assert_eq!(ownership.plan_change(&object, &none), object);
         assert_eq!(ownership.plan_change(&object, &none), none);
@@ -193,7 +195,9 @@ mod tests {
 
     #[test]
     fn a_holder_after_the_planned_removal_loses_the_object() {
-        let (ownership, object, none) = (Ownership::default(), objects(&["read"]), ObjectNames::new());
+        let ownership = Ownership::default();
+        let object = objects(&["read"]);
+        let none = ObjectNames::new();
         ownership.register_holder(&object);
         assert_eq!(ownership.plan_change(&object, &none), none);
         assert_eq!(ownership.register_holder(&objects(&["read", "write"])), object);
@@ -203,8 +207,10 @@ mod tests {
 
     #[test]
     fn a_planned_resource_holds_its_future_objects() {
-        let (ownership, none) = (Ownership::default(), ObjectNames::new());
-        let (before, after) = (objects(&["a", "b"]), objects(&["b", "c"]));
+        let ownership = Ownership::default();
+        let none = ObjectNames::new();
+        let before = objects(&["a", "b"]);
+        let after = objects(&["b", "c"]);
         ownership.register_holder(&before);
         assert_eq!(ownership.plan_change(&before, &after), none);
         ownership.register_holder(&objects(&["c"]));

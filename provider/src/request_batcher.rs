@@ -100,8 +100,10 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
     /// The calls of the next request, in the order in which they came; `None` when the queue is empty.
     fn take_batch(&self) -> Option<Vec<QueuedCall<I, A>>> {
         let mut queue = self.lock_queue();
-        let (mut batch, mut later) = (Vec::new(), VecDeque::new());
-        let (mut weight, mut keys) = (0, HashSet::new());
+        let mut batch = Vec::new();
+        let mut later = VecDeque::new();
+        let mut weight = 0;
+        let mut keys = HashSet::new();
         while let Some(call) = queue.calls.pop_front() {
             let new_weight = weight + call.item.weight();
             if !batch.is_empty() && new_weight > self.limit {
@@ -259,7 +261,8 @@ mod tests {
         let (batcher, cluster) = SlowCluster::with_batcher(100);
         let first = spawn_call(&batcher, TestItem("a", 1));
         run_other_tasks().await;
-        let (cancelled, waiting) = (spawn_call(&batcher, TestItem("b", 1)), spawn_call(&batcher, TestItem("c", 1)));
+        let cancelled = spawn_call(&batcher, TestItem("b", 1));
+        let waiting = spawn_call(&batcher, TestItem("c", 1));
         run_other_tasks().await;
         first.abort();
         cancelled.abort();

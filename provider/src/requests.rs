@@ -121,8 +121,9 @@ impl AclOperations {
 
 impl BatchedRequests {
     pub(crate) fn new(client: &Admin, cache: &Arc<ClusterCache>) -> Self {
-        let (topics, acls, users) =
-            (ClusterCache::invalidate_topics, ClusterCache::invalidate_acls, ClusterCache::invalidate_users);
+        let topics = ClusterCache::invalidate_topics;
+        let acls = ClusterCache::invalidate_acls;
+        let users = ClusterCache::invalidate_users;
         Self {
             describe_topics: read_batcher(client, MAX_NAMES, describe_topics),
             describe_configs: read_batcher(client, MAX_CONFIG_TOPICS, describe_configs),
@@ -164,9 +165,11 @@ where
     A: Send + 'static,
     Fut: Future<Output = BatchResults<A>> + Send + 'static,
 {
-    let (client, cache) = (client.clone(), Arc::clone(cache));
+    let client = client.clone();
+    let cache = Arc::clone(cache);
     RequestBatcher::new(limit, move |items| {
-        let (sent, cache) = (send(client.clone(), items), Arc::clone(&cache));
+        let sent = send(client.clone(), items);
+        let cache = Arc::clone(&cache);
         async move {
             let results = sent.await;
             invalidate(&cache);

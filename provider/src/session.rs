@@ -351,14 +351,16 @@ impl Session {
             if !is_transient {
                 return Err(ConnectionFailure::new(error));
             }
-            let (limit, pause) = (configured.wait_limit(), backoff.next_delay());
+            let limit = configured.wait_limit();
+            let pause = backoff.next_delay();
             if since.elapsed() + pause >= limit {
                 let cluster_existed = !configured.creates_or_updates.load(Ordering::SeqCst);
                 let advice = if cluster_existed { TimeoutAdvice::default() } else { configured.timeout_advice().await };
                 return Err(ConnectionFailure { error, waited: Some(limit), cluster_existed, advice });
             }
             if logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-                let (cluster, waited_seconds) = (configured.connector.cluster_name(), since.elapsed().as_secs());
+                let cluster = configured.connector.cluster_name();
+                let waited_seconds = since.elapsed().as_secs();
                 tracing::warn!(%error, cluster, waited_seconds, "waiting for cluster");
                 terminal::print(&format!("lockgate: waiting for {cluster} ({waited_seconds} s elapsed): {error}"));
                 logged = Some(Instant::now());
@@ -390,8 +392,9 @@ impl Session {
         if !self.is_first_report("silence") {
             return None;
         }
-        let (cluster_name, error, ready) =
-            (configured.connector.cluster_name(), &failure.error, configured.timeouts.ready);
+        let cluster_name = configured.connector.cluster_name();
+        let error = &failure.error;
+        let ready = configured.timeouts.ready;
         let outlook = if error.is_transient() {
             format!(
                 "If the same apply creates the cluster, there is nothing to do: it waits up to {ready:?} \
@@ -535,7 +538,9 @@ mod tests {
 
     #[tokio::test]
     async fn an_apply_waits_for_new_permissions() {
-        let (what, place, reason) = ("cluster CA", "s3://b/c/public/ca.pem".to_owned(), "AccessDenied".to_owned());
+        let what = "cluster CA";
+        let place = "s3://b/c/public/ca.pem".to_owned();
+        let reason = "AccessDenied".to_owned();
         let (session, attempts) = session(1, Error::Denied { what, place, reason, who: "ask" }).await;
         session.apply_connection(ChangeKind::CreateOrUpdate).await.expect("they count now");
         assert_eq!(attempts.load(Ordering::SeqCst), 2);
@@ -586,7 +591,8 @@ mod tests {
     async fn an_apply_that_only_deletes_has_a_shorter_limit() {
         let session = Session::default();
         let connector = FlakyConnector { failures: usize::MAX, error: unreachable(), attempts: Arc::default() };
-        let (deletion, ready) = (Duration::from_millis(300), Duration::from_millis(1500));
+        let deletion = Duration::from_millis(300);
+        let ready = Duration::from_millis(1500);
         session
             .configure(Box::new(connector), ConnectionTimeouts { deletion, ready, ..ConnectionTimeouts::default() })
             .await;

@@ -81,7 +81,8 @@ mod tests {
 
     #[tokio::test]
     async fn calls_share_one_read_until_it_is_invalidated() {
-        let (shared, reads) = (SharedRead::new("numbers"), AtomicUsize::new(0));
+        let shared = SharedRead::new("numbers");
+        let reads = AtomicUsize::new(0);
         let read = || async { Ok(reads.fetch_add(1, Ordering::SeqCst)) };
         for _ in 0..3 {
             assert_eq!(*shared.get(read).await.expect("read"), 0);
@@ -92,10 +93,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_after_an_invalidation_does_not_get_an_older_read() {
-        let (shared, read_begun) = (Arc::new(SharedRead::new("numbers")), Arc::new(Notify::new()));
+        let shared = Arc::new(SharedRead::new("numbers"));
+        let read_begun = Arc::new(Notify::new());
         let finish_read = Arc::new(Notify::new());
         let old = tokio::spawn({
-            let (shared, begun, finish) = (Arc::clone(&shared), Arc::clone(&read_begun), Arc::clone(&finish_read));
+            let shared = Arc::clone(&shared);
+            let begun = Arc::clone(&read_begun);
+            let finish = Arc::clone(&finish_read);
             async move {
                 let slow_read = || async {
                     begun.notify_one();

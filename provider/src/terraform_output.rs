@@ -86,7 +86,8 @@ mod tests {
     fn lines_reach_pipes_sockets_and_files_without_overwriting() -> io::Result<()> {
         let (pipe, pipe_end) = io::pipe()?;
         let (socket, socket_end) = UnixStream::pair()?;
-        let (appended, truncated) = (tempfile::NamedTempFile::new()?, tempfile::NamedTempFile::new()?);
+        let appended = tempfile::NamedTempFile::new()?;
+        let truncated = tempfile::NamedTempFile::new()?;
         let outputs: [(Box<dyn Read>, OwnedFd, bool); 4] = [
             (Box::new(pipe), pipe_end.into(), false),
             (Box::new(appended.reopen()?), File::options().append(true).open(&appended)?.into(), false),

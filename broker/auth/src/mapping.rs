@@ -140,7 +140,8 @@ pub fn compile_whole(java: &str) -> Result<Regex, regex::Error> {
 
 /// Replaces what only Java's syntax has: the quotes `\Q…\E` that Hadoop's tools write, and `\p{Alnum}`.
 fn convert_pattern(java: &str) -> String {
-    let (mut pattern, mut rest) = (String::new(), java);
+    let mut pattern = String::new();
+    let mut rest = java;
     while let Some((before, escaped)) = rest.split_once('\\') {
         pattern.push_str(before);
         if let Some(quoted) = escaped.strip_prefix('Q') {

@@ -7,7 +7,8 @@ use super::Access;
 
 impl Access {
     pub fn owns(&self, namespace: &StoredNamespace) -> bool {
-        let (principal, owners) = (&self.session.principal, &namespace.spec.owners);
+        let principal = &self.session.principal;
+        let owners = &namespace.spec.owners;
         let is_member = |owner: &String| principal.groups().binary_search_by(|group| (**group).cmp(owner)).is_ok();
         owners.contains(principal.as_str()) || (self.owns_through_groups && owners.iter().any(is_member))
     }

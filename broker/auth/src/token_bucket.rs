@@ -78,7 +78,8 @@ mod tests {
     fn take_in_pieces_of_any_size_keeps_rate() {
         for piece in [1_000.0, 64_000.0, 1_000_000.0, 4_000_000.0] {
             let rate = one_second_of(1_048_576.0);
-            let (mut now, mut sent) = (0, 0.0);
+            let mut now = 0;
+            let mut sent = 0.0;
             let mut bucket = TokenBucket::full(rate, now);
             while now < 30_000 {
                 sent += piece;

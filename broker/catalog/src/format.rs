@@ -79,7 +79,8 @@ mod tests {
     #[test]
     fn every_format_has_its_record() {
         for (feature, format) in Feature::with_formats() {
-            let (mut image, record) = (CatalogImage::default(), CatalogRecord::format_of(feature).unwrap());
+            let mut image = CatalogImage::default();
+            let record = CatalogRecord::format_of(feature).unwrap();
             image.apply(&record);
             assert_eq!((json!(record), image.format), (json!({"type": format!("format-{format}")}), format));
         }

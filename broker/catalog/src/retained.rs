@@ -133,7 +133,8 @@ mod tests {
         records.into_iter().for_each(|record| image.apply(&record));
         let stored = serde_json::to_string(&image.snapshot()).expect("JSON");
         let snapshot: Vec<CatalogRecord> = serde_json::from_str(&stored).expect("records");
-        let (mut rebuilt, mut repeated) = (CatalogImage::default(), image.clone());
+        let mut rebuilt = CatalogImage::default();
+        let mut repeated = image.clone();
         snapshot.iter().for_each(|record| rebuilt.apply(record));
         snapshot[1..].iter().for_each(|record| repeated.apply(record));
         assert_eq!(rebuilt, *image);
@@ -142,7 +143,8 @@ mod tests {
 
     #[test]
     fn retained_topic_frees_its_name_and_keeps_its_partitions() {
-        let (mut image, old) = (CatalogImage::default(), topic(1, &[1, 2]));
+        let mut image = CatalogImage::default();
+        let old = topic(1, &[1, 2]);
         apply(&mut image, [CatalogRecord::Topic(old.clone()), deleted(old.clone())]);
         assert!(image.topic("topic-1").is_none() && image.topic_by_id(ID).is_none());
         assert_eq!((image.shard_of(FIRST), image.partitions_of_shard(2).len()), (Some(1), 1));
@@ -165,7 +167,8 @@ mod tests {
 
     #[test]
     fn move_in_progress_finishes_during_the_grace_period() {
-        let (mut image, old) = (CatalogImage::default(), topic(1, &[1]));
+        let mut image = CatalogImage::default();
+        let old = topic(1, &[1]);
         apply(&mut image, [CatalogRecord::DataShards { count: 2 }, CatalogRecord::Topic(old.clone())]);
         let mut plan = MovePlan::new(&image, 0);
         let request = MoveRequest { partition: FIRST, to: 2, cause: MoveCause::Balancer, reason: String::new() };

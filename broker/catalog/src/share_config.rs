@@ -270,7 +270,8 @@ impl ShareGroupSettings {
         }
         let RedeliveryBackoff { first, max } = RedeliveryBackoff::of(new);
         if max < first {
-            let (first, max) = (first.as_millis(), max.as_millis());
+            let first = first.as_millis();
+            let max = max.as_millis();
             return Err(format!("{REDELIVERY_BACKOFF_MAX} ({max}) must be at least {REDELIVERY_BACKOFF} ({first})"));
         }
         Ok(())

@@ -32,7 +32,8 @@ impl CatalogReplication {
     /// Adds a durable version. The first one is the version that the controller found when it read the catalog.
     pub(super) fn record_commit(&mut self, at: &Moment, version: u64) {
         if self.replicated.is_none() {
-            (self.replicated, self.newest) = (Some(version), version);
+            self.replicated = Some(version);
+            self.newest = version;
         } else if version > self.newest {
             self.newest = version;
             self.committed.push_back((version, at.active_time));

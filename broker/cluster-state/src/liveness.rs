@@ -153,7 +153,8 @@ impl Liveness {
             self.next_report = at.active_time + REPORT_INTERVAL_MS;
             effects.push(Effect::PeerIsolated { address: request.address.clone() });
         }
-        (self.read_request, self.note.brokers) = (Some(request), brokers);
+        self.read_request = Some(request);
+        self.note.brokers = brokers;
         effects.push(self.write(LivenessObject::Response));
     }
 

@@ -195,7 +195,8 @@ impl ClusterNode {
             }
             Event::Drain | Event::Resume => {
                 self.draining = event == Event::Drain;
-                (self.idle_since, self.no_successor_since) = (None, None);
+                self.idle_since = None;
+                self.no_successor_since = None;
                 self.heartbeat_due = at.active_time;
             }
             Event::Stop => self.stop(at, effects),
@@ -213,7 +214,8 @@ impl ClusterNode {
             Event::ShardOpened { shard, epoch } => {
                 let wanted = self.ownership.opened(at, shard, epoch, effects);
                 if wanted && shard == CATALOG_SHARD {
-                    let (id, incarnation) = (self.id, self.identity.incarnation);
+                    let id = self.id;
+                    let incarnation = self.identity.incarnation;
                     let address = self.identity.address.clone();
                     self.election.catalog_opened(at, ControllerRef { epoch, id, incarnation, address });
                 }
@@ -256,7 +258,8 @@ impl ClusterNode {
         let wanted = self.election.is_creating();
         if self.election.object_created(at, object) {
             self.ownership.confirm_catalog();
-            let (timing, view) = (self.timing.clone(), self.view.clone());
+            let timing = self.timing.clone();
+            let view = self.view.clone();
             let mut state = ControllerState::new(at, timing, object.clone(), view, predecessor, self.data_shards);
             state.shard_sizes = self.shard_sizes.clone();
             self.controller_state = Some(state);

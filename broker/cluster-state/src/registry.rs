@@ -59,7 +59,8 @@ impl BrokerRegistration {
     /// The registration stays: the broker may have a lease on the catalog, which holds back catalog changes.
     pub(super) fn suspect(&mut self) {
         self.suspected_sequence = Some(self.heartbeat.sequence);
-        (self.is_unreachable, self.state) = (true, RegistrationState::Waiting);
+        self.is_unreachable = true;
+        self.state = RegistrationState::Waiting;
     }
 
     /// Time since the newest heartbeat (ms).
@@ -177,12 +178,15 @@ impl BrokerRegistry {
             registration.failed = Some(at.active_time);
         }
         if hears {
-            (registration.last_reachable, registration.is_unreachable) = (at.active_time, false);
+            registration.last_reachable = at.active_time;
+            registration.is_unreachable = false;
             registration.suspected_sequence = None;
         }
         registration.sign = None;
-        (registration.heartbeat, registration.state, registration.received, registration.skewed) =
-            (heartbeat, state, *at, skewed);
+        registration.heartbeat = heartbeat;
+        registration.state = state;
+        registration.received = *at;
+        registration.skewed = skewed;
         if new { HeartbeatOutcome::Registered } else { HeartbeatOutcome::Known }
     }
 
@@ -250,7 +254,8 @@ impl BrokerRegistry {
         self.by_incarnation.retain(|_, registration| registration.silent_ms(at) < at.extended(timing.failover_ms));
         for registration in self.by_incarnation.values_mut() {
             if at.active_time.since(registration.last_reachable) >= at.extended(timing.failover_ms) {
-                (registration.is_unreachable, registration.state) = (true, RegistrationState::Waiting);
+                registration.is_unreachable = true;
+                registration.state = RegistrationState::Waiting;
             }
         }
     }

@@ -64,7 +64,8 @@ pub(super) struct ControllerSuspicion {
 
 impl ControllerSuspicion {
     pub(super) fn answer_arrived(&mut self, at: &Moment) {
-        (self.is_refused, self.answer_at) = (false, Some(at.active_time));
+        self.is_refused = false;
+        self.answer_at = Some(at.active_time);
     }
 
     pub(super) fn is_suspected(&self, at: &Moment, timing: &ClusterTiming) -> bool {
@@ -82,7 +83,8 @@ impl ControllerSuspicion {
         if let Some(previous) = previous.filter(|previous| self.allows_election(at, previous, timing)) {
             self.pauses.start(at, previous.incarnation, timing);
         }
-        (self.is_refused, self.answer_at) = (false, None);
+        self.is_refused = false;
+        self.answer_at = None;
     }
 }
 

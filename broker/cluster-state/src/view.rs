@@ -82,7 +82,8 @@ struct LostBroker {
 
 impl Departures {
     fn updated(&self, before: &View, view: &View) -> Self {
-        let (mut last, mut listed) = (self.last, self.listed.clone());
+        let mut last = self.last;
+        let mut listed = self.listed.clone();
         for (id, broker) in before.brokers.iter().filter(|(id, _)| !view.brokers.contains_key(id)) {
             let shards = before.shards.iter().filter(|(_, shard)| shard.owner == *id).map(|(shard, _)| *shard);
             listed.insert(*id, (broker.clone(), shards.collect()));
@@ -250,7 +251,8 @@ impl Membership {
     pub fn nodes(&self, listener: &str, own: &(StrBytes, i32)) -> Vec<Node> {
         let itself = || Node { id: self.id(), host: host_of(self.id(), &own.0), port: own.1, rack: None };
         let Some(cluster) = &self.cluster else { return vec![itself()] };
-        let (view, departures) = (cluster.view.load(), cluster.departures.load());
+        let view = cluster.view.load();
+        let departures = cluster.departures.load();
         let lost = departures.listed.iter().map(|(id, (broker, _))| (id, broker));
         let brokers: BTreeMap<_, _> = lost.chain(&view.brokers).collect();
         let mut nodes: Vec<_> = brokers.into_iter().filter_map(|(id, broker)| node_at(*id, broker, listener)).collect();

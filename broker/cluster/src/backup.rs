@@ -41,7 +41,8 @@ pub fn copy<'a>(
     copied: &'a watch::Sender<CopiedObjects>,
 ) -> BoxFuture<'a, Result<CopyReport, BackupError>> {
     Box::pin(async move {
-        let (point, backup) = (from.read(id).await?, PointStore::for_backup(to).await?);
+        let point = from.read(id).await?;
+        let backup = PointStore::for_backup(to).await?;
         backup.copy_from(from, &point, copied).await?;
         let mut deleted = backup.ids().await?;
         deleted.truncate(keep.map_or(0, |keep| deleted.len().saturating_sub(keep)));
@@ -129,8 +130,9 @@ fn changes(
 fn describe_authorities(bundle: &str) -> Vec<String> {
     let describe = |pem: Pem| {
         let certificate = pem.parse_x509().ok()?;
-        let (subject, serial, end) =
-            (certificate.subject(), certificate.raw_serial_as_string(), certificate.validity().not_after);
+        let subject = certificate.subject();
+        let serial = certificate.raw_serial_as_string();
+        let end = certificate.validity().not_after;
         Some(format!("{subject}, serial number {serial}, valid until {end}"))
     };
     Pem::iter_from_buffer(bundle.as_bytes()).filter_map(|pem| describe(pem.ok()?)).collect()

@@ -41,7 +41,8 @@ pub(super) fn problems(config: &Config) -> Vec<(&'static str, String)> {
             problems.push((key, sentence.to_owned()));
         }
     };
-    let (is_offered, has_keytab) = (kerberos_listeners(config).next().is_some(), settings.keytab.is_some());
+    let is_offered = kerberos_listeners(config).next().is_some();
+    let has_keytab = settings.keytab.is_some();
     require(has_keytab || !is_offered, "kerberos.keytab", "is missing; GSSAPI needs the broker's keys");
     require(
         is_offered || !has_keytab,
@@ -53,7 +54,8 @@ pub(super) fn problems(config: &Config) -> Vec<(&'static str, String)> {
     require(is_part(&settings.service_name), "kerberos.service_name", sentence);
     let sentence = "must be a realm without / and @, such as \"EXAMPLE.COM\"";
     require(settings.default_realm.as_deref().is_none_or(is_part), "kerberos.default_realm", sentence);
-    let (rules, key) = (&settings.principal_to_local_rules, "kerberos.principal_to_local_rules");
+    let rules = &settings.principal_to_local_rules;
+    let key = "kerberos.principal_to_local_rules";
     require(!rules.is_empty(), key, "must not be empty: a client that matches no rule is refused");
     if let Err(error) = NameRules::parse(rules) {
         require(false, key, &format!("cannot be used: {error}"));

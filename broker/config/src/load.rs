@@ -264,7 +264,8 @@ fn set_from_variable(table: &mut Table, settings: &Table, path: &[String], text:
         if let Some(inner) = known.as_table() {
             let entry = table.entry(section).or_insert_with(|| Value::Table(Table::new()));
             table = entry.as_table_mut().ok_or_else(|| format!("`{key}` is not a section in the file"))?;
-            (prefix, settings) = (key, inner);
+            prefix = key;
+            settings = inner;
         } else if let Some(inner) = known.as_array().and_then(|items| items.first()).and_then(Value::as_table) {
             let index = sections.next().and_then(|index| index.parse::<usize>().ok());
             let index =
@@ -277,7 +278,8 @@ fn set_from_variable(table: &mut Table, settings: &Table, path: &[String], text:
             let next = items.len();
             let item = items.get_mut(index).and_then(Value::as_table_mut);
             table = item.ok_or_else(|| format!("`{key}.{index}` does not exist; the next index is {next}"))?;
-            (prefix, settings) = (format!("{key}.{index}"), inner);
+            prefix = format!("{key}.{index}");
+            settings = inner;
         } else {
             return Err(unknown());
         }

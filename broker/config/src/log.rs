@@ -38,7 +38,9 @@ impl Default for LogSettings {
 
 /// The keys of the settings for the bucket that are invalid, each with the end of a sentence.
 pub(super) fn bucket_problems(config: &Config) -> impl Iterator<Item = (&'static str, String)> {
-    let (log, days, bytes) = (&config.log, LOG_RETENTION_DAYS, LOG_BYTES_PER_MINUTE);
+    let log = &config.log;
+    let days = LOG_RETENTION_DAYS;
+    let bytes = LOG_BYTES_PER_MINUTE;
     let checks = [
         (
             !log.bucket || config.cluster.url.is_some(),

@@ -138,7 +138,8 @@ pub(super) const SETTINGS: &[Setting] = &[
 
 impl MirrorCredential {
     pub(super) fn with_all_settings() -> Self {
-        let (file, text) = (|| Some(PathBuf::from("file")), || Some("text".to_owned()));
+        let file = || Some(PathBuf::from("file"));
+        let text = || Some("text".to_owned());
         Self {
             ca_file: file(),
             certificate_file: file(),
@@ -190,7 +191,8 @@ impl MirrorCredential {
         let servers = &self.bootstrap_servers;
         let has_servers = !servers.is_empty() && servers.iter().all(|server| host_and_port(server).is_ok());
         require(has_servers, "bootstrap_servers", "must be a list of at least one host:port");
-        let (certificate, key) = (self.certificate_file.is_some(), self.key_file.is_some());
+        let certificate = self.certificate_file.is_some();
+        let key = self.key_file.is_some();
         require(!certificate || key, "key_file", "is missing; certificate_file needs its private key");
         require(certificate || !key, "certificate_file", "is missing; key_file needs its certificate");
         require(
@@ -200,7 +202,8 @@ impl MirrorCredential {
         );
         let has_tokens = self.mechanism == Some(MirrorMechanism::OauthBearer);
         let is_kerberos = self.mechanism == Some(MirrorMechanism::Gssapi);
-        let (has_endpoint, has_cloud) = (self.token_endpoint.is_some(), self.cloud_identity.is_some());
+        let has_endpoint = self.token_endpoint.is_some();
+        let has_cloud = self.cloud_identity.is_some();
         let origins = [
             ("token_endpoint", has_endpoint),
             ("token_file", self.token_file.is_some()),
@@ -221,7 +224,9 @@ impl MirrorCredential {
         let cloud = self.cloud_identity.as_deref();
         require(matches!(cloud, None | Some("aws" | "azure" | "gcp")), "cloud_identity", "must be aws, azure or gcp");
         let is_aws = cloud == Some("aws") || self.mechanism == Some(MirrorMechanism::AwsMskIam);
-        let (oauth, kerberos, aws) = ("OAUTHBEARER", "GSSAPI", "AWS_MSK_IAM or the cloud identity aws");
+        let oauth = "OAUTHBEARER";
+        let kerberos = "GSSAPI";
+        let aws = "AWS_MSK_IAM or the cloud identity aws";
         for (key, is_set, is_used, needed) in [
             (given.first().copied().unwrap_or_default(), !given.is_empty(), has_tokens, oauth),
             ("extensions", !self.extensions.is_empty(), has_tokens, oauth),
@@ -272,7 +277,8 @@ mod tests {
             ("LOCKGATE_MIRROR_CREDENTIALS__DR__TLS", "false"),
         ];
         let config = load_text(&text, &env).expect("valid");
-        let (old, standby) = (&config.mirror_credentials["old-1"], &config.mirror_credentials["dr"]);
+        let old = &config.mirror_credentials["old-1"];
+        let standby = &config.mirror_credentials["dr"];
         assert_eq!((old.tls, old.mechanism), (true, Some(MirrorMechanism::Plain)));
         assert_eq!((standby.tls, standby.bootstrap_servers.join(" ")), (false, "a:1 b:2".to_owned()));
         let files: Vec<_> = config.files().collect();

@@ -453,7 +453,8 @@ pub fn markdown() -> String {
     page.push_str("| config | broker-wide | default | meaning |\n| --- | --- | --- | --- |\n");
     for config in TOPIC_CONFIGS {
         let code = |text: &str| if text.is_empty() { String::new() } else { format!("`{text}`") };
-        let (broker, default) = (code(config.broker_name), code(config.default));
+        let broker = code(config.broker_name);
+        let default = code(config.default);
         let _ = writeln!(page, "| `{}` | {broker} | {default} | {} |", config.name, config.doc);
     }
     page

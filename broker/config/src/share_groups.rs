@@ -110,7 +110,8 @@ pub(super) fn check(settings: &ShareGroupSettings, found: &mut ConfigProblems) {
             let sentence = format!("must be from {} to {}", range.start(), range.end());
             found.require(range.contains(&value), &format!("share_groups.{prefix}{key}"), sentence);
         }
-        let (min, max) = (bounded.min, bounded.max);
+        let min = bounded.min;
+        let max = bounded.max;
         let sentence = format!("must be from share_groups.min_{key} ({min}) to share_groups.max_{key} ({max})");
         found.require((min..=max).contains(&bounded.default), &format!("share_groups.{key}"), sentence);
     }

@@ -169,7 +169,8 @@ pub(super) fn check(config: &Config, found: &mut ConfigProblems) {
     check_single_sign_on("oauthbearer", settings, found);
     found.require(config.issuers.len() <= MAX_ISSUERS, "issuers", format!("has more than {MAX_ISSUERS} sections"));
     for (index, issuer) in config.issuers.iter().enumerate() {
-        let (section, common) = (format!("issuers.{index}"), issuer.common());
+        let section = format!("issuers.{index}");
+        let common = issuer.common();
         check_common(&section, &common, issuer.jwks.as_deref().is_none_or(token::is_url), found);
         check_single_sign_on(&section, &common, found);
         check_issuer(&section, issuer, &config.super_users, found);

@@ -110,7 +110,8 @@ fn check_security(section: &str, listener: &ListenerSettings, found: &mut Config
     let name_valid = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     let named = !listener.name.is_empty() && listener.name.bytes().all(name_valid);
     found.require(named, &key("name"), "must consist of ASCII letters, digits, '-' and '_'");
-    let (tls, sasl) = (listener.protocol.tls(), listener.protocol.sasl());
+    let tls = listener.protocol.tls();
+    let sasl = listener.protocol.sasl();
     found.require(
         !sasl || !listener.mechanisms.is_empty(),
         &key("mechanisms"),
@@ -137,14 +138,16 @@ fn check_security(section: &str, listener: &ListenerSettings, found: &mut Config
     if let Err(error) = MappingRules::parse(&listener.principal_mapping_rules) {
         found.require(false, &key("principal_mapping_rules"), format!("cannot be used: {error}"));
     }
-    let (certificate, private_key) = (listener.certificate_file.is_some(), listener.key_file.is_some());
+    let certificate = listener.certificate_file.is_some();
+    let private_key = listener.key_file.is_some();
     found.require(!certificate || private_key, &key("key_file"), "is missing; certificate_file needs its private key");
     found.require(certificate || !private_key, &key("certificate_file"), "is missing; key_file needs its certificate");
     found.require(tls || !certificate, &key("certificate_file"), "needs a protocol with TLS: SASL_SSL or SSL");
 }
 
 fn check_zone_subnets(config: &Config, found: &mut ConfigProblems) {
-    let (subnets, key) = (&config.cluster.zone_subnets, "cluster.zone_subnets");
+    let subnets = &config.cluster.zone_subnets;
+    let key = "cluster.zone_subnets";
     if subnets.len() > MAX_ZONE_SUBNETS {
         return found.require(false, key, format!("has {} entries; the limit is {MAX_ZONE_SUBNETS}", subnets.len()));
     }
@@ -224,7 +227,8 @@ fn check_cluster(config: &Config, found: &mut ConfigProblems) {
         "cluster.suspect_after_ms",
         "must be from 1500 to 6000; a broker that is silent for 6 s counts as failed in any case",
     );
-    let (interval, retention) = (cluster.backup_interval_ms, cluster.backup_retention_ms);
+    let interval = cluster.backup_interval_ms;
+    let retention = cluster.backup_retention_ms;
     found.require(interval == 0 || interval >= 1_000, "cluster.backup_interval_ms", "must be 0, or at least 1000");
     found.require(
         lockgate_common::limits::RESTORE_POINT_RETENTION_MS.contains(&retention)

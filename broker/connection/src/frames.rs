@@ -66,7 +66,8 @@ impl FrameReader {
 
     /// Discards the frame of `size` bytes that is being received.
     pub(super) fn discard_frame(&mut self, size: usize) {
-        (self.discarded, self.to_discard) = (0, 4 + size);
+        self.discarded = 0;
+        self.to_discard = 4 + size;
         self.discard_received();
     }
 

@@ -100,7 +100,8 @@ pub async fn serve(
     memory: Arc<MemoryBudget>,
     stop: CancellationToken,
 ) {
-    let (host, listener) = (info.host, Arc::clone(&info.listener));
+    let host = info.host;
+    let listener = Arc::clone(&info.listener);
     let mut connection = Connection::new(transport, info, services, memory);
     let span = tracing::debug_span!(target: "lockgate::span", "connection", %host, listener = &*listener);
     match connection.run(stop).instrument(span).await {

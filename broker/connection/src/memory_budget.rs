@@ -146,7 +146,8 @@ mod tests {
     #[tokio::test]
     async fn one_address_gets_half_of_the_budget() {
         let budget = MemoryBudget::new(110 << 10, 10 << 10);
-        let (one, two) = (budget.for_address([10, 0, 0, 1].into()), budget.for_address([10, 0, 0, 2].into()));
+        let one = budget.for_address([10, 0, 0, 1].into());
+        let two = budget.for_address([10, 0, 0, 2].into());
         let mut shares: [MemoryShare; 4] = Default::default();
         let [first, more, other, last] = &mut shares;
         assert!(increases(&one, first, 50 << 10).await);
@@ -161,7 +162,8 @@ mod tests {
     async fn partly_received_requests_do_not_block_each_other() {
         let budget = MemoryBudget::new(30 << 10, 10 << 10);
         let address_budget = budget.for_address([10, 0, 0, 1].into());
-        let (mut one, mut two) = (MemoryShare::default(), MemoryShare::default());
+        let mut one = MemoryShare::default();
+        let mut two = MemoryShare::default();
         assert!(
             increases(&address_budget, &mut one, 5 << 10).await && increases(&address_budget, &mut two, 5 << 10).await
         );
@@ -182,8 +184,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn principal_that_holds_little_gets_memory_when_another_has_it_all() {
-        let (budget, holdings) =
-            (MemoryBudget::new(1 << 20, 1 << 17), Arc::new(lockgate_common::holdings::Holdings::default()));
+        let budget = MemoryBudget::new(1 << 20, 1 << 17);
+        let holdings = Arc::new(lockgate_common::holdings::Holdings::default());
         let of = |principal, address: u8| AddressBudget {
             principal: Some(holdings.take(Some(principal), 0)),
             ..budget.for_address([10, 0, 0, address].into())

@@ -51,7 +51,8 @@ async fn process_within_quota(
     if !services.clients.quotas.is_set(QUOTA_KEY) {
         return dispatch(services, context, request, memory).await;
     }
-    let (api, version) = (request.api, request.version);
+    let api = request.api;
+    let version = request.version;
     let mut client_context = context.clone();
     client_context.detach();
     let (result, cpu_time) = MeasuredFuture::new(dispatch(Arc::clone(&services), context, request, memory)).await;
@@ -89,7 +90,8 @@ pub(super) fn start_produce(
     context: &RequestContext,
     request: EncodedRequest,
 ) -> ProduceTask {
-    let (version, correlation_id) = (request.version, request.correlation_id);
+    let version = request.version;
+    let correlation_id = request.correlation_id;
     let size = request.body.len();
     let quotas = &services.clients.quotas;
     let started = quotas.is_set(QuotaKey::RequestPercentage).then(Instant::now);
@@ -137,7 +139,8 @@ pub(super) fn api_versions_response(
     if !request.has_supported_version() {
         return encode(&api_versions(0, false), 0, request.correlation_id);
     }
-    let (cluster, expected) = (&services.cluster, expected_broker(request)?);
+    let cluster = &services.cluster;
+    let expected = expected_broker(request)?;
     let response = match check_expected_broker(expected, &cluster.id, cluster.membership.id()) {
         Ok(()) => api_versions(request.version, true),
         Err(error) => ApiVersionsResponse::default().with_error_code(error.code()),

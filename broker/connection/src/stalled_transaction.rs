@@ -21,7 +21,8 @@ impl StalledTransaction {
         match request.api.key {
             ApiKey::AddOffsetsToTxn if !services.cluster.membership.is_single_broker() => {
                 let Ok(request) = request.decode::<AddOffsetsToTxnRequest>() else { return };
-                let (services, group) = (Arc::clone(services), request.group_id.to_string());
+                let services = Arc::clone(services);
+                let group = request.group_id.to_string();
                 self.0 = Some(Box::pin(async move { services.wait_for_stalled_offset_commit(&group).await }));
             }
             // librdkafka sends these while it waits.

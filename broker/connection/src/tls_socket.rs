@@ -212,7 +212,8 @@ impl ReceiveBuffer {
     ) -> Poll<io::Result<usize>> {
         if self.start > 0 {
             self.buffer.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
         }
         if self.end == self.buffer.len() {
             if self.end >= self.max_size {
@@ -253,7 +254,8 @@ impl SendBuffer {
                 count => self.start += count,
             }
         }
-        (self.start, self.end) = (0, 0);
+        self.start = 0;
+        self.end = 0;
         Poll::Ready(Ok(()))
     }
 }
@@ -405,7 +407,8 @@ mod tests {
             for pipe in [7, 1000, 100_000] {
                 let (server, client) = test_configs(version).connected(pipe).await;
                 let sent = data(400_000);
-                let ((mut server_in, mut server_out), (mut client_in, mut client_out)) = (split(server), split(client));
+                let (mut server_in, mut server_out) = split(server);
+                let (mut client_in, mut client_out) = split(client);
                 let mut arrived = [Vec::new(), Vec::new()];
                 let [at_server, at_client] = &mut arrived;
                 let (a, b, c, d) = tokio::join!(

@@ -38,7 +38,8 @@ impl PageContext {
         session: Arc<Session>,
         request: PageRequest,
     ) -> Self {
-        let (access, broker) = (services.access(&session), services.clone());
+        let access = services.access(&session);
+        let broker = services.clone();
         let connect = move || {
             let (client, server) = tokio::io::duplex(BUFFER_BYTES);
             // Brokers are listed by the listeners that they have.
@@ -96,7 +97,8 @@ impl PageContext {
     /// The answers with the brokers' ids, and a sentence for each broker without one.
     pub(super) async fn ask_all<T: DeserializeOwned>(&self, query: &Query) -> (Vec<(i32, T)>, Vec<String>) {
         let ids = self.services.cluster.membership.ids();
-        let (mut answers, mut notes) = (Vec::new(), Vec::new());
+        let mut answers = Vec::new();
+        let mut notes = Vec::new();
         for (id, answer) in ids.iter().zip(join_all(ids.iter().map(|id| self.ask(*id, query))).await) {
             match answer {
                 Ok(answer) => answers.push((*id, answer)),
@@ -134,7 +136,8 @@ impl PageContext {
         let pages = items.len().div_ceil(ROWS_PER_PAGE).max(1);
         let page = self.request.number("page")?.unwrap_or(1).clamp(1, pages);
         let link = |page: usize| (1..=pages).contains(&page).then(|| self.link_with("page", &page.to_string()));
-        let (previous, next) = (link(page - 1), link(page + 1));
+        let previous = link(page - 1);
+        let next = link(page + 1);
         let is_search = !self.request.field("search").is_empty();
         let paging = Paging { page, pages, total: items.len(), previous, next, is_search };
         Ok((items.chunks(ROWS_PER_PAGE).nth(page - 1).unwrap_or_default(), paging))

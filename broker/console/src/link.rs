@@ -77,7 +77,8 @@ pub(super) async fn redeem(
     let user: Option<LinkUser> = answer.map_err(|_| {
         PageError::unavailable("The broker that made this link does not answer. lockgate console prints a new one.")
     })?;
-    let (user, image) = (user.ok_or_else(invalid_link)?, services.cluster.catalog.image());
+    let user = user.ok_or_else(invalid_link)?;
+    let image = services.cluster.catalog.image();
     let current = image.users.get(user.name.as_str());
     Ok(Login::new(user.into_principal(current).ok_or_else(invalid_link)?, None))
 }
@@ -105,7 +106,8 @@ mod tests {
 
     #[test]
     fn session_at_another_broker_ends_with_the_credential_of_its_link() {
-        let (made, newer) = (password(1), password(2));
+        let made = password(1);
+        let newer = password(2);
         let is_valid = |principal: &Principal, current, now_ms| {
             principal.proof().is_some_and(|proof| proof.is_valid(Some(current), now_ms))
         };

@@ -218,7 +218,8 @@ mod tests {
     fn listener_that_requires_certificates_switches_on_no_login_unless_a_setting_says_so() {
         for protocol in [lockgate_config::SecurityProtocol::SaslSsl, lockgate_config::SecurityProtocol::Ssl] {
             let mut config = Config::default();
-            let (mechanisms, client_certificates) = (vec![ScramSha512, OauthBearer], ClientCertificates::Required);
+            let mechanisms = vec![ScramSha512, OauthBearer];
+            let client_certificates = ClientCertificates::Required;
             config.listeners =
                 vec![ListenerSettings { protocol, mechanisms, client_certificates, ..Default::default() }];
             assert!(!takes_passwords(&config) && !takes_tokens(&config));

@@ -73,7 +73,8 @@ impl Renewal {
                 return Err(error);
             }
         };
-        let (clients, credentials) = (&services.clients, HttpCredentials::Token(tokens.access));
+        let clients = &services.clients;
+        let credentials = HttpCredentials::Token(tokens.access);
         let verified = credentials.verify(&clients.authenticator, clients.authorizer.audit(), peer).await;
         let Some((principal, _)) = verified.filter(|(principal, _)| *principal == self.principal) else {
             return Ok(None);

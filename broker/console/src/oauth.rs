@@ -83,7 +83,8 @@ fn refusal(error: &str) -> PageError {
 
 /// Exchanges the code in the request for tokens.
 pub(super) async fn redeem_code(settings: &OauthBearerSettings, request: &BrowserRequest) -> Result<Tokens, PageError> {
-    let ((verifier, _), code) = (started(request), request.page.field("code"));
+    let (verifier, _) = started(request);
+    let code = request.page.field("code");
     if verifier.is_empty() || request.page.field("state") != state_of(verifier) {
         return Err(PageError::new(401, "This login was not started in this browser. Try again."));
     }
@@ -114,7 +115,8 @@ async fn fetch_tokens(settings: &OauthBearerSettings, grant: &[(&str, &str)]) ->
         PageError::unavailable(format!("The issuer cannot be reached: {}", error.without_url()))
     };
     let http = issuer_client(&url, settings.ca_file.as_deref()).map_err(PageError::unavailable)?;
-    let (mut response, mut body) = (http.post(url).form(&form).send().await.map_err(unreachable)?, Vec::new());
+    let mut response = http.post(url).form(&form).send().await.map_err(unreachable)?;
+    let mut body = Vec::new();
     let status = response.status();
     if status.is_server_error() || status.as_u16() == 429 {
         return Err(PageError::unavailable(format!("The issuer is not available: {status}. Try again.")));

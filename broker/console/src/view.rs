@@ -69,7 +69,8 @@ pub(crate) struct View {
 
 impl View {
     pub(crate) fn new(title: impl Into<String>, content: &impl Template) -> Self {
-        let (title, content) = (title.into(), html(content));
+        let title = title.into();
+        let content = html(content);
         Self { title, content, actions: Vec::new(), notes: Vec::new(), problem: None, is_live: false }
     }
 

@@ -125,7 +125,8 @@ pub(super) fn entity(entry: &EntryData) -> Result<QuotaEntity, String> {
     }
     let mut entity = BTreeMap::new();
     for part in &entry.entity {
-        let (kind, name) = (&*part.entity_type, part.entity_name.as_deref());
+        let kind = &*part.entity_type;
+        let name = part.entity_name.as_deref();
         let Some(known) = EntityType::parse(kind) else {
             return Err(format!("Unhandled client quota entity type: {kind}"));
         };

@@ -78,7 +78,8 @@ fn check(
     topic: &ReassignableTopic,
     requested: &ReassignablePartition,
 ) -> Result<Reassignment, Refusal> {
-    let (name, index) = (&*topic.name, requested.partition_index);
+    let name = &*topic.name;
+    let index = requested.partition_index;
     let unknown = |message| (ResponseError::UnknownTopicOrPartition, message);
     let topic = image.topic(name).ok_or_else(|| unknown(format!("topic '{name}' does not exist")))?;
     if !(0..topic.partitions).contains(&index) {

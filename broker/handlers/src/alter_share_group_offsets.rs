@@ -20,7 +20,8 @@ impl RequestHandler for AlterShareGroupOffsetsRequest {
         request: AuthorizedRequest<Self>,
     ) -> AlterShareGroupOffsetsResponse {
         let (request, denied, access) = request.into_parts();
-        let (mut responses, mut offsets) = (Vec::new(), Vec::new());
+        let mut responses = Vec::new();
+        let mut offsets = Vec::new();
         let denied = denied.into_iter().map(|topic| (topic, Err(ResponseError::TopicAuthorizationFailed)));
         let allowed = request.topics.into_iter().map(|topic| {
             let known = access.image().topic(&topic.topic_name).ok_or(ResponseError::UnknownTopicOrPartition);

@@ -19,7 +19,8 @@ pub(super) async fn respond(
     {
         return Err(invalid("the retention must be from 1 s to 366 days; copy a point to keep it longer".to_owned()));
     }
-    let (control, audit) = (services.admin.control.clone(), services.clients.authorizer.audit().clone());
+    let control = services.admin.control.clone();
+    let audit = services.clients.authorizer.audit().clone();
     let session = session.clone();
     // A change is finished and audited even if its client disconnects.
     let running = services.admin.running_changes.spawn(async move {

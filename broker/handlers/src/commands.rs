@@ -21,7 +21,8 @@ pub(super) async fn respond(
     tag: i32,
     field: &[u8],
 ) -> Option<Result<Bytes, ControlError>> {
-    let (session, logs) = (&access.session().clone().into(), services.admin.stored_logs.as_ref());
+    let session = &access.session().clone().into();
+    let logs = services.admin.stored_logs.as_ref();
     Some(match tag {
         LOGS_TAG => run(access, field, |query| stored_logs::read_page(logs, query)).await,
         MIRROR_TAG => run(access, field, |request| services.mirrors.respond(access, request)).await,

@@ -276,7 +276,8 @@ fn decide_change(
             let current = if alteration.replace { &none } else { own };
             let mut configs =
                 apply_edits(current, edits, known, |config| config.default, ResponseError::InvalidConfig)?;
-            let (defaults, session_timeouts) = (config.groups.consumer_times(), config.groups.session_timeouts());
+            let defaults = config.groups.consumer_times();
+            let session_timeouts = config.groups.session_timeouts();
             group_config::validate_together(&configs, defaults, session_timeouts).map_err(invalid)?;
             config.share_groups.validate_change(own, &configs).map_err(invalid)?;
             dead_letter_config::admit(image, access, edits, &mut configs)?;

@@ -15,7 +15,8 @@ pub(super) async fn respond(
     session: &Arc<Session>,
     request: DamageRequest,
 ) -> Result<DamageProgress, ControlError> {
-    let (audit, session) = (services.clients.authorizer.audit().clone(), session.clone());
+    let audit = services.clients.authorizer.audit().clone();
+    let session = session.clone();
     if request.start.is_some() {
         audit.log_read(&session, "CheckCluster");
     }

@@ -29,7 +29,8 @@ impl Services {
                 self.may_read_topics_of(access, group).await.map_err(PeerFailure::Refused)
             }
             (LeaderLocation::Peer(address), Some(peers)) => {
-                let (session, body) = (access.session().clone(), Bytes::from(group.to_owned()));
+                let session = access.session().clone();
+                let body = Bytes::from(group.to_owned());
                 let request = RelayedRequest { session, api_key: QUERY_API_KEY, version: 0, body };
                 peers.answer(address, request).await.map(|response| response == MAY_READ)
             }
@@ -59,7 +60,8 @@ impl Services {
     async fn may_read_topics_of(&self, access: &Access, group: &str) -> Result<bool, String> {
         let offsets = self.cluster.as_coordinator(CoordinatorKey::Group(group), self.groups.share_offsets(group)).await;
         let ids: BTreeSet<_> = offsets.map_err(|code| code.to_string())?.iter().map(|offset| offset.topic).collect();
-        let (image, access) = (self.cluster.catalog.image(), access.without_ownership_through_groups());
+        let image = self.cluster.catalog.image();
+        let access = access.without_ownership_through_groups();
         let mut topics = ids.into_iter().filter_map(|id| image.topic_by_id(id));
         Ok(topics.all(|topic| access.allows(Operation::Read, ResourceType::Topic, topic.name.as_str())))
     }

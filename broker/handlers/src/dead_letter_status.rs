@@ -121,7 +121,8 @@ impl Services {
         }
         let letters = match (self.group_coordinator_location(&group), &self.cluster.peers) {
             (LeaderLocation::Peer(address), Some(peers)) => {
-                let (session, body) = (access.session().clone(), Bytes::from(group));
+                let session = access.session().clone();
+                let body = Bytes::from(group);
                 let request = RelayedRequest { session, api_key: QUERY_API_KEY, version: 0, body };
                 let response = peers.answer(address, request).await.map_err(|error| error.to_string());
                 response.and_then(|json| serde_json::from_slice(&json).map_err(|error| error.to_string()))

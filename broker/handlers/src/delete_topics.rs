@@ -98,7 +98,9 @@ fn split_invalid(
         _ if id(topic).is_some_and(|id| ids.get(&id) > Some(&1)) => Some(DUPLICATE_TOPIC),
         _ => None,
     };
-    let (mut valid, mut invalid, mut reported) = (Vec::new(), Vec::new(), HashSet::new());
+    let mut valid = Vec::new();
+    let mut invalid = Vec::new();
+    let mut reported = HashSet::new();
     for topic in topics {
         match wrong(&topic) {
             None => valid.push(topic),

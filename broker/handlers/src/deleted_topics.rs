@@ -34,7 +34,9 @@ pub(super) async fn respond(
         }
         DeletedTopicsRequest::Restore { id, name } => vec![restore(services, session, &id, name.as_deref()).await?],
         DeletedTopicsRequest::Purge { id } => {
-            let (id, cluster, session) = (parse_id(&id)?, services.cluster.clone(), session.clone());
+            let id = parse_id(&id)?;
+            let cluster = services.cluster.clone();
+            let session = session.clone();
             let purged = finish(services, async move {
                 let purged = status(&expiry::purge(&cluster, id, "request", |_| true).await?);
                 audit.log_change(&session, "PurgeTopic", &format!("Topic:{} with id {}", purged.name, purged.id));
@@ -53,8 +55,10 @@ async fn restore(
 ) -> Result<DeletedTopicStatus, ControlError> {
     let id = parse_id(id)?;
     let name = name.map(TopicName::parse).transpose().map_err(TopicError::from)?;
-    let (cluster, session) = (services.cluster.clone(), session.clone());
-    let (audit, config) = (services.clients.authorizer.audit().clone(), services.config.clone());
+    let cluster = services.cluster.clone();
+    let session = session.clone();
+    let audit = services.clients.authorizer.audit().clone();
+    let config = services.config.clone();
     let image = cluster.catalog.image();
     let deleted = &find(&image, id)?.topic;
     if let Some(name) = name.clone().filter(|name| *name != deleted.name) {

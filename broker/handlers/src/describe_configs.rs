@@ -230,7 +230,8 @@ mod tests {
             holder: None,
             mirror: None,
         }));
-        let (group, name) = ("payments".to_owned(), "consumer.session.timeout.ms".to_owned());
+        let group = "payments".to_owned();
+        let name = "consumer.session.timeout.ms".to_owned();
         image.apply(&CatalogRecord::GroupConfig { group, name, value: Some("60000".to_owned()) });
         let name = "log.retention.ms".to_owned();
         image.apply(&CatalogRecord::BrokerConfig { name, value: Some("2000".to_owned()) });

@@ -63,7 +63,8 @@ async fn describe(
     access: &Access,
     group: DescribeShareGroupOffsetsRequestGroup,
 ) -> Result<Vec<ResponseTopic>, ResponseError> {
-    let (id, image) = (&group.group_id, access.image());
+    let id = &group.group_id;
+    let image = access.image();
     let offsets = services.cluster.as_coordinator(CoordinatorKey::Group(id), services.groups.share_offsets(id)).await?;
     let topics = group.topics.unwrap_or_else(|| visible_topics(&offsets, access));
     let offsets: HashMap<_, _> =

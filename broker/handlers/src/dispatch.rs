@@ -56,7 +56,8 @@ async fn dispatch_confirmed<M: Send>(
         drop(memory);
         return response;
     }
-    let (fetch_request, correlation_id) = (request.decode()?, request.correlation_id);
+    let fetch_request = request.decode()?;
+    let correlation_id = request.correlation_id;
     if memory.is_some() {
         context.detach();
     }
@@ -75,7 +76,8 @@ fn handle_share_fetch<'a, M: Send + 'a>(
     memory: Option<M>,
 ) -> ResponseFuture<'a> {
     Box::pin(async move {
-        let (decoded, correlation_id) = (request.decode()?, request.correlation_id);
+        let decoded = request.decode()?;
+        let correlation_id = request.correlation_id;
         if memory.is_some() {
             context.detach();
         }

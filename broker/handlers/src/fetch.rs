@@ -220,7 +220,9 @@ impl<'a> FetchReader<'a> {
                 && fetched.error_code == 0
                 && !std::mem::replace(&mut position.is_subscribed, true)
             {
-                let (mut durable, key, seen) = (partition.watch(), key.clone(), fetched.high_watermark);
+                let mut durable = partition.watch();
+                let key = key.clone();
+                let seen = fetched.high_watermark;
                 subscriptions.push(Box::pin(async move {
                     let _ = durable.wait_for(|durable| durable.end != seen || durable.failed.is_some()).await;
                     key
@@ -260,7 +262,8 @@ impl<'a> FetchReader<'a> {
                     let read = self.read_partition(partition, key, position, left, result.bytes == 0).await;
                     match self.check_lease(at).and(read) {
                         Ok((fetched, cold)) => {
-                            let (next_offset, has_records) = (fetched.records.next_offset, !fetched.records.is_empty());
+                            let next_offset = fetched.records.next_offset;
+                            let has_records = !fetched.records.is_empty();
                             result.cold.extend(cold.map(|read| ColdPartition { at, next_offset, has_records, read }));
                             fetched
                         }
@@ -411,7 +414,8 @@ impl<'a> FetchReader<'a> {
             }
             throttle_time_ms = quotas.charge(QUOTA_KEY, self.context.client(), result.bytes as f64);
         }
-        let (count, first) = (result.partitions.len(), result.last_served.map_or(0, |at| at + 1));
+        let count = result.partitions.len();
+        let first = result.last_served.map_or(0, |at| at + 1);
         let unfinished = (first..count).chain(0..first).filter(|at| !self.is_at_end(*at, &result.partitions[*at]));
         let unfinished = match self.plan.session_id {
             0 => None,
@@ -421,7 +425,8 @@ impl<'a> FetchReader<'a> {
             self.subscribe(&result, &mut subscriptions);
         }
         let mut topics: Vec<FetchedTopic> = Vec::new();
-        let (mut leaders, mut bytes) = (Vec::new(), 0);
+        let mut leaders = Vec::new();
+        let mut bytes = 0;
         for (at, fetched) in result.partitions.into_iter().enumerate() {
             let sent = (fetched.error_code == 0).then_some((fetched.high_watermark, fetched.log_start));
             let last_sent = std::mem::replace(&mut self.plan.partitions[at].last_sent, sent);

@@ -121,7 +121,8 @@ impl FetchSessions {
         catalog_version: u64,
     ) -> Result<(FetchPlan, Subscriptions), ResponseError> {
         let mut sessions = self.sessions.lock();
-        let (id, epoch) = (request.session_id, request.session_epoch);
+        let id = request.session_id;
+        let epoch = request.session_epoch;
         if epoch == FINAL_EPOCH || epoch == 0 {
             sessions.end(id, principal);
             let partitions = requested_partitions(request);
@@ -217,10 +218,12 @@ impl FetchSessions {
 
     /// Of the sessions, and of their bytes.
     pub(super) fn usage(&self) -> [LimitUsage; 2] {
-        let (table, mut held) = (self.sessions.lock(), HashMap::<_, [u64; 2]>::new());
+        let table = self.sessions.lock();
+        let mut held = HashMap::<_, [u64; 2]>::new();
         for session in table.by_id.values() {
             let [count, bytes] = held.entry(session.principal.shared()).or_default();
-            (*count, *bytes) = (*count + 1, *bytes + session.bytes as u64);
+            *count = *count + 1;
+            *bytes = *bytes + session.bytes as u64;
         }
         let holders = |kind: usize| largest(held.iter().map(|(principal, amounts)| (principal, amounts[kind])));
         let (count, memory) = session_limits();
@@ -269,7 +272,10 @@ impl FetchSession {
         }
         for (key, mut position) in requested_partitions(request) {
             match self.partitions.get(&key) {
-                Some(known) => (position.last_sent, position.is_subscribed) = (known.last_sent, known.is_subscribed),
+                Some(known) => {
+                    position.last_sent = known.last_sent;
+                    position.is_subscribed = known.is_subscribed;
+                }
                 None if self.partitions.len() >= limits::PARTITIONS_PER_FETCH => continue,
                 None => self.bytes += estimated_bytes(&key),
             }
@@ -308,7 +314,8 @@ fn estimated_bytes(key: &FetchKey) -> usize {
 impl SessionTable {
     /// Applies an incremental request to its session.
     fn advance(&mut self, request: &FetchRequest, principal: &Principal) -> Result<&mut FetchSession, ResponseError> {
-        let (id, epoch) = (request.session_id, request.session_epoch);
+        let id = request.session_id;
+        let epoch = request.session_epoch;
         let session = self.by_id.get_mut(&id).filter(|session| session.principal == *principal);
         let session = session.ok_or(ResponseError::FetchSessionIdNotFound)?;
         if session.next_epoch != epoch {
@@ -431,7 +438,8 @@ mod tests {
 
     #[test]
     fn another_principal_gets_a_session_when_one_has_all() {
-        let (sessions, request) = (FetchSessions::default(), request(1, "orders"));
+        let sessions = FetchSessions::default();
+        let request = request(1, "orders");
         let start = |user| sessions.plan(&request, &Principal::user(user), 0).expect("a plan").0.session_id;
         while start("greedy") != 0 {}
         assert_eq!(sessions.len(), limits::FETCH_SESSIONS);

@@ -35,13 +35,15 @@ pub(super) fn by_holder(image: &CatalogImage) -> HashMap<&str, u64> {
 
 /// Refuses alterations that give a missing group its first configs beyond the limit.
 pub(super) async fn check(services: &Services, access: &Access, alterations: &mut [ConfigAlteration]) {
-    let (image, principal) = (access.image(), access.session().principal.as_str());
+    let image = access.image();
+    let principal = access.session().principal.as_str();
     let is_first = |alteration: &&mut ConfigAlteration| {
         alteration.resource_type == GROUP
             && !image.group_configs.contains_key(alteration.resource_name.as_str())
             && alteration.edits.iter().flatten().any(|(_, edit)| *edit != ConfigEdit::Delete)
     };
-    let (mut added, mut held) = (0, None);
+    let mut added = 0;
+    let mut held = None;
     for alteration in Vec::from_iter(alterations.iter_mut().filter(is_first)) {
         let held = || Some(*held.get_or_insert_with(|| by_holder(image).get(principal).copied().unwrap_or(0)) + added);
         let exists = match limit().admits(image.group_configs.len() as u64 + added, 1, held) {
@@ -67,7 +69,8 @@ pub(super) fn admit(
     after: &mut Configs,
 ) -> Result<(), ConfigsError> {
     after.remove(HOLDER_CONFIG);
-    let (groups, most) = (image.group_configs.len() as u64, SharedLimit::fixed(MAX_GROUPS_WITH_CONFIGS).0);
+    let groups = image.group_configs.len() as u64;
+    let most = SharedLimit::fixed(MAX_GROUPS_WITH_CONFIGS).0;
     if before.is_empty() && !after.is_empty() && groups >= most {
         return Err(refusal(most, "further groups"));
     }

@@ -82,13 +82,15 @@ mod tests {
             holder: None,
             mirror: None,
         }));
-        let (group, name) = ("payments".to_owned(), "consumer.session.timeout.ms".to_owned());
+        let group = "payments".to_owned();
+        let name = "consumer.session.timeout.ms".to_owned();
         image.apply(&CatalogRecord::GroupConfig { group, name, value: Some("60000".to_owned()) });
         let list = |version, types: &[i8]| -> Result<Vec<(i8, String)>, ResponseError> {
             let found = resources(&image, &[7], version, types)?;
             Ok(found.iter().map(|item| (item.resource_type, item.resource_name.to_string())).collect())
         };
-        let (orders, seven) = ((2, "orders".to_owned()), (4, "7".to_owned()));
+        let orders = (2, "orders".to_owned());
+        let seven = (4, "7".to_owned());
         let payments = (32, "payments".to_owned());
         assert_eq!(list(1, &[]), Ok(vec![orders.clone(), seven.clone(), payments.clone()]));
         assert_eq!(list(1, &[4, 4]), Ok(vec![seven]));

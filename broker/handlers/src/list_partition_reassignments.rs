@@ -64,7 +64,8 @@ fn describe(membership: &Membership, running: &PartitionMove) -> OngoingPartitio
     let owner = |shard| membership.leader(shard).map(|owner| BrokerId(owner.id));
     // A cancelled move returns from its target.
     let from = if running.destination() == running.from { running.to } else { running.from };
-    let (from, to) = (owner(from), owner(running.destination()));
+    let from = owner(from);
+    let to = owner(running.destination());
     let (adding, removing) = if from == to { (None, None) } else { (to, from) };
     OngoingPartitionReassignment::default()
         .with_partition_index(running.index)

@@ -26,7 +26,8 @@ pub async fn checked_acls(services: &Services, acls: &[AclCreation]) -> Vec<Resu
 
 /// The records are those of [`AccessItem::records`].
 pub fn checked_quota(entry: &EntryData) -> Result<(QuotaEntity, Vec<CatalogRecord>), String> {
-    let (entity, mut image) = (alter_client_quotas::entity(entry)?, CatalogImage::default());
+    let entity = alter_client_quotas::entity(entry)?;
+    let mut image = CatalogImage::default();
     alter_client_quotas::records(&image, &entity, &entry.ops)?.iter().for_each(|record| image.apply(record));
     Ok((entity.clone(), AccessItem::Quota(entity).records(&image)))
 }

@@ -22,7 +22,8 @@ impl MissingTopicLog {
     pub(super) fn log(&self, name: &str, context: &RequestContext, reason: impl Display) {
         let Ok(topic) = TopicName::parse(name) else { return };
         let Some(suppressed) = self.0.admit(topic, Instant::now()) else { return };
-        let (principal, host) = (context.session.principal.as_str(), context.session.host);
+        let principal = context.session.principal.as_str();
+        let host = context.session.host;
         tracing::warn!(topic = name, principal, %host, %reason, suppressed, "missing topic not created automatically");
     }
 }

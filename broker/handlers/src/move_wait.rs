@@ -30,7 +30,8 @@ impl MoveWait {
         if image.moves.running.is_empty() {
             time_left(services, image.moves.history.back()?.finished_ms)?;
         }
-        let (mut partitions, mut longest) = (Vec::new(), None);
+        let mut partitions = Vec::new();
+        let mut longest = None;
         for data in &request.topic_data {
             let Ok(topic) = topic_of(image, data, version) else { continue };
             for id in data.partition_data.iter().map(|data| PartitionId { topic: topic.id, index: data.index }) {

@@ -99,9 +99,11 @@ impl ClusterServices {
     /// Adds data shards until each of these brokers has one, or the time is up. Returns the last view.
     pub(super) async fn provide_shards(&self, brokers: &BTreeSet<BrokerId>) -> Result<Arc<View>, MoveError> {
         self.can_move_partitions()?;
-        let (started, mut has_added) = (Instant::now(), false);
+        let started = Instant::now();
+        let mut has_added = false;
         loop {
-            let (view, count) = (self.membership.view().unwrap_or_default(), self.catalog.image().data_shards);
+            let view = self.membership.view().unwrap_or_default();
+            let count = self.catalog.image().data_shards;
             let lacking: Vec<_> = brokers.iter().copied().filter(|id| !has_shard(&view, *id)).collect();
             if lacking.is_empty() || started.elapsed() >= limits::SHARD_WAIT {
                 return Ok(view);

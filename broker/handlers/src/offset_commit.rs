@@ -59,7 +59,8 @@ impl RequestHandler for OffsetCommitRequest {
             }
             checked_topics.push((topic.name, topic.topic_id, partitions));
         }
-        let (generation, member) = (request.generation_id_or_member_epoch, &request.member_id);
+        let generation = request.generation_id_or_member_epoch;
+        let member = &request.member_id;
         let committer = identity(&request.group_id, generation, member, &request.group_instance_id);
         // Tools reset offsets in this way, but consumers that assign partitions themselves also commit so.
         let is_audited = generation < 0

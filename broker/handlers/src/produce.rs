@@ -108,7 +108,8 @@ pub fn produce(services: &Arc<Services>, context: &RequestContext, request: Prod
                     Either::Right(appending) => ProduceProgress::waiting_for(appending),
                 };
             };
-            let (services, mut context) = (Arc::clone(services), context.clone());
+            let services = Arc::clone(services);
+            let mut context = context.clone();
             context.detach();
             ProduceProgress::waiting_for(async move {
                 moves.wait(&services).await;
@@ -148,7 +149,8 @@ fn check_and_append(
     if !has_checks && back_pressure.is_none() {
         return Either::Left(append(services, context, authorized, options, &Checks::default()));
     }
-    let (services, mut context) = (Arc::clone(services), context.clone());
+    let services = Arc::clone(services);
+    let mut context = context.clone();
     context.detach();
     Either::Right(Box::pin(async move {
         let mut checks = Checks::default();

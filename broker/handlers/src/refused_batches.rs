@@ -149,7 +149,8 @@ mod tests {
     /// The header of a batch of producer 0.
     fn batch(sequence: i32) -> SentBatch<'static> {
         let mut header = vec![0; 61];
-        (header[11], header[16]) = (49, 2);
+        header[11] = 49;
+        header[16] = 2;
         header[53..57].copy_from_slice(&sequence.to_be_bytes());
         SentBatch { topic: "orders", topic_id: Uuid::from_u128(1), partition: 0, records: header.leak() }
     }
@@ -186,7 +187,9 @@ mod tests {
 
     #[test]
     fn full_table_forgets_its_oldest_entries() {
-        let (refused, first, last) = (RefusedBatches::default(), batch(0), 2 * MAX_ENTRIES as i32);
+        let refused = RefusedBatches::default();
+        let first = batch(0);
+        let last = 2 * MAX_ENTRIES as i32;
         (0..=last).for_each(|partition| refused.note_refused(SentBatch { partition, ..first }));
         assert_eq!(refused.earlier_than(batch(1)), Unknown);
         assert_eq!(refused.earlier_than(SentBatch { partition: last, ..batch(1) }), Pending);

@@ -64,7 +64,8 @@ impl Broker for Services {
 
     fn append<'a>(&'a self, target: &'a Topic, index: i32, batch: Bytes) -> BoxFuture<'a, Result<(), ResponseError>> {
         Box::pin(async move {
-            let (cluster, partition) = (&self.cluster, PartitionId { topic: target.id, index });
+            let cluster = &self.cluster;
+            let partition = PartitionId { topic: target.id, index };
             match (cluster.leader_location(target, index), &cluster.peers) {
                 (LeaderLocation::Peer(address), Some(peers)) => {
                     match peers.exchange_share(address, SharePeerRequest::DeadLetters { partition, batch }).await? {
@@ -118,7 +119,8 @@ impl Services {
         ]);
         let wanted = NewTopic { name: name.to_owned(), partitions: -1, replication_factor: -1, configs };
         // A task of its own, because a creation must not be cancelled halfway.
-        let (services, session) = (Arc::clone(self), lockgate_auth::Session::internal("Broker:dead-letters", "broker"));
+        let services = Arc::clone(self);
+        let session = lockgate_auth::Session::internal("Broker:dead-letters", "broker");
         let create = async move { create_topics(&services, &session, vec![wanted], false).await.pop() };
         let created = self.admin.running_changes.spawn(create).await.ok().flatten();
         Ok(created

@@ -124,7 +124,8 @@ fn limits(services: &Services, context: &RequestContext, request: &ShareFetchReq
     let rate = services.clients.quotas.rate(QUOTA_KEY, context.client());
     let allowance = rate.map_or(usize::MAX, |rate| (rate as usize).max(1));
     let max_bytes = (request.max_bytes.max(0) as usize).min(FETCH_BYTES).min(allowance);
-    let (now, wait) = (Instant::now(), Duration::from_millis(request.max_wait_ms.clamp(0, FETCH_WAIT_MS) as u64));
+    let now = Instant::now();
+    let wait = Duration::from_millis(request.max_wait_ms.clamp(0, FETCH_WAIT_MS) as u64);
     FetchLimits {
         mode: if request.share_acquire_mode == 1 { AcquireMode::RecordLimit } else { AcquireMode::BatchOptimized },
         batch_size: request.batch_size,

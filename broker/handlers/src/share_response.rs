@@ -53,7 +53,8 @@ pub(super) fn acknowledge_response(
     context: &RequestContext,
 ) -> ShareAcknowledgeResponse {
     let (topics, leaders) = by_topic(outcomes, services, context, |index, outcome, leader| {
-        let ((code, message), (id, epoch)) = (fields(outcome.acknowledge_error), leader.unwrap_or_default());
+        let (code, message) = fields(outcome.acknowledge_error);
+        let (id, epoch) = leader.unwrap_or_default();
         PartitionData::default()
             .with_partition_index(index)
             .with_error_code(code)
@@ -78,7 +79,8 @@ fn by_topic<P>(
     context: &RequestContext,
     partition: impl Fn(i32, Outcome, LeaderHint) -> P,
 ) -> (IndexMap<Uuid, Vec<P>>, Vec<Node>) {
-    let (mut topics, mut leaders) = (IndexMap::<_, Vec<_>>::new(), Vec::new());
+    let mut topics = IndexMap::<_, Vec<_>>::new();
+    let mut leaders = Vec::new();
     for (id, outcome) in outcomes.0 {
         let mut errors = outcome.error.iter().chain(&outcome.acknowledge_error);
         let has_moved = errors.any(|error| error.code == ResponseError::NotLeaderOrFollower);

@@ -50,6 +50,7 @@ impl RequestHandler for StreamsGroupDescribeRequest {
 }
 
 fn group_error(id: &GroupId, error: GroupError) -> DescribedGroup {
-    let (error_code, error_message) = (error.code.code(), Some(error.message.into()));
+    let error_code = error.code.code();
+    let error_message = Some(error.message.into());
     DescribedGroup { group_id: id.clone(), error_code, error_message, ..Default::default() }
 }

@@ -61,7 +61,8 @@ async fn heartbeat(
     let client_id = owned_str(context.client_id.as_deref().unwrap_or_default());
     let heartbeat =
         StreamsHeartbeat::new(request, context.version, client_id, format!("/{}", context.session.host).into())?;
-    let (cluster, group) = (&services.cluster, CoordinatorKey::Group(&request.group_id));
+    let cluster = &services.cluster;
+    let group = CoordinatorKey::Group(&request.group_id);
     // The format rules out a downgrade, so a request for another kind of group, or at the wrong broker, does not switch to it.
     if heartbeat.is_joining() && !cluster.catalog.image().has_format(Feature::StreamsGroups) {
         cluster.as_coordinator_sync(group, || services.groups.check_streams_group_id(&request.group_id))?;
@@ -100,6 +101,7 @@ async fn create_topics(
 }
 
 fn error_response(error: GroupError) -> StreamsGroupHeartbeatResponse {
-    let (error_code, error_message) = (error.code.code(), Some(error.message.into()));
+    let error_code = error.code.code();
+    let error_message = Some(error.message.into());
     StreamsGroupHeartbeatResponse { error_code, error_message, ..Default::default() }
 }

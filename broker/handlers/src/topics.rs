@@ -220,7 +220,8 @@ fn validate_topics(
     wanted: Vec<(NewTopic, Option<TopicMirror>)>,
 ) -> Vec<Result<Arc<Topic>, TopicError>> {
     let before = services.cluster.catalog.image();
-    let (mut image, mut admission) = (CatalogImage::clone(&before), TopicAdmission::new(services, &before, false));
+    let mut image = CatalogImage::clone(&before);
+    let mut admission = TopicAdmission::new(services, &before, false);
     let mut collision_keys = CollisionKeys::new(&image, wanted.iter().map(|(topic, _)| topic.name.as_str()));
     let mut topics = Vec::with_capacity(wanted.len());
     for (topic, origin) in wanted {
@@ -249,7 +250,8 @@ async fn record_topics(
     let created: Vec<_> = topics.iter().flatten().cloned().collect();
     let refused = services.cluster.catalog.change(|image| {
         let collision_keys = CollisionKeys::new(image, created.iter().map(|topic| topic.name.as_str()));
-        let (mut records, mut refused) = (Vec::new(), HashMap::new());
+        let mut records = Vec::new();
+        let mut refused = HashMap::new();
         let mut admission = TopicAdmission::new(services, image, true);
         for topic in &created {
             if image.topics.contains_key(&topic.name) || collision_keys.colliding(&topic.name).is_some() {
@@ -325,7 +327,8 @@ fn validate_topic(
     }
     topic_config::validate_together(&wanted.configs, &services.topic_defaults(image)).map_err(TopicError::Config)?;
     acknowledgement::check_change(&services.config, image, &BTreeMap::new(), &wanted.configs)?;
-    let (id, mirror) = (Uuid::new_v4(), origin.map(Box::new));
+    let id = Uuid::new_v4();
+    let mirror = origin.map(Box::new);
     Ok(Topic {
         id,
         name,

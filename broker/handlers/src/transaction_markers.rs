@@ -37,7 +37,8 @@ impl LocalMarkerWriter {
             Some(CoordinatorKind::Transaction) | None => {}
         }
         let image = self.cluster.catalog.image();
-        let (is_former, index) = (parse_id_alias(topic).is_some(), partition);
+        let is_former = parse_id_alias(topic).is_some();
+        let index = partition;
         let Some(topic) = find_topic(&image, topic, index) else {
             return Err(self.missing_partition_error(topic, index).await);
         };

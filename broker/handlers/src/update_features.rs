@@ -34,7 +34,8 @@ impl RequestHandler for UpdateFeaturesRequest {
 }
 
 fn refusal(update: &FeatureUpdateKey) -> Option<String> {
-    let (name, wanted) = (update.feature.as_str(), update.max_version_level);
+    let name = update.feature.as_str();
+    let wanted = update.max_version_level;
     let reason = match FEATURES.iter().find(|feature| feature.name == name) {
         Some(feature) if feature.max == wanted => return None,
         Some(feature) => format!("Its level is {} and cannot be changed", feature.max),

@@ -25,7 +25,9 @@ impl RequestHandler for WriteTxnMarkersRequest {
             let topics = join_all(marker.topics.iter().map(|topic| write_topic_markers(&markers, marker, topic))).await;
             for (topic, partition) in topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)))
             {
-                let (index, id, commit) = (partition.partition_index, marker.producer_id.0, marker.transaction_result);
+                let index = partition.partition_index;
+                let id = marker.producer_id.0;
+                let commit = marker.transaction_result;
                 let resource =
                     format!("Topic:{} partition={index} producer_id={id} commit={commit}", topic.name.as_str());
                 let error = kafka_protocol::ResponseError::try_from_code(partition.error_code);

@@ -39,7 +39,8 @@ impl SecurityContext {
 
     pub(crate) fn open(&self, sender: u8, usage: Usage, token: &[u8]) -> Option<Vec<u8>> {
         let (header, body) = token.split_first_chunk::<HEADER>()?;
-        let (mut header, mut body) = (*header, body.to_vec());
+        let mut header = *header;
+        let mut body = body.to_vec();
         if header[..2] != TOKEN_ID || header[2] & SENT_BY_ACCEPTOR != sender {
             return None;
         }

@@ -86,7 +86,8 @@ impl Keytab {
                 return Ok((plain, &entry.name));
             }
         }
-        let (service, known) = (service.clone(), versions(entries.iter().copied()));
+        let service = service.clone();
+        let known = versions(entries.iter().copied());
         Err(match ticket.version {
             Some(version) if !known.contains(&version) => Cause::KeyVersion { service, version, known },
             _ if entries.iter().any(|entry| has_version(entry) && entry.type_number == number) => {

@@ -76,7 +76,9 @@ mod tests {
 
     #[test]
     fn busy_client_loses_only_its_own_oldest_entries_and_cannot_replay_them() {
-        let (mut cache, busy, other) = (ReplayCache::new(10, 2), name("busy@R"), name("other@R"));
+        let mut cache = ReplayCache::new(10, 2);
+        let busy = name("busy@R");
+        let other = name("other@R");
         for time in 1..=100 {
             assert_eq!(cache.insert(&busy, time, b"a", 0), Ok(()));
         }
@@ -89,7 +91,8 @@ mod tests {
 
     #[test]
     fn full_cache_refuses_new_clients_until_entries_expire() {
-        let (mut cache, second) = (ReplayCache::new(2, 2), SWEEP_US as i64);
+        let mut cache = ReplayCache::new(2, 2);
+        let second = SWEEP_US as i64;
         let mut insert =
             |client: &str, time: i64, oldest: i64| cache.insert(&name(client), time * second, b"a", oldest * second);
         assert_eq!((insert("a@R", 1, 0), insert("b@R", 2, 0)), (Ok(()), Ok(())));

@@ -185,7 +185,8 @@ fn encode_flags(flags: u32) -> Vec<u8> {
 
 fn encode_time(ms: i64) -> Vec<u8> {
     let time = OffsetDateTime::from_unix_timestamp(ms / 1000).expect("a time before the year 10000");
-    let ((year, month, day), (hour, minute, second)) = (time.to_calendar_date(), time.to_hms());
+    let (year, month, day) = time.to_calendar_date();
+    let (hour, minute, second) = time.to_hms();
     let text = format!("{year:04}{:02}{day:02}{hour:02}{minute:02}{second:02}Z", u8::from(month));
     encode(GENERALIZED_TIME, text.as_bytes())
 }

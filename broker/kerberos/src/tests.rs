@@ -102,7 +102,8 @@ fn authenticator_has_to_belong_to_the_ticket() {
 
 #[test]
 fn token_is_never_accepted_twice() {
-    let (mut acceptor, keys) = (Acceptor::new(300), keys(&[&login()]));
+    let mut acceptor = Acceptor::new(300);
+    let keys = keys(&[&login()]);
     let ahead = Login { client_ms: NOW + SKEW, ..login() };
     let token = ahead.token();
     acceptor.accept(&keys, &token, NOW).expect("the first time");
@@ -178,8 +179,10 @@ fn damaged_input_causes_no_panic_and_no_other_client() {
         bytes
     };
     let login = Login { subkey: Some(TestKey { type_number: 19, byte: 3 }), is_mutual: true, ..login() };
-    let (token, ticket, authenticator, file) =
-        (login.token(), login.ticket(), login.authenticator(), keytab(&[&login]));
+    let token = login.token();
+    let ticket = login.ticket();
+    let authenticator = login.authenticator();
+    let file = keytab(&[&login]);
     for _ in 0..200 {
         let _ = Keytab::parse(&damage(&file), "kafka");
         let tokens = [

@@ -143,7 +143,8 @@ impl OperationsListener {
         operations: OperationsSources,
         work: impl Future<Output = T>,
     ) -> T {
-        let (connections, stop) = (TaskTracker::new(), CancellationToken::new());
+        let connections = TaskTracker::new();
+        let stop = CancellationToken::new();
         let _end = stop.clone().drop_guard();
         tokio::select! {
             done = work => done,
@@ -179,7 +180,9 @@ impl OperationsListener {
             }
             let connection_stop = CancellationToken::new();
             open.push_back(connection_stop.clone());
-            let (tls, operations, stop) = (tls.clone(), Arc::clone(&operations), stop.clone());
+            let tls = tls.clone();
+            let operations = Arc::clone(&operations);
+            let stop = stop.clone();
             connections.spawn(async move {
                 let time_limit = Duration::from_secs(limits::HTTP_CONNECTION_SECONDS);
                 let served = timeout(time_limit, serve_connection(stream, tls, operations, stop));
@@ -368,7 +371,8 @@ mod tests {
     }
 
     async fn start(token: MetricsToken, not_ready: Option<&'static str>) -> RunningListener {
-        let (http, stop) = (bound().await, CancellationToken::new());
+        let http = bound().await;
+        let stop = CancellationToken::new();
         let address = http.address().expect("bound");
         let task = tokio::spawn(http.run(None, operations(token, not_ready), stop.clone()));
         RunningListener { address, stop, task }

@@ -33,7 +33,8 @@ pub struct ExpectedBroker<'a> {
 
 /// Decodes a request of a supported version.
 pub fn expected_broker(request: &EncodedRequest) -> Result<ExpectedBroker<'_>, ProtocolError> {
-    let (key, version) = (request.api.key, request.version);
+    let key = request.api.key;
+    let version = request.version;
     if version < WITH_BROKER {
         return request.decode::<ApiVersionsRequest>().map(|_| ExpectedBroker::default());
     }

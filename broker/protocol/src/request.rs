@@ -74,7 +74,8 @@ impl EncodedRequest {
 
     /// Decodes the body. It may be followed by as many bytes as known clients send, see [`schema::MAX_TRAILING_BYTES`].
     pub fn decode<R: Decodable>(&self) -> Result<R, ProtocolError> {
-        let (key, version) = (self.api.key, self.version);
+        let key = self.api.key;
+        let version = self.version;
         let body_error = |reason: String| ProtocolError::Body { key, version, reason };
         schema::check(key as i16, version, &self.body).map_err(|error| body_error(error.to_string()))?;
         let mut body = self.body.clone();

@@ -34,7 +34,8 @@ impl Permissions for SubjectAccess<'_> {
     }
 
     fn deny(&self, action: Action, subject: &str) -> String {
-        let (operation, resources) = (operation(action), resources(subject));
+        let operation = operation(action);
+        let resources = resources(subject);
         self.0.log_denied(operation, resources[0].0, resources[0].1);
         let names: Vec<_> = resources.iter().map(|(kind, name)| format!("{kind:?} '{name}'")).collect();
         format!("{} needs {operation:?} on {}.", self.0.session().principal, names.join(" or "))

@@ -44,7 +44,9 @@ pub async fn serve(
 ) {
     let stop = services.stopping.clone();
     let respond = move |request| {
-        let (registry, services, peer) = (registry.clone(), services.clone(), peer.clone());
+        let registry = registry.clone();
+        let services = services.clone();
+        let peer = peer.clone();
         async move {
             let answer = answer(&registry, &services, peer, request).await;
             response(answer.unwrap_or_else(|error| super::finish(&services, Err(error))))

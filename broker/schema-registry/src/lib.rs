@@ -231,8 +231,11 @@ impl Exchange<'_> {
     }
 
     fn decision(&self) -> impl FnOnce(&Work) -> Result<(Response, Position), ApiError> + Send + use<> {
-        let (replica, request, checked) = (self.registry.replica.clone(), self.request.clone(), self.checked.clone());
-        let (access, cluster_id) = (self.services.access(self.session), self.services.cluster.id.clone());
+        let replica = self.registry.replica.clone();
+        let request = self.request.clone();
+        let checked = self.checked.clone();
+        let access = self.services.access(self.session);
+        let cluster_id = self.services.cluster.id.clone();
         move |work| {
             let context = Context {
                 permissions: &SubjectAccess(&access),

@@ -103,7 +103,8 @@ impl SchemaLog {
             return appended.wait_until_durable().await.map(|()| true);
         }
         *self.last_conflict.lock() = Some(Instant::now());
-        let (mut durable, end) = (partition.watch(), partition.bounds().log_end);
+        let mut durable = partition.watch();
+        let end = partition.bounds().log_end;
         let waited = durable.wait_for(|durable| durable.end >= end || durable.failed.is_some()).await;
         waited.ok().filter(|durable| durable.end >= end).map(|_| false).ok_or(LogError::NotLeader)
     }
@@ -134,7 +135,8 @@ pub(super) fn check_topic(services: &Services, request: &SchemaLogRequest) -> Re
         .records
         .iter()
         .map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len) + RECORD_OVERHEAD_BYTES);
-    let (bytes, limit) = (sizes.sum::<usize>(), config.max_message_bytes.min(MAX_BATCH_BYTES));
+    let bytes = sizes.sum::<usize>();
+    let limit = config.max_message_bytes.min(MAX_BATCH_BYTES);
     match bytes > limit {
         true => Err(ApiError::too_large(format!(
             "the change has {bytes} bytes, and the topic {SCHEMAS_TOPIC} allows at most {limit} (max.message.bytes)"

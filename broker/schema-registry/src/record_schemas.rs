@@ -67,7 +67,9 @@ impl RecordSchemas {
 
     async fn load_large(&mut self, id: SchemaId, subject: &str) {
         self.large = None;
-        let (replica, access, subject) = (self.replica.clone(), self.access.clone(), subject.to_owned());
+        let replica = self.replica.clone();
+        let access = self.access.clone();
+        let subject = subject.to_owned();
         let job = move |work: &Work| {
             replica.read(|state, _| state.schema_of_record(id, &subject, &SubjectAccess(&access), work))
         };

@@ -17,7 +17,8 @@ pub(crate) fn of_versions(state: &RegistryState, namespaces: &Namespaces, with_h
         let holder = namespaces.of(ResourceType::Subject, subject).map_or(subject, |it| &it.spec.prefix);
         *held.entry(holder).or_default() += state.versions(subject, true).count() as u64;
     }
-    let (used, max) = (state.counts().1 as u64, Some(SharedLimit::fixed(MAX_VERSIONS).0));
+    let used = state.counts().1 as u64;
+    let max = Some(SharedLimit::fixed(MAX_VERSIONS).0);
     LimitUsage { name: "schema_versions".to_owned(), broker: None, used, max, holders: largest(held) }
 }
 

@@ -45,7 +45,8 @@ struct Batch(SchemaBatch);
 impl Batch {
     async fn validate(self: &Arc<Self>, replica: &Arc<Replica>, services: &Services) -> Result<(), LogError> {
         let check = || async {
-            let (batch, replica) = (self.clone(), replica.clone());
+            let batch = self.clone();
+            let replica = replica.clone();
             let checked = tokio::task::spawn_blocking(move || batch.check(&replica)).await;
             checked.unwrap_or_else(|error| Err(Fault::Invalid(error.to_string())))
         };
@@ -65,7 +66,8 @@ impl Batch {
 
     fn check(&self, replica: &Replica) -> Result<(), Fault> {
         let header = BatchHeader::parse(&self.0.bytes).map_err(RecordError::from)?;
-        let (mut buffer, mut last_valid) = (Vec::new(), [None; 2]);
+        let mut buffer = Vec::new();
+        let mut last_valid = [None; 2];
         for (number, record) in
             records::views(records::plain(&header, &self.0.bytes, &mut buffer)?, header.count).enumerate()
         {

@@ -97,7 +97,8 @@ mod tests {
 
     #[tokio::test]
     async fn large_work_blocks_no_small_work_and_ends_with_its_request() {
-        let (workers, [user, other]) = (Workers::default(), ["app", "other"].map(Principal::user));
+        let workers = Workers::default();
+        let [user, other] = ["app", "other"].map(Principal::user);
         let endless = |work: &Work| {
             while !work.has_ended() {
                 std::thread::sleep(Duration::from_millis(1));
@@ -115,7 +116,8 @@ mod tests {
 
     #[tokio::test]
     async fn users_take_turns_at_large_work() {
-        let (workers, users) = (Workers::default(), ["a", "a", "a", "b"].map(Principal::user));
+        let workers = Workers::default();
+        let users = ["a", "a", "a", "b"].map(Principal::user);
         let running = workers.large.clone().acquire_owned().await;
         let (sender, order) = mpsc::channel();
         let run = |(number, user)| {

@@ -66,7 +66,8 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 async fn idle_cluster_request_costs_stay_below_limit() {
     let (server, requests) = start(Arc::new(InMemory::new())).await;
     tokio::time::sleep(WARM_UP_TIME).await;
-    let (before, began) = (RequestKind::ALL.map(|kind| requests.of(kind).requests), Instant::now());
+    let before = RequestKind::ALL.map(|kind| requests.of(kind).requests);
+    let began = Instant::now();
     tokio::time::sleep(MEASUREMENT_TIME).await;
     let months = began.elapsed().as_secs_f64() / (30.0 * 86_400.0);
     let mut monthly = 0.0;

@@ -151,7 +151,8 @@ mod tests {
     #[test]
     fn permits_count_connections_until_dropped() {
         let connections = ConnectionLimiter::new(3, 2);
-        let (one, two) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let one = IpAddr::from([10, 0, 0, 1]);
+        let two = IpAddr::from([10, 0, 0, 2]);
         let first = connections.admit(one).expect("first connection of the address");
         let _second = connections.admit(one).expect("second connection of the address");
         assert_eq!(connections.admit(one).err(), Some(ConnectionLimit::Address));
@@ -174,7 +175,8 @@ mod tests {
 
     #[test]
     fn refusals_are_logged_immediately_and_then_every_minute() {
-        let (connections, start) = (ConnectionLimiter::new(1, 1), Instant::now());
+        let connections = ConnectionLimiter::new(1, 1);
+        let start = Instant::now();
         assert_eq!(connections.refusals_to_log(ConnectionLimit::Total, start), Some(1));
         assert_eq!(connections.refusals_to_log(ConnectionLimit::Total, start + LOG_INTERVAL / 2), None);
         assert_eq!(connections.refusals_to_log(ConnectionLimit::Address, start + LOG_INTERVAL / 2), Some(1));

@@ -262,7 +262,8 @@ impl Server {
             return Ok(());
         };
         // In a cluster, the controller publishes the addresses of all brokers.
-        let (startup_check, observer) = (cluster.startup_check.clone(), self.observer.clone());
+        let startup_check = cluster.startup_check.clone();
+        let observer = self.observer.clone();
         self.spawn_until_stopped(async move {
             let report = |missing| _ = observer.stage.send_replace(StartStage::WaitingFor(missing));
             startup_check.wait_until_complete(report).await;

@@ -128,7 +128,8 @@ impl BoundListener {
 
     /// `host:port`, with brackets around IPv6 addresses.
     pub(super) fn advertised_text(&self) -> String {
-        let (host, port) = (self.host(), self.advertised.1);
+        let host = self.host();
+        let port = self.advertised.1;
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     }
 
@@ -184,8 +185,8 @@ pub(super) struct ListenerTask {
 
 impl ListenerTask {
     pub(super) async fn run(self) {
-        let (catalog, mechanisms) =
-            (CatalogWait::new(self.services.cluster.membership.clone()), self.bound.mechanisms());
+        let catalog = CatalogWait::new(self.services.cluster.membership.clone());
+        let mechanisms = self.bound.mechanisms();
         let Self { api, bound, rate_limiters, tls, forwarder, services, limiter, budget, stop, connections } = self;
         let BoundListener { name, advertised, socket, settings, .. } = bound;
         let proxies = settings.proxy_protocol_from;
@@ -275,7 +276,9 @@ impl Admission {
         permit: ConnectionPermit,
     ) -> io::Result<()> {
         set_socket_options(&stream)?;
-        let (mut host, mut route, mut permit) = (peer, Route { hello: Vec::new(), target: None }, permit);
+        let mut host = peer;
+        let mut route = Route { hello: Vec::new(), target: None };
+        let mut permit = permit;
         if self.forwarder.is_some() || !self.proxies.is_empty() {
             let deadline = Instant::now() + Duration::from_secs(limits::AUTHENTICATION_SECONDS);
             let opening = Box::pin(timeout_at(deadline, self.open(&mut stream, peer, is_proxy, permit)));
@@ -307,7 +310,9 @@ impl Admission {
             self.note_refusal(host, "the catalog may be outdated");
             return Ok(());
         }
-        let (listener, advertised, sasl) = (self.name.clone(), self.advertised.clone(), self.mechanisms.clone());
+        let listener = self.name.clone();
+        let advertised = self.advertised.clone();
+        let sasl = self.mechanisms.clone();
         let info = ConnectionInfo {
             host,
             listener,
@@ -362,7 +367,8 @@ impl Admission {
 
     /// Does the TLS handshake, authenticates the client by its certificate, and serves it.
     async fn serve_tls(&self, stream: TcpSocket, hello: Vec<u8>, tls: &Arc<ListenerTls>, mut peer: ConnectionInfo) {
-        let (host, listener) = (peer.host, peer.listener.clone());
+        let host = peer.host;
+        let listener = peer.listener.clone();
         let refuse = |reason: &str| {
             self.services.clients.authorizer.audit().log_authentication_failure(None, host, &listener, reason)
         };
@@ -396,7 +402,8 @@ impl Admission {
                 let session = Session { principal: peer.principal.clone(), host, listener: listener.clone() };
                 self.services.clients.authorizer.audit().log_login(&session, "certificate");
             }
-            let (tls, chain) = (tls.clone(), chain.clone());
+            let tls = tls.clone();
+            let chain = chain.clone();
             peer.is_revoked = Some(Arc::new(move || tls.is_revoked(&chain)));
         }
         let stop = self.stop.child_token();

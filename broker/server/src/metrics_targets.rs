@@ -17,7 +17,8 @@ struct Target {
 /// Address for metrics of a broker that others reach at `host`. `None` if the listener is bound to a loopback address
 /// that other machines cannot reach.
 pub(crate) fn metrics_address(http: &HttpSettings, host: &str) -> Option<Address> {
-    let (ip, port) = (http.bind.ip(), http.bind.port());
+    let ip = http.bind.ip();
+    let port = http.bind.port();
     let is_same_machine = host == "localhost"
         || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|host| host.to_canonical().is_loopback());
     let text = if ip.is_unspecified() { format!("{host}:{port}") } else { http.bind.to_string() };

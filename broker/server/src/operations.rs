@@ -67,7 +67,9 @@ impl Server {
                 MetricsToken::Shared(token)
             }
         };
-        let (metrics, targets, not_ready) = (self.observer.clone(), self.observer.clone(), self.observer.clone());
+        let metrics = self.observer.clone();
+        let targets = self.observer.clone();
+        let not_ready = self.observer.clone();
         let operations = OperationsSources {
             metrics: Box::new(move || metrics.text()),
             targets: Box::new(move || targets.targets()),
@@ -87,12 +89,15 @@ impl Server {
         } else {
             bound.to_string()
         };
-        let (console, services) = (self.console.clone(), self.services.clone());
+        let console = self.console.clone();
+        let services = self.services.clone();
         let listener = Arc::new(ConsoleListener::new(&services, &address, hosts));
         console.listener.get_or_init(|| listener.clone());
         let is_behind_proxy = services.config.console.public_url.is_some();
         let respond: ConsoleHandler = Box::new(move |request, host| {
-            let (listener, console, services) = (listener.clone(), console.clone(), services.clone());
+            let listener = listener.clone();
+            let console = console.clone();
+            let services = services.clone();
             Box::pin(async move { listener.respond(&console, &services, request, host).await })
         });
         ConsoleRoute { respond, is_behind_proxy }

@@ -51,7 +51,8 @@ pub(super) fn build(
 ) -> Arc<Services> {
     let BrokerStorage { trust, catalog, logs, membership, joined, .. } = storage;
     let state_log = |kind: CoordinatorKind| {
-        let (topic, partitions) = (kind.topic(), kind.default_partitions());
+        let topic = kind.topic();
+        let partitions = kind.default_partitions();
         let log = StateTopicLog::new(topic, catalog.clone(), logs.clone(), membership.lease_check(), partitions);
         Arc::new(log.with_journal(is_journal_default(config)))
     };

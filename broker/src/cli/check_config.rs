@@ -178,7 +178,8 @@ mod tests {
     #[tokio::test]
     async fn check_bucket_leaves_folder_as_it_is() {
         let parent = tempfile::tempdir().expect("a temporary folder");
-        let (folder, missing) = (parent.path().join("cluster"), parent.path().join("missing"));
+        let folder = parent.path().join("cluster");
+        let missing = parent.path().join("missing");
         std::fs::create_dir(&folder).expect("a folder");
         for path in [&folder, &missing] {
             check_bucket(&format!("file://{}", path.display())).await.expect("usable");

@@ -89,8 +89,9 @@ fn open_browser(link: &str) -> std::io::Result<tempfile::NamedTempFile> {
 async fn serve(listener: TcpListener, proxy: Arc<Proxy>) -> CliResult {
     let connections = Arc::new(Semaphore::new(limits::HTTP_CONNECTIONS));
     loop {
-        let (permit, (stream, _), proxy) =
-            (connections.clone().acquire_owned().await, listener.accept().await?, proxy.clone());
+        let permit = connections.clone().acquire_owned().await;
+        let (stream, _) = listener.accept().await?;
+        let proxy = proxy.clone();
         tokio::spawn(async move {
             let respond = |request| proxy.guard.serve(request, |request, user| proxy.page(request, user));
             http::serve_requests(

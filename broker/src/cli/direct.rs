@@ -76,15 +76,18 @@ impl BucketAccess for DirectAccess {
 
     fn copy_point<'a>(&self, transfer: &'a Transfer, keep: Option<usize>) -> CliFuture<'a, CopyReport> {
         Box::pin(async move {
-            let (from, to) = (open_points(&transfer.from).await?, open_target(&transfer.to).await?);
+            let from = open_points(&transfer.from).await?;
+            let to = open_target(&transfer.to).await?;
             backup::copy(&from, transfer.id.as_deref(), to, keep, &transfer.copied).await.map_err(failed)
         })
     }
 
     fn restore<'a>(&self, transfer: &'a Transfer, options: RestoreOptions) -> CliFuture<'a, RestoreReport> {
         Box::pin(async move {
-            let (from, to) = (open_points(&transfer.from).await?, open_target(&transfer.to).await?);
-            let (id, now_ms) = (transfer.id.as_deref(), SystemClock.now_ms());
+            let from = open_points(&transfer.from).await?;
+            let to = open_target(&transfer.to).await?;
+            let id = transfer.id.as_deref();
+            let now_ms = SystemClock.now_ms();
             let report = backup::restore(&from, id, &to, options, now_ms, &transfer.copied).await.map_err(failed)?;
             if !options.dry_run {
                 let resource = format!("RestorePoint:{}", report.point.id);

@@ -67,7 +67,8 @@ pub(super) fn run(args: ServeArgs) -> ExitCode {
         Err(error) => return refuse_settings(error.to_string()),
     };
     let settings = ReloadableSettings { args, running: config.clone(), level };
-    let (mut uploader, is_starting) = (None, Cell::new(true));
+    let mut uploader = None;
+    let is_starting = Cell::new(true);
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| {
         uploader = buffer.map(|buffer| start_uploader(&config, buffer)).transpose()?;
         let mut builder = tokio::runtime::Builder::new_multi_thread();
@@ -113,7 +114,8 @@ fn start_uploader(config: &Config, buffer: Arc<LogBuffer>) -> anyhow::Result<Log
 
 /// Gives the uploader the broker's id, and the broker the uploader's metrics.
 fn connect_uploader(uploader: &LogUploader, server: &Server) {
-    let (services, buffer) = (server.services(), uploader.buffer().clone());
+    let services = server.services();
+    let buffer = uploader.buffer().clone();
     services.metrics.observe_logs(move || buffer.observe());
     let membership = Arc::downgrade(&services.cluster.membership);
     uploader.follow_broker_id(move || Some(membership.upgrade()?.id()).filter(|id| *id >= 0));
@@ -269,6 +271,7 @@ fn log_start(server: &Server) {
         tracing::info!(url, "console ready");
     }
     let url = services.config.cluster.url.as_deref();
-    let (id, version) = (services.cluster.membership.id(), env!("CARGO_PKG_VERSION"));
+    let id = services.cluster.membership.id();
+    let version = env!("CARGO_PKG_VERSION");
     tracing::info!(cluster_id = trust.cluster_id(), url, id, version, "broker ready");
 }

@@ -114,7 +114,8 @@ fn page() -> String {
     let root = command().term_width(100);
     page.push_str("\n| command | purpose |\n| --- | --- |\n");
     for sub in root.get_subcommands() {
-        let (name, about) = (sub.get_name(), sub.get_about().expect("every command has a description"));
+        let name = sub.get_name();
+        let about = sub.get_about().expect("every command has a description");
         page.push_str(&format!("| [`{name}`](#lockgate-{name}) | {about} |\n"));
     }
     section(&root, "lockgate", &mut page);

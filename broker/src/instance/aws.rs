@@ -93,8 +93,8 @@ impl Ec2Instance {
     /// Returns whether the group waited for the hook.
     async fn try_complete_hook(&self, hook: &str) -> anyhow::Result<bool> {
         let Some(group) = &self.group else { return Ok(true) };
-        let (instance, region) =
-            (self.require_metadata("instance-id").await?, self.require_metadata("placement/region").await?);
+        let instance = self.require_metadata("instance-id").await?;
+        let region = self.require_metadata("placement/region").await?;
         let endpoint = match &self.scaling {
             Some(endpoint) => endpoint.clone(),
             None => format!("https://autoscaling.{region}.{}", self.require_metadata("services/domain").await?),
@@ -113,7 +113,8 @@ impl Ec2Instance {
         AwsAuthorizer::new(&self.credential().await?, "autoscaling", &region).try_authorize(&mut request, None)?;
         let client = http::client(Duration::from_secs(3)).map_err(anyhow::Error::msg)?;
         let response = client.get(url).headers(request.headers().clone()).send().await?;
-        let (status, text) = (response.status(), response.text().await?);
+        let status = response.status();
+        let text = response.text().await?;
         let waits = !text.contains("No active Lifecycle Action");
         ensure!(status.is_success() || !waits, "EC2 Auto Scaling returned {status}: {text}");
         Ok(waits)

@@ -114,8 +114,10 @@ async fn ec2_instance_completes_both_lifecycle_hooks() {
 
 #[tokio::test]
 async fn azure_instance_ignores_events_of_other_machines() {
-    let (events, approved) = (Arc::new(Mutex::new(String::new())), Arc::new(Mutex::new(String::new())));
-    let (mock_state, mock_approved) = (events.clone(), approved.clone());
+    let events = Arc::new(Mutex::new(String::new()));
+    let approved = Arc::new(Mutex::new(String::new()));
+    let mock_state = events.clone();
+    let mock_approved = approved.clone();
     let service = serve(Arc::new(move |line, rest| match line.split('?').next() {
         _ if !rest.contains("metadata: true") => (400, String::new()),
         Some("GET /metadata/instance/compute") => {

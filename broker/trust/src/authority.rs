@@ -80,7 +80,8 @@ impl ClusterAuthority {
         let key = KeyPair::generate()?;
         // A machine may start its first broker before its clock is set, and clients keep the authority. So it has to be
         // valid both at the wrong time and at the right one.
-        let (now, earliest) = (x509_time(now_ms), x509_time(EARLIEST_CLOCK_SECONDS * 1_000));
+        let now = x509_time(now_ms);
+        let earliest = x509_time(EARLIEST_CLOCK_SECONDS * 1_000);
         let mut params = authority_params(cluster_id);
         params.not_before = earliest.min(now - BACKDATE);
         params.not_after = earliest.max(now) + AUTHORITY_LIFE;

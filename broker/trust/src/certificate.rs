@@ -36,7 +36,8 @@ impl<'a> ParsedCertificate<'a> {
     }
 
     pub fn is_valid_at(&self, now: UnixTime) -> bool {
-        let (validity, now) = (self.0.validity(), i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
+        let validity = self.0.validity();
+        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         (validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&now)
     }
 
@@ -65,7 +66,8 @@ impl<'a> ParsedCertificate<'a> {
     /// Whether the signer's key signed this certificate. `None` if a part cannot be parsed.
     pub fn is_signed_by(&self, signer: &ParsedCertificate<'_>, known: &WebPkiSupportedAlgorithms) -> Option<bool> {
         let [_, algorithm, _] = elements(self.0.as_raw())?[..] else { return None };
-        let (signature, signed) = (&self.0.signature_value, &self.0.tbs_certificate);
+        let signature = &self.0.signature_value;
+        let signed = &self.0.tbs_certificate;
         if signature.unused_bits != 0 || signed.signature != self.0.signature_algorithm {
             return None;
         }
@@ -85,7 +87,8 @@ impl<'a> ParsedCertificate<'a> {
 /// The contents of the elements of a DER sequence.
 fn elements(der: &[u8]) -> Option<Vec<&[u8]>> {
     let (_, sequence) = Any::from_der(der).ok()?;
-    let (mut rest, mut elements) = (sequence.data, Vec::new());
+    let mut rest = sequence.data;
+    let mut elements = Vec::new();
     while !rest.is_empty() {
         let (after, element) = Any::from_der(rest).ok()?;
         elements.push(element.data);

@@ -79,7 +79,8 @@ impl TrustFolder {
 
     /// Packages create the data folder for the service's user. Otherwise the error says how to create it.
     fn folder_error(&self, path: &Path, error: &io::Error) -> TrustError {
-        let (path, root) = (path.display(), self.root.display());
+        let path = path.display();
+        let root = self.root.display();
         let hint = match error.kind() {
             io::ErrorKind::PermissionDenied => {
                 format!(", or give {root} to this user: sudo install -d -o \"$(id -un)\" {root}")

@@ -145,8 +145,10 @@ impl ClusterTrust {
     async fn read_rotation(&self) -> Result<AuthorityRotation, TrustError> {
         let missing = || refusal("private/ca.pem is missing: restore it");
         let text = self.layout.read(AUTHORITY, FileAccess::Secret).await?.ok_or_else(missing)?;
-        let (file, place) = (AuthorityFile::read(&text), self.layout.place(AUTHORITY));
-        let (signing, next) = (file.signing(&place)?, file.next(&place)?);
+        let file = AuthorityFile::read(&text);
+        let place = self.layout.place(AUTHORITY);
+        let signing = file.signing(&place)?;
+        let next = file.next(&place)?;
         let trusted = self.trusted_certificates().await?;
         let is_next = |one: &CertificateDer<'_>| next.as_ref().is_some_and(|next| next.certificate() == one);
         let stage = if next.as_ref().is_some_and(|next| next.path().iter().all(|one| trusted.contains(one))) {
@@ -164,7 +166,8 @@ impl ClusterTrust {
     async fn trust_next(&self, certificates: Option<Vec<CertificateDer<'static>>>) -> Result<(), TrustError> {
         let now_ms = self.clock.now_ms();
         let new_authority = ClusterAuthority::generate(&self.cluster_id, now_ms)?;
-        let (place, names) = (self.layout.place(AUTHORITY), self.names.clone());
+        let place = self.layout.place(AUTHORITY);
+        let names = self.names.clone();
         let add = move |found: Option<&str>| {
             let file = AuthorityFile::read(found.unwrap_or_default());
             let next = match &certificates {

@@ -22,7 +22,8 @@ impl Default for CompanyPki {
 impl CompanyPki {
     /// With a change to the intermediate certificate.
     pub fn with(change: impl FnOnce(&mut CertificateParams)) -> Self {
-        let (root_key, key) = (KeyPair::generate().expect("a key"), KeyPair::generate().expect("a key"));
+        let root_key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate().expect("a key");
         let root_params = authority("Company root");
         let root = root_params.self_signed(&root_key).expect("signed");
         let mut params = authority("Company intermediate");

@@ -136,7 +136,8 @@ fn create_returns_existing_file() {
     for part in ["public", "admin", "private"] {
         fs::create_dir_all(folder.path().join(part)).expect("made");
     }
-    let (one, two) = (TrustFolder::new(folder.path()), TrustFolder::new(folder.path()));
+    let one = TrustFolder::new(folder.path());
+    let two = TrustFolder::new(folder.path());
     let first = one.create(AUTHORITY, FileAccess::Secret, "first").expect("created");
     let second = two.create(AUTHORITY, FileAccess::Secret, "second").expect("created");
     assert_eq!((first.as_str(), second.as_str()), ("first", "first"));

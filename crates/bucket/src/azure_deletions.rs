@@ -49,7 +49,8 @@ impl BlobDeleter {
         if status.is_success() {
             return Ok(location);
         }
-        let (path, source) = (location.to_string(), response_reason(status, &body).into());
+        let path = location.to_string();
+        let source = response_reason(status, &body).into();
         Err(match status {
             StatusCode::NOT_FOUND => Error::NotFound { path, source },
             StatusCode::FORBIDDEN => Error::PermissionDenied { path, source },

@@ -14,7 +14,8 @@ pub(super) struct TextResponse {
 /// Only for requests that may be carried out twice. The response may have any status.
 pub(super) async fn send_with_retries(client: &HttpClient, request: &HttpRequest) -> Result<TextResponse, HttpError> {
     let config = retry_config();
-    let (deadline, mut backoff) = (Instant::now() + config.retry_timeout, super::Backoff::default());
+    let deadline = Instant::now() + config.retry_timeout;
+    let mut backoff = super::Backoff::default();
     for _ in 0..config.max_retries {
         let response = send(client, request).await;
         if response.as_ref().is_ok_and(|response| !is_transient(response.status)) || Instant::now() >= deadline {

@@ -65,7 +65,8 @@ impl FromStr for ClusterUrl {
 
     fn from_str(text: &str) -> Result<Self, UrlError> {
         let (location, prefix) = parse(text).map_err(|reason| {
-            let (url, reason) = (redact_secrets(text), reason.to_owned());
+            let url = redact_secrets(text);
+            let reason = reason.to_owned();
             UrlError { url, reason, transient: false }
         })?;
         Ok(Self { text: text.to_owned(), location, prefix, aws: None })

@@ -190,7 +190,8 @@ fn literal_star_hint(acl: &Acl) -> Option<String> {
     };
     let pattern = if pattern_type == AclPatternType::Prefixed { " --prefixed" } else { "" };
     let deny = if acl.permission == AclPermission::Deny { " --deny" } else { "" };
-    let (principal, name) = (shell_quoted(principal), shell_quoted(name));
+    let principal = shell_quoted(principal);
+    let name = shell_quoted(name);
     Some(format!(
         "{explanation}. You probably meant: lockgate acl create --principal {principal} {flag} {name}{pattern} --operation \
          {operation}{deny}"

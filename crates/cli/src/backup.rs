@@ -194,14 +194,16 @@ fn table(points: &[RestorePointStatus]) -> Table {
             [] => "complete".to_owned(),
             shards => format!("lost in shards {}", join_list(shards)),
         };
-        let (created, expires) = (format_time(point.created_ms), or_dash(point.expires_ms.map(format_time)));
+        let created = format_time(point.created_ms);
+        let expires = or_dash(point.expires_ms.map(format_time));
         table.add_row(vec![point.id.clone(), created, expires, point.reason.clone(), state]);
     }
     table
 }
 
 fn restore_text(report: &RestoreReport, options: RestoreOptions) -> String {
-    let (point, verb) = (&report.point, if options.dry_run { "Would restore" } else { "Restored" });
+    let point = &report.point;
+    let verb = if options.dry_run { "Would restore" } else { "Restored" };
     let time = format_time(point.created_ms);
     let mut text = format!("{verb} the restore point {} with {} topics, as of {time}.\n\n", point.id, report.topics);
     for (heading, items) in [

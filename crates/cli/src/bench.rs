@@ -222,7 +222,9 @@ async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: O
     }
     let progress = Progress::records(Some(wanted), output.is_json());
     let start = Instant::now();
-    let (mut records, mut bytes, mut last) = (0, 0, start);
+    let mut records = 0;
+    let mut bytes = 0;
+    let mut last = start;
     let interrupt = tokio::signal::ctrl_c();
     tokio::pin!(interrupt);
     // Compaction and transactions leave fewer records than offsets.

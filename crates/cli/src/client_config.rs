@@ -140,7 +140,8 @@ async fn try_logins(profile: &Profile, args: &ClientConfigArgs, password: &Secre
 
 /// The config is still useful where the brokers cannot be reached, or do not tell.
 async fn look_up_mechanism(profile: &Profile, args: &ClientConfigArgs) -> SaslMechanism {
-    let (admin, user) = (Admin::new(profile.clone()), args.user.as_str());
+    let admin = Admin::new(profile.clone());
+    let user = args.user.as_str();
     let described = match profile.username() {
         Some(_) => admin.describe_users(Some(&[user])).await.ok().and_then(|mut users| users.remove(user)),
         None => None,

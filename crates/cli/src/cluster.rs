@@ -134,7 +134,9 @@ pub(super) async fn run(
         ClusterCommand::RotatePassword(args) => return rotate::rotate_password(args, connection, output).await,
     };
     let timeout = Duration::from_secs(args.timeout);
-    let (version, revision, brokers) = (args.wait_version, args.wait_revision, args.brokers.unwrap_or(1));
+    let version = args.wait_version;
+    let revision = args.wait_revision;
+    let brokers = args.brokers.unwrap_or(1);
     let target = Target { version, revision, brokers, ..Target::default() };
     let status = if target.version.is_some() || target.revision.is_some() {
         rollout::wait(connection, &target, timeout).await?
@@ -153,7 +155,8 @@ pub(super) async fn wait_for_status(
     missing: impl Fn(&ClusterStatus) -> Option<String>,
 ) -> CliResult<ClusterStatus> {
     let began = Instant::now();
-    let (mut admin, mut is_printed) = (None, false);
+    let mut admin = None;
+    let mut is_printed = false;
     loop {
         let reason = match fetch_status(connection, &mut admin).await {
             Ok(status) => match missing(&status) {
@@ -291,7 +294,9 @@ fn journal_waits(status: &ClusterStatus) -> Table {
 
 /// A duration in its two largest units: `3d 4h`.
 pub(super) fn duration(seconds: u64) -> String {
-    let (days, hours, minutes) = (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60);
+    let days = seconds / 86_400;
+    let hours = seconds / 3_600 % 24;
+    let minutes = seconds / 60 % 60;
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{seconds}s"),
         (0, 0, minutes) => format!("{minutes}m {}s", seconds % 60),

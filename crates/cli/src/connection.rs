@@ -144,16 +144,21 @@ impl ConnectionArgs {
         }
         let tls = tls.get_or_insert_default();
         if self.tls_system_ca {
-            (tls.system_ca, tls.ca_file, tls.ca_pem) = (true, None, None);
+            tls.system_ca = true;
+            tls.ca_file = None;
+            tls.ca_pem = None;
         }
         if let Some(file) = &self.tls_ca_file {
-            (tls.ca_file, tls.ca_pem) = (Some(file.clone()), None);
+            tls.ca_file = Some(file.clone());
+            tls.ca_pem = None;
         }
         if let Some(file) = &self.tls_client_cert_file {
-            (tls.client_cert_file, tls.client_cert_pem) = (Some(file.clone()), None);
+            tls.client_cert_file = Some(file.clone());
+            tls.client_cert_pem = None;
         }
         if let Some(file) = &self.tls_client_key_file {
-            (tls.client_key_file, tls.client_key_pem) = (Some(file.clone()), None);
+            tls.client_key_file = Some(file.clone());
+            tls.client_key_pem = None;
         }
         if self.tls_server_name.is_some() {
             tls.server_name = self.tls_server_name.clone();

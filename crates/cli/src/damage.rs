@@ -96,7 +96,8 @@ async fn run(
     connection: &ConnectionArgs,
     bucket: &dyn BucketAccess,
 ) -> CliResult<DamageReport> {
-    let (task, url) = (DamageTask { repair, checksums: args.checksums }, connection.resolved()?.cluster);
+    let task = DamageTask { repair, checksums: args.checksums };
+    let url = connection.resolved()?.cluster;
     if args.direct {
         return bucket.run(&url.ok_or_else(|| CliError::Usage("--direct needs --cluster".to_owned()))?, task).await;
     }
@@ -118,7 +119,10 @@ async fn run(
     loop {
         match admin.check_or_repair(&request).await {
             Ok(DamageProgress::Done(report)) => return Ok(report),
-            Ok(DamageProgress::Running) => (request.start, request.bucket) = (None, None),
+            Ok(DamageProgress::Running) => {
+                request.start = None;
+                request.bucket = None;
+            }
             Ok(DamageProgress::OtherBucket) => {
                 return directly("The brokers use another bucket, so this is a copy.").await;
             }
@@ -166,7 +170,8 @@ fn records(shard: &DamagedShard) -> Table {
         (&a.topic, a.first_offset, a.last_offset, &a.state) == (&b.topic, b.first_offset, b.last_offset, &b.state)
     });
     for line in lines.flat_map(|line| line.chunks(10)) {
-        let (first, partitions) = (&line[0], Vec::from_iter(line.iter().map(|one| one.partition)));
+        let first = &line[0];
+        let partitions = Vec::from_iter(line.iter().map(|one| one.partition));
         let offsets = match first.last_offset {
             Some(last) => format!("{}-{last}", first.first_offset),
             None => format!("from {}", first.first_offset),

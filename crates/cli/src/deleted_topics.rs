@@ -62,7 +62,8 @@ pub(super) async fn restore(admin: &Admin, args: RestoreArgs, output: Output) ->
     let filter = AclFilter { resource_type: Some(AclResourceType::Topic), ..AclFilter::default() };
     let mut acls = admin.list_acls(&filter).await?;
     acls.retain(|acl| applies_to(acl, name));
-    let (old, new) = (printable(&deleted.name), printable(name));
+    let old = printable(&deleted.name);
+    let new = printable(name);
     if !output.is_json() {
         output.print(&(), || match acls.is_empty() {
             true => format!("No ACL applies to {new}: only super users have access.\n"),
@@ -80,7 +81,8 @@ pub(super) async fn restore(admin: &Admin, args: RestoreArgs, output: Output) ->
 
 pub(super) async fn purge(admin: &Admin, deleted: DeletedTopicArgs, yes: bool, output: Output) -> CliResult {
     let deleted = deleted.choose(admin.list_deleted_topics().await?)?;
-    let (name, time) = (printable(&deleted.name), format_time(deleted.deleted_ms));
+    let name = printable(&deleted.name);
+    let time = format_time(deleted.deleted_ms);
     confirm(&format!("Purge {name}, which was deleted at {time}? It cannot be restored afterwards."), yes)?;
     admin.purge_topic(&deleted.id).await?;
     Ok(output.print_line(&deleted, &format!("Purged {name}."))?)

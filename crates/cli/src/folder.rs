@@ -85,7 +85,8 @@ impl OutputFolder {
     }
 
     fn exists(&self, files: &str) -> CliError {
-        let (folder, alternative) = (self.path.display(), self.alternative);
+        let folder = self.path.display();
+        let alternative = self.alternative;
         CliError::Text(format!("{folder} already contains {files}. Choose another folder, or {alternative}."))
     }
 }

@@ -81,7 +81,8 @@ impl ChangeArgs {
         namespace.prefix = self.prefix;
         namespace.owners.extend(self.owner);
         namespace.report_only = self.report_only.unwrap_or(namespace.report_only);
-        let (limits, topics) = (&mut namespace.limits, &mut namespace.topics);
+        let limits = &mut namespace.limits;
+        let topics = &mut namespace.topics;
         for (key, value) in self.limit {
             *match key.replace('-', "_").as_str() {
                 "partitions" => &mut limits.partitions,
@@ -129,13 +130,15 @@ pub(super) async fn run(command: NamespaceCommand, connection: &ConnectionArgs, 
             Ok(output.print(&all, || table(&all))?)
         }
         NamespaceCommand::Create(args) => {
-            let (dry_run, namespace) = (args.dry_run, args.apply(Namespace::default())?);
+            let dry_run = args.dry_run;
+            let namespace = args.apply(Namespace::default())?;
             let verb = if dry_run { "Would create" } else { "Created" };
             change(&admin, NamespaceRequest::Create { namespace, dry_run }, verb, output).await
         }
         NamespaceCommand::Alter(args) => {
             let stored = list(Some(args.prefix.clone()), false).await?.pop().unwrap_or_default();
-            let (dry_run, namespace) = (args.dry_run, args.apply(stored.namespace)?);
+            let dry_run = args.dry_run;
+            let namespace = args.apply(stored.namespace)?;
             let verb = if dry_run { "Would change" } else { "Changed" };
             change(&admin, NamespaceRequest::Update { namespace, dry_run }, verb, output).await
         }

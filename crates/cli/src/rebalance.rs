@@ -28,7 +28,8 @@ pub struct RebalanceArgs {
 
 pub(super) async fn run(args: RebalanceArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
     let deadline = Instant::now() + Duration::from_secs(args.timeout);
-    let (mut added_shards, mut moves) = (0, BTreeMap::new());
+    let mut added_shards = 0;
+    let mut moves = BTreeMap::new();
     // New shards need a second plan, and so does one that a change of the brokers or the controller has cut short.
     loop {
         let plan = request_plan(&args, connection, deadline).await?;

@@ -56,7 +56,8 @@ impl LineFormat {
                 let (key, value) = split(line, separator.as_deref());
                 let unseparated = separator.is_some() && key.is_none();
                 let known = |part: &Bytes| null.as_ref().is_none_or(|null| *part != null.as_bytes());
-                let (key, value) = (key.filter(known), Some(value).filter(known));
+                let key = key.filter(known);
+                let value = Some(value).filter(known);
                 Ok(RecordContent { key, value, unseparated, ..RecordContent::default() })
             }
         }

@@ -62,7 +62,8 @@ impl EncodingArgs {
             let registered = registry.version(subject, version).await?;
             Ok(Some((registered.id, registry.parse(&registered).await?)))
         };
-        let (key, value) = (fetch(&self.key_schema).await?, fetch(&self.value_schema).await?);
+        let key = fetch(&self.key_schema).await?;
+        let value = fetch(&self.value_schema).await?;
         Ok(RecordEncoder { args: self, key, value, has_warned: Cell::new(false) })
     }
 }

@@ -227,7 +227,8 @@ async fn add_figures(admin: &Admin, views: &mut [TopicView]) {
     let starts = known("start offsets", admin.list_offsets(&partitions, OffsetSpec::Earliest).await);
     let ends = known("end offsets", admin.list_offsets(&partitions, OffsetSpec::Latest).await);
     for (partition, view) in &mut led {
-        (view.start_offset, view.end_offset) = (starts.get(partition).copied(), ends.get(partition).copied());
+        view.start_offset = starts.get(partition).copied();
+        view.end_offset = ends.get(partition).copied();
     }
     let sizes = known("sizes", admin.partition_sizes(&partitions).await);
     for (partition, view) in &mut led {

@@ -122,7 +122,8 @@ async fn list(admin: &Admin, output: Output) -> CliResult {
         let mut table = Table::new(&["USER", "MECHANISM", "ITERATIONS"]);
         for view in &views {
             for credential in &view.credentials {
-                let (mechanism, iterations) = (credential.mechanism.to_string(), credential.iterations.to_string());
+                let mechanism = credential.mechanism.to_string();
+                let iterations = credential.iterations.to_string();
                 table.add_row(vec![view.user.clone(), mechanism, iterations]);
             }
         }

@@ -79,7 +79,8 @@ pub enum Error {
 impl Error {
     /// A file that a user has named cannot be read.
     pub(crate) fn of_file(what: &'static str, path: &Path, error: &io::Error) -> Self {
-        let (place, reason) = (path.display().to_string(), error.to_string());
+        let place = path.display().to_string();
+        let reason = error.to_string();
         match error.kind() {
             io::ErrorKind::NotFound => Self::Missing { what, place, hint: "check the path" },
             io::ErrorKind::PermissionDenied => {
@@ -234,7 +235,8 @@ pub(crate) struct ErrorContext<'a> {
 
 impl ErrorContext<'_> {
     pub(crate) fn connection_error(&self, error: ConnectionError) -> Error {
-        let (server, what) = (self.server.to_owned(), self.operation.to_owned());
+        let server = self.server.to_owned();
+        let what = self.operation.to_owned();
         match error {
             ConnectionError::NotSent => {
                 Error::Connection { what, server, reason: "the server closed the connection".to_owned() }

@@ -115,8 +115,9 @@ fn variable_error(name: &str, reason: &str) -> Error {
 impl SaslSettings {
     /// `get` returns the values of variables that are not empty.
     pub(crate) fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Option<Self>> {
-        let (mechanism, cloud, extensions) =
-            ("LOCKGATE_SASL_MECHANISM", "LOCKGATE_SASL_CLOUD_IDENTITY", "LOCKGATE_SASL_EXTENSIONS");
+        let mechanism = "LOCKGATE_SASL_MECHANISM";
+        let cloud = "LOCKGATE_SASL_CLOUD_IDENTITY";
+        let extensions = "LOCKGATE_SASL_EXTENSIONS";
         let list = get(extensions);
         let pairs: Result<_, String> = list.iter().flat_map(|list| list.split(',')).map(parse_extension).collect();
         let settings = Self {
@@ -184,16 +185,19 @@ impl SaslSettings {
 
     /// Fails if settings contradict each other. Missing ones may still come from the environment.
     pub fn check(&self) -> Result<()> {
-        let (mechanism, origins) = (self.mechanism(), self.token_origins());
+        let mechanism = self.mechanism();
+        let origins = self.token_origins();
         if let [first, second, ..] = origins[..] {
             return Err(Error::Settings(format!("The SASL settings {first} and {second} are mutually exclusive.")));
         }
-        let (has_tokens, is_kerberos) = (mechanism == LoginMechanism::OauthBearer, mechanism == LoginMechanism::Gssapi);
+        let has_tokens = mechanism == LoginMechanism::OauthBearer;
+        let is_kerberos = mechanism == LoginMechanism::Gssapi;
         let has_endpoint = self.token_endpoint.is_some();
         // A name may belong to a token endpoint that the environment sets.
         let takes_name = self.needs_password() || is_kerberos || has_tokens && origins.is_empty();
         let is_aws = mechanism == LoginMechanism::AwsMskIam || self.cloud_identity == Some(Cloud::Aws);
-        let (oauth, kerberos) = ("the mechanism OAUTHBEARER", "the mechanism GSSAPI");
+        let oauth = "the mechanism OAUTHBEARER";
+        let kerberos = "the mechanism GSSAPI";
         let rules = [
             (origins.first().copied().unwrap_or_default(), !origins.is_empty(), has_tokens, oauth),
             ("extensions", !self.extensions.is_empty(), has_tokens, oauth),

@@ -55,7 +55,8 @@ impl MockBroker {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let server = listener.local_addr().expect("an address").to_string();
         let received = Arc::new(Mutex::new(Vec::new()));
-        let (respond, log): (Arc<Respond>, _) = (Arc::new(respond), received.clone());
+        let respond: Arc<Respond> = Arc::new(respond);
+        let log = received.clone();
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
                 tokio::spawn(serve(socket, respond.clone(), log.clone()));

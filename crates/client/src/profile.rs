@@ -254,7 +254,8 @@ impl Profile {
 }
 
 fn load_tls(settings: &TlsSettings) -> Result<TlsCredentials> {
-    let (ca_pem, ca_file) = (settings.ca_pem.as_deref(), settings.ca_file.as_deref());
+    let ca_pem = settings.ca_pem.as_deref();
+    let ca_file = settings.ca_file.as_deref();
     let refused = |sentence: &str| Error::Settings(sentence.to_owned());
     let ca = match (read_pem("CA", ca_pem, ca_file, pem::certificate_bundle)?, settings.system_ca) {
         (Some(ca), false) => ca,
@@ -268,9 +269,11 @@ fn load_tls(settings: &TlsSettings) -> Result<TlsCredentials> {
             ));
         }
     };
-    let (cert_pem, cert_file) = (settings.client_cert_pem.as_deref(), settings.client_cert_file.as_deref());
+    let cert_pem = settings.client_cert_pem.as_deref();
+    let cert_file = settings.client_cert_file.as_deref();
     let cert = read_pem("client certificate", cert_pem, cert_file, pem::certificate_bundle)?;
-    let (key_pem, key_file) = (settings.client_key_pem.as_ref(), settings.client_key_file.as_deref());
+    let key_pem = settings.client_key_pem.as_ref();
+    let key_file = settings.client_key_file.as_deref();
     let key = read_pem("client key", key_pem.map(Secret::expose), key_file, |text| {
         pem::private_key(text).map(|key| pem::private_key_text(&key))
     })?;

@@ -129,7 +129,8 @@ impl ScramClient {
             return Err(ScramError::Nonce);
         }
         if !ITERATIONS.contains(&iterations) {
-            let (min, max) = (ITERATIONS.start(), ITERATIONS.end());
+            let min = ITERATIONS.start();
+            let max = ITERATIONS.end();
             return Err(ScramError::Iterations { iterations, min: min.to_owned(), max: max.to_owned() });
         }
         let mechanism = self.mechanism;

@@ -184,7 +184,8 @@ mod tests {
 
     #[test]
     fn reserve_is_bounded_and_only_for_those_that_hold_little() {
-        let (all, limit) = (Arc::new(Holdings::default()), SharedLimit(1_000));
+        let all = Arc::new(Holdings::default());
+        let limit = SharedLimit(1_000);
         assert!(all.admits(limit, None, 1_000) && !all.admits(limit, Some("greedy"), 1_001));
         let greedy = all.take(Some("greedy"), 1_000);
         assert!(!all.admits(limit, Some("greedy"), 1) && !all.admits(limit, None, 1) && all.admits(limit, None, 0));

@@ -173,7 +173,8 @@ mod tests {
 
     #[test]
     fn parsers_accept_any_line_breaks() {
-        let (key, certificate) = (private_key(KEY).expect("a key"), certificates(CERTIFICATE).expect("a certificate"));
+        let key = private_key(KEY).expect("a key");
+        let certificate = certificates(CERTIFICATE).expect("a certificate");
         assert_eq!(private_key_text(&key), KEY);
         assert_eq!(certificate_text(&certificate), CERTIFICATE);
         for text in reformatted(KEY) {

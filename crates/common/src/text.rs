@@ -150,7 +150,8 @@ impl<R: Read> Utf8Reader<R> {
         let text =
             text.map_err(|_| invalid("it has a UTF-16 byte order mark but is not valid UTF-16; save it as UTF-8"))?;
         self.raw.drain(..complete);
-        (self.ready, self.at) = (text.into_bytes(), 0);
+        self.ready = text.into_bytes();
+        self.at = 0;
         Ok(())
     }
 }

@@ -58,7 +58,8 @@ async fn host_files(member: &Member) -> crate::host::HostResult<Files> {
 
 /// Keeps the name of the first variable or credential that a line of a unit sets, also in comments.
 fn without_environment(unit: &str) -> String {
-    let (mut shown, mut is_continued) = (String::new(), false);
+    let mut shown = String::new();
+    let mut is_continued = false;
     for line in unit.lines() {
         let ends_open = line.trim_end().ends_with('\\');
         if is_continued {
@@ -82,7 +83,8 @@ fn without_environment(unit: &str) -> String {
 
 /// systemd logs the variables that it cannot read, with their values. `journalctl` indents further lines of a message.
 fn without_ignored_assignments(log: &str) -> String {
-    let (mut shown, mut is_continued) = (String::new(), false);
+    let mut shown = String::new();
+    let mut is_continued = false;
     for line in log.lines() {
         if is_continued && line.starts_with(' ') {
             continue;

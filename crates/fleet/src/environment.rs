@@ -6,7 +6,8 @@ use lockgate_ssh::Secret;
 
 /// Values may be in quotes. Problems name the line, and never its content.
 pub(crate) fn parse(text: &str) -> Result<BTreeMap<String, Secret>, Vec<String>> {
-    let (mut variables, mut problems) = (BTreeMap::new(), Vec::new());
+    let mut variables = BTreeMap::new();
+    let mut problems = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let line = line.trim();
         if line.is_empty() || line.starts_with(['#', ';']) {
@@ -48,7 +49,8 @@ fn unquote(value: &str) -> String {
         return text.to_owned();
     }
     let Some(text) = inner('"') else { return value.to_owned() };
-    let (mut unquoted, mut characters) = (String::new(), text.chars());
+    let mut unquoted = String::new();
+    let mut characters = text.chars();
     while let Some(character) = characters.next() {
         unquoted.extend(if character == '\\' { characters.next() } else { Some(character) });
     }

@@ -76,7 +76,8 @@ impl HostFile {
     /// The line with which the shell function `write_files` writes or removes it.
     pub(crate) fn line(&self) -> String {
         let mut permissions = self.permissions.split(' ');
-        let (mode, group) = (permissions.next().unwrap_or_default(), permissions.nth(1).unwrap_or_default());
+        let mode = permissions.next().unwrap_or_default();
+        let group = permissions.nth(1).unwrap_or_default();
         match self.bytes() {
             Some(content) => file_line(&self.path, mode, group, &content),
             None => format!("{} - - -\n", self.path),

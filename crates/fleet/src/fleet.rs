@@ -223,7 +223,8 @@ impl Fleet {
     /// Reads the program or package once. Other operations work without it, also on systems where brokers do not run.
     async fn payload(&self) -> Result<Arc<Payload>, FleetError> {
         let read = || async {
-            let (definition, program) = (self.definition.clone(), self.program.clone());
+            let definition = self.definition.clone();
+            let program = self.program.clone();
             let config = self.members.values().next().map(|member| member.files.config.to_string()).unwrap_or_default();
             let read = tokio::task::spawn_blocking(move || read_payload(&definition, &program, &config));
             read.await.unwrap_or_else(|error| Err(vec![error.to_string()])).map(Arc::new)
@@ -308,7 +309,8 @@ fn named_files(definition: &FleetDefinition, secrets: &FleetSecrets) -> Result<B
 
 /// In base64, by host. The hosts check what is in them.
 fn keytabs(definition: &FleetDefinition, secrets: &FleetSecrets) -> Result<BTreeMap<String, Secret>, Vec<String>> {
-    let (mut keytabs, mut problems) = (BTreeMap::new(), Vec::new());
+    let mut keytabs = BTreeMap::new();
+    let mut problems = Vec::new();
     for (name, host) in &definition.hosts {
         let content = match (secrets.keytabs.get(name), &host.keytab_file) {
             (Some(keytab), _) => STANDARD

@@ -39,7 +39,8 @@ impl<'a> Run<'a> {
             |member: &'a Member| async move { member.host.resolve(names).await.map_err(|error| member.problem(error)) };
         let asked = inspections.keys().take(RESOLVING_HOSTS).map(|name| &self.members[*name]);
         let resolved = self.on_each(asked, PARALLEL_HOSTS, resolve).await;
-        let (mut problems, mut warnings) = (resolved.problems, Vec::new());
+        let mut problems = resolved.problems;
+        let mut warnings = Vec::new();
         for (member, is_new, is_alias) in doubtful {
             let name = &member.files.advertised;
             let found = resolved.results.values().filter_map(|addresses| addresses.get(name)).flatten();

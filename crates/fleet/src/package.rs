@@ -98,7 +98,9 @@ fn rpm_description(content: &[u8]) -> Option<Described> {
     const ARCHITECTURE: u32 = 1022;
     let signatures = RpmHeader::read(content.get(LEAD..)?)?;
     let header = RpmHeader::read(content.get(LEAD + signatures.size.next_multiple_of(8)..)?)?;
-    let (name, version, machine) = (header.text(NAME)?, header.text(VERSION)?, header.text(ARCHITECTURE)?);
+    let name = header.text(NAME)?;
+    let version = header.text(VERSION)?;
+    let machine = header.text(ARCHITECTURE)?;
     let describe = |architecture| PackageDescription { format: PackageFormat::Rpm, name, version, architecture };
     Some(architecture(&machine).map(describe))
 }

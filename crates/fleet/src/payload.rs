@@ -76,7 +76,8 @@ impl Payload {
         if self.is_package() {
             return self.content.clone();
         }
-        let (content, packed) = (self.content.clone(), self.packed.clone());
+        let content = self.content.clone();
+        let packed = self.packed.clone();
         let pack = move || packed.get_or_init(|| gzip(&content)).clone();
         tokio::task::spawn_blocking(pack).await.expect("packing does not panic")
     }

@@ -252,7 +252,8 @@ fn service_files(found: &Inspection) -> Vec<HostFile> {
 /// `None` if the present configuration is missing or cannot be read.
 fn setting_changes(wanted: &Table, present: Option<&str>) -> Option<Vec<Change>> {
     let present: Table = present?.parse().ok()?;
-    let (wanted, present) = (single_settings(wanted), single_settings(&present));
+    let wanted = single_settings(wanted);
+    let present = single_settings(&present);
     let names: BTreeSet<_> = wanted.keys().chain(present.keys()).collect();
     let text = |settings: &BTreeMap<String, &Value>, name| settings.get(name).map(|value| files::value_text(value));
     let changes = names

@@ -112,7 +112,8 @@ impl<'a> Run<'a> {
     /// A broker would leave its records behind in another cluster or folder. One that never became ready has none.
     fn moved_home(&self, member: &Member, found: &Inspection) -> Option<HostProblem> {
         let present = found.parsed_config().filter(|_| found.service.is_active)?;
-        let (present, wanted) = (home_of(&present), home_of(&member.files.config));
+        let present = home_of(&present);
+        let wanted = home_of(&member.files.config);
         (!is_same_cluster(&present, &wanted)).then(|| {
             member.problem(format!(
                 "the broker runs with {present}, and its records would stay there. To start it empty with {wanted}, stop \

@@ -191,7 +191,8 @@ impl Value for BTreeMap<i32, Bytes> {
     fn read<B: ByteBuf>(buf: &mut B, _: i16) -> Result<Self> {
         let mut fields = Self::new();
         for _ in 0..read_varint(buf)? {
-            let (tag, size) = (read_varint(buf)?, read_varint(buf)?);
+            let tag = read_varint(buf)?;
+            let size = read_varint(buf)?;
             fields.insert(tag as i32, buf.try_get_bytes(size)?);
         }
         Ok(fields)

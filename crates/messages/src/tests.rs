@@ -50,7 +50,8 @@ fn offsets(name_length: usize, lag: i64) -> DescribeShareGroupOffsetsResponse {
 
 #[test]
 fn new_versions_add_their_fields_where_kafka_has_them() {
-    let (group, member) = (Some(GroupId("g".into())), Some(StrBytes::from("m")));
+    let group = Some(GroupId("g".into()));
+    let member = Some(StrBytes::from("m"));
     let fetch = ShareFetchRequest::default().with_group_id(group.clone()).with_member_id(member.clone());
     let fetch = fetch.with_batch_size(7).with_share_acquire_mode(3).with_is_renew_ack(true);
     let fetch = fetch.with_topics(vec![Default::default()]).with_forgotten_topics_data(vec![Default::default(); 2]);

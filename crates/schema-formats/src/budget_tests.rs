@@ -82,7 +82,8 @@ fn expensive_inputs(bytes: usize) -> Vec<Input> {
     let fields =
         |bytes, kind: &str, options: &str| repeated(bytes, |number| format!("{kind} f{number}={number}{options};"));
     let message = |name, members: String| proto(name, format!("message M {{ {members} }}"));
-    let (long, half) = ("n".repeat(bytes / 64), bytes / 2);
+    let long = "n".repeat(bytes / 64);
+    let half = bytes / 2;
     let nested = ["message M {".repeat(47), fields(bytes - 600, "M", ""), "}".repeat(47)].concat();
     let imports = (0..9).map(|index| format!("import \"{index}\";")).collect();
     let json = |name, text: String| Input::new(name, Json, text);

@@ -47,7 +47,8 @@ impl Decimal {
             let mut rest = 0u64;
             for byte in &mut magnitude {
                 let value = rest << 8 | u64::from(*byte);
-                (*byte, rest) = ((value / 10u64.pow(16)) as u8, value % 10u64.pow(16));
+                *byte = (value / 10u64.pow(16)) as u8;
+                rest = value % 10u64.pow(16);
             }
             groups.push(format!("{rest:016}"));
         }
@@ -65,7 +66,8 @@ impl Decimal {
             let mut carry = u16::from(digit - b'0');
             for byte in bytes.iter_mut().rev() {
                 let value = u16::from(*byte) * 10 + carry;
-                (*byte, carry) = (value as u8, value >> 8);
+                *byte = value as u8;
+                carry = value >> 8;
             }
         }
         if self.is_negative {
@@ -91,7 +93,8 @@ impl Decimal {
 
     /// The same number with `scale` digits after the point. `None` if it needs more, or more than `precision` in all.
     pub(crate) fn rescaled(&self, precision: usize, scale: usize) -> Option<Self> {
-        let (short, scale) = (self.normalized(), i64::try_from(scale).ok()?);
+        let short = self.normalized();
+        let scale = i64::try_from(scale).ok()?;
         let zeros =
             if short.digits.is_empty() { 0 } else { usize::try_from(short.exponent.checked_add(scale)?).ok()? };
         let fits = short.precision().saturating_add(zeros) <= precision.min(MAX_DECIMAL_DIGITS);
@@ -145,7 +148,8 @@ mod tests {
         let mut random = lockgate_seed::rng(1);
         let edges = [0, 9, 99, 127, 128, -128, -129, 255, 256, 999, i128::MIN, i128::MAX];
         for number in (0..2_000).map(|index| random.random::<i128>() >> (index % 128)).chain(edges) {
-            let (text, bytes) = (number.to_string(), number.to_be_bytes());
+            let text = number.to_string();
+            let bytes = number.to_be_bytes();
             assert_eq!(Decimal::parse(&text).and_then(|number| number.to_bytes()), Some(shortest(&bytes).to_vec()));
             assert_eq!(Decimal::from_bytes(&bytes, 0).map(|number| number.to_string()), Some(text));
         }

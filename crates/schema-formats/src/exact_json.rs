@@ -179,7 +179,9 @@ pub(crate) fn push_key(out: &mut String, key: &str) {
 
 /// Replaces `//` and `/* */` comments by spaces, so that errors name the same lines and columns.
 pub(crate) fn without_comments(text: &str) -> Cow<'_, str> {
-    let (mut out, mut copied, mut at) = (String::new(), 0, 0);
+    let mut out = String::new();
+    let mut copied = 0;
+    let mut at = 0;
     while let Some(found) = text[at..].find(['"', '/']) {
         at += found;
         let rest = &text[at..];
@@ -322,7 +324,8 @@ mod tests {
     fn random_texts_are_read_as_serde_json_reads_them() {
         let parts =
             ["[", "]", "{", "}", ",", "\"a\":", "\"1\":", "\"\\\"2ä\"", "-1", "0.50", "e3", "false", " ", "/", "\""];
-        let (mut random, mut valid) = (lockgate_seed::rng(1), 0);
+        let mut random = lockgate_seed::rng(1);
+        let mut valid = 0;
         for _ in 0..50_000 {
             let text: String =
                 (0..random.random_range(1..7)).filter_map(|_| parts.choose(&mut random).copied()).collect();

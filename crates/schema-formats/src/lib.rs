@@ -240,7 +240,8 @@ impl Schema {
             (Format::Json(reader), Format::Json(writer)) => json::compare(reader, writer, budget),
             (Format::Protobuf(reader), Format::Protobuf(writer)) => protobuf::compare(reader, writer, budget),
             _ => {
-                let (reader, writer) = (self.kind().name(), writer.kind().name());
+                let reader = self.kind().name();
+                let writer = writer.kind().name();
                 Ok(vec![Incompatibility::new("schemaType", format!("the writer has {writer}, the reader {reader}"))])
             }
         };

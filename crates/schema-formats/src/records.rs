@@ -144,7 +144,8 @@ mod tests {
             {"name":"at","type":{"type":"long","logicalType":"timestamp-millis"}}]}"#;
         let record = r#"{"total":19.90,"at":"2024-01-31T12:30:00.000Z"}"#;
         let parse = |kind, text| Schema::parse(kind, text, &[], &Budget::for_request()).expect("a schema");
-        let (avro, json) = (parse(SchemaType::Avro, avro), parse(SchemaType::Json, "{}"));
+        let avro = parse(SchemaType::Avro, avro);
+        let json = parse(SchemaType::Json, "{}");
         let encoded = avro.encode_text(record, None, Notation::Logical).expect("valid").bytes;
         assert_eq!(avro.decode_readable(&encoded).as_deref(), Ok(record));
         assert_eq!(json.decode_readable(record.as_bytes()).as_deref(), Ok(record));

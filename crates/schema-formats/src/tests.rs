@@ -96,7 +96,8 @@ fn avro_changes() {
 
 #[test]
 fn json_changes() {
-    let (open, closed) = (r#""properties":{"a":{"type":"string"}}"#, r#""additionalProperties":false"#);
+    let open = r#""properties":{"a":{"type":"string"}}"#;
+    let closed = r#""additionalProperties":false"#;
     check(
         Json,
         |keywords| format!("{{{keywords}}}"),
@@ -268,7 +269,8 @@ fn random_records_survive_encoding() {
         for _ in 0..200 {
             let texts: Vec<String> =
                 (0..random.random_range(1..4)).map(|len| (0..len).map(|_| random.random::<char>()).collect()).collect();
-            let (id, record) = (random.random(), json!({"n": random.random::<i32>(), "texts": texts}));
+            let id = random.random();
+            let record = json!({"n": random.random::<i32>(), "texts": texts});
             let framed = framing::frame(id, &schema.encode(&record, None).expect("valid"));
             let (found, bytes) = framing::unframe(&framed, None).expect("framed");
             assert_eq!((found, schema.decode(&bytes)), (framing::SchemaId::Id(id), Ok(record)));
@@ -283,7 +285,8 @@ fn damaged_schemas_are_refused_or_can_read_themselves() {
     for (kind, text) in samples().into_iter().chain([(Protobuf, RICH_PROTO.to_owned())]) {
         for _ in 0..300 {
             let mut bytes = text.clone().into_bytes();
-            let (from, to) = (random.random_range(0..bytes.len()), random.random_range(0..bytes.len()));
+            let from = random.random_range(0..bytes.len());
+            let to = random.random_range(0..bytes.len());
             bytes[to] = bytes[from];
             let Ok(schema) = Schema::parse(kind, &String::from_utf8_lossy(&bytes), &[], &Budget::for_request()) else {
                 continue;

@@ -177,7 +177,8 @@ impl<'a> Lines<'a> {
         let user = user.ok_or_else(|| self.problem("no user is set there or in the address"))?;
         let port =
             self.first("port").map(str::parse).transpose().map_err(|_| self.problem("the port is not a number"))?;
-        let (host_name, port) = (self.first("hostname").unwrap_or(&self.address.host), port.unwrap_or(22));
+        let host_name = self.first("hostname").unwrap_or(&self.address.host);
+        let port = port.unwrap_or(22);
         let tokens = &self.tokens(host_name, port, &user);
         let mut identity_files = self.key_files(self.all("identityfile"), tokens);
         if identity_files.is_empty() {
@@ -391,7 +392,8 @@ mod tests {
 
     #[test]
     fn proxy_command_and_jump_host_get_their_tokens_and_the_first_one_counts() {
-        let (command, jump) = ("proxycommand tsh proxy ssh %r@%h:%p %n %%\n", "proxyjump %r@gateway-%n\n");
+        let command = "proxycommand tsh proxy ssh %r@%h:%p %n %%\n";
+        let jump = "proxyjump %r@gateway-%n\n";
         let found = config(&format!("hostname i-0ab\n{command}{jump}")).expect("a config");
         let text = found.proxy_command.map(|command| command.text);
         assert_eq!((text.as_deref(), found.jump_hosts), (Some("tsh proxy ssh admin@i-0ab:22 db %"), vec![]));
@@ -410,7 +412,8 @@ mod tests {
         let text = "controlpath 0af:me:/account\nidentityfile ~/%C-%u\nidentityfile /%i\nglobalknownhostsfile none\n\
                     userknownhostsfile /Users/Jo Doe/known hosts /b";
         let found = config(text).expect("a config");
-        let (home, id) = (std::env::home_dir().expect("a home"), rustix::process::getuid().as_raw());
+        let home = std::env::home_dir().expect("a home");
+        let id = rustix::process::getuid().as_raw();
         assert_eq!(found.identity_files, [home.join("0af-me"), "/account/0af-me".into(), format!("/{id}").into()]);
         assert_eq!(found.known_hosts_files, ["/Users/Jo Doe/known hosts", "/b"].map(PathBuf::from));
     }

@@ -92,7 +92,8 @@ fn applying(text: &str, file: &Path, host: &str) -> Result<String, SshError> {
     for (number, line) in (1..).zip(text.lines()) {
         let line = line.trim();
         let Some(end) = line.find(|c: char| c.is_whitespace() || c == '=') else { continue };
-        let (keyword, value) = (line[..end].to_lowercase(), line[end..].trim_start());
+        let keyword = line[..end].to_lowercase();
+        let value = line[end..].trim_start();
         let value = value.strip_prefix('=').unwrap_or(value).trim();
         if keyword.starts_with('#') {
             continue;

@@ -206,7 +206,8 @@ fn with_home(file: &Path) -> PathBuf {
 }
 
 fn library_config(config: &HostConfig, check: &HostKeyCheck) -> client::Config {
-    let (mut exchanges, mut ciphers) = (Preferred::DEFAULT.kex.to_vec(), Preferred::DEFAULT.cipher.to_vec());
+    let mut exchanges = Preferred::DEFAULT.kex.to_vec();
+    let mut ciphers = Preferred::DEFAULT.cipher.to_vec();
     // OpenSSH has these as well, and some servers are limited to them.
     ciphers.push(cipher::AES_128_GCM);
     exchanges.extend([kex::ECDH_SHA2_NISTP256, kex::ECDH_SHA2_NISTP384, kex::ECDH_SHA2_NISTP521]);

@@ -256,7 +256,9 @@ impl HostKeyCheck {
     }
 
     fn differs_from(&self, expected: &PublicKey, key: &PublicKey) -> SshError {
-        let (host, expected, actual) = (&self.host, fingerprint(expected), fingerprint(key));
+        let host = &self.host;
+        let expected = fingerprint(expected);
+        let actual = fingerprint(key);
         SshError::HostKey(format!(
             "{host} has the host key {actual}, but {expected} is required. Either the connection is being intercepted, \
              or the host was reinstalled; in that case, set its new key"
@@ -264,7 +266,10 @@ impl HostKeyCheck {
     }
 
     fn changed(&self, other: &FileKey, key: &PublicKey) -> SshError {
-        let (host, place, actual, name) = (&self.host, other.place(), fingerprint(key), &self.name);
+        let host = &self.host;
+        let place = other.place();
+        let actual = fingerprint(key);
+        let name = &self.name;
         let advice = match &other.file {
             Some(file) => format!("remove the old key with `ssh-keygen -f '{}' -R '{name}'`", file.display()),
             None => "replace the key at its source".to_owned(),
@@ -276,14 +281,17 @@ impl HostKeyCheck {
     }
 
     fn revoked(&self, place: &str, key: &PublicKey) -> SshError {
-        let (host, actual) = (&self.host, fingerprint(key));
+        let host = &self.host;
+        let actual = fingerprint(key);
         SshError::HostKey(format!(
             "the host key {actual} of {host} is revoked in {place}, so it does not identify the host. The host needs a new key"
         ))
     }
 
     fn unknown(&self, key: &PublicKey) -> SshError {
-        let (host, actual, line) = (&self.host, fingerprint(key), line_for(&self.name, key, false));
+        let host = &self.host;
+        let actual = fingerprint(key);
+        let line = line_for(&self.name, key, false);
         let file = match self.files.first().filter(|file| *file != Path::new("/dev/null")) {
             Some(file) => file.display().to_string(),
             None => "a file, and name that as UserKnownHostsFile in the SSH config".to_owned(),

@@ -70,7 +70,9 @@ impl JumpHost {
         if let Some(jump_host) = all.iter().filter_map(Weak::upgrade).find(same) {
             return jump_host;
         }
-        let (address, settings, behind) = (address.clone(), settings.clone(), behind.to_vec());
+        let address = address.clone();
+        let settings = settings.clone();
+        let behind = behind.to_vec();
         let jump_host = Arc::new(Self { runtime, address, settings, behind, session: OnceCell::new() });
         all.push(Arc::downgrade(&jump_host));
         jump_host

@@ -125,8 +125,10 @@ fn lists(names: &str, name: &str) -> bool {
 
 /// Compares with a pattern of `*` and `?`, without regard to case.
 pub(crate) fn matches(pattern: &str, name: &str) -> bool {
-    let (pattern, name) = (pattern.as_bytes(), name.as_bytes());
-    let (mut at, mut from) = (0, 0);
+    let pattern = pattern.as_bytes();
+    let name = name.as_bytes();
+    let mut at = 0;
+    let mut from = 0;
     // After the last `*`: where the pattern continues, and up to where of the name the `*` reaches.
     let mut star: Option<(usize, usize)> = None;
     while from < name.len() {
@@ -142,7 +144,8 @@ pub(crate) fn matches(pattern: &str, name: &str) -> bool {
             // The last `*` takes one more byte. Earlier ones need not change, so this takes pattern × name steps at most.
             _ => match star {
                 Some((next, reach)) => {
-                    (at, from) = (next, reach + 1);
+                    at = next;
+                    from = reach + 1;
                     star = Some((next, from));
                 }
                 None => return false,
@@ -261,7 +264,8 @@ mod tests {
         };
         let mut matched = 0;
         for _ in 0..20_000 {
-            let (pattern, name) = (text(b"ab*?"), text(b"ab"));
+            let pattern = text(b"ab*?");
+            let name = text(b"ab");
             assert_eq!(matches(&pattern, &name), model(pattern.as_bytes(), name.as_bytes()), "{pattern} {name}");
             matched += usize::from(matches(&pattern, &name));
         }

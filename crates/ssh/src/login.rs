@@ -84,7 +84,8 @@ impl Keys {
             true => file.clone(),
             false => beside(file, CERTIFICATE_SUFFIX),
         };
-        let (mut certificates, mut unusable) = (Vec::new(), Vec::new());
+        let mut certificates = Vec::new();
+        let mut unusable = Vec::new();
         for file in config.certificate_files.iter().cloned().chain(key_files.map(of_key)) {
             match CertificateFile::read(&file) {
                 Some(Ok(certificate)) => certificates.push(certificate),
@@ -193,8 +194,11 @@ pub(crate) enum Attempt {
 
 impl<'a, H: Handler> Login<'a, H> {
     pub(crate) fn new(handle: &'a mut Handle<H>, user: &'a str) -> Self {
-        let (tried, unusable, methods) = (Vec::new(), Vec::new(), MethodSet::empty());
-        let (tried_keys, tried_certificates) = (Vec::new(), Vec::new());
+        let tried = Vec::new();
+        let unusable = Vec::new();
+        let methods = MethodSet::empty();
+        let tried_keys = Vec::new();
+        let tried_certificates = Vec::new();
         Self {
             handle,
             user,
@@ -314,8 +318,10 @@ impl<'a, H: Handler> Login<'a, H> {
     /// Tries the certificates in files that belong to one of the agent's keys, then the key as the agent has it.
     async fn try_agent_key(&mut self, mut signer: AgentKey<'_>, keys: &Keys) -> Attempt {
         let identity = signer.identity;
-        let (key, comment) = (identity.public_key().into_owned(), identity.comment());
-        let (fingerprint, hash) = (fingerprint(&key), self.rsa_hash(&key.algorithm()).await);
+        let key = identity.public_key().into_owned();
+        let comment = identity.comment();
+        let fingerprint = fingerprint(&key);
+        let hash = self.rsa_hash(&key.algorithm()).await;
         while let Some(certificate) = self.next_certificate(&key, keys) {
             let result = self.handle.authenticate_certificate_with(self.user, certificate, hash, &mut signer).await;
             let state = self.agent_outcome(result, comment);

@@ -89,7 +89,8 @@ impl ProxyCommand {
             return Ok((command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?, None));
         }
         let (ours, theirs) = StdUnixStream::pair()?;
-        let (ours, theirs) = (asynchronous(ours)?, OwnedFd::from(theirs));
+        let ours = asynchronous(ours)?;
+        let theirs = OwnedFd::from(theirs);
         Ok((command.stdin(theirs.try_clone()?).stdout(theirs).spawn()?, Some(ours)))
     }
 }

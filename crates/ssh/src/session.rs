@@ -210,7 +210,8 @@ impl SshSession {
 
 impl Link {
     async fn open_direct_tcpip(&self, host: &str, port: u16) -> Result<SshStream, SshError> {
-        let (handle, target) = (self.handle.clone(), host.to_owned());
+        let handle = self.handle.clone();
+        let target = host.to_owned();
         let opening = self.open(async move {
             // The host only logs where the connection comes from.
             handle.channel_open_direct_tcpip(target, u32::from(port), "127.0.0.1", 0).await

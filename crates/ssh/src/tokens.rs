@@ -75,7 +75,9 @@ fn split_token(text: &str) -> (&str, &str) {
 /// The arguments of a keyword, up to a comment. Quotes group them, and a backslash escapes quotes, spaces and itself. `None` if a quote
 /// is not closed.
 pub fn words(text: &str) -> Option<Vec<String>> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     let mut rest = text.chars().peekable();
     while let Some(c) = rest.next() {
         match (c, quote) {
@@ -127,7 +129,8 @@ mod tests {
     #[test]
     fn random_value_reaches_the_command_as_text_or_is_refused() {
         let mut random = lockgate_seed::rng(9);
-        let (mut script, mut expected) = (String::new(), String::new());
+        let mut script = String::new();
+        let mut expected = String::new();
         for _ in 0..5_000 {
             let value = random_text(&mut random, 3);
             if let Ok(line) = Tokens::default().with('h', &value).shell_command("printf '%%s|' %h '%h' \"%h\"\n") {

@@ -76,7 +76,9 @@ impl ListEntry {
         state_type: Option<&Type>,
         limit: usize,
     ) -> Result<Vec<ListResourceEvent>, Status> {
-        let (mut events, mut identities, mut diagnostics) = (Vec::new(), HashSet::new(), Diagnostics::new());
+        let mut events = Vec::new();
+        let mut identities = HashSet::new();
+        let mut diagnostics = Diagnostics::new();
         let (ids, diagnostic) = self.handler.list().await.unwrap_or_else(|error| (Vec::new(), Some(error)));
         diagnostics.extend(diagnostic.into());
         for id in &ids {

@@ -184,7 +184,8 @@ impl<R: Resource> DynResource for R {
     }
 
     async fn create(&self, planned: Value, config: Value) -> ResourceOutcome<Value> {
-        let (planned, config) = (R::Model::from_value(planned), R::Model::from_value(config));
+        let planned = R::Model::from_value(planned);
+        let config = R::Model::from_value(config);
         Resource::create(self, planned, config).await.into_untyped()
     }
 

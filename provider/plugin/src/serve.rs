@@ -137,7 +137,8 @@ async fn accept_connections(
                 continue;
             }
         };
-        let (acceptor, connections) = (acceptor.clone(), connections.clone());
+        let acceptor = acceptor.clone();
+        let connections = connections.clone();
         tokio::spawn(async move {
             match tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
                 // The channel is closed when the server has ended.

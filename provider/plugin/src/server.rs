@@ -370,7 +370,10 @@ impl ProviderRpc for GrpcProvider {
         let id = self.provider.moved_id(&source_type_name, &target_type_name, &state);
         let mut response = MoveResourceStateResponse::default();
         match self.import(target_type_name, id).await? {
-            Ok(moved) => (response.state, response.identity) = (moved.state, moved.identity),
+            Ok(moved) => {
+                response.state = moved.state;
+                response.identity = moved.identity;
+            }
             Err(error) => response.diagnostics = error.to_wire(),
         }
         Ok(Response::new(response))
@@ -403,7 +406,8 @@ impl ProviderRpc for GrpcProvider {
 
     async fn list_resource(&self, request: Request<ListResourceRequest>) -> RpcResult<Self::ListResourceStream> {
         let ListResourceRequest { type_name, include_state, limit } = request.into_inner();
-        let (entry, limit) = (self.resource(&type_name)?, usize::try_from(limit).unwrap_or_default());
+        let entry = self.resource(&type_name)?;
+        let limit = usize::try_from(limit).unwrap_or_default();
         let state_type = include_state.then_some(&entry.value_type);
         let events = self.list(&type_name)?.events(&*entry.handler, state_type, limit).await?;
         Ok(Response::new(tokio_stream::iter(events.into_iter().map(Ok).collect::<Vec<_>>())))
@@ -449,7 +453,8 @@ impl ProviderRpc for GrpcProvider {
         let unknown = || Status::invalid_argument(format!("unknown function {name:?}"));
         let FunctionEntry { handler, signature } = self.functions.get(&name).ok_or_else(unknown)?;
         if arguments.len() != signature.parameters.len() {
-            let (wanted, got) = (signature.parameters.len(), arguments.len());
+            let wanted = signature.parameters.len();
+            let got = arguments.len();
             return Err(Status::invalid_argument(format!("{name} takes {wanted} arguments, but got {got}")));
         }
         let arguments = arguments.iter().zip(&signature.parameters).map(|(a, p)| decode(Some(a), &p.kind));

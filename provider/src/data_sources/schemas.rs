@@ -54,7 +54,8 @@ impl Query for SchemaQuery {
     }
 
     async fn read(connection: &ClusterConnection, config: SchemaDataModel) -> Result<Option<SchemaDataModel>> {
-        let (registry, subject) = (connection.admin.schema_registry()?, config.subject.text());
+        let registry = connection.admin.schema_registry()?;
+        let subject = config.subject.text();
         let Some(found) = optional(registry.version(subject, version_number(&config.version)).await)? else {
             return Ok(None);
         };

@@ -238,7 +238,8 @@ impl AclResource {
         let kept = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
         let operations =
             |acl: Option<AclModel>| acl.and_then(|acl| acl.parse().ok()).map_or(BTreeSet::new(), |parsed| parsed.1);
-        let (before, after) = (operations(prior), operations(planned));
+        let before = operations(prior);
+        let after = operations(planned);
         let (held, failures) = self.change_operations(&connection, &scope, &before, &after, &kept).await;
         let state = (!held.is_empty()).then(|| AclModel { operations: operation_names(&held), ..acl });
         ResourceOutcome::new(state, private_state(&connection, private)).with(failures.into_error(&what))

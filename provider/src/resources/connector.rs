@@ -274,7 +274,8 @@ impl Connector {
             // The same apply may create the workers.
             Err(problem) => return Diagnostic::warning("The connector was not validated", problem).into(),
         };
-        let (mut diagnostics, plain) = (Diagnostics::new(), config_entries(&config.config));
+        let mut diagnostics = Diagnostics::new();
+        let plain = config_entries(&config.config);
         for entry in result["configs"].as_array().into_iter().flatten() {
             let key = entry["value"]["name"].as_str().unwrap_or_default();
             for problem in entry["value"]["errors"].as_array().into_iter().flatten().filter_map(Value::as_str) {
@@ -333,9 +334,11 @@ impl Connector {
     }
 
     async fn update(&mut self, prior: &ConnectorModel, config: &ConnectorModel) -> Result<(), String> {
-        let (present, mut wanted) = (self.configs().await?.unwrap_or_default(), self.wanted(config));
+        let present = self.configs().await?.unwrap_or_default();
+        let mut wanted = self.wanted(config);
         // A trace may still be about values that are replaced now.
-        let (known, plain) = (config_entries(&prior.config), config_entries(&config.config));
+        let known = config_entries(&prior.config);
+        let plain = config_entries(&config.config);
         let is_known =
             |key: &String, value| key == "name" || [&known, &plain].iter().any(|it| it.get(key) == Some(value));
         self.secrets
@@ -362,12 +365,15 @@ impl Connector {
 
     /// Waits until the connector and its tasks run or are paused. Returns a warning.
     async fn wait(&self, is_paused: bool) -> Result<Option<Diagnostic>, String> {
-        let (started, wanted) = (Instant::now(), if is_paused { "PAUSED" } else { "RUNNING" });
-        let (mut last, mut since) = (Value::Null, started);
+        let started = Instant::now();
+        let wanted = if is_paused { "PAUSED" } else { "RUNNING" };
+        let mut last = Value::Null;
+        let mut since = started;
         loop {
             let status = self.call("GET", "/status", None).await?.unwrap_or_default();
             if status != last {
-                (last, since) = (status, Instant::now());
+                last = status;
+                since = Instant::now();
             }
             if since.elapsed() >= SETTLE_TIME {
                 if let Some(failed) = instances(&last).find(|instance| instance["state"] == "FAILED") {

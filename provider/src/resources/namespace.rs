@@ -61,8 +61,8 @@ fn set_field(values: &BTreeSet<String>) -> Field<StringSet> {
 
 impl NamespaceModel {
     fn spec(&self) -> Namespace {
-        let (limits, topics) =
-            (self.limits.known().cloned().unwrap_or_default(), self.topics.known().cloned().unwrap_or_default());
+        let limits = self.limits.known().cloned().unwrap_or_default();
+        let topics = self.topics.known().cloned().unwrap_or_default();
         let count = |field: &Field<Number>| field.as_i64().and_then(|number| u64::try_from(number).ok());
         let rule =
             |it: &RuleModel| ConfigRule { min: it.min.as_i64(), max: it.max.as_i64(), one_of: strings(&it.one_of) };
@@ -87,7 +87,8 @@ impl NamespaceModel {
 
     /// Keeps each attribute that means what the cluster has, such as an empty list for none.
     fn refreshed(self, stored: &Namespace) -> Self {
-        let (own, Namespace { limits, topics, .. }) = (self.spec(), stored);
+        let own = self.spec();
+        let Namespace { limits, topics, .. } = stored;
         let count = |limit: Option<u64>| limit.and_then(|limit| i64::try_from(limit).ok()).into();
         let limits_model = LimitsModel {
             partitions: count(limits.partitions),

@@ -220,7 +220,9 @@ async fn an_acl_is_deleted_with_the_last_resource_that_lists_it() {
 
 #[tokio::test]
 async fn an_operation_that_one_resource_gives_up_stays_for_another_one() {
-    let (both, read, describe) = (acl(&["Read", "Describe"]), acl(&["Read"]), acl(&["Describe"]));
+    let both = acl(&["Read", "Describe"]);
+    let read = acl(&["Read"]);
+    let describe = acl(&["Describe"]);
     let shrinks = (Some(both), Some(describe.clone()));
     let unchanged = (Some(read.clone()), Some(read.clone()));
     let all = vec![AclOperation::Read, AclOperation::Describe];

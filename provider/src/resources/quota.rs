@@ -229,8 +229,10 @@ impl QuotaResource {
         };
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(&entity, "")).await;
-        let (old, new) = (prior.clone().unwrap_or_default(), planned.clone().unwrap_or_default());
-        let (before, after) = (old.object_names(), new.object_names());
+        let old = prior.clone().unwrap_or_default();
+        let new = planned.clone().unwrap_or_default();
+        let before = old.object_names();
+        let after = new.object_names();
         let lost = ownership.register_needed(&after);
         let kept = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
         // A rate that another resource needs stays, and is no longer part of this one.

@@ -42,8 +42,8 @@ impl Resource for SchemaResource {
     }
 
     fn validate(&self, config: &SchemaModel) -> Diagnostics {
-        let (types, levels) =
-            (SchemaType::ALL.map(SchemaType::name), CompatibilityLevel::ALL.map(CompatibilityLevel::name));
+        let types = SchemaType::ALL.map(SchemaType::name);
+        let levels = CompatibilityLevel::ALL.map(CompatibilityLevel::name);
         let mut diagnostics = Diagnostics::new();
         for (name, field, allowed) in
             [("type", &config.r#type, &types[..]), ("compatibility", &config.compatibility, &levels)]
@@ -142,7 +142,8 @@ impl Resource for SchemaResource {
     }
 
     async fn delete(&self, prior: SchemaModel, private: PrivateState) -> ResourceOutcome<SchemaModel> {
-        let (name, ownership) = (object_name(&prior), self.session.ownership());
+        let name = object_name(&prior);
+        let ownership = self.session.ownership();
         let what = format!("delete {name}");
         let deletion = async {
             // Checked again: a replacement that the user asks for plans no destroy.
@@ -181,7 +182,8 @@ impl SchemaResource {
         planned: SchemaModel,
         mut private: PrivateState,
     ) -> ResourceOutcome<SchemaModel> {
-        let (name, ownership) = (object_name(&planned), self.session.ownership());
+        let name = object_name(&planned);
+        let ownership = self.session.ownership();
         let what = format!("register the schema of {name}");
         let connection = match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &what, &private).await {
             Ok(connection) => connection,
@@ -204,7 +206,8 @@ async fn store(
     planned: SchemaModel,
     private: &mut PrivateState,
 ) -> Result<SchemaModel, Error> {
-    let (subject, definition) = (planned.subject.text(), planned.definition().filter(|_| planned.version.is_unknown()));
+    let subject = planned.subject.text();
+    let definition = planned.definition().filter(|_| planned.version.is_unknown());
     let present = registry.compatibility(subject).await?;
     if planned.level().or(prior.and_then(SchemaModel::level)).is_some() {
         if present != planned.level() {
@@ -236,7 +239,8 @@ async fn refresh(
     state: &SchemaModel,
     keeps_level: bool,
 ) -> Result<Option<SchemaModel>, Error> {
-    let (registry, subject) = (connection.admin.schema_registry()?, state.subject.text());
+    let registry = connection.admin.schema_registry()?;
+    let subject = state.subject.text();
     for version in [version_number(&state.version), None] {
         if let Some(found) = optional(registry.version(subject, version).await)? {
             let level = if keeps_level { None } else { registry.compatibility(subject).await? };

@@ -49,7 +49,8 @@ fn unless_destroyed(plan: &ResourcePlan<SchemaModel>, error: Diagnostic) -> Opti
 
 /// The refresh has reported if the registry cannot be asked.
 pub(super) async fn check_unchanged(connection: &ClusterConnection, state: &SchemaModel) -> Option<Diagnostic> {
-    let (registry, version) = (connection.admin.schema_registry().ok()?, version_number(&state.version)?);
+    let registry = connection.admin.schema_registry().ok()?;
+    let version = version_number(&state.version)?;
     let detail = registry.older_version_warning(state.subject.text(), version).await.ok()??;
     Some(older_version_warning(state, detail))
 }
@@ -151,7 +152,8 @@ fn older_version_warning(state: &SchemaModel, detail: String) -> Diagnostic {
 
 /// The plan of a new resource does not show that an existing subject gets another level.
 async fn level_warning(connection: &ClusterConnection, planned: &SchemaModel) -> Option<Diagnostic> {
-    let (subject, level) = (planned.subject.known()?, planned.level()?);
+    let subject = planned.subject.known()?;
+    let level = planned.level()?;
     let present = connection.admin.schema_registry().ok()?.compatibility(subject).await.ok()??;
     (present != level).then(|| {
         let detail = format!(

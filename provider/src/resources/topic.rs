@@ -349,8 +349,8 @@ impl TopicResource {
             // The cause of any other error may be gone by the apply, such as a missing ACL.
             _ => {
                 let prior = plan.prior.as_ref().map_or(&Field::Null, |prior| &prior.config);
-                let (resource, changes) =
-                    (ConfigResource::Topic(name.to_owned()), config_changes(prior, &plan.state.config));
+                let resource = ConfigResource::Topic(name.to_owned());
+                let changes = config_changes(prior, &plan.state.config);
                 let is_protected = plan.state.deletion_protection.known() != Some(&false);
                 let loss = match plan.is_create() && !plan.state.adopt_existing.is_true() {
                     true => None,

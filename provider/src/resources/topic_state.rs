@@ -23,7 +23,8 @@ pub(super) fn config_entries(config: &ConfigField) -> BTreeMap<String, String> {
 
 /// The changes from one `config` to another. Keys in neither stay as they are.
 pub(super) fn config_changes(prior: &ConfigField, planned: &ConfigField) -> Vec<(String, ConfigChange)> {
-    let (prior, planned) = (config_entries(prior), config_entries(planned));
+    let prior = config_entries(prior);
+    let planned = config_entries(planned);
     let set = planned.iter().filter(|(key, value)| prior.get(*key) != Some(value));
     let set = set.map(|(key, value)| (key.clone(), ConfigChange::Set(value.clone())));
     let reset = prior.keys().filter(|key| !planned.contains_key(*key));
@@ -53,7 +54,8 @@ pub(super) fn created_state(
 
 /// The warning for a topic whose id has changed.
 pub(super) fn recreation_warning(state: &TopicModel, info: &TopicInfo) -> Option<Diagnostic> {
-    let (known, present) = (state.topic_id.as_str()?, info.id.as_deref()?);
+    let known = state.topic_id.as_str()?;
+    let present = info.id.as_deref()?;
     (known != present).then(|| {
         let detail = format!(
             "Its id changed from {known} to {present}: it was deleted and created again, so its earlier records are \

@@ -129,7 +129,8 @@ impl Resource for UserResource {
         }
         let is_out_of_bounds = |number: &Number| number.as_i64().is_none_or(|n| !ITERATIONS.contains(&n));
         if config.iterations.known().is_some_and(is_out_of_bounds) {
-            let (least, most) = (ITERATIONS.start(), ITERATIONS.end());
+            let least = ITERATIONS.start();
+            let most = ITERATIONS.end();
             let detail = format!("iterations must be a whole number from {least} to {most}.");
             diagnostics.push(invalid_attribute("iterations", detail));
         }
@@ -199,7 +200,8 @@ impl Resource for UserResource {
         if let Some(error) = self.deletion_protection_error(prior).await {
             return error.into();
         }
-        let (ownership, given_up) = (self.session.ownership(), prior.object_names());
+        let ownership = self.session.ownership();
+        let given_up = prior.object_names();
         store_kept_objects(private, &ownership.plan_change(&given_up, &ObjectNames::new()));
         match ownership.planned_password(&given_up) {
             Some(password) => self.takeover_error(prior, password).await.into(),
@@ -266,7 +268,8 @@ impl Resource for UserResource {
         let username = planned.username.text();
         let what = format!("update user {username:?}");
         let credential = |mechanism: &ScramMechanism| object_name(username, Some(*mechanism));
-        let (before, after) = (prior.parsed_mechanisms(), planned.parsed_mechanisms());
+        let before = prior.parsed_mechanisms();
+        let after = planned.parsed_mechanisms();
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(username, None)).await;
         let lost = ownership.register_needed(&planned.object_names());
@@ -652,7 +655,8 @@ mod tests {
         for (password, is_created) in [("two", false), ("one", true)] {
             let cluster = FakeCluster::default();
             let create = async |password| {
-                let (users, config) = (user_resource(&cluster).await, with_password(password, 1));
+                let users = user_resource(&cluster).await;
+                let config = with_password(password, 1);
                 let (plan, _) = plan_user(&users, None, &config).await;
                 users.create(plan.state, config).await
             };

@@ -107,7 +107,8 @@ fn schemas_and_functions_have_all_released_interfaces() {
         attributes(&format!("identity {}", list.type_name()), &list.identity_attributes(), &mut found);
     }
     for function in provider.functions() {
-        let (owner, signature) = (format!("function {}", function.name()), function.signature());
+        let owner = format!("function {}", function.name());
+        let signature = function.signature();
         found.push(format!("{owner} returns {}", signature.returns.to_json()));
         for (index, parameter) in signature.parameters.iter().enumerate() {
             found.push(format!("{owner} requires parameter {index}"));

@@ -24,7 +24,8 @@ fn env(name: &str) -> Result<String> {
 }
 
 async fn connect(bootstrap: &str) -> Result<Kafka> {
-    let (user, password) = (env("LG_USER")?, env("LG_PASSWORD")?);
+    let user = env("LG_USER")?;
+    let password = env("LG_PASSWORD")?;
     let security = match env("LG_MECHANISM")?.as_str() {
         "SCRAM-SHA-512" => AuthConfig::sasl_scram_sha512(user, password),
         _ => AuthConfig::sasl_scram_sha256(user, password),
@@ -114,8 +115,13 @@ impl Member {
             .heartbeat_interval(Duration::from_millis(300))
             .build()
             .await?;
-        let (consumer, values, stop) = (Arc::new(consumer), Arc::new(Mutex::new(Vec::new())), CancellationToken::new());
-        let (own, seen, stopping, topic) = (consumer.clone(), values.clone(), stop.clone(), name.to_owned());
+        let consumer = Arc::new(consumer);
+        let values = Arc::new(Mutex::new(Vec::new()));
+        let stop = CancellationToken::new();
+        let own = consumer.clone();
+        let seen = values.clone();
+        let stopping = stop.clone();
+        let topic = name.to_owned();
         let task = tokio::spawn(async move {
             own.subscribe([topic]).await?;
             while !stopping.is_cancelled() {
@@ -238,7 +244,8 @@ async fn admin() -> Result<()> {
     .await?;
     let configs = admin.describe_configs([ConfigResource::topic(&topic)], Default::default()).await?;
     ensure!(format!("{configs:?}").contains("60000"), "config missing: {configs:?}");
-    let (brokers, wanted) = (admin.describe_cluster(Default::default()).await?.brokers.len(), env("LG_BOOTSTRAP")?);
+    let brokers = admin.describe_cluster(Default::default()).await?.brokers.len();
+    let wanted = env("LG_BOOTSTRAP")?;
     ensure!(brokers == wanted.split(',').count(), "{brokers} brokers instead of {wanted}");
     for (_, deleted) in admin.delete_topics([topic.as_str()], Default::default()).await? {
         deleted?;

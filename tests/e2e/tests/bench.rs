@@ -51,7 +51,8 @@ fn scaled_down_large_batches_are_written_once_and_read_once() -> Result<()> {
     let per_byte = |bytes: u64| bytes as f64 / run.bytes as f64;
     println!("{} bytes; writing:\n{}reading:\n{}", run.bytes, run.writing, run.reading);
     assert_eq!(run.refused_batches, 0);
-    let (written, read) = (per_byte(run.writing.total().written_bytes), per_byte(run.reading.total().read_bytes));
+    let written = per_byte(run.writing.total().written_bytes);
+    let read = per_byte(run.reading.total().read_bytes);
     assert!((1.0..=1.15).contains(&written), "{written} bytes were written for each byte");
     assert!((0.9..=1.2).contains(&read), "{read} bytes were read for each byte");
     assert!(per_byte(run.reading[ObjectKind::Records].read_bytes) > 0.9, "the records are in data objects");

@@ -60,7 +60,9 @@ fn run_scenarios(proxy_port: Option<u16>) -> Result<()> {
         Some(port) => proxy_example("toml")?.replace("ops.example.com", &format!("127.0.0.1:{port}")),
         None => "[console]\ncluster_name = 'production'".to_owned(),
     };
-    let (issuer, sshd, [issuer_port]) = (Issuer::start()?, Sshd::start()?, free_ports());
+    let issuer = Issuer::start()?;
+    let sshd = Sshd::start()?;
+    let [issuer_port] = free_ports();
     let tables = format!(
         "{}\nconsole_client_id = 'console'\nconsole_authorization_url = 'http://localhost:{issuer_port}/authorize'\n\
          console_token_url = 'http://127.0.0.1:{issuer_port}/token'\n[schema_registry]\nenabled = true\nbind = '127.0.0.1:0'",
@@ -73,7 +75,8 @@ fn run_scenarios(proxy_port: Option<u16>) -> Result<()> {
         environment: vec![("LOCKGATE_CLUSTER__ZONE", format!("zone-{index}"))],
         ..Options::default()
     })?;
-    let (first, terraform) = (&cluster.brokers[0], Terraform::new("variable \"password\" {}")?);
+    let first = &cluster.brokers[0];
+    let terraform = Terraform::new("variable \"password\" {}")?;
     let folder = tempfile::tempdir()?;
     let _nginx = proxy_port.map(|port| start_nginx(folder.path(), port, first.http_address())).transpose()?;
     let (origin, root) = match proxy_port {
@@ -121,8 +124,10 @@ fn the_console_can_be_turned_off() -> Result<()> {
 #[test]
 #[ignore = "a measurement, for make bench-console"]
 fn pages_with_ten_thousand_topics_take_about_as_long_as_listing_them() -> Result<()> {
-    let (broker, cookies) = (Broker::start(&Options::default())?, tempfile::NamedTempFile::new()?);
-    let (operator, origin) = (Operator::of(&broker)?, format!("http://{}", broker.http_address()));
+    let broker = Broker::start(&Options::default())?;
+    let cookies = tempfile::NamedTempFile::new()?;
+    let operator = Operator::of(&broker)?;
+    let origin = format!("http://{}", broker.http_address());
     let topic = |number| NewTopic {
         name: format!("topic-{number}"),
         partitions: Some(1),

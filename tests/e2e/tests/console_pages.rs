@@ -93,10 +93,12 @@ fn groups_and_details_show_what_is_left_while_a_broker_hangs() -> Result<()> {
     let cluster = Cluster::start(3, &Options::default())?;
     cluster.settled()?;
     let controller = cluster.controller()?;
-    let (healthy, lost) = (&cluster.brokers[controller], &cluster.brokers[(controller + 1) % 3]);
+    let healthy = &cluster.brokers[controller];
+    let lost = &cluster.brokers[(controller + 1) % 3];
     Operator::of(healthy)?.topic("orders", 12, &[])?;
     for number in 0..12 {
-        let (group, offsets) = (format!("billing-{number}"), json!([["orders", number, 0]]).to_string());
+        let group = format!("billing-{number}");
+        let offsets = json!([["orders", number, 0]]).to_string();
         let form =
             json!({"kind": "reset-offsets", "group": group, "topic": "orders", "to": "latest", "offsets": offsets});
         let reset = || page(healthy, true, "change", form.clone()).ok().filter(|response| response.contains("done=1"));
@@ -109,7 +111,8 @@ fn groups_and_details_show_what_is_left_while_a_broker_hangs() -> Result<()> {
         let details = page(healthy, false, "topic", json!({"topic": "orders"}));
         (groups.join().expect("no panic"), details)
     });
-    let (groups, details) = (groups?, details?);
+    let groups = groups?;
+    let details = details?;
     // On a slow machine the others may have taken over already.
     let shown = groups.matches("group=billing-").count();
     ensure!(shown == 12 || shown > 0 && groups.contains("Groups of broker"), "{groups}");

@@ -37,7 +37,8 @@ fn assert_ended(response: &Value, reason: &str) {
 #[test]
 fn sessions_end_with_their_password() -> Result<()> {
     let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
-    let (operator, link) = (Operator::of(&broker)?, json!("LoginLink"));
+    let operator = Operator::of(&broker)?;
+    let link = json!("LoginLink");
     let login = |password: &str| Login { user: "alice".to_owned(), password: password.to_owned() };
     operator.user("alice", "old")?;
     let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &login("old"))?;
@@ -81,7 +82,8 @@ fn certificate_client(
     address: SocketAddr,
     issuer: &rcgen::Issuer<'_, rcgen::KeyPair>,
 ) -> Result<Settings> {
-    let (mut params, key) = (rcgen::CertificateParams::default(), rcgen::KeyPair::generate()?);
+    let mut params = rcgen::CertificateParams::default();
+    let key = rcgen::KeyPair::generate()?;
     params.distinguished_name.push(rcgen::DnType::CommonName, "app");
     params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs((now() + LIFETIME).try_into()?);
     let tls = TlsSettings {
@@ -95,8 +97,11 @@ fn certificate_client(
 
 #[test]
 fn sessions_end_with_their_token_or_certificate() -> Result<()> {
-    let (issuer, ca_file, [port]) = (Issuer::start()?, tempfile::NamedTempFile::new()?, free_ports());
-    let (mut ca, ca_key) = (rcgen::CertificateParams::default(), rcgen::KeyPair::generate()?);
+    let issuer = Issuer::start()?;
+    let ca_file = tempfile::NamedTempFile::new()?;
+    let [port] = free_ports();
+    let mut ca = rcgen::CertificateParams::default();
+    let ca_key = rcgen::KeyPair::generate()?;
     ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     std::fs::write(&ca_file, ca.self_signed(&ca_key)?.pem())?;
     let address = SocketAddr::from(([127, 0, 0, 1], port));
@@ -111,7 +116,8 @@ fn sessions_end_with_their_token_or_certificate() -> Result<()> {
         ..Options::default()
     })?;
     // The password of a user with the same name must not extend the sessions.
-    let (operator, link) = (Operator::of(&broker)?, json!("LoginLink"));
+    let operator = Operator::of(&broker)?;
+    let link = json!("LoginLink");
     operator.user("app", "secret")?;
 
     let mut connection = token_connection(&broker, &issuer.sign(&issuer.claims(LIFETIME))?)?;
@@ -127,7 +133,8 @@ fn sessions_end_with_their_token_or_certificate() -> Result<()> {
 
 #[test]
 fn single_sign_on_lasts_until_the_issuer_refuses_the_refresh_token() -> Result<()> {
-    let (issuer, endpoint) = (Issuer::start()?, TcpListener::bind("127.0.0.1:0")?);
+    let issuer = Issuer::start()?;
+    let endpoint = TcpListener::bind("127.0.0.1:0")?;
     let tables = format!(
         "{}\nconsole_client_id = 'console'\nconsole_authorization_url = 'http://localhost/authorize'\n\
          console_token_url = 'http://{}/token'",
@@ -136,7 +143,8 @@ fn single_sign_on_lasts_until_the_issuer_refuses_the_refresh_token() -> Result<(
     );
     let listener = vec!["mechanisms = ['SCRAM-SHA-512', 'OAUTHBEARER']".to_owned()];
     let broker = Broker::start(&Options { listener, tables: vec![tables], ..Options::default() })?;
-    let (timeout, token) = (Duration::from_secs(150), issuer.sign(&issuer.claims(3_600))?);
+    let timeout = Duration::from_secs(150);
+    let token = issuer.sign(&issuer.claims(3_600))?;
     until(timeout, "the keys are read", || token_connection(&broker, &token).ok())?;
     let answers = [
         ("code=granted", "200 OK", "refresh-one"),
@@ -158,7 +166,8 @@ fn single_sign_on_lasts_until_the_issuer_refuses_the_refresh_token() -> Result<(
         Ok(())
     });
 
-    let (origin, cookies) = (format!("http://{}", broker.http_address()), tempfile::NamedTempFile::new()?);
+    let origin = format!("http://{}", broker.http_address());
+    let cookies = tempfile::NamedTempFile::new()?;
     let post = |path: &str, form: &str| {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--include", "--data", form, "--header", &format!("Origin: {origin}")]);
@@ -169,7 +178,8 @@ fn single_sign_on_lasts_until_the_issuer_refuses_the_refresh_token() -> Result<(
     let state = start.split("state=").nth(1).and_then(|rest| rest.split('&').next()).context("no state")?;
     let login = post("oauth", &format!("code=granted&state={state}"))?;
     let path = login.lines().find_map(|line| line.strip_prefix("location: ")).with_context(|| login.clone())?;
-    let (session, mut statuses) = (LinkSession { url: format!("{origin}{path}"), cookies }, Vec::new());
+    let session = LinkSession { url: format!("{origin}{path}"), cookies };
+    let mut statuses = Vec::new();
     until(timeout, "the session ends", || {
         let status = session.status().ok()?;
         statuses.push(status.clone());
@@ -222,7 +232,8 @@ fn only_trusted_proxies_name_the_address_and_none_names_a_user() -> Result<()> {
 fn a_link_works_once_at_any_broker_behind_a_proxy() -> Result<()> {
     let tables = vec!["[console]\npublic_url = 'https://ops.example/kafka'".to_owned()];
     let mut cluster = Cluster::start(2, &Options { tables, ..Options::default() })?;
-    let (maker, other) = (&cluster.brokers[1], &cluster.brokers[0]);
+    let maker = &cluster.brokers[1];
+    let other = &cluster.brokers[0];
     let operator = Operator::of(other)?;
     let link_of = |password: &str| {
         operator.user("alice", password)?;
@@ -256,7 +267,8 @@ fn a_link_works_once_at_any_broker_behind_a_proxy() -> Result<()> {
     let follow = |address, form: &str| send(address, "link", ["--data", form]);
 
     let mut new_link = link_of("old")?;
-    let (used, unused) = (new_link()?, new_link()?);
+    let used = new_link()?;
+    let unused = new_link()?;
     let login = follow(at_other, &used)?;
     let cookie = login.lines().find_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next());
     let cookie = cookie.with_context(|| login.clone())?;

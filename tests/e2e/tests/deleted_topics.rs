@@ -52,7 +52,8 @@ fn write(brokers: &[Broker], topic: &str, batch: &Batch) -> Result<()> {
 
 /// Waits until `read_committed` returns these values. A repeated write may have stored one twice.
 fn has_values(broker: &Broker, topic: &str, expected: &[&str]) -> Result<()> {
-    let (kcat, mut values) = (Kcat::plain(broker.plaintext_address()), Vec::new());
+    let kcat = Kcat::plain(broker.plaintext_address());
+    let mut values = Vec::new();
     let read = until(TIMEOUT, "the committed records are read", || {
         values = kcat.read(topic).ok()?.iter().map(|record| record.value().to_owned()).collect();
         values.dedup();
@@ -200,8 +201,10 @@ fn retention_grace_period_and_a_full_disk_remove_the_data() -> Result<()> {
         Ok(id)
     };
     let forever = [("retention.ms", "-1")];
-    let (aging, kept) = (create(&broker, "aging", &[])?, create(&broker, "kept", &forever)?);
-    let (expiring, live) = (create(&broker, "expiring", &forever)?, create(&broker, "live", &forever)?);
+    let aging = create(&broker, "aging", &[])?;
+    let kept = create(&broker, "kept", &forever)?;
+    let expiring = create(&broker, "expiring", &forever)?;
+    let live = create(&broker, "live", &forever)?;
     run(&broker, "lockgate topic delete aging kept")?;
     let batches = |broker: &Broker, id| stored_batches(broker.data(), id, 0).ok().map(|batches| batches.len());
     let is_gone = |broker: &Broker, id| segment_files(broker.data(), id, 0).is_err().then_some(());

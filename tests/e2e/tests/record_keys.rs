@@ -49,7 +49,8 @@ impl Site {
     }
 
     fn page(&self, is_post: bool, path: &str, fields: Value) -> Result<Value> {
-        let (tls, login) = (tls_config(&self.broker.ca_path())?, admin_login(&self.broker)?);
+        let tls = tls_config(&self.broker.ca_path())?;
+        let login = admin_login(&self.broker)?;
         let request = json!({"Page": {"is_post": is_post, "path": path, "fields": fields}});
         Ok(ask(&mut Connection::login(self.broker.address(), tls, &login)?, &request)?["Ok"].take())
     }

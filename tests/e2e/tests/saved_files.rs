@@ -92,7 +92,9 @@ fn run_commands(broker: &Broker, folder: &Path, form: &str) -> Result<()> {
 
 /// Reads the cluster through a provider with files, and through one with a cluster URL.
 fn providers(broker: &Broker, folder: &Path, form: &str) -> Result<String> {
-    let (folder, servers, password) = (folder.display(), broker.bootstrap(), admin_login(broker)?.password);
+    let folder = folder.display();
+    let servers = broker.bootstrap();
+    let password = admin_login(broker)?.password;
     Ok(format!(
         r#"
 provider "lockgate" {{
@@ -116,7 +118,8 @@ data "lockgate_cluster" "url-{form}" {{ provider = lockgate.url-{form} }}
 #[test]
 fn files_are_read_in_every_encoding_and_with_any_line_ends() -> Result<()> {
     let tables = vec!["[schema_registry]\nenabled = true\nbind = '127.0.0.1:0'".to_owned()];
-    let (broker, root) = (Broker::start(&Options { tables, ..Options::default() })?, tempfile::tempdir()?);
+    let broker = Broker::start(&Options { tables, ..Options::default() })?;
+    let root = tempfile::tempdir()?;
     save_files(&broker, root.path())?;
     let mut config = String::new();
     for (form, _) in forms("") {

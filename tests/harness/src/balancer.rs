@@ -23,7 +23,8 @@ impl Balancer {
         let address = SocketAddr::from((host, port));
         let listener = TcpListener::bind(address)?;
         let ended = Arc::new(AtomicBool::new(false));
-        let (over, machines) = (ended.clone(), machines.to_vec());
+        let over = ended.clone();
+        let machines = machines.to_vec();
         thread::spawn(move || {
             for (turn, client) in listener.incoming().flatten().enumerate() {
                 if over.load(Ordering::Relaxed) {

@@ -384,7 +384,8 @@ pub fn usage_of(pid: u32) -> Result<Usage> {
 /// Processor time of all threads that a process has had. `/proc` counts in ticks of 10 ms, which is too coarse for a
 /// small test.
 fn cpu_seconds(pid: u32) -> Result<f64> {
-    let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
+    let mut clock = 0;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: each call writes only into the one place that it is given.
     let failures =
         unsafe { [libc::clock_getcpuclockid(pid as i32, &mut clock), libc::clock_gettime(clock, &mut time)] };

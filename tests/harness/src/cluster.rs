@@ -99,12 +99,15 @@ impl Cluster {
     }
 
     fn on_bucket(bucket: Bucket) -> Result<Self> {
-        let (store, network) = (Some(bucket), Some(PeerNetwork::new()?));
+        let store = Some(bucket);
+        let network = Some(PeerNetwork::new()?);
         Ok(Self { network, store, folder: Some(folder()?), ..Self::empty() })
     }
 
     fn empty() -> Self {
-        let (brokers, proxies, latency) = (Vec::new(), Vec::new(), Duration::ZERO);
+        let brokers = Vec::new();
+        let proxies = Vec::new();
+        let latency = Duration::ZERO;
         Self { brokers, proxies, latency, network: None, store: None, folder: None }
     }
 
@@ -210,7 +213,8 @@ impl Cluster {
 
     /// The same while only `count` brokers run. `through`: the number of one of them.
     pub fn settled_with(&self, through: usize, count: usize) -> Result<()> {
-        let (through, count) = (&self.brokers[through], count.to_string());
+        let through = &self.brokers[through];
+        let count = count.to_string();
         let admin = admin_login(through)?;
         let output = Command::new(binary("lockgate")?)
             .args(["--bootstrap-servers", &through.bootstrap(), "cluster", "status"])
@@ -240,10 +244,12 @@ impl Cluster {
 
     /// All batches of a partition, read from its leader. Some brokers may have ended.
     pub fn batches(&self, topic: &str, partition: i32) -> Result<Vec<StoredBatch>> {
-        let (login, tls) = (admin_login(&self.brokers[0])?, tls_config(&self.brokers[0].ca_path())?);
+        let login = admin_login(&self.brokers[0])?;
+        let tls = tls_config(&self.brokers[0].ca_path())?;
         for broker in &self.brokers {
             let Ok(mut connection) = Connection::login(broker.address(), tls.clone(), &login) else { continue };
-            let (mut found, mut next) = (Vec::new(), 0);
+            let mut found = Vec::new();
+            let mut next = 0;
             loop {
                 let fetched = fetch(&mut connection, topic, partition, next, 0)?;
                 if fetched.code == ResponseError::NotLeaderOrFollower.code() {

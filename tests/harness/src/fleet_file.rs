@@ -81,7 +81,8 @@ impl FleetFile {
     pub fn done(&self, args: &[&str]) -> Result<String> {
         let began = Instant::now();
         let Output { status, stdout, stderr } = self.command(args).output()?;
-        let (printed, error_output) = (String::from_utf8(stdout)?, String::from_utf8_lossy(&stderr));
+        let printed = String::from_utf8(stdout)?;
+        let error_output = String::from_utf8_lossy(&stderr);
         ensure!(status.success(), "fleet {args:?}: {status}\n{printed}{error_output}");
         ensure!(!printed.contains(SECRET) && !error_output.contains(SECRET), "fleet {args:?} prints a secret");
         println!("fleet {args:?}: {:.1?}", began.elapsed());

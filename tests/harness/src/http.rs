@@ -22,7 +22,8 @@ impl Request {
         let mut line = String::new();
         reader.read_line(&mut line)?;
         let mut words = line.split(' ').map(str::to_owned);
-        let (method, path) = (words.next().context("no method")?, words.next().context("no path")?);
+        let method = words.next().context("no method")?;
+        let path = words.next().context("no path")?;
         let mut headers = Vec::new();
         loop {
             line.clear();

@@ -60,7 +60,8 @@ impl Kcat {
     /// Writes lines of `key:value` to a partition, in batches of one codec.
     pub fn produce(&self, topic: &str, partition: i32, codec: &str, lines: &str) -> Result<()> {
         let partition = partition.to_string();
-        let (partition, header) = (partition.to_string(), format!("codec={codec}"));
+        let partition = partition.to_string();
+        let header = format!("codec={codec}");
         let record = ["-K", ":", "-H", &header, "-H", "empty="];
         self.run(&[&["-P", "-t", topic, "-p", &partition, "-z", codec], &record[..]].concat(), lines)?;
         Ok(())

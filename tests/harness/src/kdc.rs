@@ -47,7 +47,8 @@ impl Kdc {
     pub fn of_realm(realm: &str) -> Result<Self> {
         crate::program::needs("kerberos");
         let mut kdc = Self::configured(realm)?;
-        let (folder, port) = (kdc.folder.path().display(), kdc.port);
+        let folder = kdc.folder.path().display();
+        let port = kdc.port;
         let profile = format!(
             "[realms]\n{realm} = {{\ndatabase_name = {folder}/principals\nkey_stash_file = {folder}/stash\n\
              kdc_listen = 127.0.0.1:{port}\nkdc_tcp_listen = 127.0.0.1:{port}\n}}\n[logging]\nkdc = STDERR\n"

@@ -86,7 +86,8 @@ impl Lab {
     }
 
     fn make(&self, name: &'static str, address: Ipv4Addr, root_size: Option<&str>) -> Result<Machine> {
-        let (folder, key) = (self.folder.path().join(name), self.key());
+        let folder = self.folder.path().join(name);
+        let key = self.key();
         std::fs::create_dir(&folder)?;
         std::fs::copy(key.with_extension("pub"), folder.join("authorized_keys"))?;
         // The kernel may still be removing an interface with the same name.

@@ -73,8 +73,8 @@ async fn accept(listener: TcpListener, listens: SocketAddr, to: usize, shared: A
             let Some(from) = shared.connecting_broker(address.port(), port) else { return };
             let Ok(server) = TcpStream::connect(listens).await else { return };
             let _ = (client.set_nodelay(true), server.set_nodelay(true));
-            let ((client_reads, client_writes), (server_reads, server_writes)) =
-                (client.into_split(), server.into_split());
+            let (client_reads, client_writes) = client.into_split();
+            let (server_reads, server_writes) = server.into_split();
             // When either side closes, both are closed as soon as the link allows.
             tokio::select! {
                 () = pump(client_reads, server_writes, (from, to), &shared) => {}
@@ -136,7 +136,8 @@ fn inode_of(client: u16, server: u16) -> Option<u32> {
         &[0xff; 8],
     ];
     let kernel = socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, Some(netlink::SOCK_DIAG));
-    let (kernel, mut response) = (kernel.expect("the kernel has sock_diag"), [0; 512]);
+    let kernel = kernel.expect("the kernel has sock_diag");
+    let mut response = [0; 512];
     rustix::io::write(&kernel, &request.concat()).and_then(|_| rustix::io::read(&kernel, &mut response)).ok()?;
     // inet_diag_msg follows the header, with the state at byte 1 and the inode at byte 68.
     let (header, message) = response.split_at(16);

@@ -108,7 +108,8 @@ fn take_record(rest: &mut Bytes, batch: &StoredBatch) -> Option<(i64, Record)> {
     _ = body.split_to(1);
     let timestamp = batch.base_timestamp + take_varint(&mut body)?;
     let offset = batch.base_offset + take_varint(&mut body)?;
-    let (key, value) = (take_bytes(&mut body)?, take_bytes(&mut body)?);
+    let key = take_bytes(&mut body)?;
+    let value = take_bytes(&mut body)?;
     let mut headers = Vec::new();
     for _ in 0..take_varint(&mut body)? {
         headers.push((take_bytes(&mut body)??, take_bytes(&mut body)?));

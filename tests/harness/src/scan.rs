@@ -38,8 +38,11 @@ pub struct Scan {
 pub fn scan(connection: &mut Connection, topic: &str, committed: bool) -> Result<Option<Scan>, ProduceError> {
     let began = Instant::now();
     let log_start = log_start(connection, topic).map_err(|_| ProduceError::Broken)?;
-    let (mut next, mut end, mut bytes) = (log_start, None, 0);
-    let (mut records, mut aborting) = (Vec::new(), HashSet::new());
+    let mut next = log_start;
+    let mut end = None;
+    let mut bytes = 0;
+    let mut records = Vec::new();
+    let mut aborting = HashSet::new();
     let mut moved = Instant::now();
     while end.is_none_or(|end| next < end) {
         let mut request = fetch_request(topic, 0, next, 0, FETCH_BYTES);
@@ -53,7 +56,8 @@ pub fn scan(connection: &mut Connection, topic: &str, committed: bool) -> Result
         let (behind, size) = take(fetched, next, &mut records, &mut aborting)?;
         bytes += size;
         if behind > next {
-            (next, moved) = (behind, Instant::now());
+            next = behind;
+            moved = Instant::now();
         } else if next < reached && moved.elapsed() > TIMEOUT {
             return Err(ProduceError::Wrong(format!("a reader is stuck at {next}, below {reached}")));
         } else {

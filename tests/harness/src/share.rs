@@ -181,7 +181,8 @@ pub fn deliveries(response: &ShareFetchResponse) -> Vec<Delivery> {
     let mut deliveries = Vec::new();
     for data in partitions_of(response) {
         for range in &data.acquired_records {
-            let (partition, count) = (data.partition_index, range.delivery_count);
+            let partition = data.partition_index;
+            let count = range.delivery_count;
             let offsets = range.first_offset..=range.last_offset;
             deliveries.extend(offsets.map(|offset| Delivery { partition, offset, count }));
         }

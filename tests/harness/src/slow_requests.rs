@@ -56,9 +56,13 @@ impl ClaimLoad {
     pub fn begin(doors: &[(ConnectionKind, usize)]) -> Result<Self> {
         let limits = getrlimit(Resource::Nofile);
         setrlimit(Resource::Nofile, Rlimit { current: limits.maximum, maximum: limits.maximum })?;
-        let (stop, claims) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let claims = Arc::new(AtomicU64::new(0));
         let attack = |(door, count): &(ConnectionKind, usize)| {
-            let (door, count, stop, claims) = (door.clone(), *count, stop.clone(), claims.clone());
+            let door = door.clone();
+            let count = *count;
+            let stop = stop.clone();
+            let claims = claims.clone();
             let (ready, first) = std::sync::mpsc::channel();
             let thread = thread::spawn(move || {
                 let mut connections: Vec<_> = (0..count).map(|_| claim(&door, &claims)).collect();
@@ -138,9 +142,12 @@ pub struct NormalClient {
 impl NormalClient {
     /// On partition 0 of a topic.
     pub fn begin(door: &ConnectionKind, topic: &'static str) -> Result<Self> {
-        let (stop, counted) = (Arc::new(AtomicBool::new(false)), Arc::new(ClaimCounters::default()));
-        let (mut producer, mut consumer) = (door.open()?, door.open()?);
-        let (stopping, count) = (stop.clone(), counted.clone());
+        let stop = Arc::new(AtomicBool::new(false));
+        let counted = Arc::new(ClaimCounters::default());
+        let mut producer = door.open()?;
+        let mut consumer = door.open()?;
+        let stopping = stop.clone();
+        let count = counted.clone();
         let writes = thread::spawn(move || {
             let value = Bytes::from(vec![7; BATCH]);
             while !stopping.load(Ordering::Relaxed) {
@@ -150,7 +157,8 @@ impl NormalClient {
             }
             Ok(())
         });
-        let (stopping, count) = (stop.clone(), counted.clone());
+        let stopping = stop.clone();
+        let count = counted.clone();
         let reads = thread::spawn(move || {
             let mut next = 0;
             while !stopping.load(Ordering::Relaxed) {
@@ -168,9 +176,11 @@ impl NormalClient {
     pub fn measure(&mut self, time: Duration) -> Result<Measure> {
         let take = || self.counted.acknowledged.lock().map(|mut all| std::mem::take(&mut *all));
         take().map_err(|_| anyhow!("a client panicked"))?;
-        let (before, began) = (self.counted.read.load(Ordering::Relaxed), Instant::now());
+        let before = self.counted.read.load(Ordering::Relaxed);
+        let began = Instant::now();
         thread::sleep(time);
-        let (read, took) = (self.counted.read.load(Ordering::Relaxed) - before, began.elapsed());
+        let read = self.counted.read.load(Ordering::Relaxed) - before;
+        let took = began.elapsed();
         let mut acknowledged = take().map_err(|_| anyhow!("a client panicked"))?;
         self.join_failed()?;
         acknowledged.sort();

@@ -75,7 +75,8 @@ impl Sshd {
             fs::create_dir_all("/run/sshd")?;
         }
         stdout_of(Command::new(SSHD).args(["-t", "-f"]).arg(sshd.file("sshd_config")))?;
-        let (shared, folder) = (sshd.shared.clone(), sshd.folder.path().to_owned());
+        let shared = sshd.shared.clone();
+        let folder = sshd.folder.path().to_owned();
         thread::spawn(move || accept(&listener, &folder, &shared));
         Ok(sshd)
     }

@@ -206,7 +206,8 @@ impl Shared {
         if faults.overwrites {
             parts.headers.remove(IF_NONE_MATCH);
         }
-        let (method, sent) = (parts.method.to_string(), body.len() as u64);
+        let method = parts.method.to_string();
+        let sent = body.len() as u64;
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
         parts.uri = format!("http://{}{path}", self.store).parse().map_err(|_| LostRequest)?;
         let answer = self.client.request(Request::from_parts(parts, Full::new(body))).await.map_err(|_| LostRequest)?;

@@ -81,7 +81,8 @@ pub fn counting(topic: &str) -> Topology {
 
 /// A heartbeat that says nothing new.
 pub fn beat(group: &str, member: &str, member_epoch: i32) -> StreamsGroupHeartbeatRequest {
-    let (group_id, member_id) = (lockgate_messages::GroupId(group.to_owned().into()), member.to_owned().into());
+    let group_id = lockgate_messages::GroupId(group.to_owned().into());
+    let member_id = member.to_owned().into();
     StreamsGroupHeartbeatRequest { group_id, member_id, member_epoch, ..Default::default() }
 }
 
@@ -100,7 +101,8 @@ pub fn join(group: &str, member: &str, topology: Topology) -> StreamsGroupHeartb
 
 /// Of `Numbering`: each key's records have the numbers 1, 2, 3 …, and each record of the input has one of them.
 pub fn check_numbers(input: &[KcatRecord], output: &[KcatRecord]) -> Result<()> {
-    let (mut counts, mut numbered) = (BTreeMap::<_, usize>::new(), Vec::new());
+    let mut counts = BTreeMap::<_, usize>::new();
+    let mut numbered = Vec::new();
     for record in output {
         let (number, value) = record.value().split_once(' ').context("a record without a number")?;
         let count = counts.entry(&record.key).or_default();

@@ -50,7 +50,9 @@ impl Transaction {
 
     /// The same in another topic.
     pub fn write(&mut self, topic: &str, count: usize) -> Result<()> {
-        let (connection, id, producer) = (&mut self.connection, self.id.as_str(), self.producer);
+        let connection = &mut self.connection;
+        let id = self.id.as_str();
+        let producer = self.producer;
         retry("AddPartitionsToTxn", || Ok((add_to_transaction(connection, id, producer, topic)?, ())))?;
 
         let record = |index| Record {

@@ -111,7 +111,8 @@ impl NestedVolumes {
     pub fn cut_power(&mut self, broker: &mut Broker, frozen: FrozenVolume) -> Result<()> {
         self.cuts += 1;
         let left = self.folder.path().join(format!("left-{}.img", self.cuts));
-        let (from, to) = (self.inner.image().to_owned(), left.clone());
+        let from = self.inner.image().to_owned();
+        let to = left.clone();
         run("cp", &["--sparse=always", path(&from)?, path(&to)?])?;
         let mut process = broker.kill_later()?;
         // The process may be blocked in a flush, which completes only now.

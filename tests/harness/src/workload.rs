@@ -107,7 +107,9 @@ impl Load {
             .collect();
         let mut others = Vec::new();
         for job in [consume as fn(&Target, &AtomicBool, &Mutex<WorkloadHistory>), commit_on] {
-            let (target, running, history) = (target.clone(), running.clone(), history.clone());
+            let target = target.clone();
+            let running = running.clone();
+            let history = history.clone();
             others.push(thread::spawn(move || job(&target, &running, &history)));
         }
         Self { running, draining, history, producers, others }

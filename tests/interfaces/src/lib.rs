@@ -13,7 +13,8 @@ const EXCLUDES: &str = " excludes ";
 /// With `LOCKGATE_WRITE_INTERFACES` set, new entries are written to the list; none is ever removed.
 #[track_caller]
 pub fn check(name: &str, found: impl IntoIterator<Item = String>) {
-    let (path, listed) = (path(name), listed(name));
+    let path = path(name);
+    let listed = listed(name);
     let found: BTreeSet<String> = found.into_iter().collect();
     assert!(!found.is_empty(), "{name}: nothing was found to compare");
     let problems = problems(&listed, &found);
@@ -41,7 +42,8 @@ fn problems(listed: &BTreeSet<String>, found: &BTreeSet<String>) -> Vec<String> 
     let gone = listed.difference(found).filter(|entry| !is_condition(entry));
     let gone = gone.map(|entry| format!("gone or changed: {entry}"));
     let narrowed = found.difference(listed).filter(|entry| {
-        let (required, excluded) = (entry.split_once(REQUIRES), entry.split_once(EXCLUDES));
+        let required = entry.split_once(REQUIRES);
+        let excluded = entry.split_once(EXCLUDES);
         let sibling = |option: &str, name| option.rsplit_once(' ').map(|(command, _)| format!("{command} {name}"));
         required.is_some_and(|(owner, _)| listed.contains(owner))
             || excluded.is_some_and(|(one, other)| {

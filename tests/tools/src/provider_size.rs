@@ -60,7 +60,8 @@ pub fn measure(objects: usize, parallelism: usize) -> Result<Vec<Phase>> {
         let parallelism = format!("-parallelism={parallelism}");
         let args: Vec<_> = args.iter().copied().chain([parallelism.as_str()]).collect();
         let (floor_seconds, _) = timed(&floor, &args)?;
-        let (before, cpu) = (requests(&broker)?, broker.usage()?.cpu_seconds);
+        let before = requests(&broker)?;
+        let cpu = broker.usage()?.cpu_seconds;
         let (seconds, resident_bytes) = timed(&ours, &args)?;
         let requests = requests(&broker)?.into_iter().map(|(api, count)| {
             let new = count - before.get(&api).copied().unwrap_or(0);
@@ -164,9 +165,12 @@ resource "lockgate_acl" "acl" {{
 
 /// Seconds of a command, and the most that its provider had resident.
 fn timed(terraform: &Terraform, args: &[&str]) -> Result<(f64, u64)> {
-    let (done, peak) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let done = Arc::new(AtomicBool::new(false));
+    let peak = Arc::new(AtomicU64::new(0));
     let watcher = std::thread::spawn({
-        let (done, peak, provider) = (done.clone(), peak.clone(), terraform.provider());
+        let done = done.clone();
+        let peak = peak.clone();
+        let provider = terraform.provider();
         move || {
             while !done.load(Ordering::Relaxed) {
                 peak.fetch_max(resident(&provider), Ordering::Relaxed);

@@ -55,7 +55,8 @@ pub fn run(duration: Duration) -> Result<()> {
     let folder = workspace().join("target/soak");
     fs::create_dir_all(&folder)?;
     let store = MeteredStore::start(Delays::S3, DataObjects::Keep)?;
-    let (issuer, kdc) = (Issuer::start()?, Kdc::start()?);
+    let issuer = Issuer::start()?;
+    let kdc = Kdc::start()?;
     issuer.set_lifetime(TOKEN_LIFETIME_SECONDS);
     kdc.add_principal(APPLICATION)?;
     let mut cluster = Cluster::of_store_at(store.address(), 3, |_| options(&issuer, &kdc))?;
@@ -63,7 +64,8 @@ pub fn run(duration: Duration) -> Result<()> {
     let source = Broker::start(&Options { plaintext: true, ..Options::default() })?;
     prepare(&cluster, &source)?;
     let login = admin_login(&cluster.brokers[0])?;
-    let (state, java_log) = (tempfile::tempdir()?, folder.join("streams.log"));
+    let state = tempfile::tempdir()?;
+    let java_log = folder.join("streams.log");
     File::create(&java_log)?;
     let streams =
         Streams { bootstrap: cluster.bootstrap(), login: Some((cluster.brokers[0].ca_path(), login.clone())) };
@@ -81,7 +83,9 @@ pub fn run(duration: Duration) -> Result<()> {
     let groups = partitions.map(|partition| vec![partition]).collect();
     let mover = Mover::start(&cluster, MoverSettings { groups, interval: duration / SAMPLES })?;
 
-    let (began, mut samples, mut table) = (Instant::now(), Vec::new(), File::create(folder.join("samples.tsv"))?);
+    let began = Instant::now();
+    let mut samples = Vec::new();
+    let mut table = File::create(folder.join("samples.tsv"))?;
     writeln!(table, "{}", MEASURES.join("\t"))?;
     let mut last = (began, requests(&store));
     for number in 1..=SAMPLES {
@@ -139,7 +143,8 @@ fn options(issuer: &Issuer, kdc: &Kdc) -> Options {
 }
 
 fn prepare(cluster: &Cluster, source: &Broker) -> Result<()> {
-    let (broker, schema) = (&cluster.brokers[0], tempfile::NamedTempFile::with_suffix(".avsc")?);
+    let broker = &cluster.brokers[0];
+    let schema = tempfile::NamedTempFile::with_suffix(".avsc")?;
     lockgate(broker, "namespace create soak. --owner User:soak --limit partitions=500")?;
     lockgate(broker, "quota set --default-user producer_byte_rate=104857600")?;
     let operator = Operator::of(broker)?;
@@ -174,7 +179,8 @@ fn log_in(broker: &Broker, kdc: &Kdc) -> Result<()> {
     kdc.login(APPLICATION)?;
     let mut kcat = Kcat::configured(config.path()).command(&["-m", "60", "-L"]);
     ensure!(stdout_of(kcat.envs(kdc.environment(APPLICATION)))?.contains("soak.journal"), "kcat sees no topics");
-    let (tls, login) = (tls_config(&broker.ca_path())?, admin_login(broker)?);
+    let tls = tls_config(&broker.ca_path())?;
+    let login = admin_login(broker)?;
     let open = || {
         let mut connection = Connection::login(broker.address(), tls.clone(), &login)?;
         LinkSession::open(&ask(&mut connection, &"LoginLink".into())?).map(drop)

@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn requests_need_their_operation_on_the_group_and_lose_denied_topics() {
-        let (access, refused) = (access(), AuthorizationError(ResponseError::GroupAuthorizationFailed));
+        let access = access();
+        let refused = AuthorizationError(ResponseError::GroupAuthorizationFailed);
         let [mine, other] = ["mine", "other"].map(|id| GroupId(id.into()));
         let names = ["mine", "other"].map(|name| TopicName(name.into()));
         for (group, expected) in [(&mine, Ok(())), (&other, Err(refused))] {

@@ -92,7 +92,8 @@ impl CustomRule {
         let prefix = pieces.next().unwrap_or_default().to_owned();
         let parameters = pieces.map(|piece| parse_parameter(piece, components)).collect::<Option<_>>();
         let parameters = parameters.ok_or_else(|| InvalidNameRule::Parameter(text.to_owned()))?;
-        let (mut filter, mut substitution) = (None, None);
+        let mut filter = None;
+        let mut substitution = None;
         if let Some(inner) = rest.strip_prefix('(') {
             // A pattern may have groups of its own.
             let is_end =

@@ -36,7 +36,9 @@ impl Brokers {
 
     /// Lets a client send up to `wanted` bytes per second to each broker. Returns what it sent, in bytes per second.
     fn run(&mut self, seconds: i64, wanted: [f64; 3]) -> [f64; 3] {
-        let (began, mut sent, mut owed) = (self.clock.now_ms(), [0.0; 3], [0.0; 3]);
+        let began = self.clock.now_ms();
+        let mut sent = [0.0; 3];
+        let mut owed = [0.0; 3];
         for step in 1..=seconds * 100 {
             self.clock.advance(10);
             let now_ms = began + step * 10;

@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn broker_without_reports_loses_its_share() {
-        let (divider, brokers) = (QuotaDivider::default(), [1, 2].map(Uuid::from_u128));
+        let divider = QuotaDivider::default();
+        let brokers = [1, 2].map(Uuid::from_u128);
         let share = |broker: usize, now_ms| {
             let shares = divider.divide(brokers[broker], &[usage(0.5, true)], now_ms);
             shares.first().map(|share| (share.quota, share.fraction))

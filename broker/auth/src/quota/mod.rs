@@ -167,7 +167,8 @@ impl ClientQuotas {
             QuotaKey::ControllerMutationRate => (rate, MUTATION_BURST_SECONDS),
             _ => (rate, BURST_SECONDS),
         };
-        let (quota, now_ms) = (owner.quota_id(key), self.clock.now_ms());
+        let quota = owner.quota_id(key);
+        let now_ms = self.clock.now_ms();
         let local = BucketRate { per_second: rate * self.shares.fraction(quota, now_ms), burst_seconds };
         let full = TokenBucket::full(local, now_ms);
         let wait_ms = self.buckets.lock().get_or_insert(quota, full, now_ms).take(local, amount, now_ms);
@@ -198,7 +199,8 @@ impl ClientQuotas {
             return Ok(());
         }
         let Some(rate) = self.rules.load().connection_rate(address) else { return Ok(()) };
-        let (quota, now_ms) = (QuotaOwner::Address(address).quota_id(key), self.clock.now_ms());
+        let quota = QuotaOwner::Address(address).quota_id(key);
+        let now_ms = self.clock.now_ms();
         let per_second = rate * self.shares.fraction(quota, now_ms);
         let local = BucketRate { per_second, burst_seconds: BURST_SECONDS.max(1.0 / per_second) };
         let full = TokenBucket::full(local, now_ms);

@@ -58,7 +58,8 @@ impl QuotaRules {
         let mut rules = Self::default();
         for (QuotaEntity(entity), values) in quotas {
             rules.keys |= values.keys().fold(0, |bits, key| bits | key_bit(*key));
-            let (user, client) = (entity.get(&EntityType::User), entity.get(&EntityType::ClientId));
+            let user = entity.get(&EntityType::User);
+            let client = entity.get(&EntityType::ClientId);
             match (user, client, entity.get(&EntityType::Ip)) {
                 (Some(user), Some(client), _) => {
                     rules.user_client.entry(user.clone()).or_default().insert(client.clone(), values.clone());
@@ -86,7 +87,8 @@ impl QuotaRules {
 
     /// The rate and its owner, from the most specific level that sets the key.
     pub(super) fn find<'a>(&self, key: QuotaKey, user: &'a str, client: &'a str) -> Option<(QuotaOwner<'a>, f64)> {
-        let (named_user, named_client) = (Some(user.to_owned()), Some(client.to_owned()));
+        let named_user = Some(user.to_owned());
+        let named_client = Some(client.to_owned());
         let value = |values: Option<&QuotaValues>| values.and_then(|values| values.get(&key)).map(|rate| rate.0);
         for user_level in [&named_user, &None] {
             if let Some(clients) = self.user_client.get(user_level) {

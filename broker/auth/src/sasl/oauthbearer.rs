@@ -40,7 +40,9 @@ pub fn parse(message: &[u8]) -> Result<BearerClientResponse<'_>, &'static str> {
         None => return Err("the authorization id has no a= before it"),
     };
     let pairs = rest.strip_suffix("\u{1}\u{1}").ok_or("the end is missing")?;
-    let (mut token, mut extensions, mut keys) = (None, Vec::new(), BTreeSet::new());
+    let mut token = None;
+    let mut extensions = Vec::new();
+    let mut keys = BTreeSet::new();
     for pair in pairs.split(SEPARATOR) {
         let (key, value) = split_pair(pair)?;
         if !keys.insert(key) {

@@ -57,7 +57,9 @@ impl Client {
     fn last(&mut self, server_first: &[u8], password: &str) -> String {
         let text = std::str::from_utf8(server_first).expect("text");
         let mut parts = text.split(',').map(|part| &part[2..]);
-        let (nonce, salt, iterations) = (parts.next(), parts.next(), parts.next());
+        let nonce = parts.next();
+        let salt = parts.next();
+        let iterations = parts.next();
         let nonce = nonce.expect("a nonce");
         assert!(nonce.starts_with("clientnonce") && nonce.len() > "clientnonce".len());
         let salt = BASE64_STANDARD.decode(salt.expect("a salt")).expect("base64");

@@ -200,7 +200,8 @@ impl Jwk {
         };
         let public = match (self.kty.as_str(), self.crv.as_deref()) {
             ("RSA", _) => {
-                let (n, e) = (number(self.n.as_deref()?)?, number(self.e.as_deref()?)?);
+                let n = number(self.n.as_deref()?)?;
+                let e = number(self.e.as_deref()?)?;
                 RSA_MODULUS.contains(&n.len()).then_some(PublicKey::Rsa { n, e })?
             }
             ("EC", Some("P-256")) => PublicKey::P256(point(self.x.as_deref()?, self.y.as_deref()?, 32)?),

@@ -333,7 +333,8 @@ async fn cached_keys_expire_if_key_set_cannot_be_read() {
 
 #[test]
 fn key_set_ignores_unusable_keys() {
-    let (rsa, ec) = (Signer::rsa(), Signer::ec(&ECDSA_P256_SHA256_FIXED_SIGNING));
+    let rsa = Signer::rsa();
+    let ec = Signer::ec(&ECDSA_P256_SHA256_FIXED_SIGNING);
     let changed = |jwk: Value, name: &str, value: Value| {
         let mut jwk = jwk;
         jwk[name] = value;

@@ -104,7 +104,8 @@ impl MovePlan {
     /// Places a partition in the target of move `number`. `None` if that move is not in progress.
     pub fn finish(&mut self, id: PartitionId, number: u32, outcome: MoveOutcome) -> Option<FinishedMove> {
         let mut moved = self.image.moves.running.get(&id).filter(|running| running.number == number)?.clone();
-        let (before, topic) = (self.image.placement(id)?, self.image.stored_topic(id.topic)?.name.clone());
+        let before = self.image.placement(id)?;
+        let topic = self.image.stored_topic(id.topic)?.name.clone();
         assert_eq!((before.shard, before.move_number + 1), (moved.from, number), "a move starts where the last ended");
         let shown_epoch = outcome.source_epoch.saturating_add(before.epoch_offset);
         let placement = Placement {

@@ -82,11 +82,13 @@ fn partition_is_in_its_source_until_the_move_has_finished() {
 
 #[test]
 fn leader_epoch_rises_with_every_move_and_the_history_is_bounded() {
-    let (mut image, mut shown) = (image(), 0);
+    let mut image = image();
+    let mut shown = 0;
     let epochs = [0, 5_000, 3, 70];
     let moves = limits::MOVE_HISTORY as u32 + 5;
     for step in 1..=moves {
-        let (from, to) = (image.shard_of(ID).expect("a shard"), step % 3 + 1);
+        let from = image.shard_of(ID).expect("a shard");
+        let to = step % 3 + 1;
         assert_eq!(start(&mut image, to, Balancer, 0), Ok(()));
         let epoch =
             epochs[to as usize] + finish(&mut image, epochs[from as usize], epochs[to as usize], 0).epoch_offset;
@@ -151,7 +153,8 @@ fn moves_survive_snapshots_and_changes_of_their_topic_and_end_with_it() {
     assert_eq!(image.topic("orders").expect("a topic").shards, [3, 2, 1]);
     assert_eq!((image.placement(ID), running(&image)), (Some(placement), Some((2, 3, 2, Reassignment))));
 
-    let (snapshot, mut copy) = (image.snapshot(), CatalogImage::default());
+    let snapshot = image.snapshot();
+    let mut copy = CatalogImage::default();
     snapshot.iter().for_each(|record| copy.apply(record));
     assert_eq!(copy, image);
     snapshot[1..].iter().for_each(|record| copy.apply(record));

@@ -119,8 +119,10 @@ impl Pass {
 
     fn judge(&self, layout: &Layout, partition: usize, broker: usize, mean: f64) -> Option<Target> {
         let load = &layout.partitions[partition];
-        let (from, to) = (layout.brokers[load.broker].bytes as f64, layout.brokers[broker].bytes as f64);
-        let (bytes, difference) = (load.bytes as f64, from - to);
+        let from = layout.brokers[load.broker].bytes as f64;
+        let to = layout.brokers[broker].bytes as f64;
+        let bytes = load.bytes as f64;
+        let difference = from - to;
         let bound = (mean * (1.0 + START_DIFFERENCE)).max(mean + self.largest[load.broker] as f64);
         let is_urgent = from > bound.max(SIGNIFICANT_LOAD as f64) && to < mean;
         let is_worthwhile = from > mean

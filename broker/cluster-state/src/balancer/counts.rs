@@ -34,7 +34,8 @@ fn spread(layout: &mut Layout, topic: usize) -> bool {
 
 fn target(layout: &Layout, partition: usize, counts: &[u32]) -> Option<usize> {
     let load = &layout.partitions[partition];
-    let (from, in_zone) = (&layout.brokers[load.broker], &layout.topics[load.topic].in_zone);
+    let from = &layout.brokers[load.broker];
+    let in_zone = &layout.topics[load.topic].in_zone;
     let is_allowed = |at: &usize| {
         let to = &layout.brokers[*at];
         // A significant load would have to be moved away again.

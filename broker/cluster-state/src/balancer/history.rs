@@ -49,7 +49,8 @@ mod tests {
     #[test]
     fn load_is_the_mean_of_two_windows_and_idle_partitions_are_forgotten() {
         let key = PartitionKey { topic: 1, index: 0 };
-        let (window, interval) = (Duration::from_secs(10), Duration::from_secs(5));
+        let window = Duration::from_secs(10);
+        let interval = Duration::from_secs(5);
         let mut history = LoadHistory::default();
         history.add(window, interval, [(key, Load { bytes_in: 900.0, bytes_out: 300.0, writes: 1.0 })].iter());
         let mut means = vec![history.load(key).bytes()];

@@ -106,8 +106,10 @@ impl Layout {
         let mut layout = Self { brokers, zones, topics, partitions: Vec::with_capacity(loads.len()), shards, is_quiet };
         loads.sort_unstable_by_key(|(partition, load)| (Reverse(load.bytes()), partition.key));
         for (at, (partition, load)) in loads.into_iter().enumerate() {
-            let (topic, broker) = (topic_at[&partition.key.topic], broker_at[&layout.shards[&partition.shard].owner]);
-            let (bytes, writes) = (load.bytes(), load.writes);
+            let topic = topic_at[&partition.key.topic];
+            let broker = broker_at[&layout.shards[&partition.shard].owner];
+            let bytes = load.bytes();
+            let writes = load.writes;
             layout.partitions.push(PartitionLoad {
                 partition,
                 topic,
@@ -176,7 +178,8 @@ impl Layout {
     /// The zone that a new partition with this number would get, if that has less than its share of the topic.
     pub(crate) fn preferred_zone(&self, partition: usize) -> Option<usize> {
         let load = &self.partitions[partition];
-        let (topic, zone) = (&self.topics[load.topic], load.partition.key.index as usize % self.zones.len());
+        let topic = &self.topics[load.topic];
+        let zone = load.partition.key.index as usize % self.zones.len();
         ((topic.in_zone[zone] as usize) < topic.partitions.len() / self.zones.len()).then_some(zone)
     }
 
@@ -205,7 +208,8 @@ fn empty_brokers(
     receiving.extend(ranked.into_iter().map(|(number, shard)| (shard.owner, *number)));
     let serving = || cluster.serving().filter(|broker| without_shards_too || receiving.contains_key(&broker.id));
     let zone_at = zone_positions(serving().map(|broker| &*broker.zone));
-    let (mut brokers, mut zones) = (Vec::new(), vec![ZoneLoad::default(); zone_at.len()]);
+    let mut brokers = Vec::new();
+    let mut zones = vec![ZoneLoad::default(); zone_at.len()];
     // Among equals the first broker is chosen, so shards are added only when the existing ones are in use.
     let (with_shard, without): (Vec<_>, Vec<_>) = serving().partition(|broker| receiving.contains_key(&broker.id));
     for broker in with_shard.into_iter().chain(without) {

@@ -29,7 +29,8 @@ pub fn place_partitions(shards: &[OwnedShard<'_>], existing: &[ShardId], count: 
     let mut in_shard: BTreeMap<ShardId, u64> = BTreeMap::new();
     existing.iter().for_each(|shard| *in_shard.entry(*shard).or_default() += 1);
     let zone_at = zone_positions(shards.iter().map(|shard| shard.zone));
-    let (mut in_zone, mut receivers) = (vec![0; zone_at.len()], BTreeMap::new());
+    let mut in_zone = vec![0; zone_at.len()];
+    let mut receivers = BTreeMap::new();
     for shard in shards {
         let zone = zone_at[shard.zone];
         let of_topic = in_shard.get(&shard.shard).copied().unwrap_or(0);
@@ -40,7 +41,8 @@ pub fn place_partitions(shards: &[OwnedShard<'_>], existing: &[ShardId], count: 
         receiver.partitions += shard.partitions;
         in_zone[zone] += of_topic;
     }
-    let (zones, total) = (zone_at.len().max(1), existing.len() + count);
+    let zones = zone_at.len().max(1);
+    let total = existing.len() + count;
     let next = |index: usize| {
         // The remainder goes where there is room, or else the first zones would get more of every topic.
         let preferred = (index < total - total % zones).then_some(index % zones);

@@ -141,10 +141,14 @@ fn even_out(layout: &mut Layout, trigger: Trigger) {
 
 fn moves_of(layout: &Layout) -> Vec<Move> {
     let moves = layout.partitions.iter().filter_map(|load| {
-        let (reason, from_shard, to_shard) = (load.reason?, load.partition.shard, layout.shard_of(load));
+        let reason = load.reason?;
+        let from_shard = load.partition.shard;
+        let to_shard = layout.shard_of(load);
         assert!(!load.partition.is_pinned, "a pinned partition is never moved");
-        let (from_broker, to_broker) = (layout.brokers[load.origin].id, layout.brokers[load.broker].id);
-        let (partition, bytes) = (load.partition.key, load.bytes);
+        let from_broker = layout.brokers[load.origin].id;
+        let to_broker = layout.brokers[load.broker].id;
+        let partition = load.partition.key;
+        let bytes = load.bytes;
         (to_shard != Some(from_shard)).then_some(Move {
             partition,
             from_shard,

@@ -174,7 +174,8 @@ impl Balancer {
 
     fn adopt(&mut self, moves: Vec<Move>, trigger: Trigger) {
         self.findings.clear();
-        (self.planned, self.trigger) = (moves.into(), trigger);
+        self.planned = moves.into();
+        self.trigger = trigger;
     }
 
     /// Drops what a change of brokers or owners has made obsolete, and checks that the cluster is settled.
@@ -183,7 +184,8 @@ impl Balancer {
         if has_other_brokers {
             self.brokers.clone_from(&cluster.brokers);
             self.measured = Err(Unsettled::Measuring);
-            (self.since_change, self.loaded_since_change) = (Duration::ZERO, Duration::ZERO);
+            self.since_change = Duration::ZERO;
+            self.loaded_since_change = Duration::ZERO;
             self.findings.clear();
         }
         if has_other_brokers || self.owners != cluster.owners {

@@ -47,7 +47,8 @@ pub(crate) fn spread(layout: &mut Layout, topic: usize) {
         };
         let Some(from) = (0..movable.len()).filter(|at| !movable[*at].is_empty()).max_by_key(rank) else { return };
         let to = layout.receiver(topic, None, &counts);
-        let (from_zone, to_zone) = (layout.brokers[from].zone, layout.brokers[to].zone);
+        let from_zone = layout.brokers[from].zone;
+        let to_zone = layout.brokers[to].zone;
         let difference = in_zone[from_zone] - in_zone[to_zone];
         if difference < 2 {
             return;
@@ -72,7 +73,8 @@ fn move_to_preferred_zones(layout: &mut Layout, topic: usize, counts: &mut [u32]
     let most = partitions.len().div_ceil(layout.zones.len());
     for partition in partitions {
         let load = &layout.partitions[partition];
-        let (from, is_pinned) = (load.broker, load.partition.is_pinned);
+        let from = load.broker;
+        let is_pinned = load.partition.is_pinned;
         let has_too_many = layout.topics[topic].in_zone[layout.brokers[from].zone] as usize > most;
         if let Some(zone) = layout.preferred_zone(partition).filter(|_| has_too_many && !is_pinned) {
             let to = layout.receiver(topic, Some(zone), counts);

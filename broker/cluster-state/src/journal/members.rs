@@ -26,7 +26,8 @@ pub fn choose_members(
     candidates.rotate_left(shard as usize % count);
     let owner = view.brokers.values().find(|broker| excluded.first() == Some(&broker.incarnation));
     let is_beside_owner = |broker: &BrokerView| owner.is_some_and(|owner| owner.zone == broker.zone);
-    let (mut zones, mut machines) = (Vec::new(), Vec::from_iter(owner.map(|owner| &owner.machine)));
+    let mut zones = Vec::new();
+    let mut machines = Vec::from_iter(owner.map(|owner| &owner.machine));
     let mut chosen = Vec::new();
     while chosen.len() < MEMBERS && !candidates.is_empty() {
         let shares_machine = |broker: &BrokerView| !broker.machine.is_empty() && machines.contains(&&broker.machine);

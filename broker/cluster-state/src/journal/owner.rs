@@ -125,7 +125,8 @@ impl JournalOwner {
             self.next_row = None;
             self.followers.retain(|follower| follower.is_next);
             for follower in &mut self.followers {
-                (follower.is_current, follower.is_next) = (true, false);
+                follower.is_current = true;
+                follower.is_next = false;
             }
         }
     }

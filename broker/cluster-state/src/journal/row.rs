@@ -73,7 +73,8 @@ mod tests {
             for cut in 0..bytes.len() {
                 assert!(JournalRow::decode(&bytes[..cut]).is_none_or(|fewer| row.members.starts_with(&fewer.members)));
             }
-            let (mut later, mut no_text) = (bytes.clone(), bytes.clone());
+            let mut later = bytes.clone();
+            let mut no_text = bytes.clone();
             later[0] = 2;
             no_text.push(0xff);
             assert_eq!((JournalRow::decode(&later), JournalRow::decode(&no_text)), (None, None));

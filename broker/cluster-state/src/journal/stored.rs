@@ -97,15 +97,18 @@ mod tests {
     fn stored_tail_round_trip_and_all_damage_is_noticed() {
         let mut random = lockgate_seed::rng(1);
         for _ in 0..1_000 {
-            let (count, durable) = (random.random_range(1..5), random.random_range(0..1 << 40));
+            let count = random.random_range(1..5);
+            let durable = random.random_range(0..1 << 40);
             let mut bytes = || (0..random.random_range(0..40)).map(|_| random.random::<u8>()).collect::<Bytes>();
-            let (origin, writes) = (bytes(), (0..count).map(|_| bytes()).collect::<Vec<_>>());
+            let origin = bytes();
+            let writes = (0..count).map(|_| bytes()).collect::<Vec<_>>();
             let mut records = Vec::new();
             for (sequence, write) in (durable + 1..).zip(&writes) {
                 records.extend(TailHeader::record_prefix(sequence, write).iter().chain(write));
             }
-            let (shard, epoch, member) =
-                (random.random(), random.random(), Incarnation(Uuid::from_u128(random.random())));
+            let shard = random.random();
+            let epoch = random.random();
+            let member = Incarnation(Uuid::from_u128(random.random()));
             let header = TailHeader { shard, epoch, member, durable, start: 7, end: 7 + records.len() as u64, origin };
             assert_eq!(TailHeader::decode(header.encode().into()).as_ref(), Some(&header));
             assert_eq!(header.decode_records(records.clone().into()), Some(InheritedTail { epoch, durable, writes }));

@@ -89,7 +89,9 @@ impl<W: JournalWrite> JournalTails<W> {
         if tail.epoch == epoch && tail.joined >= joined {
             return if tail.joined == joined { Ok(()) } else { Err(JournalRefusal::NotJoined) };
         }
-        (tail.epoch, tail.joined, tail.durable) = (epoch, joined, joined);
+        tail.epoch = epoch;
+        tail.joined = joined;
+        tail.durable = joined;
         let freed: usize = tail.writes.drain(..).map(|write| write.size()).sum();
         self.bytes -= freed;
         Ok(())
@@ -105,7 +107,8 @@ impl<W: JournalWrite> JournalTails<W> {
         (sequence, write): (Sequence, W),
     ) -> Result<Sequence, JournalRefusal> {
         self.trim(shard, epoch, joined, durable)?;
-        let (size, full) = (write.size(), self.bytes + write.size() > self.max_bytes);
+        let size = write.size();
+        let full = self.bytes + write.size() > self.max_bytes;
         let tail = self.known(shard, epoch)?;
         match sequence.checked_sub(tail.end()) {
             None | Some(0) => return Ok(tail.end()),

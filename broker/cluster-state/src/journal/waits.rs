@@ -119,7 +119,8 @@ impl JournalWaits {
         self.members.retain(|(shard, owner, _), _| view.shards.get(shard).is_none_or(|served| served.epoch <= *owner));
         for (awaited, _) in self.members.values_mut() {
             if awaited.report.state == MemberState::Silent && is_registered(view, &awaited.report.member) {
-                (awaited.report.state, awaited.silent_ms) = (MemberState::Running, 0);
+                awaited.report.state = MemberState::Running;
+                awaited.silent_ms = 0;
             }
         }
     }
@@ -160,7 +161,8 @@ mod tests {
 
     #[test]
     fn member_is_never_overdue_without_a_limit() {
-        let (mut waits, view) = (JournalWaits::default(), view(&[2]));
+        let mut waits = JournalWaits::default();
+        let view = view(&[2]);
         let unlimited =
             |second: u64| waits.report(second * 1_000, &view, MemberReport { limit_ms: None, ..report(Silent) });
         let last = (0..=1_000).filter_map(unlimited).fold(None, |_, awaited| Some(awaited)).expect("awaited");
@@ -170,7 +172,8 @@ mod tests {
     #[test]
     fn any_answer_restarts_the_time() {
         for answer in [Running, Restarted, Settled] {
-            let (mut waits, view) = (JournalWaits::default(), view(&[2]));
+            let mut waits = JournalWaits::default();
+            let view = view(&[2]);
             assert_eq!(overdue_at(&mut waits, &view, 0..60), None);
             assert!(waits.report(60_000, &view, report(answer)).is_none_or(|awaited| !awaited.is_overdue()));
             assert_eq!(overdue_at(&mut waits, &view, 61..200), Some(121), "{answer:?}");

@@ -305,7 +305,8 @@ impl SimulatedCluster {
         match input {
             HostInput::Tick => {
                 self.push(100, ScheduledEvent::HostInput { host: index, input: HostInput::Tick });
-                let (now, host) = (self.now(index), &mut self.hosts[index]);
+                let now = self.now(index);
+                let host = &mut self.hosts[index];
                 let is_reached =
                     host.reaches_controller && host.node.as_mut().is_some_and(|node| node.misses_controller(now));
                 self.event(index, if is_reached { Event::ControllerReached } else { Event::Tick });

@@ -16,7 +16,8 @@ pub(super) fn start_stable(seed: u64, brokers: usize) -> SimulatedCluster {
 
 pub(super) fn start_mutated(seed: u64, brokers: usize, mutation: Option<Mutation>) -> SimulatedCluster {
     let mut cluster = SimulatedCluster::new(seed, brokers, 3 * brokers as u32 - 1, mutation);
-    (cluster.conditions.replay_ms, cluster.conditions.work_ms) = (REPLAY_MS, 200);
+    cluster.conditions.replay_ms = REPLAY_MS;
+    cluster.conditions.work_ms = 200;
     cluster.has_fast_catalog = true;
     wait_until_stable(&mut cluster, seed);
     cluster.journal = seed % 2 == 1;
@@ -28,7 +29,8 @@ pub(super) fn start_mutated(seed: u64, brokers: usize, mutation: Option<Mutation
 
 /// Replaces a broker with one of an earlier release, and waits until it has its share.
 pub(super) fn restart_with_long_leases(cluster: &mut SimulatedCluster, host: usize, seed: u64) {
-    (cluster.hosts[host].has_long_leases, cluster.conditions.work_ms) = (true, 200);
+    cluster.hosts[host].has_long_leases = true;
+    cluster.conditions.work_ms = 200;
     cluster.schedule(0, ScenarioAction::Stop(host));
     cluster.schedule(500, ScenarioAction::Start(host));
     wait_until_stable(cluster, seed);
@@ -62,7 +64,9 @@ pub(super) struct Takeover {
 
 /// Fails a host, and runs until others serve its shards.
 pub(super) fn take_over(cluster: &mut SimulatedCluster, failed: usize, fail: fn(usize) -> ScenarioAction) -> Takeover {
-    let (shards, began, mut times) = (shards_of(cluster, failed), cluster.time, Takeover::default());
+    let shards = shards_of(cluster, failed);
+    let began = cluster.time;
+    let mut times = Takeover::default();
     assert!(!shards.is_empty());
     cluster.schedule(0, fail(failed));
     let is_done = cluster.run(began + 30_000, |cluster| {
@@ -134,7 +138,8 @@ fn vanished_controller_is_replaced_within_8_seconds() {
 #[test]
 fn restart_starts_the_takeover_without_a_refused_connection() {
     let mut cluster = start_stable(0, 3);
-    let (failed, began) = (follower(&cluster), cluster.time);
+    let failed = follower(&cluster);
+    let began = cluster.time;
     let shards = shards_of(&cluster, failed);
     cluster.schedule(0, ScenarioAction::Vanish(failed));
     cluster.schedule(100, ScenarioAction::Start(failed));
@@ -161,7 +166,8 @@ fn killed_controller_of_two_brokers_is_replaced_within_9_seconds() {
 #[test]
 fn journal_recovery_does_not_wait_for_a_killed_member() {
     let mut cluster = start_stable(1, 5);
-    let (leader, failed) = (controller(&cluster), follower(&cluster));
+    let leader = controller(&cluster);
+    let failed = follower(&cluster);
     let members = cluster.hosts[failed].handles.values().flat_map(|handle| handle.journal.followers());
     let hosts = members.filter_map(|(member, _)| cluster.hosts.iter().find(|host| host.address == member.address));
     let member = hosts.map(|host| host.index).filter(|host| *host != leader).min().expect("a member");

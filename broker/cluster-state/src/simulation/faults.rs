@@ -92,9 +92,11 @@ impl SimulatedCluster {
 
     /// Plans suspicions of any broker, by one other or by all.
     pub(super) fn plan_suspicions(&mut self, until: u64) {
-        let (mut at, hosts) = (0, self.hosts.len());
+        let mut at = 0;
+        let hosts = self.hosts.len();
         while at < until {
-            let (one, of) = (self.random.random_range(0..2 * hosts), self.random.random_range(0..hosts));
+            let one = self.random.random_range(0..2 * hosts);
+            let of = self.random.random_range(0..hosts);
             for by in (0..hosts).filter(|by| one >= hosts || *by == one) {
                 self.schedule(at, ScenarioAction::Suspect { by, of });
             }

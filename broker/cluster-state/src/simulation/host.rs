@@ -201,10 +201,12 @@ impl Host {
 
     pub(super) fn start(&mut self, time: u64, mut timing: ClusterTiming, data_shards: u32, seed: u64) {
         if self.has_long_leases {
-            (timing.shard_lease_ms, timing.suspect_after_ms) = (timing.granted_lease_ms, u64::MAX);
+            timing.shard_lease_ms = timing.granted_lease_ms;
+            timing.suspect_after_ms = u64::MAX;
         }
         self.process_number += 1;
-        (self.draining, self.drained) = (false, false);
+        self.draining = false;
+        self.drained = false;
         let identity = Identity {
             incarnation: self.incarnation(),
             machine: "".into(),

@@ -154,7 +154,8 @@ impl SimulatedCluster {
     pub(super) fn send_to_members(&mut self, index: usize, shard: ShardId, write: &(Sequence, WriteOp)) {
         let forgotten_when_sent = self.mutation == Some(Mutation::ForgottenWhenSent);
         let Some(handle) = self.hosts[index].handles.get(&shard) else { return };
-        let (epoch, last) = (handle.epoch, handle.last);
+        let epoch = handle.epoch;
+        let last = handle.last;
         let durable = if forgotten_when_sent { last - 1 } else { handle.journal.durable_sequence() };
         let members: Vec<_> = handle.journal.followers().map(|(member, joined)| (member.clone(), joined)).collect();
         for (member, joined) in members.into_iter().filter(|(_, joined)| *joined < write.0) {
@@ -168,7 +169,8 @@ impl SimulatedCluster {
         if !self.journal {
             return;
         }
-        let (time, own) = (self.time, self.hosts[index].incarnation());
+        let time = self.time;
+        let own = self.hosts[index].incarnation();
         let Some(view) = self.hosts[index].node.as_ref().map(|node| node.view().clone()) else { return };
         let shards: Vec<_> = self.hosts[index].handles.keys().copied().filter(|shard| *shard != 0).collect();
         for shard in shards {
@@ -352,7 +354,8 @@ impl SimulatedCluster {
             return self.opened(index, shard, OpenShard::new(epoch, last, end));
         };
         let search = TailSearch::new(&row, last);
-        let (request, began) = (self.next_request(), self.time);
+        let request = self.next_request();
+        let began = self.time;
         let takeover = Takeover { epoch, row, search, request, began, last, end, unwritten: Vec::new() };
         self.hosts[index].takeovers.insert(shard, takeover);
         self.ask_members(index, shard);
@@ -371,7 +374,9 @@ impl SimulatedCluster {
             return self.takeover_failed(index, shard);
         }
         takeover.request = request;
-        let (epoch, owner, after) = (takeover.epoch, takeover.row.epoch, takeover.last);
+        let epoch = takeover.epoch;
+        let owner = takeover.row.epoch;
+        let after = takeover.last;
         let members = takeover.search.unanswered().to_vec();
         for member in members {
             self.send_to_member(index, &member, shard, epoch, JournalMessage::Read { request, owner, after });
@@ -387,9 +392,11 @@ impl SimulatedCluster {
 
     fn members_silent(&mut self, index: usize, shard: ShardId, request: u64) {
         let Some(takeover) = self.current_takeover(index, shard, request) else { return };
-        let (owner, members) = (takeover.row.epoch, takeover.search.unanswered().to_vec());
+        let owner = takeover.row.epoch;
+        let members = takeover.search.unanswered().to_vec();
         for member in members {
-            let (incarnation, limit_ms) = (member.incarnation, self.hosts[index].journal_wait_ms);
+            let incarnation = member.incarnation;
+            let limit_ms = self.hosts[index].journal_wait_ms;
             let report = MemberReport { shard, owner, member, state: MemberState::Silent, limit_ms };
             if self.is_overdue(index, report) || self.mutation == Some(Mutation::UnreachableIsLost) {
                 self.tail_answered(index, shard, request, incarnation, TailAnswer::Lost);
@@ -429,7 +436,9 @@ impl SimulatedCluster {
         let cut = self.random.random_range(0..=writes.len());
         let mutation = self.mutation;
         let Some(takeover) = self.hosts[index].takeovers.get_mut(&shard) else { return };
-        let (epoch, before, end) = (takeover.epoch, takeover.last, takeover.end);
+        let epoch = takeover.epoch;
+        let before = takeover.last;
+        let end = takeover.end;
         takeover.last = writes.last().map_or(takeover.last, |(last, _)| *last);
         if mutation == Some(Mutation::MembersNamedFirst) {
             let last = takeover.last;
@@ -475,7 +484,8 @@ impl SimulatedCluster {
     }
 
     fn put(&mut self, index: usize, shard: ShardId, epoch: Epoch, writes: Vec<(Sequence, WriteOp)>) {
-        let (id, began) = (self.next_request(), self.now(index));
+        let id = self.next_request();
+        let began = self.now(index);
         let request = BucketRequest::Put { shard, epoch, id, writes: Arc::new(writes), began, attempts: PUT_ATTEMPTS };
         self.request(index, request);
     }
@@ -486,7 +496,8 @@ impl SimulatedCluster {
     }
 
     fn opened(&mut self, index: usize, shard: ShardId, open: OpenShard) {
-        let (epoch, expected) = (open.epoch, self.hosts[index].opening.get(&shard).copied());
+        let epoch = open.epoch;
+        let expected = self.hosts[index].opening.get(&shard).copied();
         let checked = self.checker.opened(index, shard, epoch, expected);
         self.check(checked);
         self.hosts[index].handles.insert(shard, open);

@@ -12,7 +12,8 @@ const SHARDS: u32 = 199;
 
 fn start_large(seed: u64) -> SimulatedCluster {
     let mut cluster = SimulatedCluster::new(seed, BROKERS, 1, None);
-    (cluster.conditions.replay_ms, cluster.journal) = (REPLAY_MS, seed % 2 == 1);
+    cluster.conditions.replay_ms = REPLAY_MS;
+    cluster.journal = seed % 2 == 1;
     cluster.has_fast_catalog = true;
     // The shards are added when all brokers have registered: moving them one by one would take minutes.
     cluster.run_for(4_000);
@@ -32,7 +33,8 @@ fn hundred_brokers_fail_over_as_fast_as_three() {
     assert!(idle <= 5 * BROKERS as u64, "{idle} messages in a second");
     let failed = follower(&cluster);
     let broker = take_over(&mut cluster, failed, ScenarioAction::Kill);
-    let (failed, before) = (controller(&cluster), cluster.messages);
+    let failed = controller(&cluster);
+    let before = cluster.messages;
     let leader = take_over(&mut cluster, failed, ScenarioAction::Kill);
     let election = cluster.messages - before;
     println!("{idle} messages a second; broker: {broker:?}; controller: {leader:?} with {election} messages");

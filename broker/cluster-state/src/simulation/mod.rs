@@ -50,7 +50,8 @@ struct Outcome {
 /// Simulates one cluster of 3 to 7 brokers with a minute of faults.
 fn run(seed: u64, mutation: Option<Mutation>, traced: bool) -> Outcome {
     let mut random = StdRng::seed_from_u64(seed ^ 0x5eed);
-    let (nodes, shards) = (random.random_range(3..=7), random.random_range(1..=6));
+    let nodes = random.random_range(3..=7);
+    let shards = random.random_range(1..=6);
     let mut cluster = SimulatedCluster::new(seed, nodes, shards, mutation);
     cluster.trace = traced.then(Vec::new);
     cluster.conditions.loss = random.random_range(0..20);
@@ -111,8 +112,13 @@ fn number(variable: &str, otherwise: u64) -> u64 {
 /// `LOCKGATE_LONGER` multiplies the number of seeds. `LOCKGATE_SEED` is the first seed.
 #[test]
 fn random_faults_lose_no_acknowledged_record() {
-    let (first, count) = (lockgate_seed::seed(), 200 * number("LOCKGATE_LONGER", 1));
-    let (mut slowest, mut acknowledged, mut controller_changes, mut losses, mut steps) = (0, 0, 0, 0, 0);
+    let first = lockgate_seed::seed();
+    let count = 200 * number("LOCKGATE_LONGER", 1);
+    let mut slowest = 0;
+    let mut acknowledged = 0;
+    let mut controller_changes = 0;
+    let mut losses = 0;
+    let mut steps = 0;
     let mut suspicions = 0;
     for seed in first..first + count {
         let outcome = run(seed, None, false);

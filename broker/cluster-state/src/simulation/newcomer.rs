@@ -150,7 +150,8 @@ fn larger_part_of_a_split_cluster_keeps_the_controller() {
         let mut cluster = start_without_newcomer(seed, 5, 0);
         let controller_changes = cluster.checker.controller_changes;
         for (small, large) in (0..2).flat_map(|small| (2..5).map(move |large| (small, large))) {
-            (cluster.disconnected[small][large], cluster.disconnected[large][small]) = (true, true);
+            cluster.disconnected[small][large] = true;
+            cluster.disconnected[large][small] = true;
         }
         cluster.run_for(CUT_MS);
         assert_eq!(cluster.checker.controller_changes, controller_changes + 1, "seed {seed}");

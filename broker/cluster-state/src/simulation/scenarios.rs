@@ -16,11 +16,13 @@ fn start_healthy(seed: u64, nodes: usize, shards: u32) -> SimulatedCluster {
 
 /// Runs until no shard has moved for longer than the minimum pause between moves.
 pub(super) fn wait_until_stable(cluster: &mut SimulatedCluster, seed: u64) {
-    let (mut since, mut before) = (cluster.time, epochs(cluster));
+    let mut since = cluster.time;
+    let mut before = epochs(cluster);
     let healthy = cluster.run(cluster.time + 250_000, |cluster| {
         let now = epochs(cluster);
         if cluster.health_problem().is_some() || !is_even(cluster) || now != before {
-            (since, before) = (cluster.time, now);
+            since = cluster.time;
+            before = now;
         }
         cluster.time > since + 35_000
     });
@@ -97,11 +99,13 @@ fn killed_broker_shards_move_within_10_seconds() {
 
 #[test]
 fn killed_controller_interrupts_only_its_own_shards() {
-    let (mut own, mut other) = (0, 0);
+    let mut own = 0;
+    let mut other = 0;
     for seed in 0..SEEDS {
         let mut cluster = start_healthy(seed, 2 + seed as usize % 4, 6);
         let victim = controller(&cluster);
-        let (mine, others) = (shards_of(&cluster, victim), shard_with_other_owner(&cluster, victim));
+        let mine = shards_of(&cluster, victim);
+        let others = shard_with_other_owner(&cluster, victim);
         let before = epochs(&cluster);
         cluster.schedule(1_500, ScenarioAction::Kill(victim));
         measure(&mut cluster);
@@ -233,7 +237,9 @@ pub(super) fn one_way_cut(seed: u64, mutation: Option<Mutation>) -> Result<(), S
 /// Four brokers with one shard. Returns its owner, its two journal members, and the other broker.
 fn start_with_journal(seed: u64, mutation: Option<Mutation>) -> (SimulatedCluster, [usize; 4]) {
     let mut cluster = start_healthy(seed, 4, 1);
-    (cluster.journal, cluster.mutation, cluster.conditions.work_ms) = (true, mutation, 5);
+    cluster.journal = true;
+    cluster.mutation = mutation;
+    cluster.conditions.work_ms = 5;
     cluster.run_for(1_000);
     let owner = (0..4).find(|host| cluster.hosts[*host].handles.contains_key(&1)).expect("it has an owner");
     let members: Vec<_> =
@@ -377,7 +383,8 @@ fn clock_jump_releases_only_shards_of_that_broker() {
         cluster.run_for(30_000);
         assert!(shards_of(&cluster, host).is_empty(), "seed {seed}");
         for index in 0..3 {
-            let (time, now) = (cluster.time, cluster.now(index));
+            let time = cluster.time;
+            let now = cluster.now(index);
             let ahead = cluster.hosts[index]
                 .node
                 .as_mut()

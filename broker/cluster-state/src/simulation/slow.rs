@@ -59,13 +59,15 @@ impl SlowCluster {
     /// Answers the reads that late leases cover, and lets the next ones arrive.
     fn read(&mut self, index: usize) {
         let cluster = &mut self.cluster;
-        let (now, process_number) = (cluster.now(index), cluster.hosts[index].process_number);
+        let now = cluster.now(index);
+        let process_number = cluster.hosts[index].process_number;
         let leases: Vec<_> = cluster.hosts[index].node.iter().flat_map(|node| node.late_leases()).collect();
         self.waiting.retain(|(host, _), read| {
             *host != index || (read.process_number == process_number && cluster.time < read.deadline)
         });
         for ((shard, epoch), late) in leases {
-            let (checker, host) = (&mut cluster.checker, &cluster.hosts[index]);
+            let checker = &mut cluster.checker;
+            let host = &cluster.hosts[index];
             let (served, known, shown) = match shard {
                 CATALOG_SHARD => (0, checker.settled, host.applied),
                 _ => (
@@ -108,7 +110,8 @@ fn slow_bucket_moves_no_shard_and_a_failover_opens_each_once() {
         let latency_ms = [700, 1_200, 2_000][seed as usize % 3];
         let mut slow = SlowCluster::new(start_stable(seed, 3));
         slow.cluster.conditions.work_ms = 50;
-        let (mut expected, catalog_epoch) = (epochs(&slow.cluster), slow.cluster.bucket.shard(0).epoch);
+        let mut expected = epochs(&slow.cluster);
+        let catalog_epoch = slow.cluster.bucket.shard(0).epoch;
         slow.set_latency(latency_ms);
         assert!(slow.serves_after(30_000, 8_000), "seed {seed}: {:?}", slow.cluster.failure);
 
@@ -133,13 +136,15 @@ fn run_with_changing_latency(seed: u64, skips_wait: bool) -> Result<u64, String>
     cluster.run(40_000, |cluster| cluster.health_problem().is_none());
     cluster.plan_faults(1, FAULTS_MS);
     cluster.plan_suspicions(FAULTS_MS);
-    let (mut slow, steps_per_change) = (SlowCluster::new(cluster), [1, 3, 10, 30, 100, 300, 1_000][seed as usize % 7]);
+    let mut slow = SlowCluster::new(cluster);
+    let steps_per_change = [1, 3, 10, 30, 100, 300, 1_000][seed as usize % 7];
     slow.skips_wait = skips_wait;
     for _ in 0..FAULTS_MS / STEP_MS {
         if slow.cluster.random.random_ratio(1, steps_per_change) {
             let ms = [6, 6, 45, 700, 1_200, 2_000, 4_000, 9_000][slow.cluster.random.random_range(0..8)];
             // Short replays, so that openings overtake slow proofs.
-            (slow.cluster.conditions.bucket_ms, slow.cluster.conditions.replay_ms) = (ms * 2 / 3, (0, ms));
+            slow.cluster.conditions.bucket_ms = ms * 2 / 3;
+            slow.cluster.conditions.replay_ms = (0, ms);
         }
         slow.step();
     }
@@ -159,7 +164,8 @@ fn run_with_changing_latency(seed: u64, skips_wait: bool) -> Result<u64, String>
 
 #[test]
 fn random_faults_with_changing_latency_cause_no_stale_read() {
-    let (first, count) = (lockgate_seed::seed(), 35 * number("LOCKGATE_LONGER", 1));
+    let first = lockgate_seed::seed();
+    let count = 35 * number("LOCKGATE_LONGER", 1);
     let run = |seed| run_with_changing_latency(seed, false).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
     let late_reads: u64 = (first..first + count).map(run).sum();
     assert!(late_reads > 10 * count, "only {late_reads} reads waited for a lease");

@@ -9,7 +9,8 @@ use super::scenarios::{assert_invariants, controller, epochs, heal, shards_of, w
 /// Cuts a running broker off from the others and from the bucket, so that only its leases end its reads.
 fn close_firewall(cluster: &mut SimulatedCluster, host: usize) {
     for other in (0..=cluster.hosts.len()).filter(|other| *other != host) {
-        (cluster.disconnected[host][other], cluster.disconnected[other][host]) = (true, true);
+        cluster.disconnected[host][other] = true;
+        cluster.disconnected[other][host] = true;
     }
     // After the messages that are on their way.
     for by in (0..cluster.hosts.len()).filter(|by| *by != host) {
@@ -19,7 +20,9 @@ fn close_firewall(cluster: &mut SimulatedCluster, host: usize) {
 
 /// Openings that take no time leave the least of it for leases to expire.
 fn speed_up(cluster: &mut SimulatedCluster, mutation: Option<Mutation>) {
-    (cluster.conditions.replay_ms, cluster.conditions.bucket_ms, cluster.conditions.work_ms) = ((0, 0), 2, 2);
+    cluster.conditions.replay_ms = (0, 0);
+    cluster.conditions.bucket_ms = 2;
+    cluster.conditions.work_ms = 2;
     cluster.mutation = mutation;
     cluster.run_for(1_000);
 }
@@ -68,7 +71,8 @@ pub(super) fn controller_and_owner_behind_firewall(seed: u64, mutation: Option<M
     cluster.conditions.produces = false;
     speed_up(&mut cluster, mutation);
     pair.into_iter().for_each(|host| close_firewall(&mut cluster, host));
-    (cluster.disconnected[pair[0]][pair[1]], cluster.disconnected[pair[1]][pair[0]]) = (false, false);
+    cluster.disconnected[pair[0]][pair[1]] = false;
+    cluster.disconnected[pair[1]][pair[0]] = false;
     cluster.run_for(7_000);
     finish(cluster)
 }
@@ -85,9 +89,11 @@ fn broker_behind_a_firewall_serves_no_stale_reads() {
 #[test]
 fn suspected_broker_returns_with_its_id_and_is_suspected_once_in_30_seconds() {
     let mut cluster = start_stable(0, 3);
-    let (by, of) = (controller(&cluster), follower(&cluster));
+    let by = controller(&cluster);
+    let of = follower(&cluster);
     let id = |cluster: &SimulatedCluster| cluster.hosts[of].node.as_ref().and_then(|node| node.id());
-    let (id_before, shards) = (id(&cluster), shards_of(&cluster, of));
+    let id_before = id(&cluster);
+    let shards = shards_of(&cluster, of);
     (0..145).for_each(|step| cluster.schedule(200 * step, ScenarioAction::Suspect { by, of }));
     cluster.checker.measure_from(cluster.time);
     cluster.run_for(29_500);
@@ -102,7 +108,8 @@ fn suspected_broker_returns_with_its_id_and_is_suspected_once_in_30_seconds() {
 #[test]
 fn controller_that_suspects_most_brokers_moves_no_shard() {
     let mut cluster = start_stable(0, 5);
-    let (by, before) = (controller(&cluster), epochs(&cluster));
+    let by = controller(&cluster);
+    let before = epochs(&cluster);
     let most = [1, 2, 3].map(|step| (by + step) % 5);
     for of in most {
         cluster.schedule(0, ScenarioAction::Pause(of));
@@ -121,8 +128,9 @@ fn controller_that_suspects_most_brokers_moves_no_shard() {
 fn minority_that_suspects_the_controller_does_not_replace_it() {
     for brokers in 2..=4 {
         let mut cluster = start_stable(0, brokers);
-        let (of, by, controller_changes) =
-            (controller(&cluster), follower(&cluster), cluster.checker.controller_changes);
+        let of = controller(&cluster);
+        let by = follower(&cluster);
+        let controller_changes = cluster.checker.controller_changes;
         // It reaches the other followers, except in the largest cluster.
         (0..brokers).for_each(|other| cluster.disconnected[by][other] = other == of || brokers == 4);
         (0..100).for_each(|step| cluster.schedule(250 * step, ScenarioAction::Suspect { by, of }));
@@ -137,7 +145,8 @@ fn minority_that_suspects_the_controller_does_not_replace_it() {
 #[test]
 fn short_pauses_and_a_slow_bucket_move_nothing() {
     let mut cluster = start_stable(0, 3);
-    let (leader, other) = (controller(&cluster), follower(&cluster));
+    let leader = controller(&cluster);
+    let other = follower(&cluster);
     let before = (cluster.checker.controller_changes, epochs(&cluster));
     for (at, host, lasts) in [(0, other, 2_400), (5_000, leader, 2_900), (12_000, other, 2_400)] {
         cluster.schedule(at, ScenarioAction::Pause(host));
@@ -152,7 +161,9 @@ fn short_pauses_and_a_slow_bucket_move_nothing() {
 #[test]
 fn slow_release_is_not_cut_short_by_the_end_of_the_lease() {
     let mut cluster = start_stable(0, 3);
-    let (host, bucket, before) = (follower(&cluster), cluster.bucket_index(), epochs(&cluster));
+    let host = follower(&cluster);
+    let bucket = cluster.bucket_index();
+    let before = epochs(&cluster);
     cluster.schedule(0, ScenarioAction::Disconnect { from: host, to: bucket });
     cluster.schedule(100, ScenarioAction::Drain(host));
     cluster.run_for(5_000);

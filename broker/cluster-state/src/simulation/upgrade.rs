@@ -110,7 +110,8 @@ fn broker_that_waits_for_an_id_prevents_activation() {
 #[test]
 fn controller_without_a_view_adopts_active_flags() {
     let mut cluster = start_upgraded(1);
-    let (host, all) = (controller(&cluster), journal().union(later()));
+    let host = controller(&cluster);
+    let all = journal().union(later());
     restart_as_controller(&mut cluster, host, BrokerFeatures { supported: all, wanted: journal() });
     cluster.run_for(SETTLE_MS);
     assert_eq!((controller(&cluster), active(&cluster)), (host, vec![all; 3]));

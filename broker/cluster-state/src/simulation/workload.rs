@@ -48,7 +48,9 @@ impl SimulatedCluster {
             }
             BucketRequest::Replay { shard, epoch } => {
                 let stored = self.bucket.shard(*shard);
-                let (last, end, members) = (stored.last, stored.end, stored.members.clone());
+                let last = stored.last;
+                let end = stored.end;
+                let members = stored.members.clone();
                 Some(RequestOutcome::Replayed { shard: *shard, epoch: *epoch, last, end, members })
             }
             BucketRequest::Put { shard, epoch, id, writes, began, .. } => {
@@ -62,7 +64,8 @@ impl SimulatedCluster {
                 })
             }
             BucketRequest::Prove { shard, epoch, began } => {
-                let (shard, epoch) = (*shard, *epoch);
+                let shard = *shard;
+                let epoch = *epoch;
                 Some(RequestOutcome::Event(match self.bucket.shard(shard).epoch == epoch {
                     true => Event::OwnershipProved { shard, epoch, began: *began },
                     false => Event::ShardFailed { shard, epoch },
@@ -159,7 +162,8 @@ impl SimulatedCluster {
 
     /// Acknowledges the records that the bucket or all journal members have.
     pub(super) fn acknowledge(&mut self, index: usize, shard: ShardId, epoch: Epoch) {
-        let (mutation, now) = (self.mutation, self.now(index));
+        let mutation = self.mutation;
+        let now = self.now(index);
         let has_lease = self.hosts[index].node.as_ref().is_some_and(|node| node.may_read(shard, now));
         let Some(handle) = self.handle(index, shard, epoch) else { return };
         // After a pause, answers of members may be old, and another owner may have found them restarted.
@@ -168,7 +172,8 @@ impl SimulatedCluster {
         let records: Vec<_> = handle.unacknowledged.drain(..count).collect();
         let Some(end) = records.last().map(|record| record.offset + 1) else { return };
         handle.high_watermark = end;
-        let (active, durable) = (handle.active, handle.journal.durable_sequence());
+        let active = handle.active;
+        let durable = handle.journal.durable_sequence();
         if active {
             for record in records {
                 let stored = (record.sequence <= durable).then_some(&mut self.bucket);
@@ -204,7 +209,8 @@ impl SimulatedCluster {
             return;
         }
         handle.in_flight = true;
-        let (epoch, writes) = (handle.epoch, Arc::new(handle.queue.drain(..).collect::<Vec<_>>()));
+        let epoch = handle.epoch;
+        let writes = Arc::new(handle.queue.drain(..).collect::<Vec<_>>());
         let since = Some(began.monotonic);
         self.request(index, BucketRequest::Put { shard, epoch, id, writes, began, attempts: PUT_ATTEMPTS });
         self.event(index, Event::WritesPending { shard, epoch, since });
@@ -228,8 +234,8 @@ impl SimulatedCluster {
             let index = self.random.random_range(0..self.hosts.len());
             self.read(index, shard);
         }
-        let (leader, follower) =
-            (self.random.random_range(0..self.hosts.len()), self.random.random_range(0..self.hosts.len()));
+        let leader = self.random.random_range(0..self.hosts.len());
+        let follower = self.random.random_range(0..self.hosts.len());
         self.follow(leader, follower);
         if self.has_fast_catalog
             && let Some(leader) = self.hosts.iter_mut().rposition(|host| host.is_running() && host.served(0).is_some())
@@ -272,7 +278,8 @@ impl SimulatedCluster {
         let (may_read, has_lease) =
             host.node.as_ref().map_or((false, false), |node| (node.may_read(shard, now), node.has_lease(now)));
         if let Some(handle) = host.served(shard).filter(|_| may_read) {
-            let (epoch, end) = (handle.epoch, handle.high_watermark);
+            let epoch = handle.epoch;
+            let end = handle.high_watermark;
             let checked = self.checker.read(self.time, index, shard, epoch, end);
             self.check(checked);
         }
@@ -310,7 +317,9 @@ impl SimulatedCluster {
             return;
         }
         let seed = self.random.random_range(0..u64::MAX);
-        let (time, timing, shards) = (self.time, self.timing.clone(), self.data_shards);
+        let time = self.time;
+        let timing = self.timing.clone();
+        let shards = self.data_shards;
         self.hosts[index].start(time, timing, shards, seed);
         self.push(1, ScheduledEvent::HostInput { host: index, input: HostInput::Tick });
     }

@@ -23,7 +23,8 @@ pub fn view() -> Arc<View> {
             listeners.push(listener("internal", 9093));
         }
         let address = format!("broker-{id}:9999").into();
-        let (listeners, zone) = (listeners.into(), zone.into());
+        let listeners = listeners.into();
+        let zone = zone.into();
         let metrics = Some(format!("broker-{id}:9644").into());
         (
             id,

@@ -37,7 +37,9 @@ impl Membership {
     /// A broker in Metadata that is in the zone of the shard's current or last owner.
     pub fn broker_in_zone_of(&self, shard: ShardId) -> Option<BrokerId> {
         let cluster = self.cluster.as_ref()?;
-        let (zones, view, departures) = (cluster.zones.load(), cluster.view.load(), cluster.departures.load());
+        let zones = cluster.zones.load();
+        let view = cluster.view.load();
+        let departures = cluster.departures.load();
         let zone = zones.get(&shard)?;
         let lost = departures.listed.iter().map(|(id, (broker, _))| (id, broker));
         view.brokers.iter().chain(lost).find(|(_, broker)| broker.zone == *zone).map(|(id, _)| *id)

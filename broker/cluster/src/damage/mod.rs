@@ -86,7 +86,8 @@ pub fn run<'a>(
 
 /// The number of shards, the damaged ones, and the catalog if there are any.
 async fn find(bucket: &Bucket, checksums: bool) -> Result<(usize, Vec<ShardReport>, CatalogImage), DamageError> {
-    let (mut reports, mut catalog) = (check(bucket, checksums).await?, CatalogImage::default());
+    let mut reports = check(bucket, checksums).await?;
+    let mut catalog = CatalogImage::default();
     let shards = reports.len();
     if shards == 0 {
         return Err(DamageError::NoShards(bucket.object_url("shards/")));

@@ -62,7 +62,8 @@ pub(super) fn describe(bucket: &Bucket, report: &ShardReport, catalog: &CatalogI
 fn unreadable_records(report: &ShardReport, catalog: &CatalogImage) -> Vec<UnreadableRecords> {
     let mut records = Vec::new();
     let mut add = |id: PartitionId, first_offset, last_offset, state: &str| {
-        let (topic, state) = (topic_name(catalog, id), state.to_owned());
+        let topic = topic_name(catalog, id);
+        let state = state.to_owned();
         records.push(UnreadableRecords { topic, partition: id.index, first_offset, last_offset, state });
     };
     for (ranges, state) in [(&report.lost, "lost"), (&report.offline, "offline")] {

@@ -82,7 +82,8 @@ impl PeerConnector {
             .max_frame_size(limits::PEER_FRAME_BYTES)
             .handshake(TokioIo::new(stream))
             .await?;
-        let (stop, address) = (self.stop.clone(), address.clone());
+        let stop = self.stop.clone();
+        let address = address.clone();
         self.tasks.spawn(async move {
             if let Some(Some(Err(error))) = stop.run_until_cancelled(trusted.run_until_cancelled(connection)).await {
                 tracing::debug!(%address, %error, "peer connection closed");

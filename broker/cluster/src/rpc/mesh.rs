@@ -158,7 +158,8 @@ impl PeerMesh {
             return Err(ProposeError::NoController("broker limit reached".to_owned()));
         };
         let request = proto::ProposeRequest::from(proposal);
-        let (bytes, most) = (request.encoded_len(), limits::PEER_REQUEST_BYTES);
+        let bytes = request.encoded_len();
+        let most = limits::PEER_REQUEST_BYTES;
         if bytes > most {
             let reason = format!("the change is too large: {bytes} bytes, the limit is {most}; split it");
             return Err(ProposeError::NoController(reason));
@@ -194,7 +195,8 @@ impl PeerMesh {
     /// Streams the controller's catalog updates after version `from`. Ends after the first error, and when the broker
     /// is no longer the controller.
     pub fn watch_catalog(&self, to: &Address, from: u64) -> BoxStream<'static, Result<CatalogUpdate, PeerError>> {
-        let (connector, address) = (self.shared.connector.clone(), to.clone());
+        let connector = self.shared.connector.clone();
+        let address = to.clone();
         let stop = connector.stop.clone().cancelled_owned();
         let opened = async move {
             let connection = connector.connect(&address).await?;
@@ -274,7 +276,8 @@ impl Shared {
         });
         peers.insert(address.clone(), peer.clone());
         let acted = act(&peer);
-        let (shared, stop) = (self.clone(), self.connector.stop.clone());
+        let shared = self.clone();
+        let stop = self.connector.stop.clone();
         let work = async move {
             tokio::select! {
                 biased;
@@ -406,7 +409,8 @@ fn refused(status: &Status) -> bool {
 }
 
 pub(super) fn failed(address: &Address, status: &Status) -> PeerError {
-    let (address, reason) = (address.clone(), status.message().to_owned());
+    let address = address.clone();
+    let reason = status.message().to_owned();
     if refused(status) { PeerError::Refused { address, reason } } else { PeerError::Broken { address, reason } }
 }
 

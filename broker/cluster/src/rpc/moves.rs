@@ -69,7 +69,8 @@ impl PeerMesh {
     pub async fn move_step(&self, to: &Address, step: MoveStep, batch: &MoveBatch) -> Result<StepResults, PeerError> {
         let request = batch.encode();
         let call = |connection: PeerConnection| {
-            let (mut client, request) = (connection.moves_client(), request.clone());
+            let mut client = connection.moves_client();
+            let request = request.clone();
             async move {
                 match step {
                     MoveStep::Seal => client.seal(request).await,

@@ -151,7 +151,10 @@ pub async fn serve(
         }
         let place = stop.child_token();
         handshakes.push_back(place.clone());
-        let (tls, mut service, connections, stop) = (tls.clone(), service.clone(), connections.clone(), stop.clone());
+        let tls = tls.clone();
+        let mut service = service.clone();
+        let connections = connections.clone();
+        let stop = stop.clone();
         tasks.spawn(async move {
             let ConnectionTls { config, trusted } = tls.server();
             let handshake_result = place.run_until_cancelled(handshake(stream, config)).await;
@@ -282,7 +285,8 @@ impl Cluster for PeerService {
         let Ok(permit) = self.proposals.clone().try_acquire_owned() else {
             return Err(Status::resource_exhausted("too many catalog changes in progress; try again"));
         };
-        let (handler, stop) = (self.handler.clone(), self.stop.clone());
+        let handler = self.handler.clone();
+        let stop = self.stop.clone();
         let decided = self.tasks.spawn(async move {
             let deciding = timeout(PROPOSAL_TIMEOUT, handler.propose(request.into()));
             let decided = stop.run_until_cancelled(deciding).await;

@@ -97,10 +97,12 @@ impl PeerTls {
     #[cfg(test)]
     pub(super) fn skip_bucket_check(&self) {
         let current = self.current.load();
-        let (mut server, mut client) = ((*current.server).clone(), (*current.client).clone());
+        let mut server = (*current.server).clone();
+        let mut client = (*current.client).clone();
         server.alpn_protocols.retain(|protocol| protocol != CHECKED_HTTP2);
         client.alpn_protocols.retain(|protocol| protocol != CHECKED_HTTP2);
-        let (server, client) = (Arc::new(server), Arc::new(client));
+        let server = Arc::new(server);
+        let client = Arc::new(client);
         self.current.store(Arc::new(PeerTlsState { server, client, ..(**current).clone() }));
     }
 
@@ -206,7 +208,9 @@ fn build(
     client.resumption = Resumption::disabled();
     client.enable_sni = false;
 
-    let (server, client, trusted) = (Arc::new(server), Arc::new(client), CancellationToken::new());
+    let server = Arc::new(server);
+    let client = Arc::new(client);
+    let trusted = CancellationToken::new();
     Ok(PeerTlsState { server, client, authorities, signer, trusted, use_ms, expires_at_ms })
 }
 

@@ -86,7 +86,8 @@ impl Balancing {
 
     /// On all brokers, because any of them may become the controller.
     async fn report_shard_sizes(&self) {
-        let (mut versions, mut reported) = (self.cluster.catalog.watch(), Arc::default());
+        let mut versions = self.cluster.catalog.watch();
+        let mut reported = Arc::default();
         loop {
             let image = self.cluster.catalog.image();
             if image.has_format(Feature::PartitionMoves) && !Arc::ptr_eq(&reported, &image.shard_loads) {
@@ -183,7 +184,8 @@ impl Balancing {
         let mut state = self.state.clone().lock_owned().await;
         let described = self.handle.describe(Arc::default()).await?;
         let view = self.handle.status().borrow().view.clone();
-        let (image, now_ms) = (self.cluster.catalog.image(), self.clock.now_ms());
+        let image = self.cluster.catalog.image();
+        let now_ms = self.clock.now_ms();
         let called = tokio::task::spawn_blocking(move || {
             let result = call(&mut state, &input::cluster(&image, &view, &described, now_ms));
             (state, result)

@@ -67,7 +67,9 @@ impl DamageService {
             add(shard, NoticedDamage::OFFLINE, 1, reason.to_string());
         }
         for shard in self.store.shards() {
-            let (missing, unreadable, merges) = (shard.missing_objects(), shard.unreadable(), shard.failing_merges());
+            let missing = shard.missing_objects();
+            let unreadable = shard.unreadable();
+            let merges = shard.failing_merges();
             if let Some(first) = missing.first() {
                 add(shard.number(), NoticedDamage::MISSING_OBJECTS, missing.len(), first.clone());
             }
@@ -149,7 +151,8 @@ impl DamageService {
             };
             damage::run(&this.bucket, task, &audit).await.map_err(failed)
         });
-        let (this, running) = (self.clone(), work.abort_handle());
+        let this = self.clone();
+        let running = work.abort_handle();
         tokio::spawn(async move {
             // A repair goes on without its client, because its shard is offline until the end.
             while this.jobs.lock()[&id].1.elapsed() < ABANDONED_AFTER || (task.repair && !running.is_finished()) {

@@ -124,7 +124,8 @@ impl HangingTransactionCheck {
         }
         let ActiveProducer { producer_id, producer_epoch, coordinator_epoch, transaction_start, .. } = open.producer;
         let marker = EndMarker { producer_id, producer_epoch, coordinator_epoch, commit, attempt: 0, decided_ms: None };
-        let (topic, partition) = (open.topic.name.as_str(), open.index);
+        let topic = open.topic.name.as_str();
+        let partition = open.index;
         match self.services.local_marker_writer().try_write(topic, partition, marker).await {
             Ok(()) => {
                 tracing::warn!(topic, partition, producer_id, transaction_start, commit, "hanging transaction ended")

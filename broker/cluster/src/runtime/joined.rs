@@ -206,7 +206,9 @@ impl JoinedCluster {
     }
 
     fn shard_server(&self, services: &Services) -> ShardServer {
-        let (handle, mesh, own) = (self.handle.clone(), self.mesh.clone(), self.incarnation);
+        let handle = self.handle.clone();
+        let mesh = self.mesh.clone();
+        let own = self.incarnation;
         ShardServer {
             journal: allows_journals(&services.config).then_some(JournalSettings { handle, mesh, own }),
             handle: self.handle.clone(),

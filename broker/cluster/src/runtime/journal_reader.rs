@@ -149,7 +149,8 @@ impl PeerJournalReader {
             tokio::time::sleep(RETRY_PAUSE).await;
         };
         // If this opening fails, the next one must not count an earlier silence. The opening does not wait for that.
-        let (waits, settled) = (self.waits.clone(), report(MemberState::Settled));
+        let waits = self.waits.clone();
+        let settled = report(MemberState::Settled);
         tokio::spawn(async move { waits.ask(Some(settled)).await });
         answer
     }
@@ -163,7 +164,8 @@ impl PeerJournalReader {
         }
         let read = self.mesh.read_writes(member, request).await;
         if self.keeper.has_folder() && matches!(read, Err(TailError::Lost | TailError::Unreachable(_))) {
-            let (view, mut answers) = (self.waits.view(), FuturesUnordered::new());
+            let view = self.waits.view();
+            let mut answers = FuturesUnordered::new();
             for broker in view.brokers.values() {
                 if broker.incarnation != self.own && broker.address != member.address {
                     let moved = JournalMember { incarnation: member.incarnation, address: broker.address.clone() };

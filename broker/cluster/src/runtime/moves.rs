@@ -96,14 +96,17 @@ impl Mover {
 
     /// Returns when none of the moves is in progress: they have finished, or their topics were deleted.
     async fn finish_batch(&self, mut batch: MoveBatch, shared: &Shared) {
-        let (mut backoff, mut warn_at) = (Backoff::default(), Instant::now() + WARNING_INTERVAL);
+        let mut backoff = Backoff::default();
+        let mut warn_at = Instant::now() + WARNING_INTERVAL;
         loop {
             let result = self.attempt(&batch, shared).await;
             let image = self.catalog.image();
             batch.moves.retain(|one| is_running(&image, one));
             let Some((first, _)) = batch.moves.first() else { return };
             if let Err(error) = result {
-                let (from, to, partitions) = (batch.source, batch.target, batch.moves.len());
+                let from = batch.source;
+                let to = batch.target;
+                let partitions = batch.moves.len();
                 if Instant::now() >= warn_at {
                     warn_at = Instant::now() + WARNING_INTERVAL;
                     let topic = image.topic_by_id(first.topic).map(|topic| topic.name.as_str());
@@ -122,11 +125,13 @@ impl Mover {
         let turn = shared.turns.acquire().await?;
         // The source keeps serving while the target could not take over.
         self.steps.run(MoveStep::Import, MoveBatch { moves: Vec::new(), ..*batch }).await?;
-        let (mut batch, mut failure) = (batch.clone(), None);
+        let mut batch = batch.clone();
+        let mut failure = None;
         let source_epoch = self.step(MoveStep::Seal, &mut batch, &mut failure).await?;
         let target_epoch = self.step(MoveStep::Import, &mut batch, &mut failure).await?;
         drop(turn);
-        let (source, target) = (self.membership.leader(batch.source), self.membership.leader(batch.target));
+        let source = self.membership.leader(batch.source);
+        let target = self.membership.leader(batch.target);
         let outcome = MoveOutcome {
             // The source may have been opened again since the seal, and clients may have seen that epoch.
             source_epoch: source.map_or(source_epoch, |leader| leader.epoch.max(source_epoch)),

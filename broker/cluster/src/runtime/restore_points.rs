@@ -116,7 +116,8 @@ impl RestorePoints {
     }
 
     async fn attempt(&self, why: &str, retention_ms: i64) -> Result<RestorePoint, StoreError> {
-        let (owners, points) = (self.owners()?, self.points());
+        let owners = self.owners()?;
+        let points = self.points();
         let trust_files = points.trust_files().await?;
         self.ask_all(&owners, PeerRequest::Prepare).await?;
         let created_ms = self.clock.now_ms();
@@ -258,7 +259,8 @@ impl RestorePoints {
         }
         let newest_ms = usable.iter().max().copied();
         if let Some((count, since_ms)) = &mut *self.state.counted.lock() {
-            (*count, *since_ms) = (usable.len(), newest_ms.unwrap_or(*since_ms));
+            *count = usable.len();
+            *since_ms = newest_ms.unwrap_or(*since_ms);
         }
         let age_ms = newest_ms.map_or(u64::MAX, |at_ms| (self.clock.now_ms() - at_ms).max(0).unsigned_abs());
         match self.settings.backup_interval_ms {

@@ -159,7 +159,9 @@ impl OwnedJournal {
         let lagging = state.owner.lagging(sequence);
         for (member, joined) in &lagging {
             if let Some(follower) = state.followers.iter().find(|follower| follower.member == *member) {
-                let (shard, epoch, reason) = (self.number, self.epoch, "it is too slow");
+                let shard = self.number;
+                let epoch = self.epoch;
+                let reason = "it is too slow";
                 tracing::info!(shard, epoch, member = &*follower.address, reason, "journal member failed");
             }
             state.fail(*member, *joined);
@@ -174,7 +176,8 @@ impl OwnedJournal {
         joined: Sequence,
         parts: mpsc::UnboundedReceiver<JournalPart>,
     ) {
-        let (shard, epoch) = (self.number, self.epoch);
+        let shard = self.number;
+        let epoch = self.epoch;
         let membership = JournalMembership { member: member.incarnation, shard, epoch, joined };
         let parts = stream::unfold(parts, |mut parts| async move { Some((next_part(&mut parts).await?, parts)) });
         let reason = match self.settings.mesh.keep_writes(&member, membership, parts).await {

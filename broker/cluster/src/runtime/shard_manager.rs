@@ -92,10 +92,13 @@ impl ShardManager {
     }
 
     fn start_task(&self, shard: Arc<Shard>, previous: Option<JoinHandle<()>>) -> ShardTask {
-        let (epoch, stop) = (shard.epoch() as Epoch, CancellationToken::new());
+        let epoch = shard.epoch() as Epoch;
+        let stop = CancellationToken::new();
         tracing::info!(shard = shard.number(), epoch, "shard acquired");
         self.metrics.shards_taken.inc();
-        let (server, leader, stopped) = (self.shard_server.clone(), self.catalog_leader.clone(), stop.clone());
+        let server = self.shard_server.clone();
+        let leader = self.catalog_leader.clone();
+        let stopped = stop.clone();
         let task = tokio::spawn(async move {
             if let Some(previous) = previous {
                 let _ = previous.await;

@@ -199,12 +199,14 @@ impl ShardServer {
             .into_iter()
             .filter_map(|(id, topic)| {
                 let config = configs.entry(id.topic).or_insert_with(|| self.log_config(image, topic)).clone();
-                let (topic, placement) = (topic.clone(), image.placement(id)?);
+                let topic = topic.clone();
+                let placement = image.placement(id)?;
                 Some(async move { (id, self.open_one(shard, id, &topic, config, placement).await, topic) })
             })
             .collect();
         let mut opening = stream::iter(opening).buffer_unordered(MAX_CONCURRENT_OPENS);
-        let (mut first_failure, mut partitions) = (None, 0);
+        let mut first_failure = None;
+        let mut partitions = 0;
         while let Some((id, result, topic)) = opening.next().await {
             match result {
                 Ok(()) => _ = open_partitions.partitions.insert(id, (topic, image.broker_configs.clone())),
@@ -283,7 +285,9 @@ impl ShardServer {
         let Some(first) = ids.first() else { return true };
         let deleted = self.logs.delete_from(shard, ids).await;
         if let Err(error) = &deleted {
-            let (topic, partition, partitions) = (first.topic, first.index, ids.len());
+            let topic = first.topic;
+            let partition = first.index;
+            let partitions = ids.len();
             tracing::warn!(%topic, partition, partitions, %error, "partition not deleted, retrying");
         }
         deleted.is_ok()

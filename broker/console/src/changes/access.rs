@@ -270,7 +270,8 @@ pub(crate) fn quota_link(entity: &QuotaEntity, key: &str, value: &str) -> String
 }
 
 async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
-    let (key, value) = (required(context, "key")?, context.request.number::<f64>("value")?);
+    let key = required(context, "key")?;
+    let value = context.request.number::<f64>("value")?;
     let named =
         ENTITY_FIELDS.map(|field| Some((field, context.request.field(field))).filter(|(_, name)| !name.is_empty()));
     let [user, client_id, ip] = named.map(|named| {

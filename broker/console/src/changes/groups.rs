@@ -39,7 +39,8 @@ pub(super) const KINDS: &[ChangeKind] = &[
 ];
 
 async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
-    let (group, topic) = (required(context, "group")?, context.request.field("topic"));
+    let group = required(context, "group")?;
+    let topic = context.request.field("topic");
     require(&context.access, Operation::Read, ResourceType::Group, group)?;
     // A group that reads a topic which the user may not see is not described. The broker refuses a reset of the wrong kind.
     let described = context.admin.describe_groups(&[group]).await?.remove(group).and_then(Result::ok);

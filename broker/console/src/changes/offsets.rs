@@ -63,7 +63,8 @@ impl MovedOffsets {
 
     /// An error if a partition has failed.
     pub(super) fn into_result(self) -> Result<(), PageError> {
-        let (total, done) = (self.results.len(), self.results.values().flatten().count());
+        let total = self.results.len();
+        let done = self.results.values().flatten().count();
         let Some((at, error)) = self.results.into_iter().find_map(|(at, result)| Some((at, result.err()?))) else {
             return Ok(());
         };

@@ -82,12 +82,11 @@ async fn create(context: &PageContext) -> Result<Plan<'_>, PageError> {
 }
 
 async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
-    let (topic, config, value) = (
-        context.topic(Operation::AlterConfigs)?,
-        required(context, "config")?.trim(),
-        context.request.field("value").trim(),
-    );
-    let (name, mut configs) = (topic.name.as_str(), topic.configs.clone());
+    let topic = context.topic(Operation::AlterConfigs)?;
+    let config = required(context, "config")?.trim();
+    let value = context.request.field("value").trim();
+    let name = topic.name.as_str();
+    let mut configs = topic.configs.clone();
     let (change, words, argument) = if value.is_empty() {
         configs.remove(config);
         (ConfigChange::Delete, "config delete", config.to_owned())
@@ -118,7 +117,8 @@ async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
 }
 
 async fn add_partitions(context: &PageContext) -> Result<Plan<'_>, PageError> {
-    let (name, before) = (context.request.field("topic"), context.topic(Operation::Alter)?.partitions);
+    let name = context.request.field("topic");
+    let before = context.topic(Operation::Alter)?.partitions;
     let total = context.request.number::<i32>("partitions")?.filter(|total| *total > before).ok_or_else(|| {
         PageError::invalid(format!("Enter a number above {before}: partitions can be added, but not removed."))
     })?;
@@ -144,7 +144,8 @@ pub(crate) fn may_lose_records(context: &PageContext, topic: &Topic) -> bool {
 }
 
 async fn empty(context: &PageContext) -> Result<Plan<'_>, PageError> {
-    let (name, topic) = (context.request.field("topic"), context.topic(Operation::Delete)?);
+    let name = context.request.field("topic");
+    let topic = context.topic(Operation::Delete)?;
     if !may_lose_records(context, &topic) {
         return Err(PageError::invalid(format!(
             "The topic {name} is compacted, so it cannot be emptied. Set its cleanup.policy to compact,delete first."
@@ -181,7 +182,8 @@ async fn empty(context: &PageContext) -> Result<Plan<'_>, PageError> {
 }
 
 async fn delete(context: &PageContext) -> Result<Plan<'_>, PageError> {
-    let (name, partitions) = (context.request.field("topic"), context.topic(Operation::Delete)?.partitions);
+    let name = context.request.field("topic");
+    let partitions = context.topic(Operation::Delete)?.partitions;
     let warnings = context.admin.deletion_warnings(&[name.to_owned()]).await;
     Ok(Plan {
         summary: format!("Delete the topic {name} with all its records."),

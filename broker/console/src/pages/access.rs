@@ -155,7 +155,8 @@ struct AccessRow<'a> {
 pub(super) async fn of_topic(context: &PageContext) -> Page {
     let topic = context.topic(Operation::Describe)?;
     require(&context.access, Operation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;
-    let (name, head) = (topic.name.as_str(), TopicHead::new(context, &topic).await);
+    let name = topic.name.as_str();
+    let head = TopicHead::new(context, &topic).await;
     let acls: Vec<_> = context
         .access
         .image()

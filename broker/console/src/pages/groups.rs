@@ -192,13 +192,15 @@ async fn share_details(context: &PageContext, group: &Group) -> (Option<ShareDet
 }
 
 fn lag_row<'a>(context: &PageContext, group: &str, lag: &'a Lag) -> LagRow<'a> {
-    let (topic, partition) = (lag.partition.topic.as_str(), lag.partition.partition);
+    let topic = lag.partition.topic.as_str();
+    let partition = lag.partition.partition;
     let index = partition.to_string();
     let fields = [("kind", "reset-offsets"), ("group", group), ("topic", topic), ("partition", index.as_str())];
     // Most often a record that the consumer fails on is to be skipped.
     let move_link = link("change", fields.into_iter().chain([("to", "shift"), ("at", "1")]));
     // The list from that offset on, because the offset itself may be a transaction's marker, or deleted.
-    let (committed, at) = (lag.committed, lag.committed.to_string());
+    let committed = lag.committed;
+    let at = lag.committed.to_string();
     let record_link = (Some(committed) < lag.end && context.may_on_topic(Operation::Read, topic))
         .then(|| link("records", [("topic", topic), ("partition", &index), ("start", "oldest"), ("at", &at)]));
     LagRow { topic, partition, committed, end_and_lag: lag.end.zip(lag.lag.map(count)), record_link, move_link }
@@ -223,7 +225,8 @@ pub(super) async fn details(context: &PageContext) -> Page {
     });
     let unknown = lags.iter().filter(|lag| lag.lag.is_none()).count();
     notes.extend((unknown > 0).then(|| missing_partitions(unknown)));
-    let (total, is_complete) = (lags.iter().filter_map(|lag| lag.lag).sum::<i64>(), is_listed && unknown == 0);
+    let total = lags.iter().filter_map(|lag| lag.lag).sum::<i64>();
+    let is_complete = is_listed && unknown == 0;
     // A part of the lag would look like a drop.
     let now = is_complete.then(|| (context.services.clock.now_ms(), total));
     let points: BTreeMap<_, _> =

@@ -147,7 +147,8 @@ mod tests {
         });
         let mirror: MirrorStatus = serde_json::from_value(mirror).expect("a status");
         let list = Mirrors { search: Search::default(), mirrors: vec![summary(&mirror)], paging: Paging::default() };
-        let (list, details) = (list.to_string(), details_view(&mirror, &mirror.topics, Paging::default()));
+        let list = list.to_string();
+        let details = details_view(&mirror, &mirror.topics, Paging::default());
         let PageResponse::Html { body: details, .. } = Frame::default().page(200, &details) else {
             panic!("not a page")
         };

@@ -121,7 +121,8 @@ pub(super) async fn respond(
     session: Arc<Session>,
     request: PageRequest,
 ) -> PageResponse {
-    let (route, user) = (route_of(&request.path, request.is_post), session.principal.name().to_owned());
+    let route = route_of(&request.path, request.is_post);
+    let user = session.principal.name().to_owned();
     let section = match route.map(|route| &route.navigation) {
         Some(Navigation::Link(label) | Navigation::Under(label)) => *label,
         Some(Navigation::Hidden) | None => "",

@@ -44,7 +44,9 @@ fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool)
         let count = minutes * 60_000 / SAMPLE_MS as usize;
         history.newest(count).iter().map(of).sum::<f64>() / count as f64
     };
-    let (now, cluster, (free, total)) = (state.clock_ms / 1_000, &state.cluster, state.volume);
+    let now = state.clock_ms / 1_000;
+    let cluster = &state.cluster;
+    let (free, total) = state.volume;
     let is_near = |limit: &LimitUsage| limit.max.is_some_and(|max| limit.used as f64 > 0.8 * max as f64);
     let points = cluster.restore_points;
     let (authority_start, authority_end) = state.authority_validity;

@@ -136,7 +136,8 @@ impl Totals {
 }
 
 pub async fn record_history(console: Arc<Console>, services: Arc<Services>) {
-    let (history, mut earlier) = (&console.history, Totals::read(&services));
+    let history = &console.history;
+    let mut earlier = Totals::read(&services);
     for number in 0usize.. {
         let now_ms = services.clock.now_ms();
         // A timer that is a little early must not give a second sample for the same time.

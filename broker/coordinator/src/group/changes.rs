@@ -60,7 +60,8 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<ChangeReceiver, ResponseError> {
         let record = |((topic, partition), value): &(TopicPartition, OffsetCommitValue)| {
-            let (group, topic) = (Arc::clone(&group.id), Arc::clone(topic));
+            let group = Arc::clone(&group.id);
+            let topic = Arc::clone(topic);
             (OffsetsTopicKey::Offset { group, topic, partition: *partition }, Some(value.encode()))
         };
         let records = offsets.iter().map(record).collect();
@@ -195,7 +196,8 @@ impl GroupCoordinator {
         let is_applied = matches!(change, GroupChange::AppliedRecords);
         let number = group.add_in_flight(change);
         let (sender, receiver) = oneshot::channel();
-        let (coordinator, entry) = (Arc::clone(self), Arc::clone(entry));
+        let coordinator = Arc::clone(self);
+        let entry = Arc::clone(entry);
         self.runtime.tasks.spawn(async move {
             let result = match durable.await {
                 Ok(()) => {
@@ -233,7 +235,8 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<AppendFuture, ResponseError> {
         let mut durable: Option<AppendFuture> = None;
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         let mut records = records.into_iter().peekable();
         while let Some((key, value)) = records.next() {
             bytes += key.len() + value.as_ref().map_or(0, Bytes::len);

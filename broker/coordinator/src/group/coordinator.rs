@@ -246,7 +246,8 @@ impl GroupCoordinator {
         if let Some(entry) = partition.get(group)? {
             return Ok(entry);
         }
-        let (holder, now) = (self.runtime.admit(group, Requester::current().as_ref())?, self.now());
+        let holder = self.runtime.admit(group, Requester::current().as_ref())?;
+        let now = self.now();
         let entry = partition.get_or_insert(group, || {
             let mut created = Group::new(Arc::clone(group), Arc::clone(&self.settings), now);
             created.holder = Some(holder);

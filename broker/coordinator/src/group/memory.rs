@@ -67,7 +67,8 @@ mod tests {
     #[test]
     fn shares_are_added_and_subtracted_on_drop() {
         let total = GroupMemory::default();
-        let (mut first, mut second) = (GroupMemoryShare::new(&total), GroupMemoryShare::new(&total));
+        let mut first = GroupMemoryShare::new(&total);
+        let mut second = GroupMemoryShare::new(&total);
         first.set(100);
         second.set(MAX_BYTES - 150);
         first.set(50);

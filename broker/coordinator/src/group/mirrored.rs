@@ -115,8 +115,8 @@ impl GroupCoordinator {
         mirror_created_ms: i64,
         mut topics: BTreeSet<Uuid>,
     ) -> Result<(), ResponseError> {
-        let (entry, image) =
-            (self.runtime.partitions.find(id)?.ok_or(ResponseError::GroupIdNotFound)?, self.catalog.image());
+        let entry = self.runtime.partitions.find(id)?.ok_or(ResponseError::GroupIdNotFound)?;
+        let image = self.catalog.image();
         topics.retain(|id| image.topic_by_id(*id).is_some_and(|topic| topic.active_mirror().is_some()));
         let receiver = self.with_group(&entry, |group, now| {
             let is_removed = |id: Option<Uuid>| id.is_some_and(|id| topics.contains(&id));

@@ -58,11 +58,15 @@ impl GroupOffsets {
 
     /// By how many offsets and bytes these would increase the total.
     pub(super) fn growth(&self, offsets: &[(TopicPartition, OffsetCommitValue)]) -> (usize, usize) {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for ((topic, partition), value) in offsets {
             match self.get(topic, *partition) {
                 Some(before) => bytes += value.bytes().saturating_sub(before.bytes()),
-                None => (count, bytes) = (count + 1, bytes + value.bytes()),
+                None => {
+                    count = count + 1;
+                    bytes = bytes + value.bytes();
+                }
             }
         }
         (count, bytes)

@@ -129,7 +129,8 @@ impl ClassicGroup {
 
     /// A restarted static member replaces the member with its instance id. Clients with the old member id are fenced.
     fn join_replacing_static(&mut self, old: Arc<str>, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
-        let (id, may_skip) = (new_member_id(&join), join.may_skip_assignment);
+        let id = new_member_id(&join);
+        let may_skip = join.may_skip_assignment;
         let old_leader = self.leader.clone();
         if !self.replace_static(&old, &id, join.instance.clone()) {
             return refuse(reply, ResponseError::UnknownMemberId, &old);
@@ -242,7 +243,8 @@ impl ClassicGroup {
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.pending_sync.clear();
         self.protocol = self.select_protocol();
-        let (generation, members) = (self.generation, self.members.len());
+        let generation = self.generation;
+        let members = self.members.len();
         tracing::info!(group = %self.id, generation, members, "group generation started");
         if self.members.is_empty() {
             self.leader = None;

@@ -205,7 +205,8 @@ impl GroupMemberValue {
     fn read(reader: &mut RecordReader, version: i16) -> Result<Self, RecordError> {
         let id = reader.read_string()?;
         let instance_id = if version >= 3 { reader.read_nullable_string()? } else { None };
-        let (client_id, client_host) = (reader.read_string()?, reader.read_string()?);
+        let client_id = reader.read_string()?;
+        let client_host = reader.read_string()?;
         let rebalance_timeout_ms = if version >= 1 { Some(reader.read_i32()?) } else { None };
         let session_timeout_ms = reader.read_i32()?;
         let member = Self {

@@ -75,7 +75,8 @@ impl Group {
     }
 
     fn plan_moves(&self, image: &CatalogImage, step: Step) -> OffsetMoves {
-        let (latest, mut moves) = (self.latest_offsets(), OffsetMoves::default());
+        let latest = self.latest_offsets();
+        let mut moves = OffsetMoves::default();
         for (source @ (topic, partition), &value) in &latest {
             let Some((_, name)) = next_step(image, topic, value).filter(|(next, _)| *next == step) else { continue };
             let target = (name, *partition);

@@ -50,7 +50,9 @@ impl GroupCoordinator {
     pub fn series(&self, image: &CatalogImage, max_series: usize) -> (Vec<GroupSeries>, usize) {
         let mut entries: Vec<_> = self.runtime.partitions.entries().into_iter().filter_map(with_rank).collect();
         entries.sort_unstable_by(|(rank, a), (other_rank, b)| (rank, &a.id).cmp(&(other_rank, &b.id)));
-        let (mut groups, mut left, mut omitted) = (Vec::new(), max_series, 0);
+        let mut groups = Vec::new();
+        let mut left = max_series;
+        let mut omitted = 0;
         for (_, entry) in entries {
             let group = entry.lock();
             let offsets = match &group.kind {

@@ -126,7 +126,8 @@ impl ClassicGroup {
 
     /// Answers all waiting SyncGroups and restarts the sessions of their members. An error clears the assignments.
     pub(super) fn answer_pending_syncs(&mut self, result: Result<(), ResponseError>, now: CurrentTime) {
-        let (protocol_type, protocol) = (self.protocol_type.clone(), self.protocol.clone());
+        let protocol_type = self.protocol_type.clone();
+        let protocol = self.protocol.clone();
         for member in self.members.values_mut() {
             if result.is_err() {
                 member.assignment = Bytes::new();

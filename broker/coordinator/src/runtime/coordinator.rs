@@ -223,7 +223,8 @@ async fn load<C: Coordinator>(coordinator: Arc<C>, partition: Arc<CoordinatorPar
                 if matches!(error, LogError::Offline(_)) {
                     partition.set_unavailable(load_epoch);
                 }
-                let (topic, partition) = (runtime.log.topic(), partition.index);
+                let topic = runtime.log.topic();
+                let partition = partition.index;
                 tracing::warn!(topic, partition, %error, "coordinator partition cannot be loaded, retrying");
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }

@@ -106,12 +106,14 @@ impl Admission {
 
     fn check_namespace(&self, id: &str, requester: &Requester) -> Result<(), ResponseError> {
         let Some(namespace) = requester.image.namespaces.of(self.resource, id) else { return Ok(()) };
-        let (prefix, limits) = (&namespace.spec.prefix, namespace.spec.limits);
+        let prefix = &namespace.spec.prefix;
+        let limits = namespace.spec.limits;
         let limit = if self.resource == ResourceType::Group { limits.groups } else { limits.transactional_ids };
         if let Some(limit) = limit.filter(|limit| self.count_of(prefix) >= *limit) {
             let is_refused = !namespace.spec.report_only;
             if self.is_log_due() {
-                let (resource, principal) = (self.resource, &*requester.principal);
+                let resource = self.resource;
+                let principal = &*requester.principal;
                 tracing::warn!(
                     namespace = prefix,
                     ?resource,

@@ -134,8 +134,11 @@ impl StateLog for StateTopicLog {
 
     fn open(&self) -> BoxFuture<'_, Result<i32, LogError>> {
         Box::pin(async move {
-            let (topic, partitions) = (self.topic, self.partitions);
-            let (catalog, logs, in_cluster) = (self.catalog.clone(), self.logs.clone(), self.lease.is_some());
+            let topic = self.topic;
+            let partitions = self.partitions;
+            let catalog = self.catalog.clone();
+            let logs = self.logs.clone();
+            let in_cluster = self.lease.is_some();
             let ensured = async move { topic.ensure(&catalog, &logs, in_cluster, partitions).await };
             let topic = match in_cluster {
                 true => ensured.await?,

@@ -65,7 +65,8 @@ impl StateTopic {
         }
         let name = TopicName::parse(self.name).map_err(|error| rejected(&error))?;
         let configs = self.configs().into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
-        let (id, shards) = (Uuid::new_v4(), Vec::new());
+        let id = Uuid::new_v4();
+        let shards = Vec::new();
         let topic = Topic { id, name, partitions, replication_factor: 1, configs, shards, holder: None, mirror: None };
         if !in_cluster {
             self.create_partitions(logs, &topic).await?;

@@ -139,7 +139,8 @@ impl TransactionCoordinator {
     ) -> Result<bool, ResponseError> {
         let coordinator = Arc::clone(self);
         self.run_detached(async move {
-            let (mut latest, now_ms) = (entry.latest.lock().await, coordinator.clock.now_ms());
+            let mut latest = entry.latest.lock().await;
+            let now_ms = coordinator.clock.now_ms();
             if !latest.transaction.is_expired(idle_ms, now_ms) {
                 return Ok(false);
             }

@@ -32,7 +32,8 @@ pub trait MarkerWriter: Send + Sync + 'static {
 impl TransactionCoordinator {
     /// `was_loaded`: the decision was read from the log, and not made by a request.
     pub(super) fn spawn_completion(self: &Arc<Self>, entry: &Arc<TransactionEntry>, was_loaded: bool) {
-        let (coordinator, entry) = (Arc::clone(self), Arc::clone(entry));
+        let coordinator = Arc::clone(self);
+        let entry = Arc::clone(entry);
         self.runtime.tasks.spawn(async move { coordinator.complete_transaction(&entry, was_loaded).await });
     }
 

@@ -84,7 +84,8 @@ impl TransactionCoordinator {
         if !(1..=self.settings.max_timeout_ms).contains(&timeout_ms) {
             return Err(ResponseError::InvalidTransactionTimeout);
         }
-        let (coordinator, id) = (Arc::clone(self), Arc::<str>::from(id));
+        let coordinator = Arc::clone(self);
+        let id = Arc::<str>::from(id);
         let requester = Requester::current();
         self.run_detached(async move {
             let entry = coordinator.find_or_create(&id, timeout_ms, requester).await?;
@@ -115,7 +116,8 @@ impl TransactionCoordinator {
                     continue;
                 }
             }
-            let (producer, durable) = (latest.transaction.producer(), latest.durable.clone());
+            let producer = latest.transaction.producer();
+            let durable = latest.durable.clone();
             drop(latest);
             return durable.await.map(|()| producer);
         }
@@ -284,7 +286,8 @@ impl TransactionCoordinator {
         durable: DurableFuture,
     ) -> DurableFuture {
         let persisted = self.runtime.log.persist(entry.partition);
-        let (coordinator, entry) = (Arc::clone(self), Arc::clone(entry));
+        let coordinator = Arc::clone(self);
+        let entry = Arc::clone(entry);
         let both = async move {
             durable.await?;
             // The record is in the log. Only a load continues a decision that was not completed.
@@ -308,7 +311,8 @@ impl TransactionCoordinator {
         let appended = partition.append(entry, || self.runtime.log.append(entry.partition, &[record]));
         let durable =
             appended.ok_or(ResponseError::NotCoordinator)?.map_err(|error| self.append_failed(entry, &error))?;
-        let (coordinator, entry) = (Arc::clone(self), Arc::clone(entry));
+        let coordinator = Arc::clone(self);
+        let entry = Arc::clone(entry);
         Ok(async move { durable.await.map_err(|error| coordinator.append_failed(&entry, &error)) }.boxed().shared())
     }
 
@@ -338,7 +342,8 @@ impl TransactionCoordinator {
             return Ok(entry);
         }
         let holder = self.runtime.admit(id, requester.as_ref())?;
-        let (producer_id, now_ms) = (self.producer_ids.next().await?, self.clock.now_ms());
+        let producer_id = self.producer_ids.next().await?;
+        let now_ms = self.clock.now_ms();
         let entry = partition.get_or_insert(id, || {
             let epoch = self.runtime.log.leader_epoch(partition.index).map_err(|_| ResponseError::NotCoordinator)?;
             self.id_added.notify_one();

@@ -78,7 +78,8 @@ pub(super) async fn read_transactions(
     log: &dyn StateLog,
     partition: i32,
 ) -> Result<(HashMap<Arc<str>, Transaction>, StoredHolders), LogError> {
-    let (mut transactions, mut holders) = (HashMap::new(), StoredHolders::default());
+    let mut transactions = HashMap::new();
+    let mut holders = StoredHolders::default();
     let mut visit = |batch: DecodedBatch| {
         let DecodedBatch::Records(records) = batch else { return };
         for record in records.into_iter().filter(|record| !holders.apply(record)) {

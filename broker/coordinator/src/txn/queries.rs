@@ -12,7 +12,8 @@ use super::state::{Transaction, TransactionStatus};
 impl TransactionHandle {
     pub(super) async fn durable_state(&self) -> Result<Transaction, ResponseError> {
         let latest = self.latest.lock().await;
-        let (transaction, durable) = (latest.transaction.clone(), latest.durable.clone());
+        let transaction = latest.transaction.clone();
+        let durable = latest.durable.clone();
         drop(latest);
         durable.await.map(|()| transaction)
     }

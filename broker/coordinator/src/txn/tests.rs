@@ -153,7 +153,9 @@ impl CoordinatorFixture {
     async fn new() -> Self {
         let memory = Arc::new(MemoryLog::default());
         memory.durable_appends.store(i64::MAX, Ordering::SeqCst);
-        let (markers, clock, ids) = (Arc::default(), Arc::new(ManualClock::at(1_000)), Arc::default());
+        let markers = Arc::default();
+        let clock = Arc::new(ManualClock::at(1_000));
+        let ids = Arc::default();
         Self::start(memory, markers, clock, ids).await
     }
 
@@ -257,7 +259,8 @@ async fn commit_writes_marker_to_each_partition() {
 #[tokio::test]
 async fn deletion_of_a_topic_aborts_open_transactions_and_not_decided_ones() {
     for is_decided in [false, true] {
-        let (fixture, id) = (CoordinatorFixture::new().await, uuid::Uuid::from_u128(1));
+        let fixture = CoordinatorFixture::new().await;
+        let id = uuid::Uuid::from_u128(1);
         let producer = fixture.init().await.unwrap();
         fixture.add(producer, 0, 1).await.unwrap();
         *fixture.markers.blocked.lock() = true;
@@ -424,7 +427,8 @@ async fn waits_for_bucket<T>(
     fixture: &CoordinatorFixture,
     request: impl Future<Output = Result<T, ResponseError>>,
 ) -> bool {
-    let (stalled, markers) = (fixture.memory.bucket.lock().await, fixture.commits());
+    let stalled = fixture.memory.bucket.lock().await;
+    let markers = fixture.commits();
     let mut request = std::pin::pin!(request);
     if let Ok(answer) = tokio::time::timeout(Duration::from_secs(5), &mut request).await {
         assert!(answer.is_ok());

@@ -99,7 +99,8 @@ impl AutoChoices {
             }
         }
         if self.connections.len() < AUTO_CONNECTIONS || self.connections.contains_key(&connection) {
-            let (producer, now) = (self.connections.entry(connection).or_default(), Instant::now());
+            let producer = self.connections.entry(connection).or_default();
+            let now = Instant::now();
             producer.load.add(batches.iter().map(|(_, bytes)| *bytes), waited);
             producer.shards.extend(batches.iter().map(|(shard, _)| *shard));
             producer.busy += producer.last_response.replace(now).map_or(waited, |last| waited.min(now - last));
@@ -119,7 +120,8 @@ impl AutoChoices {
                 .iter()
                 .all(|(count, average)| (*count as f64) < average * elapsed.as_secs_f64() * SLOWED);
             choice.update_averages(elapsed, self.averaged);
-            let (bucket, journal) = (prices.of_flushes(choice.requests), prices.of_copies(choice.bytes));
+            let bucket = prices.of_flushes(choice.requests);
+            let journal = prices.of_copies(choice.bytes);
             let used_bucket = choice.uses_bucket;
             if !used_bucket {
                 let waits = (prices.flush_interval + WRITE_TIME).div_duration_f64(elapsed);
@@ -130,9 +132,11 @@ impl AutoChoices {
                 // Each return pauses the shard's journal.
                 let last_stay = if now >= choice.stay_ends + STAY_RESET { self.averaged } else { choice.stay };
                 choice.stay = MAX_STAY.min(last_stay * 2);
-                (choice.uses_bucket, choice.stay_ends) = (false, now + choice.stay);
+                choice.uses_bucket = false;
+                choice.stay_ends = now + choice.stay;
             } else if journal <= bucket {
-                (choice.uses_bucket, choice.stay_ends) = (false, now + choice.stay);
+                choice.uses_bucket = false;
+                choice.stay_ends = now + choice.stay;
             }
             if choice.uses_bucket != used_bucket {
                 tracing::info!(shard, uses_bucket = choice.uses_bucket, "acknowledgement switched");
@@ -194,7 +198,8 @@ mod tests {
 
     /// Returns the seconds at which the choice has changed. The bucket answers after 150 ms.
     async fn switches(choices: &mut AutoChoices, seconds: u32, in_journal: Load, in_bucket: Load) -> Vec<u32> {
-        let (mut found, mut before) = (Vec::new(), choices.choices().first().is_some_and(|choice| choice.2));
+        let mut found = Vec::new();
+        let mut before = choices.choices().first().is_some_and(|choice| choice.2);
         for second in 0..seconds {
             let now = choices.uses_bucket(1, 1, || PRICES);
             found.extend((std::mem::replace(&mut before, now) != now).then_some(second));
@@ -262,7 +267,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn stay_is_short_again_after_a_long_time_in_the_bucket() {
-        let (mut choices, full) = (AutoChoices::new(Duration::from_secs(20)), [(200, 100), (33, 100)]);
+        let mut choices = AutoChoices::new(Duration::from_secs(20));
+        let full = [(200, 100), (33, 100)];
         assert_eq!(switches(&mut choices, 100, full[0], full[1]).await, [20, 23, 63, 66]);
         assert_eq!(switches(&mut choices, 400, (200, 85), STEADY).await, [46]);
         assert_eq!(switches(&mut choices, 100, full[0], (6, 4)).await, [1, 41, 42]);

@@ -123,7 +123,8 @@ impl ProduceSample {
 
     /// Tells the partition what acknowledges its next batch, which has this size.
     pub(crate) fn route(&mut self, services: &Services, topic: &Topic, partition: &Partition, bytes: u64) {
-        let (config, cluster) = (&services.config, &services.cluster);
+        let config = &services.config;
+        let cluster = &services.cluster;
         let may_choose = is_auto(config, topic) && cluster.catalog.image().has_format(Feature::DataObjects);
         let shard = topic.shard(partition.id().index).filter(|_| may_choose);
         match shard.and_then(|shard| Some((shard, cluster.membership.leader(shard)?.epoch))) {

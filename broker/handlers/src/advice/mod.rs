@@ -79,7 +79,8 @@ fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &V
     let mut advice = Vec::new();
     for (topic, load) in topics.into_iter().filter(|(topic, _)| !is_auto(config, topic)) {
         let has_journal = is_journaled(config, topic);
-        let (mut bucket_cost, mut journal_cost) = (0.0, 0.0);
+        let mut bucket_cost = 0.0;
+        let mut journal_cost = 0.0;
         for (shard, load) in &load.shards {
             let all = bucket_requests.get(shard).copied().unwrap_or(0) + if has_journal { load.requests } else { 0 };
             // The topics of a shard share its flushes.

@@ -32,13 +32,16 @@ fn request(load: &Arc<ProduceLoad>, connection: usize, topic: &Topic, bytes: u64
 
 /// The advice after one producer has kept this many requests of this size in flight for an interval.
 async fn advice(url: &str, acknowledge: &str, in_flight: usize, bytes: u64) -> Vec<Advice> {
-    let (load, topic) = (Arc::<ProduceLoad>::default(), topic(1, acknowledge));
+    let load = Arc::<ProduceLoad>::default();
+    let topic = topic(1, acknowledge);
     for _ in 0..=INTERVAL.as_millis() / ROUND_TRIP.as_millis() {
         let _requests: Vec<_> = (0..in_flight).map(|_| request(&load, 1, &topic, bytes)).collect();
         tokio::time::advance(ROUND_TRIP).await;
     }
-    let (mut config, mut image) = (Config::default(), CatalogImage::default());
-    (config.cluster.url, config.cluster.journal_wait_ms) = (Some(url.to_owned()), Some(120_000));
+    let mut config = Config::default();
+    let mut image = CatalogImage::default();
+    config.cluster.url = Some(url.to_owned());
+    config.cluster.journal_wait_ms = Some(120_000);
     image.apply(&CatalogRecord::Topic(topic));
     advise_on(&load.last(), &config, &image, &view()).into_iter().map(|(_, advice)| advice).collect()
 }
@@ -62,7 +65,9 @@ async fn producer_is_limited_if_it_waits_for_the_bucket_with_few_small_full_batc
 #[tokio::test(start_paused = true)]
 async fn journal_is_cheaper_for_small_topics_and_the_bucket_for_large_ones() {
     // Ten requests per second: both cost the same at 1.16 MiB/s.
-    let (small, even, large) = (4 << 10, 120 << 10, 1 << 20);
+    let small = 4 << 10;
+    let even = 120 << 10;
+    let large = 1 << 20;
     for (url, acknowledge, bytes, expected) in [
         ("s3://b", "bucket", small, Some(JournalCheaper)),
         ("s3://b", "journal", small, None),

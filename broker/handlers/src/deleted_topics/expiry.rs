@@ -36,7 +36,8 @@ pub async fn purge_deleted_topics(services: Arc<Services>, clock: Arc<dyn Clock>
 }
 
 async fn purge_due(services: &Services, clock: &dyn Clock) -> Result<(), ControlError> {
-    let (cluster, now_ms) = (&services.cluster, clock.expiry_now_ms());
+    let cluster = &services.cluster;
+    let now_ms = clock.expiry_now_ms();
     let is_expired = |retained: &RetainedTopic| retained.deletion.purge_ms <= now_ms;
     for retained in cluster.catalog.image().retained.values() {
         if is_expired(retained) {
@@ -60,7 +61,9 @@ async fn purge_due(services: &Services, clock: &dyn Clock) -> Result<(), Control
 
 /// Purges a topic unless it was restored and deleted again. A broker that stops completes that first.
 async fn finish(services: &Services, retained: &RetainedTopic, cause: &'static str) -> Result<(), ControlError> {
-    let (cluster, id, deletion) = (services.cluster.clone(), retained.topic.id, retained.deletion.clone());
+    let cluster = services.cluster.clone();
+    let id = retained.topic.id;
+    let deletion = retained.deletion.clone();
     let purged = async move { purge(&cluster, id, cause, |now| now.deletion == deletion).await.map(drop) };
     services.cluster.logs.run_to_completion(purged).await.unwrap_or(Ok(()))
 }
@@ -128,7 +131,8 @@ mod tests {
 
     #[test]
     fn oldest_deletions_are_purged_until_enough_is_free() {
-        let (mut image, mut sizes) = (CatalogImage::default(), HashMap::new());
+        let mut image = CatalogImage::default();
+        let mut sizes = HashMap::new();
         for (id, name, deleted_ms, size) in
             [(1, "last", 4, 10), (2, "empty", 1, 0), (3, "second", 3, 10), (4, "first", 2, 10)]
         {

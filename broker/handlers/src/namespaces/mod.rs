@@ -108,7 +108,8 @@ fn list(
     prefix: Option<String>,
     with_violations: bool,
 ) -> Result<Vec<NamespaceStatus>, ControlError> {
-    let (image, sees_all) = (access.image(), access.allows_on_cluster(Operation::Describe));
+    let image = access.image();
+    let sees_all = access.allows_on_cluster(Operation::Describe);
     let visible = image.namespaces.iter().filter(|namespace| sees_all || access.owns(namespace));
     let found = visible.filter(|namespace| prefix.as_ref().is_none_or(|prefix| namespace.spec.prefix == *prefix));
     let violations = |namespace| if with_violations { violations(services, image, namespace) } else { Vec::new() };
@@ -142,7 +143,8 @@ fn acls_inside(image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String>
 }
 
 fn violations(services: &Services, image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String> {
-    let (rules, defaults) = (Rules::new(namespace), services.topic_defaults(image));
+    let rules = Rules::new(namespace);
+    let defaults = services.topic_defaults(image);
     let exceeded = services.namespace_limits(namespace, namespace.partitions(image), 0).into_iter();
     let exceeded = exceeded.filter(|limit| limit.max.is_some_and(|max| limit.used > max));
     let of_topics =

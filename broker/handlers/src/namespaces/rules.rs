@@ -25,7 +25,8 @@ pub(crate) struct Rules<'a> {
 impl<'a> Rules<'a> {
     /// The patterns were checked before they were stored.
     pub(crate) fn new(namespace: &'a StoredNamespace) -> Self {
-        let (topics, compile) = (&namespace.spec.topics, |pattern: &String| compile_whole(pattern).ok());
+        let topics = &namespace.spec.topics;
+        let compile = |pattern: &String| compile_whole(pattern).ok();
         let name = topics.name_pattern.as_ref().and_then(compile);
         Self { namespace, name, exempt: topics.exempt.iter().filter_map(compile).collect() }
     }
@@ -98,7 +99,8 @@ fn distance(ConfigRule { min, max, one_of }: &ConfigRule, value: &str) -> Option
 
 /// Refuses violations, unless the namespace only reports them. That happens with `is_final`.
 pub(crate) fn enforce(namespace: &StoredNamespace, violations: Vec<String>, is_final: bool) -> Result<(), TopicError> {
-    let (prefix, violation) = (&namespace.spec.prefix, violations.join("; "));
+    let prefix = &namespace.spec.prefix;
+    let violation = violations.join("; ");
     if !violations.is_empty() && !namespace.spec.report_only {
         return Err(TopicError::Protected(format!("{violation} (rule of namespace '{prefix}')")));
     }

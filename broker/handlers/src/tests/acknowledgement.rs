@@ -18,7 +18,8 @@ use crate::{NewTopic, create_topics};
 async fn broker(default: Acknowledgement, journal_wait_ms: Option<u64>, has_format_5: bool) -> TestBroker {
     let mut config = Config::default();
     config.cluster.url = Some("s3://bucket".to_owned());
-    (config.cluster.acknowledge, config.cluster.journal_wait_ms) = (default, journal_wait_ms);
+    config.cluster.acknowledge = default;
+    config.cluster.journal_wait_ms = journal_wait_ms;
     let broker = TestBroker::with_config(config).await;
     let records = Vec::from_iter(has_format_5.then_some(CatalogRecord::Format5));
     broker.services.cluster.catalog.change::<_, ()>(|_| Ok((records.clone(), ()))).await.expect("changed");

@@ -20,7 +20,8 @@ const ID: Uuid = Uuid::from_u128(1);
 const PRINTED_ID: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
 
 fn topic() -> Topic {
-    let (name, configs) = (TopicName::parse("orders").expect("a name"), Default::default());
+    let name = TopicName::parse("orders").expect("a name");
+    let configs = Default::default();
     Topic { id: ID, name, partitions: 1, replication_factor: 1, configs, shards: vec![2], holder: None, mirror: None }
 }
 

@@ -73,7 +73,8 @@ impl Consumer {
         let forgotten = self.sent.keys().filter(|index| !self.offsets.contains_key(index)).copied().collect();
         let forgotten = ForgottenTopic::default().with_topic_id(TOPIC).with_partitions(forgotten);
         let request = FetchRequest::default().with_session_id(self.session).with_session_epoch(self.epoch);
-        (self.sent, self.epoch) = (self.offsets.clone(), self.epoch + 1);
+        self.sent = self.offsets.clone();
+        self.epoch = self.epoch + 1;
         let request = request.with_topics(vec![topic]).with_forgotten_topics_data(vec![forgotten]);
         request.with_min_bytes(1).with_max_bytes(2 * batch().len() as i32)
     }
@@ -98,8 +99,10 @@ impl Consumer {
 
 #[tokio::test]
 async fn fetch_returns_records_at_once_after_any_change_of_its_session() {
-    let (broker, mut random) = (broker().await, StdRng::seed_from_u64(1));
-    let (mut consumer, mut ends) = (Consumer::start(&broker).await, [0; PARTITIONS as usize]);
+    let broker = broker().await;
+    let mut random = StdRng::seed_from_u64(1);
+    let mut consumer = Consumer::start(&broker).await;
+    let mut ends = [0; PARTITIONS as usize];
     let mut paused = BTreeMap::new();
     for step in 0..1_000 {
         let index = random.random_range(0..10) * 20;
@@ -117,7 +120,8 @@ async fn fetch_returns_records_at_once_after_any_change_of_its_session() {
             // The connection is closed during the wait.
             3 if !is_behind => assert!(consumer.fetch(&broker, FOREVER_MS).now_or_never().is_none(), "step {step}"),
             4 if !is_behind && consumer.offsets.contains_key(&index) => {
-                let (fetching, indexes) = (timeout(TIMEOUT, consumer.fetch(&broker, FOREVER_MS)), [index]);
+                let fetching = timeout(TIMEOUT, consumer.fetch(&broker, FOREVER_MS));
+                let indexes = [index];
                 let (fetched, _) = tokio::join!(biased; fetching, produce_and_wait(&broker, "clients", &indexes));
                 ends[index as usize] += 1;
                 assert!(fetched.is_ok() && consumer.offsets != before, "step {step}");
@@ -142,7 +146,8 @@ async fn no_partition_starves_and_only_unfinished_ones_are_read() {
         consumer.fetch(&broker, 0).await;
     }
     assert_eq!([5, 6, 7].map(|index| consumer.offsets[&index]), [2; 3]);
-    let (services, context) = (&broker.services, broker.context(16, "clients"));
+    let services = &broker.services;
+    let context = broker.context(16, "clients");
     let version = services.cluster.catalog.image().version;
     let planned = services.clients.fetch_sessions.plan(&consumer.next_request(), &context.session.principal, version);
     assert_eq!(planned.expect("a plan").0.partitions.len(), 3);

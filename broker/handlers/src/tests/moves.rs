@@ -70,7 +70,8 @@ fn id(broker: &TestBroker, index: i32) -> PartitionId {
 /// Finishes the first move of a partition from epoch `source_epoch` to epoch `target_epoch`.
 async fn finish(broker: &TestBroker, index: i32, source_epoch: i32, target_epoch: i32) {
     let outcome = MoveOutcome { source_epoch, target_epoch, from_broker: None, to_broker: None };
-    let (id, now_ms) = (id(broker, index), broker.services.clock.now_ms());
+    let id = id(broker, index);
+    let now_ms = broker.services.clock.now_ms();
     let changed = broker.services.cluster.catalog.change(|image| {
         let mut plan = MovePlan::new(image, now_ms);
         plan.finish(id, 1, outcome).expect("a move in progress");

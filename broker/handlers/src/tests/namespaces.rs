@@ -128,7 +128,9 @@ fn random_filter(random: &mut impl Rng) -> DeleteAclsFilter {
 async fn no_requests_of_an_owner_change_rights_outside_of_its_namespace() {
     let broker =
         with_namespaces(&[json!({"prefix": "or-", "owners": ["User:owner"]}), json!({"prefix": "pay."})]).await;
-    let (mut random, mut created, mut deleted) = (lockgate_seed::rng(1), 0, 0);
+    let mut random = lockgate_seed::rng(1);
+    let mut created = 0;
+    let mut deleted = 0;
     for round in 0..12 {
         let all =
             DeleteAclsFilter::default().with_resource_type_filter(1).with_pattern_type_filter(1).with_operation(1);

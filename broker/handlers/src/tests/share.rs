@@ -181,7 +181,8 @@ async fn until(condition: impl Fn() -> bool) {
 #[tokio::test]
 async fn members_get_whole_batches_and_only_the_holder_acknowledges() {
     let fixture = Fixture::new(&[5, 5, 5]).await;
-    let (mut one, mut two) = (fixture.worker("one"), fixture.worker("two"));
+    let mut one = fixture.worker("one");
+    let mut two = fixture.worker("two");
     let mut response = one.send(7, 0, &[]).await;
     assert_eq!(acquired(&response), [(0, 9, 1)]);
     let bytes = read_slice(response.topics.remove(0).partitions.remove(0).records).await.expect("records");
@@ -198,7 +199,8 @@ async fn members_get_whole_batches_and_only_the_holder_acknowledges() {
 #[tokio::test]
 async fn lost_connection_releases_records_and_leaves_no_state() {
     let fixture = Fixture::new(&[3]).await;
-    let (mut one, mut two) = (fixture.worker("one"), fixture.worker("two"));
+    let mut one = fixture.worker("one");
+    let mut two = fixture.worker("two");
     assert_eq!(one.fetch(10).await, [(0, 2, 1)]);
     one.disconnect();
     until(|| fixture.live_partitions() == 0).await;
@@ -211,7 +213,8 @@ async fn lost_connection_releases_records_and_leaves_no_state() {
 #[tokio::test]
 async fn appended_records_serve_all_parked_fetches() {
     let fixture = Fixture::new(&[]).await;
-    let (mut one, mut two) = (fixture.worker("one"), fixture.worker("two"));
+    let mut one = fixture.worker("one");
+    let mut two = fixture.worker("two");
     assert_eq!((one.fetch(1).await, two.fetch(1).await), (vec![], vec![]));
     let (first, second, ()) = tokio::join!(one.send(1, LONG_WAIT_MS, &[]), two.send(1, LONG_WAIT_MS, &[]), async {
         let record = || NewRecord { key: None, value: None, timestamp: 1_000_000 };
@@ -226,7 +229,9 @@ async fn appended_records_serve_all_parked_fetches() {
 #[tokio::test]
 async fn members_keep_their_records_while_the_coordinator_moves() {
     let fixture = Fixture::new(&[2, 2]).await;
-    let (mut one, mut two, peers) = (fixture.worker("one"), fixture.worker("two"), &fixture.broker.peers);
+    let mut one = fixture.worker("one");
+    let mut two = fixture.worker("two");
+    let peers = &fixture.broker.peers;
     assert_eq!((one.fetch(2).await, two.fetch(2).await), (vec![(0, 1, 1)], vec![(2, 3, 1)]));
     peers.lock().share.is_down = true;
     let (error, ()) = tokio::join!(one.acknowledge(0, 1, ACCEPT), async {
@@ -241,7 +246,8 @@ async fn members_keep_their_records_while_the_coordinator_moves() {
 #[tokio::test]
 async fn acknowledgement_is_not_confirmed_if_the_lease_ends_during_its_write() {
     let fixture = Fixture::new(&[2]).await;
-    let (mut one, peers) = (fixture.worker("one"), &fixture.broker.peers);
+    let mut one = fixture.worker("one");
+    let peers = &fixture.broker.peers;
     assert_eq!(one.fetch(2).await, [(0, 1, 1)]);
     peers.lock().share.is_down = true;
     let (error, ()) = tokio::join!(one.acknowledge(0, 1, ACCEPT), async {
@@ -257,7 +263,8 @@ async fn acknowledgement_is_not_confirmed_if_the_lease_ends_during_its_write() {
 #[tokio::test]
 async fn new_session_notices_a_reset_that_an_old_one_has_outlasted() {
     let fixture = Fixture::new(&[2]).await;
-    let (mut one, mut two) = (fixture.worker("one"), fixture.worker("two"));
+    let mut one = fixture.worker("one");
+    let mut two = fixture.worker("two");
     assert_eq!(one.fetch(2).await, [(0, 1, 1)]);
     assert_eq!(one.acknowledge(0, 1, ACCEPT).await, None);
     fixture.broker.peers.lock().share =
@@ -280,7 +287,8 @@ async fn first_start_offset_is_stored_and_deleted_records_are_passed() {
 #[tokio::test]
 async fn lock_timeout_hands_records_to_a_parked_fetch() {
     let fixture = Fixture::new(&[2]).await;
-    let (mut one, mut two) = (fixture.worker("one"), fixture.worker("two"));
+    let mut one = fixture.worker("one");
+    let mut two = fixture.worker("two");
     assert_eq!((one.fetch(2).await, two.fetch(2).await), (vec![(0, 1, 1)], vec![]));
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(29)).await;
@@ -292,12 +300,14 @@ async fn lock_timeout_hands_records_to_a_parked_fetch() {
 async fn released_record_waits_for_the_backoff_while_others_are_delivered() {
     let fixture = Fixture::new(&[1, 1]).await;
     let set_backoff = async |ms: Option<&str>| {
-        let (group, name) = (fixture.group.to_string(), REDELIVERY_BACKOFF.to_owned());
+        let group = fixture.group.to_string();
+        let name = REDELIVERY_BACKOFF.to_owned();
         let record = CatalogRecord::GroupConfig { group, name, value: ms.map(str::to_owned) };
         fixture.broker.services.cluster.catalog.change::<_, ()>(|_| Ok((vec![record.clone()], ()))).await.expect("set");
     };
     set_backoff(Some("600000")).await;
-    let (mut one, mut two) = (fixture.worker("one"), fixture.worker("two"));
+    let mut one = fixture.worker("one");
+    let mut two = fixture.worker("two");
     assert_eq!(one.fetch(1).await, [(0, 0, 1)]);
     one.disconnect();
     assert_eq!(two.fetch(9).await, [(1, 1, 1)]);
@@ -317,7 +327,8 @@ async fn released_record_waits_for_the_backoff_while_others_are_delivered() {
 #[tokio::test]
 async fn fetch_waits_for_min_bytes_without_holding_records() {
     let fixture = Fixture::new(&[1]).await;
-    let (mut one, mut two) = (fixture.worker("one"), fixture.worker("two"));
+    let mut one = fixture.worker("one");
+    let mut two = fixture.worker("two");
     one.min_bytes = 500;
     let (response, ()) = tokio::join!(one.send(100, LONG_WAIT_MS, &[]), async {
         until(|| fixture.live_partitions() == 1).await;
@@ -344,7 +355,8 @@ async fn sessions_above_the_limit_are_refused_until_one_ends() {
 #[tokio::test]
 async fn other_user_needs_permissions_and_cannot_use_a_members_session_or_records() {
     let fixture = Fixture::new(&[1]).await;
-    let (mut one, mut other) = (fixture.worker("one"), fixture.worker("one"));
+    let mut one = fixture.worker("one");
+    let mut other = fixture.worker("one");
     other.context.session = Arc::new(Session { principal: Principal::user("other"), ..(*one.context.session).clone() });
     let allow = async |resource_type| {
         let acl = CatalogRecord::Acl(AclBinding {

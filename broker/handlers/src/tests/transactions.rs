@@ -173,8 +173,8 @@ async fn describe_transactions_and_producers_refuse_peers_state() {
         let described = broker.request(0, request.clone()).await;
         described.topics[0].partitions.iter().map(|partition| partition.error_code).collect::<Vec<_>>()
     };
-    let (not_leader, unknown) =
-        (ResponseError::NotLeaderOrFollower.code(), ResponseError::UnknownTopicOrPartition.code());
+    let not_leader = ResponseError::NotLeaderOrFollower.code();
+    let unknown = ResponseError::UnknownTopicOrPartition.code();
     assert_eq!(codes().await, [0, not_leader, unknown]);
     broker.leased_shards.lock().clear();
     assert_eq!(codes().await, [not_leader, not_leader, unknown]);

@@ -64,7 +64,8 @@ impl<'a> TopicAdmission<'a> {
         more: i32,
         configs: Option<&BTreeMap<String, String>>,
     ) -> Result<(), TopicError> {
-        let (image, more) = (self.image, u64::from(more.unsigned_abs()));
+        let image = self.image;
+        let more = u64::from(more.unsigned_abs());
         let used = image.partitions.unsigned_abs() + self.added;
         let limit = partition_limit(self.services.cluster.membership.ids().len());
         let mut has_reserve = |holder: &str| {

@@ -38,7 +38,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn shards_of_the_last_deletion_are_kept_within_the_limits() {
-        let (former, name) = (FormerShards::default(), |number| TopicName::parse(&format!("topic-{number}")).unwrap());
+        let former = FormerShards::default();
+        let name = |number| TopicName::parse(&format!("topic-{number}")).unwrap();
         former.add(&name(0), &[4]);
         former.add(&name(0), &[3, 1, 2]);
         assert_eq!(former.get(&name(0), 2), [3, 1]);

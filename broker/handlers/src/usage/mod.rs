@@ -106,7 +106,9 @@ impl Services {
         let of = |name, held: &Holdings, max: u64| limit(name, held.total(), Some(max), held.largest());
         let entries =
             |name, used: usize, it: &Admission| limit(name, used as u64, Some(it.limit.0), it.holdings.largest());
-        let (groups, transactions, config) = (self.groups.runtime(), self.transactions.runtime(), &self.config);
+        let groups = self.groups.runtime();
+        let transactions = self.transactions.runtime();
+        let config = &self.config;
         let [sessions, session_partitions] = self.share.session_holdings();
         let mut limits = vec![
             entries("groups", groups.partitions.entry_count(), &groups.admission),
@@ -123,7 +125,8 @@ impl Services {
     }
 
     pub(super) fn namespace_limits(&self, namespace: &StoredNamespace, partitions: u64, acls: u64) -> Vec<LimitUsage> {
-        let (prefix, limits) = (&namespace.spec.prefix, namespace.spec.limits);
+        let prefix = &namespace.spec.prefix;
+        let limits = namespace.spec.limits;
         let counts = [
             ("partitions", partitions, limits.partitions),
             ("groups", self.groups.runtime().admission.count_of(prefix), limits.groups),
@@ -136,7 +139,8 @@ impl Services {
     fn namespace_usage(&self, image: &CatalogImage) -> Vec<NamespaceUsage> {
         let prefix_of =
             |id| Some(&*image.namespaces.of(ResourceType::Topic, image.stored_topic(id)?.name.as_str())?.spec.prefix);
-        let (mut partitions, mut bytes) = (HashMap::<_, u64>::new(), HashMap::<_, u64>::new());
+        let mut partitions = HashMap::<_, u64>::new();
+        let mut bytes = HashMap::<_, u64>::new();
         for topic in image.stored_topics() {
             *partitions.entry(prefix_of(topic.id)).or_default() += u64::from(topic.partitions.unsigned_abs());
         }
@@ -171,8 +175,8 @@ fn add(usage: &mut Usage, other: Usage) {
     let mut principals = BTreeMap::<String, PrincipalUsage>::new();
     for part in usage.principals.drain(..).chain(other.principals) {
         let sum = principals.entry(part.principal.clone()).or_default();
-        let (produced_bytes, fetched_bytes) =
-            (sum.produced_bytes + part.produced_bytes, sum.fetched_bytes + part.fetched_bytes);
+        let produced_bytes = sum.produced_bytes + part.produced_bytes;
+        let fetched_bytes = sum.fetched_bytes + part.fetched_bytes;
         *sum = PrincipalUsage { produced_bytes, fetched_bytes, ..part };
     }
     usage.principals = principals.into_values().collect();

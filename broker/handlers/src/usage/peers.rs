@@ -111,7 +111,8 @@ impl Services {
         let ask = |id| {
             Some(self.ask(membership.address(id)?, session, query).map_err(move |why| format!("broker {id}: {why}")))
         };
-        let (mut responses, mut missing) = (Vec::new(), Vec::new());
+        let mut responses = Vec::new();
+        let mut missing = Vec::new();
         for result in join_all(others.filter_map(ask)).await {
             result.map_or_else(|reason| missing.push(reason), |response| responses.push(response));
         }

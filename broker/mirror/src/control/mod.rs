@@ -82,7 +82,8 @@ impl MirrorService for Mirrors {
         request: MirrorRequest,
     ) -> BoxFuture<'a, Result<Vec<MirrorStatus>, ControlError>> {
         Box::pin(async move {
-            let (control, access) = (self.control()?, access.clone());
+            let control = self.control()?;
+            let access = access.clone();
             let changes = control.services.admin.running_changes.clone();
             // A change is finished and audited even if its client disconnects.
             let response = changes.spawn(async move { requests::respond(&control, &access, request).await }).await;
@@ -133,7 +134,8 @@ async fn try_store<E: Send>(
 fn log_record(record: &CatalogRecord) {
     let CatalogRecord::Topic(topic) = record else { return };
     let Some(origin) = &topic.mirror else { return };
-    let (mirror, topic) = (origin.mirror_name.as_str(), topic.name.as_str());
+    let mirror = origin.mirror_name.as_str();
+    let topic = topic.name.as_str();
     match &origin.state {
         TopicMirrorState::Stopped { reason } => tracing::error!(mirror, topic, %reason, "mirrored topic stopped"),
         TopicMirrorState::Ended { outcome, ends, .. } => {

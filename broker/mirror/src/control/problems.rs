@@ -24,7 +24,9 @@ pub(crate) fn stored(image: &CatalogImage, mirror: &Mirror, with_writable: bool,
 }
 
 fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProblem> {
-    let (name, history, mut problems) = (topic.name.as_str(), &origin.history, Vec::new());
+    let name = topic.name.as_str();
+    let history = &origin.history;
+    let mut problems = Vec::new();
     let mut add = |reason, message| problems.push(MirrorProblem::new(reason, Some(name), message));
     let is_writable = topic.active_mirror().is_none();
     let recopy = match is_writable {
@@ -49,7 +51,9 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProbl
         is_writable || !ages_out || now_ms.saturating_sub(at_ms) < kept_ms
     };
     if let Some((range, _)) = history.lost.filter(|(_, at_ms)| is_kept(*at_ms)) {
-        let (first, last, partition) = (range.start, range.end - 1, range.partition);
+        let first = range.start;
+        let last = range.end - 1;
+        let partition = range.partition;
         let message = format!(
             "{name} has lost records: the source deleted them before they were copied, such as offsets {first} to {last} of \
              partition {partition}"

@@ -176,7 +176,8 @@ impl Step<'_> {
         let metadata = self.source.metadata(Some(&names)).await.map_err(Waiting::on)?;
         Waiting::on_topics(topics.iter().filter_map(|topic| Some((topic.id, mismatch(topic, &metadata)?))).collect())?;
 
-        let (mut ids, mut asked) = (Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut asked = Vec::new();
         for (topic, name) in topics.iter().zip(&names) {
             for id in partitions(topic).filter(|id| !progress.get(id).is_some_and(|it| it.reached_stop)) {
                 ids.push(id);
@@ -186,7 +187,8 @@ impl Step<'_> {
         // In this order, equal offsets prove that no transaction was open in between.
         let last_stable = self.source.list_offsets(&metadata, &asked, OffsetQuery::LastStable).await;
         let high_watermarks = self.source.list_offsets(&metadata, &asked, OffsetQuery::HighWatermark).await;
-        let (mut ends, mut reasons) = (HashMap::new(), BTreeMap::new());
+        let mut ends = HashMap::new();
+        let mut reasons = BTreeMap::new();
         for ((id, last_stable), high_watermark) in ids.into_iter().zip(last_stable).zip(high_watermarks) {
             match last_stable.and_then(|last_stable| Ok(last_stable.offset.zip(high_watermark?.offset))) {
                 Ok(Some((last_stable, high_watermark))) => {
@@ -259,7 +261,8 @@ impl Step<'_> {
             Ok(_) => {
                 let only = (self.mirror.state != MirrorState::Promoting).then_some(&ids[..]);
                 let checked = problems::of_promotion(services, self.mirror, self.source, only, copied?).await;
-                let ((findings, problems), now_ms) = (checked.map_err(Waiting::on)?, services.clock.now_ms());
+                let (findings, problems) = checked.map_err(Waiting::on)?;
+                let now_ms = services.clock.now_ms();
                 let end = |image: &CatalogImage| {
                     let Some(current) = image.mirror_by_id(self.mirror.id).filter(|it| it.is_running()) else {
                         return Vec::new();

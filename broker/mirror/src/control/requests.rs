@@ -29,7 +29,8 @@ pub(super) async fn respond(
     access: &Access,
     request: MirrorRequest,
 ) -> Result<Vec<MirrorStatus>, ControlError> {
-    let (caller, services) = (Caller { control, access }, &control.services);
+    let caller = Caller { control, access };
+    let services = &control.services;
     let now_ms = services.clock.now_ms();
     let name = match request {
         MirrorRequest::List => {
@@ -167,14 +168,16 @@ impl Caller<'_> {
 
     /// The status with the problems that a promotion of these topics would have now.
     async fn check_promotion(&self, name: &str, topics: &[String]) -> Result<MirrorStatus, ControlError> {
-        let (services, image) = (&self.control.services, self.image());
+        let services = &self.control.services;
+        let image = self.image();
         let mirror = find(&image, name)?;
         let allowed = transitions::promote(&image, mirror, topics);
         if !mirror.is_running() {
             return allowed.and(Ok(self.status(&image, mirror).await));
         }
         let ids = Vec::from_iter(topics.iter().filter_map(|name| Some(image.topic(name)?.id)));
-        let (only, source) = ((!topics.is_empty()).then_some(&ids[..]), validate::source(services, mirror)?);
+        let only = (!topics.is_empty()).then_some(&ids[..]);
+        let source = validate::source(services, mirror)?;
         let (findings, problems) = in_time(async {
             let groups = follow::compare_offsets(services, mirror, &source, only).await.map_err(invalid)?;
             problems::of_promotion(services, mirror, &source, only, groups).await.map_err(invalid)
@@ -264,7 +267,8 @@ impl Caller<'_> {
                 "a mirror of quotas needs AlterConfigs on the cluster",
             ));
         }
-        let (source, mut follower) = (validate::source(services, mirror)?, follow::AccessFollower::default());
+        let source = validate::source(services, mirror)?;
+        let mut follower = follow::AccessFollower::default();
         let findings =
             in_time(async { follower.follow(services, mirror, &source, false).await.map_err(invalid) }).await?;
         findings.problems.first().map_or(Ok(findings.warnings), |problem| Err(invalid(&problem.message)))
@@ -335,7 +339,8 @@ impl Caller<'_> {
 
     /// A new address or login has to work, and to lead to the same cluster. Other changes need no source.
     async fn update(&self, name: &str, spec: &MirrorSpec, secrets: &MirrorSecrets) -> Result<(), ControlError> {
-        let (services, image) = (&self.control.services, self.image());
+        let services = &self.control.services;
+        let image = self.image();
         let now_ms = services.clock.now_ms();
         validate::spec(spec, secrets)?;
         let before = find(&image, name)?;

@@ -92,7 +92,8 @@ pub(super) fn with_problems(
 
 /// What the catalog has of a topic. `mirror` is the state of its mirror, if that exists.
 fn of_topic(topic: &Topic, origin: &TopicMirror, mirror: Option<MirrorState>) -> MirrorTopicStatus {
-    let (mut reason, mut partitions) = (None, Vec::new());
+    let mut reason = None;
+    let mut partitions = Vec::new();
     let state = match (&origin.state, mirror) {
         (TopicMirrorState::Ended { outcome, ends, .. }, _) => {
             let partition =

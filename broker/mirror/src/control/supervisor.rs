@@ -22,7 +22,8 @@ use crate::source::Source;
 pub(super) async fn run(control: &Arc<Control>) {
     let catalog = &control.services.cluster.catalog;
     let mut versions = catalog.watch();
-    let (mut tasks, mut mirrors) = (JoinSet::new(), HashMap::new());
+    let mut tasks = JoinSet::new();
+    let mut mirrors = HashMap::new();
     loop {
         versions.mark_unchanged();
         let image = catalog.image();
@@ -90,7 +91,8 @@ struct MirrorTask<'a> {
 
 impl<'a> MirrorTask<'a> {
     fn new(control: &'a Control, mirror: Arc<Mirror>) -> Self {
-        let (follower, promotion) = (Follower::default(), Promotion::default());
+        let follower = Follower::default();
+        let promotion = Promotion::default();
         let now = Instant::now();
         Self {
             control,
@@ -132,7 +134,8 @@ impl<'a> MirrorTask<'a> {
     }
 
     async fn follow(&mut self) -> Result<(), String> {
-        let (services, mirror) = (&self.control.services, self.mirror.clone());
+        let services = &self.control.services;
+        let mirror = self.mirror.clone();
         let are_topics_due = self.topics_due <= Instant::now();
         if are_topics_due {
             self.stop_overdue(&[]).await?;
@@ -191,7 +194,8 @@ impl<'a> MirrorTask<'a> {
         self.topics_due = Instant::now() + limits::ROUND_INTERVAL_PER_TOPIC * count as u32;
         self.topic_findings = topics.findings;
         self.report(|report| {
-            (report.source_warnings, report.topic_warnings) = (source.warnings(), topics.warnings);
+            report.source_warnings = source.warnings();
+            report.topic_warnings = topics.warnings;
             // Rounds during a promotion do not look for new topics.
             if self.mirror.state == MirrorState::Mirroring {
                 report.skipped = topics.skipped;

@@ -304,7 +304,8 @@ fn names_and_sizes_are_limited() {
     fixture.apply((1..limits::MIRRORS).map(|at| Mirror { name: at.to_string(), ..Mirror::default() }.into_record()));
     assert_eq!(code(&fixture.0, "more"), Some(ResponseError::PolicyViolation));
 
-    let (spec, none) = (fixture.mirror().spec, MirrorSecrets::default());
+    let spec = fixture.mirror().spec;
+    let none = MirrorSecrets::default();
     assert_eq!(validate::spec(&spec, &none), Ok(()));
     assert!(validate::spec(&MirrorSpec { max_bytes_per_second: Some(0), ..spec.clone() }, &none).is_err());
     let large = MirrorSecrets { client_key: Some("x".repeat(limits::SPEC_BYTES).into()), password: None };

@@ -70,7 +70,8 @@ pub(super) fn updated(
     if is_ending(mirror.state) {
         return Ok(updated);
     }
-    let (stored, source) = (&mirror.secrets, &spec.source);
+    let stored = &mirror.secrets;
+    let source = &spec.source;
     updated.secrets = given.clone();
     if *source == mirror.spec.source {
         updated.secrets.password = given.password.clone().or_else(|| stored.password.clone());

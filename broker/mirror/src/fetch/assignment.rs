@@ -38,9 +38,11 @@ impl LedPartition {
     fn release(&self, is_sealed: bool) {
         let mut status = self.status.lock();
         status.lose_contact();
-        (status.released, status.error) = (true, None);
+        status.released = true;
+        status.error = None;
         if !is_sealed {
-            (status.verified, status.stop_offset) = (false, None);
+            status.verified = false;
+            status.stop_offset = None;
         }
     }
 }
@@ -73,7 +75,9 @@ impl Assignment {
         }
         self.mirror = Arc::clone(mirror);
         let mut before = std::mem::take(&mut self.partitions);
-        let (mut own_fetched, mut fetched, mut starting) = (0, 0, Vec::new());
+        let mut own_fetched = 0;
+        let mut fetched = 0;
+        let mut starting = Vec::new();
         for (topic, origin) in image.topics_of_mirror(mirror.id).filter(|(topic, _)| topic.active_mirror().is_some()) {
             let is_fetched = image.fetching_mirror(topic).is_some();
             fetched += if is_fetched { topic.partitions as usize } else { 0 };

@@ -71,7 +71,9 @@ mod tests {
     fn a_broker_gets_its_share_of_the_limit_with_batches_of_any_size() {
         for batch in [1_000, 250_000, 3_000_000] {
             let start = Instant::now();
-            let (budget, mut now, mut bytes) = (FetchBudget::new(start), start, 0);
+            let budget = FetchBudget::new(start);
+            let mut now = start;
+            let mut bytes = 0;
             budget.set_limit(Some(1_000_000), 5, 20, now);
             while now < start + Duration::from_secs(600) {
                 let size = budget.fetch_bytes().max(batch);

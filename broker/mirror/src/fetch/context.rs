@@ -103,14 +103,17 @@ pub(super) struct MirrorContext {
 impl MirrorContext {
     /// Reports a failure, and has the partition tried again.
     pub(super) fn fail(&self, mut replica: Replica, failure: &Failure) {
-        let (error, now) = (failure.to_string(), Instant::now());
+        let error = failure.to_string();
+        let now = Instant::now();
         {
             let mut status = replica.status.lock();
             if status.released {
                 return;
             }
             status.lose_contact();
-            (status.verified, status.stop_offset, status.error) = (false, None, Some(error.clone()));
+            status.verified = false;
+            status.stop_offset = None;
+            status.error = Some(error.clone());
         }
         self.usage.errors.fetch_add(1, Ordering::Relaxed);
         if matches!(failure, Failure::Diverged(_)) {
@@ -118,7 +121,8 @@ impl MirrorContext {
         } else if now - *replica.failing_since.get_or_insert(now) >= WARNING_DELAY
             && let Some(omitted) = self.usage.failure_warnings.admit(replica.topic.id, now.into_std())
         {
-            let (topic, partition) = (&replica.topic.name, replica.key.index);
+            let topic = &replica.topic.name;
+            let partition = replica.key.index;
             tracing::warn!(mirror = self.name, %topic, partition, error, omitted, "partition not mirrored: it is retried");
         }
         self.retry(replica);
@@ -153,8 +157,8 @@ impl MirrorContext {
 
     /// Stores and reports offsets that the source has deleted before they were copied.
     pub(super) async fn note_loss(&self, replica: &Replica, from: Offset, until: Offset) -> Result<(), Failure> {
-        let (range, now_ms) =
-            (OffsetRange { partition: replica.key.index, start: from, end: until }, self.broker.clock.now_ms());
+        let range = OffsetRange { partition: replica.key.index, start: from, end: until };
+        let now_ms = self.broker.clock.now_ms();
         let add = |history: &mut CopyHistory| {
             history.lost =
                 history.lost.filter(|(_, at_ms)| now_ms - at_ms < LOSS_INTERVAL_MS).or(Some((range, now_ms)));

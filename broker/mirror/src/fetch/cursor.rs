@@ -108,7 +108,8 @@ impl Cursor {
         if let Some(error) = ResponseError::try_from_code(data.error_code) {
             return Err(self.replica.refused(error));
         }
-        (self.source, self.has_response) = (SourceBounds::of(data), true);
+        self.source = SourceBounds::of(data);
+        self.has_response = true;
         if self.source.high_watermark < self.end {
             return Err(Failure::Shorter { source_end: self.source.high_watermark, end: self.end });
         }
@@ -116,7 +117,8 @@ impl Cursor {
             return Err(Failure::Deleted(self.source.log_start));
         }
         let records = data.records.as_deref().unwrap_or_default();
-        let (wanted, stop) = (self.fetch_offset()..self.source.last_stable, mirror.stop(&self.replica));
+        let wanted = self.fetch_offset()..self.source.last_stable;
+        let stop = mirror.stop(&self.replica);
         let batches = || {
             let aborted = data.aborted_transactions.iter().flatten().map(|it| (it.producer_id.0, it.first_offset));
             SourceBatches::new(records, aborted, wanted.clone())

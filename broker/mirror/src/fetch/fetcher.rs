@@ -82,7 +82,8 @@ impl Fetcher {
     /// Runs until the inbox has no sender, and then hands back its partitions.
     pub(super) async fn run(mut self, mut inbox: UnboundedReceiver<FetcherMessage>) {
         let check_interval = self.mirror.broker.timing.check_interval;
-        let (mut fetch_at, mut check_at) = (Instant::now(), Instant::now() + check_interval);
+        let mut fetch_at = Instant::now();
+        let mut check_at = Instant::now() + check_interval;
         loop {
             let now = Instant::now();
             let allowed_at = fetch_at.max(now + self.mirror.usage.budget.delay(now));
@@ -141,7 +142,8 @@ impl Fetcher {
     async fn fetch(&mut self) -> Instant {
         self.try_fetch().await.unwrap_or_else(|error| {
             // Also after a lost session: the source may have restarted with other records, so all are compared again.
-            let (failure, keys) = (Failure::Source(error), self.cursors.keys().cloned().collect::<Vec<_>>());
+            let failure = Failure::Source(error);
+            let keys = self.cursors.keys().cloned().collect::<Vec<_>>();
             keys.iter().for_each(|key| self.fail(key, &failure));
             Instant::now()
         })
@@ -151,9 +153,11 @@ impl Fetcher {
         let supports_topic_ids = self.connection.supports_topic_ids().await?;
         let (request, by_topic_id) = self.session.request(self.mirror.usage.budget.fetch_bytes(), supports_topic_ids);
         let request = request.with_max_wait_ms(self.mirror.broker.timing.fetch_wait.as_millis() as i32);
-        let (started, requested_ms) = (Instant::now(), self.mirror.broker.clock.now_ms());
+        let started = Instant::now();
+        let requested_ms = self.mirror.broker.clock.now_ms();
         let response = self.connection.fetch(&request, by_topic_id).await?;
-        let (received, bytes) = (Instant::now(), self.charge(&response));
+        let received = Instant::now();
+        let bytes = self.charge(&response);
         if let Some(error) = ResponseError::try_from_code(response.error_code) {
             return Err(SourceError::Refused { what: format!("Fetch from {}", self.connection.server()), error });
         }
@@ -161,8 +165,8 @@ impl Fetcher {
         // A source that throttles withholds its response (KIP-219).
         let is_withheld = !throttle.is_zero() && bytes == 0;
         if !self.session.accept(&response) && !is_withheld {
-            let (server, reason) =
-                (self.connection.server().to_owned(), "a fetch response lacks partitions".to_owned());
+            let server = self.connection.server().to_owned();
+            let reason = "a fetch response lacks partitions".to_owned();
             return Err(SourceError::Malformed { server, reason });
         }
         let copied = self.copy_response(&response, bytes, requested_ms).await;
@@ -192,8 +196,8 @@ impl Fetcher {
         for topic in &response.responses {
             let Some(name) = self.session.topic_name(topic) else { continue };
             for data in &topic.partitions {
-                let (key, size) =
-                    (FetchKey { topic: name.clone(), index: data.partition_index }, size_of_records(data));
+                let key = FetchKey { topic: name.clone(), index: data.partition_index };
+                let size = size_of_records(data);
                 let cursor = self.cursors.get(&key).filter(|_| size > 0);
                 if let Some(turn) = cursor.and_then(|cursor| cursor.log.throttle(size)) {
                     turn.await;
@@ -226,14 +230,16 @@ impl Fetcher {
         let Some(cursor) = self.cursors.get_mut(key) else { return };
         // The key of a response refers to its frame, and must not be kept.
         self.session.advance(&cursor.replica.key, cursor.fetch_offset());
-        let (is_verified, replica) = (cursor.is_verified(), &mut cursor.replica);
+        let is_verified = cursor.is_verified();
+        let replica = &mut cursor.replica;
         let mut status = replica.status.lock();
         if status.released {
             return;
         }
         let source_end = cursor.stop_offset.unwrap_or(cursor.source.high_watermark);
         status.observe(cursor.position, source_end, &self.contact, Instant::now());
-        (status.verified, status.stop_offset) = (is_verified, cursor.stop_offset);
+        status.verified = is_verified;
+        status.stop_offset = cursor.stop_offset;
         // Otherwise a batch that always fails would look repaired by each comparison before it.
         if is_verified && (cursor.position > cursor.first_end || cursor.position >= cursor.source.last_stable) {
             status.error = None;

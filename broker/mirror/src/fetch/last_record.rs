@@ -26,7 +26,9 @@ pub(super) struct LastRecord {
 impl LastRecord {
     /// The last record in these offsets. Gaps have any size, so it steps back exponentially and then bisects.
     pub(super) async fn find(log: &Partition, offsets: Range<Offset>) -> Result<Option<Self>, LogError> {
-        let (mut unknown, mut step, mut last) = (offsets, 1_i64, None);
+        let mut unknown = offsets;
+        let mut step = 1_i64;
+        let mut last = None;
         while !unknown.is_empty() {
             let from = match last {
                 None => unknown.end.saturating_sub(step).max(unknown.start),
@@ -63,7 +65,8 @@ impl LastRecord {
                 Ok(batch.offsets().contains(&self.offset).then_some(self.offset))
             }
             BatchKind::Records => {
-                let (mut differs, mut later) = (false, None);
+                let mut differs = false;
+                let mut later = None;
                 hash_records(&batch.header, &batch.bytes, |record| {
                     differs |= record.offset == self.offset && record != *self;
                     if record.offset > self.offset && mirrored.contains(&record.offset) {
@@ -102,7 +105,8 @@ async fn read_until_records(
 fn hash_records(header: &BatchHeader, batch: &[u8], mut visit: impl FnMut(LastRecord)) -> Result<(), RecordError> {
     let mut buffer = Vec::new();
     for record in records::views(records::plain(header, batch, &mut buffer)?, header.count) {
-        let (record, mut hasher) = (record?, DefaultHasher::new());
+        let record = record?;
+        let mut hasher = DefaultHasher::new();
         (record.key, record.value).hash(&mut hasher);
         record.each_header().for_each(|header| header.hash(&mut hasher));
         visit(LastRecord {

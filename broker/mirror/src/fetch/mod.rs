@@ -110,7 +110,8 @@ impl Fetchers {
         let mut versions = cluster.catalog.watch();
         let mut assigned: Option<(Arc<CatalogImage>, OwnShards)> = None;
         loop {
-            let (image, shards) = (cluster.catalog.image(), OwnShards::of(&cluster.membership));
+            let image = cluster.catalog.image();
+            let shards = OwnShards::of(&cluster.membership);
             let is_current = assigned.as_ref().is_some_and(|(before, own)| {
                 Arc::ptr_eq(&before.topics, &image.topics)
                     && Arc::ptr_eq(&before.mirrors, &image.mirrors)

@@ -41,19 +41,25 @@ pub(super) fn convert(message: &[u8]) -> Option<(BatchHeader, Vec<u8>)> {
     let outer = Message::parse(message)?;
     let codec = outer.attributes.codec().filter(|codec| *codec != Codec::Zstd)?;
     let inner = if codec == Codec::None { Cow::Borrowed(message) } else { Cow::Owned(outer.decompress(codec)?) };
-    let (mut rest, mut plain, mut header) = (&*inner, Vec::new(), records::build_batch(&[]).0);
+    let mut rest = &*inner;
+    let mut plain = Vec::new();
+    let mut header = records::build_batch(&[]).0;
     while !rest.is_empty() {
         let (bytes, after) = split_message(rest)?;
         let message = Message::parse(bytes).filter(|message| message.attributes.codec() == Some(Codec::None))?;
         let timestamp = if outer.attributes.log_append_time() { outer.timestamp } else { message.timestamp };
         if header.count == 0 {
-            (header.base_offset, header.base_timestamp, header.max_timestamp) = (message.offset, timestamp, timestamp);
+            header.base_offset = message.offset;
+            header.base_timestamp = timestamp;
+            header.max_timestamp = timestamp;
         }
         let offset_delta = i32::try_from(message.offset.checked_sub(header.base_offset)?).ok();
         let offset_delta = offset_delta.filter(|delta| *delta > header.last_offset_delta)?;
-        let (timestamp_delta, Message { key, value, .. }) = (timestamp.checked_sub(header.base_timestamp)?, message);
+        let timestamp_delta = timestamp.checked_sub(header.base_timestamp)?;
+        let Message { key, value, .. } = message;
         records::encode(&mut plain, &RecordView { timestamp_delta, offset_delta, key, value, headers: NO_HEADERS });
-        (header.last_offset_delta, header.max_timestamp) = (offset_delta, header.max_timestamp.max(timestamp));
+        header.last_offset_delta = offset_delta;
+        header.max_timestamp = header.max_timestamp.max(timestamp);
         header.count += 1;
         rest = after;
     }
@@ -67,19 +73,23 @@ pub(super) fn convert(message: &[u8]) -> Option<(BatchHeader, Vec<u8>)> {
 
 impl<'a> Message<'a> {
     fn parse(mut bytes: &'a [u8]) -> Option<Self> {
-        let (offset, _length, crc) = (bytes.try_get_i64().ok()?, bytes.try_get_i32().ok()?, bytes.try_get_u32().ok()?);
+        let offset = bytes.try_get_i64().ok()?;
+        let _length = bytes.try_get_i32().ok()?;
+        let crc = bytes.try_get_u32().ok()?;
         let mut actual = flate2::Crc::new();
         actual.update(bytes);
         let format = bytes.try_get_u8().ok().filter(|format| *format <= 1 && actual.sum() == crc)?;
         // Codec and timestamp type have the same bits as in a batch.
         let attributes = Attributes(bytes.try_get_u8().ok()?.into());
         let timestamp = if format == 0 { NO_TIMESTAMP } else { bytes.try_get_i64().ok()? };
-        let (key, value) = (take_nullable(&mut bytes)?, take_nullable(&mut bytes)?);
+        let key = take_nullable(&mut bytes)?;
+        let value = take_nullable(&mut bytes)?;
         bytes.is_empty().then_some(Self { offset, format, attributes, timestamp, key, value })
     }
 
     fn decompress(&self, codec: Codec) -> Option<Vec<u8>> {
-        let (mut value, mut inner) = (Cow::Borrowed(self.value?), Vec::new());
+        let mut value = Cow::Borrowed(self.value?);
+        let mut inner = Vec::new();
         // With format 0, Kafka computes this checksum wrongly (KIP-57). The message's CRC covers the same bytes.
         if codec == Codec::Lz4 && self.format == 0 && value.len() > LZ4_CHECKSUM_AT {
             let checksum = XxHash32::oneshot(0, &value[LZ4_CHECKSUM_AT - 2..LZ4_CHECKSUM_AT]) >> 8;

@@ -36,15 +36,18 @@ pub(crate) async fn preview(mirror: &Mirror, source: &Source, status: &mut Mirro
     let Some(at_ms) = mirror.stop_at_ms() else { return Ok(()) };
     let topics = Vec::from_iter(status.topics.iter_mut().filter(|topic| topic.state != MirrorState::Skipped));
     let names = Vec::from_iter(topics.iter().map(|topic| topic.source_name.clone()));
-    let (metadata, deadline, mut jobs) =
-        (source.metadata(Some(&names)).await?, Instant::now() + PREVIEW_TIME, Vec::new());
+    let metadata = source.metadata(Some(&names)).await?;
+    let deadline = Instant::now() + PREVIEW_TIME;
+    let mut jobs = Vec::new();
     for (name, topic) in names.iter().zip(&topics) {
         for index in 0..topic.partition_count {
-            let (stop, metadata) = (Stop { at_ms, offset: mirror.spec.stop_offset(name, index) }, &metadata);
+            let stop = Stop { at_ms, offset: mirror.spec.stop_offset(name, index) };
+            let metadata = &metadata;
             jobs.push(async move { ((name, index), find_cut(source, metadata, (name.clone(), index), stop).await) });
         }
     }
-    let (count, mut cuts) = (jobs.len(), BTreeMap::new());
+    let count = jobs.len();
+    let mut cuts = BTreeMap::new();
     let mut jobs = stream::iter(jobs).buffer_unordered(JOBS);
     while let Ok(Some((partition, cut))) = timeout_at(deadline, jobs.next()).await {
         cuts.extend(cut.ok().map(|cut| (partition, cut)));
@@ -85,19 +88,24 @@ async fn find_cut(
     partition: (String, i32),
     stop: Stop,
 ) -> Result<Cut, Failure> {
-    let (partitions, mut listed) = ([partition.clone()], Vec::new());
+    let partitions = [partition.clone()];
+    let mut listed = Vec::new();
     for query in
         [OffsetQuery::LogStart, OffsetQuery::HighWatermark, OffsetQuery::Timestamp(stop.at_ms.saturating_add(1))]
     {
         listed.push(source.list_offsets(metadata, &partitions, query).await.remove(0)?.offset);
     }
-    let (log_start, source_end) = (listed[0].unwrap_or(0), listed[1].unwrap_or(0));
+    let log_start = listed[0].unwrap_or(0);
+    let source_end = listed[1].unwrap_or(0);
     let around = stop.offset.or(listed[2]).unwrap_or(source_end).min(source_end);
-    let (mut position, until) = ((around - PREVIEW_OFFSETS).max(log_start), around.saturating_add(PREVIEW_OFFSETS));
+    let mut position = (around - PREVIEW_OFFSETS).max(log_start);
+    let until = around.saturating_add(PREVIEW_OFFSETS);
     let server = metadata.leader(&partition.0, partition.1).map(|(_, server)| server).unwrap_or_default();
-    let (connection, key) =
-        (source.connection(server), FetchKey { topic: StrBytes::from(partition.0), index: partition.1 });
-    let (mut cut, mut end, mut open) = (Cut { source_end, ..Cut::default() }, None, HashSet::new());
+    let connection = source.connection(server);
+    let key = FetchKey { topic: StrBytes::from(partition.0), index: partition.1 };
+    let mut cut = Cut { source_end, ..Cut::default() };
+    let mut end = None;
+    let mut open = HashSet::new();
     while position < until.min(source_end) {
         let at = FetchPosition { topic_id: None, leader_epoch: None, offset: position };
         let request = sessionless_request([(&key, &at)], MIRROR_PARTITION_FETCH_BYTES).with_max_wait_ms(1_000);
@@ -105,13 +113,15 @@ async fn find_cut(
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         let data = data.filter(|data| data.error_code == 0).ok_or(Failure::Deleted(position))?;
         let aborted = data.aborted_transactions.iter().flatten().map(|it| (it.producer_id.0, it.first_offset));
-        let (records, from) = (data.records.as_deref().unwrap_or_default(), position);
+        let records = data.records.as_deref().unwrap_or_default();
+        let from = position;
         for batch in SourceBatches::new(records, aborted, from..SourceBounds::of(data).last_stable) {
             let batch = batch.map_err(|error| Failure::Batch(position, error))?;
             let malformed = |error| Failure::Records(from, error);
             position = position.max(batch.offsets().end);
             end = end.or(stop.in_batch(&batch, from).map_err(malformed)?);
-            let (producer, is_late) = (batch.header.producer_id, batch.header.max_timestamp > stop.at_ms);
+            let producer = batch.header.producer_id;
+            let is_late = batch.header.max_timestamp > stop.at_ms;
             match (batch.kind, batch.header.attributes.transactional(), end) {
                 (BatchKind::Control, ..) => cut.transactions += u64::from(open.remove(&producer) && is_late),
                 (BatchKind::Records, true, None) => _ = open.insert(producer),

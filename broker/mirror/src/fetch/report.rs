@@ -40,7 +40,8 @@ pub struct PartitionProgress {
 }
 
 pub(super) fn progress(assignment: &Assignment, cluster: &ClusterServices) -> Vec<PartitionProgress> {
-    let (image, now) = (cluster.catalog.image(), Instant::now());
+    let image = cluster.catalog.image();
+    let now = Instant::now();
     let progress = |(id, partition): (&PartitionId, &LedPartition)| {
         let status = partition.status.lock();
         let end = durable_end(cluster, &image, *id)?;
@@ -68,7 +69,8 @@ fn durable_end(cluster: &ClusterServices, image: &CatalogImage, id: PartitionId)
 
 pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> ObservedMirror {
     let cluster = &broker.cluster;
-    let (image, now) = (cluster.catalog.image(), Instant::now());
+    let image = cluster.catalog.image();
+    let now = Instant::now();
     let mut states = BTreeMap::from(["mirroring", "failing", "paused", "stopped"].map(|state| (state, 0)));
     let mut topics = BTreeMap::new();
     for (id, partition) in &assignment.partitions {

@@ -86,7 +86,8 @@ impl FetchSession {
     /// The next request, and whether it names topics by their ids. Unless its response is passed to [`Self::accept`],
     /// all partitions have to be removed.
     pub(super) fn request(&mut self, max_bytes: usize, supports_topic_ids: bool) -> (FetchRequest, bool) {
-        let (changed, forgotten) = (std::mem::take(&mut self.changed), std::mem::take(&mut self.forgotten));
+        let changed = std::mem::take(&mut self.changed);
+        let forgotten = std::mem::take(&mut self.forgotten);
         let request = match self.epoch {
             FIRST_EPOCH => {
                 self.by_topic_id = supports_topic_ids && self.positions.values().all(|at| at.topic_id.is_some());

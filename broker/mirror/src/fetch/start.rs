@@ -132,7 +132,8 @@ async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog)
     }
     if log_start > end {
         log.advance_to(begun_at, log_start)?;
-        (end, replica.last_epoch) = (log_start, None);
+        end = log_start;
+        replica.last_epoch = None;
     }
     replica.status.lock().source_end = Some(high_watermark);
     // The first response brings the last stable offset.

@@ -66,12 +66,14 @@ impl PartitionStatus {
         self.source_end = Some(source_end);
         if position >= source_end {
             self.caught_up = CaughtUp::AtLastContact(Arc::clone(contact));
-            (self.earlier_end, self.has_caught_up) = (None, true);
+            self.earlier_end = None;
+            self.has_caught_up = true;
             return;
         }
         self.lose_contact();
         if let Some((_, at)) = self.earlier_end.take_if(|(end, _)| position >= *end) {
-            (self.caught_up, self.has_caught_up) = (CaughtUp::At(at), true);
+            self.caught_up = CaughtUp::At(at);
+            self.has_caught_up = true;
         }
         self.earlier_end.get_or_insert((source_end, now));
     }

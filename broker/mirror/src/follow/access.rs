@@ -42,7 +42,9 @@ impl AccessFollower {
         source: &Source,
         applies: bool,
     ) -> Result<Findings, FollowError> {
-        let (spec, mut access, mut findings) = (&mirror.spec, SourceAccess::default(), Findings::default());
+        let spec = &mirror.spec;
+        let mut access = SourceAccess::default();
+        let mut findings = Findings::default();
         let mut note = |kind: &str, read: Result<(), SourceError>| match read {
             Err(error @ SourceError::Connection(_)) => Err(error),
             read => {
@@ -166,12 +168,13 @@ impl SourceAccess {
             let changed = services.cluster.catalog.change(|image| {
                 let is_current =
                     image.mirror_by_id(mirror.id).is_some_and(|now| now.is_running() && now.spec == mirror.spec);
-                let (changes, mut records) =
-                    (if is_current { self.changes(image, mirror) } else { Vec::new() }, Vec::new());
+                let changes = if is_current { self.changes(image, mirror) } else { Vec::new() };
+                let mut records = Vec::new();
                 for (item, _) in &changes {
                     records.extend(item.removal(image));
                     if let Some(wanted) = self.items.get(item) {
-                        let (item, source_cluster_id) = (item.clone(), mirror.source_cluster_id.clone());
+                        let item = item.clone();
+                        let source_cluster_id = mirror.source_cluster_id.clone();
                         records.extend(
                             wanted.iter().cloned().chain([CatalogRecord::AccessCopied { item, source_cluster_id }]),
                         );

@@ -132,7 +132,8 @@ impl<'a> Discovery<'a> {
         };
         let copies = way_back::copies_of(&self.services.cluster.id, origins);
         let mut ends = self.ends_of_existing(&image, &found, &copies).await;
-        let (mut creations, mut adoptions) = (Vec::new(), Vec::new());
+        let mut creations = Vec::new();
+        let mut adoptions = Vec::new();
         for (mut status, topic) in found {
             let copy = copies.get(&status.source_name);
             // A prefix would copy the copies without end. A rename adds one topic, as for a recovery from a standby.
@@ -195,7 +196,8 @@ impl<'a> Discovery<'a> {
             self.warnings
                 .push(format!("topic '{name}' does not exist at the source, or the mirror may not describe it"));
         }
-        let (mut found, mut refused) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut refused = Vec::new();
         for (name, topic) in &metadata.topics {
             if !is_new(name)
                 || topic.is_internal
@@ -267,7 +269,9 @@ impl<'a> Discovery<'a> {
     async fn create(&mut self, topics: &[(MirrorTopicStatus, Option<Uuid>)]) -> Vec<MirrorTopicStatus> {
         let names: Vec<_> = topics.iter().map(|(status, _)| status.source_name.clone()).collect();
         let described = self.source.topic_configs(&names).await;
-        let (mut statuses, mut attempted, mut wanted) = (Vec::new(), Vec::new(), Vec::new());
+        let mut statuses = Vec::new();
+        let mut attempted = Vec::new();
+        let mut wanted = Vec::new();
         for ((status, source_id), configs) in topics.iter().cloned().zip(described) {
             if let Err(error) = &configs
                 && !is_lasting(error)
@@ -327,7 +331,8 @@ impl<'a> Discovery<'a> {
     }
 
     fn log_creation(&self, status: &MirrorTopicStatus) {
-        let (mirror, topic) = (&self.mirror.name, &status.name);
+        let mirror = &self.mirror.name;
+        let topic = &status.name;
         match &status.diverged {
             Some(old) => {
                 tracing::warn!(%mirror, %topic, old = %old.name, "mirrored topic created beside a diverged topic")

@@ -93,7 +93,9 @@ async fn run(
     if topics.is_empty() {
         return Ok(OffsetsRound::default());
     }
-    let (batch, round, transient) = (Vec::new(), OffsetsRound::default(), None);
+    let batch = Vec::new();
+    let round = OffsetsRound::default();
+    let transient = None;
     let mut copy = OffsetCopy { services, mirror, source, purpose, topics, batch, bytes: 0, round, transient };
     let mut groups = selected_groups(&mirror.spec.groups, source).await?;
     // Those that were listed, or turn out to have offsets.

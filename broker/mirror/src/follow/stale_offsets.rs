@@ -25,7 +25,8 @@ pub(crate) async fn remove_stale_offsets(
     if topics.is_empty() {
         return Ok(());
     }
-    let (ids, mut stale) = (BTreeSet::from_iter(topics.values().map(|topic| topic.id)), Vec::new());
+    let ids = BTreeSet::from_iter(topics.values().map(|topic| topic.id));
+    let mut stale = Vec::new();
     let mut unseen = copied_groups(services).await;
     unseen.retain_mut(|(group, copied)| {
         copied.retain(|id| ids.contains(id) && seen.get(group).is_none_or(|seen| !seen.contains(id)));

@@ -115,7 +115,9 @@ async fn send(
 
 /// Divides offsets into requests of limited size.
 fn split(groups: Vec<GroupOffsets>) -> Vec<Vec<GroupOffsets>> {
-    let (mut requests, mut request, mut bytes) = (Vec::new(), Vec::<GroupOffsets>::new(), 0);
+    let mut requests = Vec::new();
+    let mut request = Vec::<GroupOffsets>::new();
+    let mut bytes = 0;
     for GroupOffsets { group, offsets, is_share } in groups {
         for offset in offsets {
             if bytes >= OFFSET_REQUEST_BYTES {

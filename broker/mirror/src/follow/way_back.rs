@@ -200,7 +200,9 @@ mod tests {
 
     #[test]
     fn no_other_topic_is_taken_over() {
-        let (mut unrelated, mut recreated, mut mirrored) = (Case::new("t"), Case::new("t"), Case::new("t"));
+        let mut unrelated = Case::new("t");
+        let mut recreated = Case::new("t");
+        let mut mirrored = Case::new("t");
         unrelated.copy = None;
         recreated.topic.id = Uuid::from_u128(9);
         mirrored.set_origin(TopicMirrorState::Mirroring);

@@ -156,7 +156,8 @@ impl SourceConnection {
             send(&mut state, api, version, request).await
         };
         timeout(SOURCE_CALL_TIMEOUT, call).await.unwrap_or_else(|_| {
-            let (seconds, server) = (SOURCE_CALL_TIMEOUT.as_secs(), printable(self.server()));
+            let seconds = SOURCE_CALL_TIMEOUT.as_secs();
+            let server = printable(self.server());
             Err(SourceError::Connection(format!(
                 "Timed out after {seconds} s of waiting for {} from {server}.",
                 api.name

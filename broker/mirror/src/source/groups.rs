@@ -71,7 +71,8 @@ impl Source {
     /// The groups of all brokers, sorted. Fails if one broker does.
     pub async fn list_groups(&self, metadata: &SourceMetadata) -> Result<Vec<SourceGroup>> {
         let requests = metadata.brokers.values().map(|server| (server.clone(), ListGroupsRequest::default())).collect();
-        let (mut listed, mut result) = (ListedGroups::default(), Ok(()));
+        let mut listed = ListedGroups::default();
+        let mut result = Ok(());
         self.call_brokers::<ListGroupsRequest>(LIST_GROUPS, requests, |server, response| {
             if result.is_ok() {
                 result = response.and_then(|response| listed.add(server, response));
@@ -113,7 +114,8 @@ impl Source {
     }
 
     async fn offsets_from(&self, server: &str, group: &str, kind: OffsetKind) -> Result<Vec<GroupOffset>> {
-        let (connection, id) = (self.shared_connection(server), GroupId(group.to_owned().into()));
+        let connection = self.shared_connection(server);
+        let id = GroupId(group.to_owned().into());
         let offsets = match kind {
             OffsetKind::Committed { require_stable } => {
                 let request = OffsetFetchRequest::default().with_group_id(id).with_topics(None);

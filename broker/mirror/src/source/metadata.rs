@@ -101,7 +101,8 @@ impl SourceMetadata {
 impl Source {
     /// The metadata of these topics, or of all. It never creates one.
     pub async fn metadata(&self, topics: Option<&[String]>) -> Result<SourceMetadata> {
-        let (connection, dialer) = (&self.shared.any_broker, &self.shared.dialer);
+        let connection = &self.shared.any_broker;
+        let dialer = &self.shared.dialer;
         let response = connection.call(METADATA, &metadata_request(topics)).await?;
         let metadata = SourceMetadata::from_response(connection.server(), response, topics)?;
         dialer.check_cluster_id("A bootstrap server", &metadata.cluster_id)?;

@@ -124,7 +124,8 @@ impl LogBuffer {
         let mut state = self.state.lock();
         // A thread may arrive late with a time of the previous minute, which must not renew the limit.
         if !(0..=1).contains(&(state.minute - time_ms / MINUTE_MS)) {
-            (state.minute, state.in_minute) = (time_ms / MINUTE_MS, BytesByKind::default());
+            state.minute = time_ms / MINUTE_MS;
+            state.in_minute = BytesByKind::default();
         }
         if state.in_minute.has_room(kind, line.len(), self.bytes_per_minute)
             && state.pending.has_room(kind, line.len(), LOG_BUFFER_BYTES)
@@ -149,7 +150,8 @@ impl LogBuffer {
             if let Some(full) = last {
                 state.batches[full].lines.shrink_to_fit();
             }
-            let (process, number) = (self.process, state.next_number);
+            let process = self.process;
+            let number = state.next_number;
             let name = ObjectName { first_ms: time_ms, last_ms: time_ms, process, number };
             state.next_number += 1;
             state.batches.push(Batch { stream, name, lines: Vec::new(), reserved: BytesByKind::default() });
@@ -167,7 +169,8 @@ impl LogBuffer {
         let mut state = self.state.lock();
         for kind in EntryKind::ALL {
             let dropped = &mut state.dropped[kind as usize];
-            let (count, time_ms) = (std::mem::take(&mut dropped.unreported), dropped.last_ms);
+            let count = std::mem::take(&mut dropped.unreported);
+            let time_ms = dropped.last_ms;
             if count > 0 {
                 self.append(&mut state, kind.stream(), time_ms, &encode_line(&dropped_entry(kind, count, time_ms)));
             }

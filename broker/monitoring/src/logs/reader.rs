@@ -85,14 +85,16 @@ impl LogReader {
 
     /// The objects for a page, by their first entries, and the position up to which they have all entries.
     async fn list(&self, query: &LogQuery) -> object_store::Result<(Vec<ObjectName>, Option<LogPosition>)> {
-        let (from_ms, until_ms) = (query.from.time_ms, query.until_ms.unwrap_or(i64::MAX));
+        let from_ms = query.from.time_ms;
+        let until_ms = query.until_ms.unwrap_or(i64::MAX);
         let folder = self.bucket.path(stream_folder(query.stream));
         let mut hours = self.bucket.store.list_with_delimiter(Some(&folder)).await?.common_prefixes;
         let wanted = hour_folder(from_ms)..=hour_folder(until_ms);
         hours.retain(|hour| hour.filename().is_some_and(|name| wanted.contains(&name.to_owned())));
         hours.sort();
         // Objects that span the start are all read, so that the end lies after the start. Each broker has few of them.
-        let (mut spanning, mut later) = (BTreeSet::new(), BTreeSet::new());
+        let mut spanning = BTreeSet::new();
+        let mut later = BTreeSet::new();
         let mut end = None;
         for (listed, hour) in (1..).zip(&hours) {
             let mut listing = self.bucket.store.list(Some(hour));

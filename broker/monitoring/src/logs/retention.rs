@@ -20,7 +20,8 @@ pub async fn run_retention(bucket: Bucket, days: u32, clock: Arc<dyn Clock>) {
         let before_ms = clock.expiry_now_ms() - i64::from(days) * 24 * HOUR_MS;
         for stream in [LogStream::Broker, LogStream::Audit] {
             if let Err(error) = delete_before(&bucket, stream, before_ms).await {
-                let (folder, error) = (stream_folder(stream), store_error_reason(&error));
+                let folder = stream_folder(stream);
+                let error = store_error_reason(&error);
                 tracing::warn!(folder, error, "expired logs not deleted: retrying in an hour");
             }
         }

@@ -97,7 +97,8 @@ impl LogUploader {
 
     /// Adds each panic of the process to the log, and starts an upload. The thread that panics does not wait for it.
     pub fn capture_panics(&self) {
-        let (context, print) = (self.context.clone(), panic::take_hook());
+        let context = self.context.clone();
+        let print = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
             let mut fields = EntryFields::default();
             fields.set_text("message", "thread panicked");

@@ -162,7 +162,8 @@ impl ClusterGauges {
             seconds.clone(),
             self.restore_point_age.clone(),
         );
-        let (help, interval) = ("The controller's cluster.backup_interval_ms", self.restore_point_interval.clone());
+        let help = "The controller's cluster.backup_interval_ms";
+        let interval = self.restore_point_interval.clone();
         registry.register_with_unit("lockgate_restore_point_interval", help, seconds.clone(), interval);
         let help = "Leader epoch of a shard that this broker serves";
         registry.register("lockgate_shard_leader_epoch", help, self.epochs.clone());

@@ -54,7 +54,8 @@ mod tests {
 
     #[test]
     fn each_key_has_one_message_in_an_interval_and_keys_are_bounded() {
-        let (limiter, start) = (LogLimiter::new(Duration::from_secs(60), 2), Instant::now());
+        let limiter = LogLimiter::new(Duration::from_secs(60), 2);
+        let start = Instant::now();
         for (key, seconds, expected) in [
             ("a", 0, Some(0)),
             ("a", 1, None),

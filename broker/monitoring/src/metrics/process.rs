@@ -33,7 +33,8 @@ impl ProcessUsage {
 fn cpu_seconds(stat: &str) -> Option<f64> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut ticks = fields.split_whitespace().skip(11).map(str::parse::<u64>);
-    let (user, system) = (ticks.next()?.ok()?, ticks.next()?.ok()?);
+    let user = ticks.next()?.ok()?;
+    let system = ticks.next()?.ok()?;
     Some((user + system) as f64 / TICKS_PER_SECOND)
 }
 

@@ -81,7 +81,8 @@ impl ZoneTraffic {
             ClientZone::Other => (&self.other, "cross_zone"),
             ClientZone::Unknown => (&self.unknown, "unknown"),
         };
-        let (broker_zone, client_zone) = (Arc::clone(&self.broker_zone), Arc::clone(client_zone));
+        let broker_zone = Arc::clone(&self.broker_zone);
+        let client_zone = Arc::clone(client_zone);
         self.bytes.0.get_or_create(&ZoneLabels { direction, broker_zone, client_zone, locality }).inc_by(bytes);
     }
 }

@@ -122,7 +122,8 @@ struct StoredVersion {
 
 impl From<StoredVersion> for SubjectVersion {
     fn from(stored: StoredVersion) -> Self {
-        let (kind, references) = (stored.schema_type.unwrap_or_default(), stored.references.unwrap_or_default());
+        let kind = stored.schema_type.unwrap_or_default();
+        let references = stored.references.unwrap_or_default();
         let mut schema =
             StoredSchema::new(kind, &stored.schema, references, annotations(stored.metadata, stored.rule_set));
         schema.guid =
@@ -135,7 +136,8 @@ impl RegistryRecord {
     /// `None` for records without an effect here, such as those of unknown types.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, serde_json::Error> {
         let StoredKey { keytype, subject, version } = serde_json::from_slice(key)?;
-        let (subject, value) = (subject.unwrap_or_default(), value.filter(|value| !value.is_empty()));
+        let subject = subject.unwrap_or_default();
+        let value = value.filter(|value| !value.is_empty());
         let field = |name: &str| {
             value.map(serde_json::from_slice::<Value>).transpose().map(|json| json.unwrap_or_default()[name].clone())
         };

@@ -122,7 +122,9 @@ mod tests {
     #[test]
     fn map_and_its_earlier_copies_equal_a_btree_map() {
         let mut random = lockgate_seed::rng(1);
-        let (mut map, mut model, mut copies) = (SharedMap::default(), BTreeMap::new(), Vec::new());
+        let mut map = SharedMap::default();
+        let mut model = BTreeMap::new();
+        let mut copies = Vec::new();
         for step in 0..20_000 {
             let key: u32 = random.random_range(0..1_000);
             // The second half only removes, so that chunks become empty.

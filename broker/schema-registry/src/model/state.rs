@@ -216,7 +216,8 @@ impl RegistryState {
         references: &[SchemaReference],
     ) -> Result<Vec<Referenced>, ApiError> {
         let mut pending: VecDeque<_> = references.iter().zip(referenced_keys(subject, references)).collect();
-        let (mut found, mut names) = (Vec::new(), HashSet::new());
+        let mut found = Vec::new();
+        let mut names = HashSet::new();
         while let Some((reference, (subject, version))) = pending.pop_front() {
             if !names.insert(&reference.name) {
                 continue;
@@ -233,7 +234,8 @@ impl RegistryState {
 
     /// What it takes to load a version. Nothing if it cannot be loaded.
     pub(crate) fn cost(&self, entry: Entry<'_>, work: &Work) -> Cost {
-        let (schema, budget) = (&entry.value.schema, work.budget.without_limits());
+        let schema = &entry.value.schema;
+        let budget = work.budget.without_limits();
         let Ok(referenced) = self.referenced(entry.subject, &schema.references) else { return Cost::default() };
         work::parse(schema.kind, &schema.text(), &referenced, &budget).map(|_| budget.cost()).unwrap_or_default()
     }

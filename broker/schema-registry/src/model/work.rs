@@ -64,7 +64,8 @@ impl Work {
         parse: impl Fn(Option<&str>, &Budget) -> Result<Schema, SchemaError>,
         stored_text: fn(&Schema) -> &str,
     ) -> Result<Schema, SchemaError> {
-        let (latest, unit) = (if self.is_small { Cost::default() } else { latest() }, self.unit);
+        let latest = if self.is_small { Cost::default() } else { latest() };
+        let unit = self.unit;
         let needed = |cost: usize, unit: usize| if unit == 0 { 1 } else { cost.div_ceil(unit).max(1) };
         let multiple = needed(latest.steps, unit.steps).max(needed(latest.memory_bytes, unit.memory_bytes));
         let limits = |more: Cost| Cost {

@@ -68,7 +68,8 @@ impl SigningKey {
     }
 
     pub(super) fn header(&self, claim: &Claim<'_>, now_ms: i64) -> io::Result<Vec<u8>> {
-        let (mac, length) = (hmac::sign(&self.0, &claim.text(now_ms)), claim.hello.len() as u32);
+        let mac = hmac::sign(&self.0, &claim.text(now_ms));
+        let length = claim.hello.len() as u32;
         let signature = [&now_ms.to_be_bytes()[..], &length.to_be_bytes(), mac.as_ref()].concat();
         // Only the source address is used.
         let address = SocketAddr::new(claim.client, 0);
@@ -100,7 +101,8 @@ mod tests {
 
     #[test]
     fn signature_holds_only_for_what_was_signed() {
-        let (key, mut rng) = (SigningKey::new("key"), lockgate_seed::rng(0));
+        let key = SigningKey::new("key");
+        let mut rng = lockgate_seed::rng(0);
         for client in ["192.0.2.7", "2001:db8::7"].map(|text| text.parse().unwrap()) {
             let claim = Claim { client, target: 2, listener: "public", hello: b"hello" };
             let header = key.header(&claim, 1_000).unwrap();
@@ -125,7 +127,8 @@ mod tests {
         let address: SocketAddr = "192.0.2.7:1".parse().unwrap();
         let header =
             |command| Builder::with_addresses(Version::Two | command, Protocol::Stream, (address, address)).build();
-        let (proxy, local) = (header(Command::Proxy).unwrap(), header(Command::Local).unwrap());
+        let proxy = header(Command::Proxy).unwrap();
+        let local = header(Command::Local).unwrap();
         let client = |header: Option<&[u8]>, is_trusted| client_of(header, PEER, is_trusted).ok().map(|found| found.0);
         assert_eq!(
             [client(Some(&proxy), true), client(Some(&local), true), client(None, true)],

@@ -54,7 +54,8 @@ pub(super) struct Route {
 
 impl Forwarder {
     pub(super) fn new(listener: Arc<str>, domain: &str, key: &str, services: Arc<Services>) -> Self {
-        let (bytes, domain) = (services.metrics.forwarded_bytes(&listener), domain.to_ascii_lowercase());
+        let bytes = services.metrics.forwarded_bytes(&listener);
+        let domain = domain.to_ascii_lowercase();
         Self { listener, domain, key: SigningKey::new(key), services, pipes: Pipes::default(), bytes }
     }
 
@@ -107,7 +108,8 @@ impl Forwarder {
     }
 
     async fn connect(&self, client: IpAddr, target: BrokerId, hello: Vec<u8>) -> io::Result<TcpStream> {
-        let (view, name) = (self.services.cluster.membership.view(), direct_name(&self.listener));
+        let view = self.services.cluster.membership.view();
+        let name = direct_name(&self.listener);
         let listeners = view.and_then(|view| Some(view.brokers.get(&target)?.listeners.clone())).unwrap_or_default();
         let at =
             listeners.iter().find(|at| *at.name == name).ok_or_else(|| invalid("no such broker has this listener"))?;
@@ -121,7 +123,9 @@ impl Forwarder {
 
 /// Also returns its server name. The TLS handshake reports what is not a ClientHello.
 async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Vec<u8>, Option<String>)> {
-    let (mut acceptor, mut hello, mut parsed) = (Acceptor::default(), Vec::new(), 0);
+    let mut acceptor = Acceptor::default();
+    let mut hello = Vec::new();
+    let mut parsed = 0;
     loop {
         if parsed == hello.len() {
             hello.reserve(2 << 10);

@@ -77,7 +77,8 @@ fn apply_to_partition(
 
 impl Applied {
     pub async fn wait_for_coordinator(self) -> Written {
-        let (mut outcomes, deadline) = (Outcomes::default(), Instant::now() + SHARE_STATE_TIMEOUT);
+        let mut outcomes = Outcomes::default();
+        let deadline = Instant::now() + SHARE_STATE_TIMEOUT;
         let mut written = Vec::new();
         for (id, applied) in self.0 {
             let outcome = outcomes.of(id);

@@ -62,14 +62,17 @@ pub(super) async fn write(
         // A group that reads its own dead letter topic would get letters about letters without end.
         let Some(config) = config.dead_letters.filter(|config| config.topic != topic.name.as_str()) else { break };
         let Err(error) = writer.write_batch(&config).await else {
-            (backoff.failures, writer.halvings) = (0, 0);
+            backoff.failures = 0;
+            writer.halvings = 0;
             continue;
         };
         // The topic's codec can make a batch larger.
         writer.halvings += u32::from(matches!(error, WriteError::Append(ResponseError::MessageTooLarge)));
         let pause = backoff.next_delay();
         if backoff.failures > DEAD_LETTER_QUIET_FAILURES && may_warn(group, error.to_string()) {
-            let (topic, partition, dead_letter_topic) = (topic.name.as_str(), partition.id().index, &config.topic);
+            let topic = topic.name.as_str();
+            let partition = partition.id().index;
+            let dead_letter_topic = &config.topic;
             tracing::warn!(group, topic, partition, dead_letter_topic, %error, "dead letters not stored");
         }
         // A corrected config ends the pause, but a busy catalog must not cause a stream of attempts.
@@ -107,7 +110,8 @@ impl Writer<'_> {
     }
 
     fn may_copy(&self) -> bool {
-        let (group, topic) = (self.group, self.topic.name.as_str());
+        let group = self.group;
+        let topic = self.topic.name.as_str();
         let may_copy = self.broker.may_copy(group, topic);
         if !may_copy && may_warn(group, topic.to_owned()) {
             let reason = "the user who has switched on copies lacks Read on the topic";
@@ -121,7 +125,8 @@ impl Writer<'_> {
         let broker = self.broker;
         let (target, allowed) = broker.clone().dead_letter_target(&config.topic).await?;
         let _permit = WRITES.acquire().await;
-        let (source, index) = (self.topic.name.as_str(), self.partition.id().index);
+        let source = self.topic.name.as_str();
+        let index = self.partition.id().index;
         let settings = BatchSettings {
             group: self.group.to_owned(),
             topic: source.to_owned(),

@@ -97,7 +97,8 @@ impl<'a> ShareFetch<'a> {
     }
 
     pub async fn run(mut self) {
-        let (broker, queue) = (self.broker, &self.session.queue);
+        let broker = self.broker;
+        let queue = &self.session.queue;
         loop {
             if std::mem::take(&mut self.should_attach) {
                 self.attach().await;
@@ -184,7 +185,8 @@ impl<'a> ShareFetch<'a> {
             }
             self.ready.pop_front();
         }
-        let (cold, logs) = (std::mem::take(&mut self.cold), std::mem::take(&mut self.cold_logs));
+        let cold = std::mem::take(&mut self.cold);
+        let logs = std::mem::take(&mut self.cold_logs);
         start_loads(&cold, self.limits.max_bytes, |cold, bytes| {
             logs[cold.at].log.partition.read_ahead(cold.next_offset, bytes, &self.session.queue.notify)
         });
@@ -193,7 +195,8 @@ impl<'a> ShareFetch<'a> {
 
     /// Also true if a partition has an error or records in the bucket, which a visit handles.
     async fn has_min_bytes(&self, rules: &GroupRules) -> bool {
-        let (queue, mut missing) = (&self.session.queue, self.limits.min_bytes);
+        let queue = &self.session.queue;
+        let mut missing = self.limits.min_bytes;
         for live in self.ready.iter().filter_map(|id| self.session.attached(*id)) {
             live.wait_for_more(queue);
             let from = match live.supply(queue, 1, rules) {
@@ -212,7 +215,9 @@ impl<'a> ShareFetch<'a> {
     }
 
     async fn visit(&mut self, live: &Arc<LivePartition>, rules: &GroupRules) -> Result<(), ShareError> {
-        let (id, queue, log) = (live.id(), &self.session.queue, &live.log);
+        let id = live.id();
+        let queue = &self.session.queue;
+        let log = &live.log;
         readable_topic(self.access, id)?;
         // A read brings nothing if another member was faster, or if it has only markers and aborted records.
         for attempt in 0..SHARE_READS_PER_VISIT {
@@ -226,7 +231,8 @@ impl<'a> ShareFetch<'a> {
                 }
             };
             offsets.end = offsets.end.max(offsets.start.saturating_add(1 << attempt));
-            let (from, is_first) = (offsets.start, self.served.is_empty());
+            let from = offsets.start;
+            let is_first = self.served.is_empty();
             let read = log
                 .partition
                 .list_batches(offsets, self.limits.max_bytes, is_first, rules.isolation, &queue.notify)
@@ -288,7 +294,8 @@ impl<'a> ShareFetch<'a> {
         live.log.partition.count_sent(records.len());
         self.broker.parts().metrics.count_fetched(live.log.topic.name.as_str(), records.len() as u64);
         let outcome = self.outcomes.of(live.id());
-        (outcome.records, outcome.acquired) = (records, acquired);
+        outcome.records = records;
+        outcome.acquired = acquired;
         true
     }
 }

@@ -154,7 +154,8 @@ impl LiveGroup {
         index: i32,
         queue: &Arc<ReadyQueue>,
     ) -> Result<Subscription, LogError> {
-        let (id, mut partitions) = (PartitionId { topic: topic.id, index }, self.partitions.lock());
+        let id = PartitionId { topic: topic.id, index };
+        let mut partitions = self.partitions.lock();
         if let Some(live) = partitions.get(&id) {
             if live.log.check_open().is_ok() && !live.is_closed() {
                 return live.log.check(broker.as_ref()).map(|()| live.subscribe(queue));

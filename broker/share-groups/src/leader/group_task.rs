@@ -46,7 +46,8 @@ impl Drop for GroupTask {
 
 impl GroupTask {
     pub(super) fn new(broker: Arc<dyn Broker>, group: Arc<LiveGroup>) -> Self {
-        let (earliest_expiry, next_check) = (Instant::now(), Instant::now() + SHARE_STATE_CHECK_INTERVAL);
+        let earliest_expiry = Instant::now();
+        let next_check = Instant::now() + SHARE_STATE_CHECK_INTERVAL;
         Self {
             broker,
             group,
@@ -59,8 +60,10 @@ impl GroupTask {
     }
 
     pub(super) async fn run(mut self) {
-        let (group, stopping) = (self.group.clone(), self.broker.parts().stopping.child_token());
-        let (mut stopped, mut is_stopping) = (pin!(stopping.cancelled()), false);
+        let group = self.group.clone();
+        let stopping = self.broker.parts().stopping.child_token();
+        let mut stopped = pin!(stopping.cancelled());
+        let mut is_stopping = false;
         let mut timer = pin!(sleep_until(self.next_check));
         loop {
             while self.paused_until.is_none() && self.writes.len() < SHARE_WRITES_IN_FLIGHT && self.start_write() {}
@@ -100,7 +103,9 @@ impl GroupTask {
 
     /// Works through the group's agenda. Returns whether there was something to write.
     fn start_write(&mut self) -> bool {
-        let (mut partitions, mut writes, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut partitions = Vec::new();
+        let mut writes = Vec::new();
+        let mut bytes = 0;
         while bytes < SHARE_WRITE_BYTES
             && let Some(live) = self.group.next_due()
         {
@@ -116,7 +121,8 @@ impl GroupTask {
         if writes.is_empty() {
             return false;
         }
-        let (broker, group) = (self.broker.clone(), self.group.name.clone());
+        let broker = self.broker.clone();
+        let group = self.group.name.clone();
         self.writes.push(async move { (partitions, write_states(broker.as_ref(), group, writes).await) }.boxed());
         true
     }
@@ -127,7 +133,9 @@ impl GroupTask {
             match results.as_ref().map_or_else(|error| Err(*error), |results| results[at]) {
                 Ok(()) => live.finish_write(sequence, true),
                 Err(error) if is_refusal(error) => {
-                    let (group, topic, partition) = (&*self.group.name, live.log.topic.name.as_str(), live.id().index);
+                    let group = &*self.group.name;
+                    let topic = live.log.topic.name.as_str();
+                    let partition = live.id().index;
                     tracing::debug!(group, topic, partition, %error, "delivery state dropped");
                     live.close();
                 }

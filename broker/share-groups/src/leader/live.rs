@@ -177,7 +177,8 @@ impl LivePartition {
             waiters: Vec::new(),
             dead_letters: None,
         };
-        let (rules, mut inner) = (self.group.rules(), self.inner.lock());
+        let rules = self.group.rules();
+        let mut inner = self.inner.lock();
         if matches!(inner.phase, Phase::NotLoaded) {
             self.count(&mut loaded.state, &rules.delivery);
             loaded.note_change();
@@ -212,7 +213,8 @@ impl LivePartition {
         self: &Arc<Self>,
         change: impl FnOnce(&mut SharePartition, &DeliveryConfig) -> T,
     ) -> Option<T> {
-        let (rules, mut inner) = (self.group.rules(), self.inner.lock());
+        let rules = self.group.rules();
+        let mut inner = self.inner.lock();
         let Phase::Loaded(loaded) = &mut inner.phase else { return None };
         let result = change(&mut loaded.state, &rules.delivery);
         self.count(&mut loaded.state, &rules.delivery);
@@ -233,7 +235,8 @@ impl LivePartition {
         let bounds = self.log.partition.bounds();
         loaded.state.advance_log_start(bounds.log_start);
         loaded.note_change();
-        let (state, config) = (&loaded.state, &rules.delivery);
+        let state = &loaded.state;
+        let config = &rules.delivery;
         let wanted = state.acquirable(bounds.visible_end(rules.isolation), config).min(max_records);
         let offsets = state.next_offset(config).filter(|_| wanted > 0).map(|from| {
             // Released records may be far apart.

@@ -29,7 +29,8 @@ impl ShareLeader {
 impl LivePartition {
     /// Counts what has happened to the state since the last call, and warns of discarded records.
     pub(super) fn count(&self, state: &mut SharePartition, config: &DeliveryConfig) {
-        let (group, topic) = (&*self.group.name, self.log.topic.name.as_str());
+        let group = &*self.group.name;
+        let topic = self.log.topic.name.as_str();
         let Counters { redelivered, accepted, rejected, exhausted, lock_timeouts, discarded } = state.take_counters();
         let counts =
             ShareCounts { accepted, rejected, redelivered, exhausted, lock_timeouts, discarded, dead_letters: 0 };
@@ -39,7 +40,8 @@ impl LivePartition {
                 true => "the topic is the group's own dead letter topic, or retention has not waited for the letters",
                 false => "the group has no dead letter topic; set its config errors.deadletterqueue.topic.name",
             };
-            let (partition, counted_in) = (self.id().index, "lockgate_share_discarded_records_total");
+            let partition = self.id().index;
+            let counted_in = "lockgate_share_discarded_records_total";
             tracing::warn!(group, topic, partition, reason, counted_in, "records discarded without dead letters");
         }
     }

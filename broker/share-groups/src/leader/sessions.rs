@@ -170,7 +170,8 @@ impl ShareLeader {
         connection: ConnectionId,
         change: &SessionChange,
     ) -> Result<(Arc<ShareSession>, Vec<PartitionId>), ShareError> {
-        let (mut table, limit) = (self.sessions.lock(), broker.parts().settings.max_sessions);
+        let mut table = self.sessions.lock();
+        let limit = broker.parts().settings.max_sessions;
         let _earlier = table.remove(&key);
         let principal = Some(&*key.principal);
         if !table.held_sessions.admits(SharedLimit(limit as u64), principal, 1) {

@@ -31,7 +31,8 @@ impl WatchedLog {
         create: impl FnOnce(Arc<Self>) -> Arc<LivePartition>,
     ) -> Result<Arc<LivePartition>, LogError> {
         let partition = broker.partition(topic, index)?;
-        let (changes, leader_epoch) = (partition.watch(), partition.leader_epoch());
+        let changes = partition.watch();
+        let leader_epoch = partition.leader_epoch();
         let new = Self { topic: topic.clone(), partition, leader_epoch, readers: Mutex::default() };
         new.check(broker.as_ref())?;
         let mut logs = broker.leader().logs.lock();
@@ -92,7 +93,8 @@ impl WatchedLog {
 
     /// Afterwards no reader is added.
     fn unregister_if(self: &Arc<Self>, broker: &dyn Broker, applies: impl Fn(&[Weak<LivePartition>]) -> bool) -> bool {
-        let (id, mut logs) = (self.partition.id(), broker.leader().logs.lock());
+        let id = self.partition.id();
+        let mut logs = broker.leader().logs.lock();
         let mut readers = self.readers.lock();
         readers.retain(|live| live.strong_count() > 0);
         let applies = applies(&readers);

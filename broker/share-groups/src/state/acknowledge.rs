@@ -105,7 +105,8 @@ impl SharePartition {
     }
 
     fn check_holder(&self, member: &str, acknowledgement: &Acknowledgement<'_>) -> Result<(), AcknowledgeError> {
-        let (first, last) = (acknowledgement.first_offset.max(self.window.start()), acknowledgement.last_offset);
+        let first = acknowledgement.first_offset.max(self.window.start());
+        let last = acknowledgement.last_offset;
         if self.window.spans().is_empty() {
             return Err(AcknowledgeError::NotHeld(first));
         }

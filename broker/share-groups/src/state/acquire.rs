@@ -97,7 +97,8 @@ impl SharePartition {
                     let count = earlier.saturating_add(1);
                     self.counters.get_or_insert_default().redelivered +=
                         if earlier > 0 { len(&offsets) as u64 } else { 0 };
-                    let (first_offset, last_offset) = (offsets.start, offsets.end - 1);
+                    let first_offset = offsets.start;
+                    let last_offset = offsets.end - 1;
                     acquired.push(AcquiredRange { first_offset, last_offset, delivery_count: count });
                     Delivery {
                         state: State::Acquired {
@@ -124,7 +125,8 @@ fn lock_limit(start_offset: i64, config: &DeliveryConfig) -> i64 {
 /// How many records a delivery may have that follows repeated failures; `None` before. As in Kafka, from half the delivery
 /// limit on each delivery has half the size of the one before, and the last has one record.
 fn piece_size(delivery: &Delivery, config: &DeliveryConfig) -> Option<i64> {
-    let (count, limit) = (i32::from(delivery.count), i32::from(config.delivery_limit));
+    let count = i32::from(delivery.count);
+    let limit = i32::from(config.delivery_limit);
     let threshold = ((limit + 1) / 2).max(2);
     let first = delivery.first.as_ref().filter(|_| count >= threshold)?;
     let halved = len(&first.offsets).checked_shr((count - threshold + 1) as u32).unwrap_or(0);

@@ -74,7 +74,8 @@ impl SharePartition {
     pub fn new(snapshot: &Snapshot, log: Range<i64>, now: Instant) -> Self {
         let spans = snapshot.ranges().iter().take_while(|range| range.offsets.start < log.end).map(|range| {
             let offsets = range.offsets.start..range.offsets.end.min(log.end);
-            let (count, first) = (range.delivery_count, Some(FirstDelivery { offsets: offsets.clone(), at: now }));
+            let count = range.delivery_count;
+            let first = Some(FirstDelivery { offsets: offsets.clone(), at: now });
             let delivery = match range.state {
                 StoredState::Finished => Delivery::FINISHED,
                 StoredState::Available if count == 0 => Delivery::NEW,

@@ -158,7 +158,9 @@ impl Snapshot {
         let mut ranges = Vec::with_capacity(count);
         let mut start = start_offset;
         for _ in 0..count {
-            let (len, state, delivery_count) = (bytes.try_get_i64()?, bytes.try_get_u8()?, bytes.try_get_i16()?);
+            let len = bytes.try_get_i64()?;
+            let state = bytes.try_get_u8()?;
+            let delivery_count = bytes.try_get_i16()?;
             let end = start.checked_add(len).filter(|_| start >= 0 && len > 0 && delivery_count >= 0);
             let end = end.ok_or(SnapshotError::Range(start))?;
             ranges.push(StoredRange { offsets: start..end, state: StoredState::from_id(state)?, delivery_count });

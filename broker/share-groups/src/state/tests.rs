@@ -165,7 +165,8 @@ fn random_operations_match_the_model() {
 
 #[test]
 fn later_deliveries_are_smaller_and_the_last_has_one_record() {
-    let (now, member) = (Instant::now(), Arc::from("a"));
+    let now = Instant::now();
+    let member = Arc::from("a");
     let mut partition = SharePartition::new(&Snapshot::at(0), 0..40, now);
     let request =
         AcquireRequest { member: &member, mode: AcquireMode::BatchOptimized, max_records: 10, batch_size: 10 };
@@ -187,7 +188,8 @@ fn later_deliveries_are_smaller_and_the_last_has_one_record() {
 
 #[test]
 fn invalid_acknowledgements_change_nothing_and_a_shorter_log_cuts_the_state() {
-    let (now, member) = (Instant::now(), Arc::from("a"));
+    let now = Instant::now();
+    let member = Arc::from("a");
     let mut partition = SharePartition::new(&Snapshot::at(0), 0..10, now);
     let request = AcquireRequest { member: &member, mode: AcquireMode::RecordLimit, max_records: 8, batch_size: 8 };
     let read = LogRead { offsets: 0..10, batches: &[Batch { base_offset: 0, last_offset: 9, deliverable: true }] };

@@ -55,8 +55,10 @@ pub(super) async fn run_acknowledger(
     mut status: watch::Receiver<DbStatus>,
     mut pending: mpsc::UnboundedReceiver<PendingWrite>,
 ) {
-    let (mut queue, mut journaled) = (PendingWrites::default(), shard.journaled());
-    let (mut writer_runs, mut manifest_id) = (true, None);
+    let mut queue = PendingWrites::default();
+    let mut journaled = shard.journaled();
+    let mut writer_runs = true;
+    let mut manifest_id = None;
     loop {
         let (durable, close_reason) = {
             let status = status.borrow_and_update();
@@ -140,7 +142,8 @@ impl PendingWrites {
 
     /// Releases the memory of all writes up to this one, which the bucket has. Returns the callers that wait for them.
     fn release(&mut self, shard: &ShardContext, durable: u64, ends: &mut NewEnds) -> Vec<oneshot::Sender<()>> {
-        let (mut callers, mut batches) = (Vec::new(), Vec::new());
+        let mut callers = Vec::new();
+        let mut batches = Vec::new();
         while let Some(write) = self.writes.pop_front_if(|write| write.sequence <= durable) {
             self.held = self.held.saturating_sub(1);
             match write.group {

@@ -80,7 +80,8 @@ mod tests {
         let row = |end, value: &'static str| StateRow { end, value: Bytes::from_static(value.as_bytes()) };
         let stored =
             stored.iter().map(|(key, end, value)| (Bytes::from_static(key.as_bytes()), row(*end, value))).collect();
-        let (mut put, mut deleted) = (Vec::new(), Vec::new());
+        let mut put = Vec::new();
+        let mut deleted = Vec::new();
         for op in checkpoint_ops(7, 10, state, &stored, |key| key == "racing") {
             let name = |key: Bytes| String::from_utf8_lossy(&key[keys::STATE_PREFIX_LEN..]).into_owned();
             match op {

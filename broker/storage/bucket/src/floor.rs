@@ -49,7 +49,8 @@ pub(super) async fn read_floor(bucket: &Bucket, shard: u32) -> Result<Option<Flo
 }
 
 pub(super) async fn write_floor(bucket: &Bucket, shard: u32, floor: Floor) -> Result<(), StoreError> {
-    let (path, json) = (floor_path(bucket, shard), serde_json::to_vec(&floor).map_err(unknown)?);
+    let path = floor_path(bucket, shard);
+    let json = serde_json::to_vec(&floor).map_err(unknown)?;
     let written = bucket.store.put(&path, json.into()).await;
     written.map(drop).map_err(|error| unknown(format_args!("writing {path} to the bucket failed: {error}")))
 }
@@ -57,16 +58,21 @@ pub(super) async fn write_floor(bucket: &Bucket, shard: u32, floor: Floor) -> Re
 /// Raises the floor after the opening, while the shard gets writes, and when it is released. `wal_ids`: this owner's last
 /// object of the write-ahead log.
 pub(super) async fn run_floor(shard: Arc<ShardContext>, mut wal_ids: watch::Receiver<u64>, stop: CancellationToken) {
-    let (bucket, number) = (&shard.moves.bucket, shard.moves.number);
+    let bucket = &shard.moves.bucket;
+    let number = shard.moves.number;
     let write = |wal_id| write_floor(bucket, number, Floor { epoch: shard.epoch as u64, wal_id });
     let warn = |error: StoreError| {
         tracing::warn!(shard = number, %error, "shard floor not written: missing objects may go unnoticed");
     };
-    let (mut stored, mut has_warned) = (None, false);
+    let mut stored = None;
+    let mut has_warned = false;
     let raising = async {
         while let Ok(wal_id) = wal_ids.wait_for(|id| Some(*id) != stored).await.map(|id| *id) {
             match write(wal_id).await {
-                Ok(()) => (stored, has_warned) = (Some(wal_id), false),
+                Ok(()) => {
+                    stored = Some(wal_id);
+                    has_warned = false;
+                }
                 Err(_) if std::mem::replace(&mut has_warned, true) => {}
                 Err(error) => warn(error),
             }

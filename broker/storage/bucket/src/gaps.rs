@@ -91,7 +91,8 @@ fn is_countable(log: &PartitionLog, segment: &BucketSegment) -> bool {
 
 /// The offsets that no batch has, each with the number of batches before them.
 fn find_gaps(from: Offset, batches: &[LoadedBatch], end: Option<Offset>) -> Vec<(usize, Range<Offset>)> {
-    let (mut next, mut gaps) = (from, Vec::new());
+    let mut next = from;
+    let mut gaps = Vec::new();
     for (index, (last_offset, batch)) in batches.iter().enumerate() {
         let base_offset = StoredBatchHeader::parse(batch).map_or(*last_offset, |header| header.base_offset);
         gaps.extend((next < base_offset).then_some((index, next..base_offset)));

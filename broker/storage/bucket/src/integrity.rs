@@ -136,7 +136,8 @@ async fn search(
     if manifest.writer_epoch() < floor.epoch {
         return Ok(Some(MissingObjects::NewestManifest { found: manifest.writer_epoch(), floor: floor.epoch }));
     }
-    let (wal, replayed) = (path.join("wal"), manifest.replay_after_wal_id());
+    let wal = path.join("wal");
+    let replayed = manifest.replay_after_wal_id();
     let listing = bucket.store.list_with_offset(Some(&wal), &wal.clone().join(format!("{replayed:020}")));
     let listed: Vec<_> = listing.try_collect().await.map_err(|error| listing_error(&wal, &error))?;
     let mut replay = listed.iter().filter(|object| number(&object.location) > Some(replayed));
@@ -157,7 +158,8 @@ async fn search(
 /// What `ids` lacks from `first` up to its highest one, or up to `last` if that is higher.
 fn holes(mut ids: Vec<u64>, first: u64, last: u64) -> Vec<RangeInclusive<u64>> {
     ids.sort_unstable();
-    let (mut holes, mut next) = (Vec::new(), first);
+    let mut holes = Vec::new();
+    let mut next = first;
     for id in ids.into_iter().chain([last.saturating_add(1)]) {
         if id > next {
             holes.push(next..=id - 1);

@@ -127,7 +127,8 @@ pub(super) async fn recover(
 }
 
 async fn newest_header_ms(db: &Db) -> Result<i64, slatedb::Error> {
-    let (mut rows, mut newest) = (db.scan_with_options(keys::header_range(), &scan_once_options()).await?, i64::MIN);
+    let mut rows = db.scan_with_options(keys::header_range(), &scan_once_options()).await?;
+    let mut newest = i64::MIN;
     while let Some(row) = rows.next().await? {
         newest = newest.max(row.create_ts);
     }
@@ -169,7 +170,8 @@ pub(super) fn decode_write(mut write: Bytes) -> Option<(i64, Vec<WriteOp>)> {
     let written_ms = write.try_get_i64().ok()?;
     let mut ops = Vec::new();
     while !write.is_empty() {
-        let (key_len, value_len) = (write.try_get_u32().ok()? as usize, write.try_get_u32().ok()?);
+        let key_len = write.try_get_u32().ok()? as usize;
+        let value_len = write.try_get_u32().ok()?;
         if key_len == 0 || key_len > write.len() {
             return None;
         }

@@ -25,7 +25,8 @@ struct ShardHeaders {
 /// Returns the partitions of a shard, and the latest time at which a header was written (cluster clock, ms since 1970;
 /// `i64::MIN` in a new shard).
 pub(super) async fn load_partitions(db: &Db) -> Result<(ShardPartitions, i64), StoreError> {
-    let (mut headers, mut written_ms) = (ShardHeaders::default(), i64::MIN);
+    let mut headers = ShardHeaders::default();
+    let mut written_ms = i64::MIN;
     let failed = |error: slatedb::Error| match error.kind() {
         slatedb::ErrorKind::Data => corrupt(format_args!("the headers of the shard cannot be read: {error}")),
         _ => unknown(format_args!("the headers of the shard cannot be read: {error}")),

@@ -132,7 +132,8 @@ impl BucketPartition {
             unwritten_replacements: 0,
             counted_segments: HashMap::new(),
         };
-        let (durable_log_start, durable_move) = (AtomicI64::new(row.log_start), AtomicU32::new(row.moves.last()));
+        let durable_log_start = AtomicI64::new(row.log_start);
+        let durable_move = AtomicU32::new(row.moves.last());
         Self { number, id: row.id, log: Mutex::new(log), durable_log_start, durable_move, damage }
     }
 

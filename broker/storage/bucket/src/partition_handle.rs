@@ -53,10 +53,12 @@ impl BucketPartitionHandle {
                 self.shard.memory.undurable_bytes()
             )));
         }
-        let (now_ms, has_data_objects) = (self.shard.clock.now_ms(), self.shard.objects.are_enabled());
+        let now_ms = self.shard.clock.now_ms();
+        let has_data_objects = self.shard.objects.are_enabled();
         let prefix = log.prefix_at(now_ms, has_data_objects, &self.shard.registry.failing_merges);
         let AppendOps { ops, end, bytes } = log.append(self.partition.number, batch, bytes, now_ms, prefix);
-        let (partition, may_use_objects) = (self.partition.clone(), log.may_use_objects());
+        let partition = self.partition.clone();
+        let may_use_objects = log.may_use_objects();
         let callback = WriteCallback::Appended(AppendedBatch { partition, end, bytes, is_internal, may_use_objects });
         // Sent under the lock, so that the writer task receives the appends of a partition in order.
         let sent = self.shard.send(ops, log.next_route(), callback);

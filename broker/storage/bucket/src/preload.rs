@@ -46,8 +46,9 @@ impl Shard {
     }
 
     pub(super) fn preload_up_to(&self, max_bytes: usize) -> BoxFuture<'static, ()> {
-        let (preloaded, db, mut failed) =
-            (self.preloaded.0.clone().try_lock_owned(), self.context.db.clone(), self.failed());
+        let preloaded = self.preloaded.0.clone().try_lock_owned();
+        let db = self.context.db.clone();
+        let mut failed = self.failed();
         let registry = self.context.registry.read();
         let mut states: States = registry.by_id.values().map(|partition| (partition.number, Vec::new())).collect();
         let mut unread = 0..registry.next_number;

@@ -148,7 +148,8 @@ impl Probe<'_> {
     ) -> Result<UpdateVersion, ProbeError> {
         let stamps: Vec<_> = (0..REQUESTS_PER_RACE).map(|_| Uuid::new_v4().to_string()).collect();
         let answers = join_all(stamps.iter().map(|stamp| self.put(stamp, mode.clone(), operation))).await;
-        let (mut done, mut failure) = (None, self.request_failed(operation, "all concurrent requests were refused"));
+        let mut done = None;
+        let mut failure = self.request_failed(operation, "all concurrent requests were refused");
         for (stamp, answer) in stamps.iter().zip(answers) {
             match answer {
                 Ok(PutOutcome::Done(_)) if done.is_some() => return Err(self.unsafe_store(several)),

@@ -30,7 +30,8 @@ impl Progress {
         timeout: Duration,
         step: impl Future<Output = T>,
     ) -> Result<T, StoreError> {
-        let (mut step, mut idle) = (pin!(step), 0);
+        let mut step = pin!(step);
+        let mut idle = 0;
         let timed_out = |after: Duration, cause| {
             unknown(format_args!("opening shard {shard} timed out after {} s {cause}", after.as_secs()))
         };

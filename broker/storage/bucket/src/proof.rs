@@ -16,7 +16,8 @@ use super::{Shard, unknown};
 impl Shard {
     /// Checks that no other broker had opened the shard when the call began.
     pub async fn prove_ownership_by_listing(&self, bucket: &Bucket) -> Result<(), StoreError> {
-        let (shard, path) = (self.number(), shard_path(bucket, self.number()));
+        let shard = self.number();
+        let path = shard_path(bucket, self.number());
         let failed = |error: &dyn std::fmt::Display| unknown(format_args!("the manifest of shard {shard}: {error}"));
         let folder = path.clone().join("manifest");
         // Without its extension, this name sorts just before the known manifest.

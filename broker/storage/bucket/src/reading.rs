@@ -105,7 +105,8 @@ impl ShardContext {
     ) -> Result<(Vec<(Bytes, StateRow)>, bool), StoreError> {
         let range = keys::state(number, from)..keys::state_range(number).end;
         let mut rows = self.db.scan_with_options(range, &scan_options(0)).await.map_err(read_error)?;
-        let (mut state, mut bytes) = (Vec::new(), 0);
+        let mut state = Vec::new();
+        let mut bytes = 0;
         while let Some(row) = rows.next().await.map_err(read_error)? {
             if bytes >= max_bytes {
                 return Ok((state, false));

@@ -37,7 +37,8 @@ impl BucketPartitionHandle {
         let batches =
             collecting.await.map_err(|error| rejected(format_args!("collecting the batches failed: {error}")))??;
         let mut batches = batches.into_iter().peekable();
-        let (mut ops, mut new) = (Vec::new(), Vec::new());
+        let mut ops = Vec::new();
+        let mut new = Vec::new();
         for group in old.chunk_by(|one, two| one.row.prefix == two.row.prefix) {
             let (Some(first), Some(last)) = (group.first(), group.last()) else { continue };
             let in_group: Vec<_> =
@@ -88,7 +89,8 @@ impl BucketPartitionHandle {
         ops: &mut Vec<WriteOp>,
     ) -> Result<(), StoreError> {
         let (Some(first), Some(last)) = (segments.first(), segments.last()) else { return Ok(()) };
-        let (prefix, number) = (first.row.prefix, self.partition.number);
+        let prefix = first.row.prefix;
+        let number = self.partition.number;
         let mut missing: HashMap<Offset, &Bytes> =
             batches.iter().map(|(header, bytes)| (header.last_offset, bytes)).collect();
         let range = keys::batch_range(prefix, number, first.start..last.row.end);
@@ -140,7 +142,8 @@ fn collect_batches(
     offsets: &Range<Offset>,
 ) -> Result<Vec<(StoredBatchHeader, Bytes)>, StoreError> {
     let mut collected: Vec<(StoredBatchHeader, Bytes)> = Vec::new();
-    let (mut next, mut total) = (offsets.start, 0);
+    let mut next = offsets.start;
+    let mut total = 0;
     for bytes in batches {
         let bytes = bytes?;
         let header = StoredBatchHeader::parse(&bytes).filter(|header| header.size == bytes.len() as u64);

@@ -266,7 +266,8 @@ impl ObjectStore for CountingStore {
     }
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
-        let (requests, deleted) = (self.requests.clone(), self.store.delete_stream(locations));
+        let requests = self.requests.clone();
+        let deleted = self.store.delete_stream(locations);
         deleted
             .then(move |deleted| {
                 let requests = requests.clone();
@@ -320,7 +321,8 @@ struct CountingUpload {
 #[async_trait]
 impl MultipartUpload for CountingUpload {
     fn put_part(&mut self, data: PutPayload) -> UploadPart {
-        let (requests, bytes) = (self.requests.clone(), data.content_length() as u64);
+        let requests = self.requests.clone();
+        let bytes = data.content_length() as u64;
         let part = self.upload.put_part(data);
         async move {
             requests.count(RequestKind::Put, part).await?;

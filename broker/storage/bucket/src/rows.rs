@@ -159,7 +159,8 @@ impl PartitionRow {
     pub(super) fn decode(row: &[u8]) -> Option<Self> {
         let mut fields = check_version_and_len(row, 29).or_else(|| check_version_2_and_len(row, 41))?;
         let id = PartitionId { topic: Uuid::from_u128(fields.get_u128()), index: fields.get_i32() };
-        let (flags, log_start) = (fields.get_u8(), fields.get_i64());
+        let flags = fields.get_u8();
+        let log_start = fields.get_i64();
         let mut moves = RowMoves::default();
         if fields.has_remaining() {
             moves.made_by = fields.get_u32();

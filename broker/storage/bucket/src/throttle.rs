@@ -284,7 +284,8 @@ mod tests {
 
     #[test]
     fn requests_are_spaced_by_their_bytes_in_slatedb() {
-        let (throttle, rate) = (throttle(), Some(MIB as f64));
+        let throttle = throttle();
+        let rate = Some(MIB as f64);
         let now = Instant::now() + Duration::from_secs(1);
         assert_eq!(throttle.try_charge(MIB, rate, now), Ok(()));
         let next = now - MAX_CREDIT + Duration::from_secs(1);

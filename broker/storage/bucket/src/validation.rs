@@ -34,15 +34,18 @@ pub(super) fn verified(object: Bytes) -> Bytes {
 }
 
 pub(super) async fn get_validated(store: &dyn ObjectStore, location: &Path, options: GetOptions) -> Result<GetResult> {
-    let (range, is_head) = (options.range.clone(), options.head);
+    let range = options.range.clone();
+    let is_head = options.head;
     let response = store.get_opts(location, options).await;
     match range {
         None if has_trailer(location) && !is_head => {
             let found = response?;
-            let (meta, attributes, extensions) =
-                (found.meta.clone(), found.attributes.clone(), found.extensions.clone());
+            let meta = found.meta.clone();
+            let attributes = found.attributes.clone();
+            let extensions = found.extensions.clone();
             let bytes = verified(found.bytes().await?);
-            let (range, payload) = (0..bytes.len() as u64, GetResultPayload::Stream(stream::iter([Ok(bytes)]).boxed()));
+            let range = 0..bytes.len() as u64;
+            let payload = GetResultPayload::Stream(stream::iter([Ok(bytes)]).boxed());
             Ok(GetResult { payload, meta, range, attributes, extensions })
         }
         Some(GetRange::Bounded(range)) if location.extension() == Some("sst") => {

@@ -190,7 +190,8 @@ impl ShardWriter {
     /// Every flush is a paid request: it waits for `linger`, so that more writes share it, and for the flush interval since the
     /// last one. While a journal acknowledges, it waits longer.
     fn flush_due(&self) -> Option<Instant> {
-        let (since, settings) = (self.unflushed_since?, &self.shard.settings);
+        let since = self.unflushed_since?;
+        let settings = &self.shard.settings;
         // A nearly full group would otherwise hold its part of the window until an earlier one is durable.
         if self.group.bytes >= self.full_group_bytes() / 4 * 3 && self.shard.is_out_of_room() {
             return Some(since);
@@ -226,7 +227,8 @@ impl ShardWriter {
 
     fn add(&mut self, WriteCommand { ops, route, callback }: WriteCommand) {
         let is_journaled = route != WriteRoute::Bucket && self.shard.journal().is_some();
-        let (first, bytes) = (self.group.ops.len(), ops.iter().map(WriteOp::len).sum::<usize>());
+        let first = self.group.ops.len();
+        let bytes = ops.iter().map(WriteOp::len).sum::<usize>();
         self.withholds |= route == WriteRoute::Withheld;
         if !ops.is_empty() {
             self.unflushed_since.get_or_insert_with(Instant::now);
@@ -291,7 +293,9 @@ impl ShardWriter {
     fn flush(&mut self) {
         self.shard.flush_starts();
         self.end_group(true);
-        (self.unflushed_since, self.awaits_bucket, self.last_flush) = (None, false, Some(Instant::now()));
+        self.unflushed_since = None;
+        self.awaits_bucket = false;
+        self.last_flush = Some(Instant::now());
     }
 
     /// Starts the uploads of the group, and passes it on.

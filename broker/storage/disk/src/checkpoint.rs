@@ -163,7 +163,8 @@ impl LocalPartition {
     pub(super) fn close_blocking(&self) -> Result<(), StoreError> {
         let _structure = self.entry.structure.lock();
         self.check_usable()?;
-        let (mark, stored) = (*self.synced.borrow(), *self.stored.lock());
+        let mark = *self.synced.borrow();
+        let stored = *self.stored.lock();
         let index_is_old = mark.position - stored.indexed(mark.base) > MAX_LEFT_FOR_START;
         if index_is_old {
             self.write_active_index().map_err(|error| self.change_error("writing the index", &error))?;
@@ -183,7 +184,8 @@ impl LocalPartition {
         let (body, indexed) = {
             let view = self.view.read();
             let (offsets, times) = view.active.index.encode();
-            let (base, len) = (view.active.base.to_be_bytes(), view.active.len.to_be_bytes());
+            let base = view.active.base.to_be_bytes();
+            let len = view.active.len.to_be_bytes();
             let count = (offsets.len() as u64).to_be_bytes();
             ([&base[..], &len, &count, &offsets, &times].concat(), (view.active.base, view.active.len))
         };

@@ -129,7 +129,9 @@ impl PartitionModel {
         }
         self.batches = batches;
         self.replaced = None;
-        (self.end, self.acknowledged, self.epoch) = (loaded.end, loaded.end, loaded.leader_epoch);
+        self.end = loaded.end;
+        self.acknowledged = loaded.end;
+        self.epoch = loaded.leader_epoch;
         self.log_start = (loaded.log_start, loaded.log_start);
         self.checkpoint = [(number, loaded.state_end); 2];
         self.handle = Some(handle);
@@ -146,7 +148,8 @@ impl PartitionModel {
         let Some(handle) = self.handle.clone() else { return Ok(()) };
         match kind {
             APPEND..WAIT => {
-                let (count, padding) = (random.random_range(1..4), random.random_range(0..300));
+                let count = random.random_range(1..4);
+                let padding = random.random_range(0..300);
                 let is_gap = self.has_gaps && random.random_bool(0.25);
                 let width = if is_gap { GAP_WIDTHS[padding % GAP_WIDTHS.len()] } else { i64::from(count) };
                 let bytes =
@@ -217,7 +220,8 @@ impl PartitionModel {
 }
 
 async fn read(handle: &dyn PartitionStore, from: Offset, until: Offset) -> Result<Vec<u8>, String> {
-    let (mut from, mut all) = (from, Vec::new());
+    let mut from = from;
+    let mut all = Vec::new();
     loop {
         let slice = handle
             .read(ReadRange { from, until, max_bytes: 1000, at_least_one: true })

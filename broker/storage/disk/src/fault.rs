@@ -263,7 +263,8 @@ impl DiskState {
 
     /// Removes files and folders without a name.
     fn sweep(&mut self) {
-        let (mut reached, mut next) = (HashSet::from([ROOT]), vec![ROOT]);
+        let mut reached = HashSet::from([ROOT]);
+        let mut next = vec![ROOT];
         while let Some(node) = next.pop() {
             if let Some(NodeContent::Folder { seen, .. }) = self.nodes.get(&node) {
                 next.extend(seen.values());
@@ -343,7 +344,10 @@ impl FaultFs {
         let mut guard = self.0.state.lock();
         let state = &mut *guard;
         state.generation += 1;
-        (state.locked, state.held, state.operations_left, state.failing_syncs) = (false, false, None, 0);
+        state.locked = false;
+        state.held = false;
+        state.operations_left = None;
+        state.failing_syncs = 0;
         let kept = [0.0, 0.5, 0.5, 1.0][random.random_range(0..4)];
         for change in std::mem::take(&mut state.names) {
             if random.random_bool(kept) {
@@ -367,7 +371,10 @@ impl FaultFs {
     pub fn kill(&self) {
         let mut state = self.0.state.lock();
         state.generation += 1;
-        (state.locked, state.held, state.operations_left, state.failing_syncs) = (false, false, None, 0);
+        state.locked = false;
+        state.held = false;
+        state.operations_left = None;
+        state.failing_syncs = 0;
         self.0.released.notify_all();
     }
 
@@ -453,7 +460,8 @@ impl FileSystem for BootedFs {
         let mut state = self.lock_to_open()?;
         let node = state.find(path)?;
         state.file(node)?;
-        let (disk, generation) = (self.disk.clone(), self.generation);
+        let disk = self.disk.clone();
+        let generation = self.generation;
         Ok(Arc::new(DurableFaultFile(FaultFile { disk, node, generation })))
     }
 
@@ -461,7 +469,8 @@ impl FileSystem for BootedFs {
         let mut state = self.lock()?;
         state.count_operation()?;
         let node = state.find(from)?;
-        let (from, to) = (state.parent_and_name(from)?, state.parent_and_name(to)?);
+        let from = state.parent_and_name(from)?;
+        let to = state.parent_and_name(to)?;
         state.seen(from.0)?.remove(&from.1);
         state.seen(to.0)?.insert(to.1.clone(), node);
         state.names.push(NameChange { remove: vec![from], insert: Some((to.0, to.1, node)) });
@@ -526,7 +535,8 @@ impl FaultDisk {
         guard.waiting_syncs -= 1;
         check(&guard, generation)?;
         guard.count_operation()?;
-        let (fails, skips) = (guard.fails(), guard.skipped_syncs.skip_data_sync);
+        let fails = guard.fails();
+        let skips = guard.skipped_syncs.skip_data_sync;
         for (node, count) in begun {
             match guard.file(node) {
                 Ok(file) if fails => file.pending.clear(),

@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn round_waits_for_served_and_new_producers() {
-        let (mut batching, start) = (FlushBatching::default(), Instant::now());
+        let mut batching = FlushBatching::default();
+        let start = Instant::now();
         (0..2).for_each(|_| batching.add_request());
         assert_eq!(batching.wait_deadline(start), None, "no producers are known yet");
         batching.begin_round();
@@ -74,7 +75,8 @@ mod tests {
 
     #[test]
     fn single_or_slow_producer_is_not_delayed() {
-        let (mut batching, start) = (FlushBatching::default(), Instant::now());
+        let mut batching = FlushBatching::default();
+        let start = Instant::now();
         for _ in 0..10 {
             batching.add_request();
             assert_eq!(batching.wait_deadline(start), None, "no other producer is expected");
@@ -95,7 +97,8 @@ mod tests {
 
     #[test]
     fn fast_disk_needs_no_wait() {
-        let (mut batching, start) = (FlushBatching::default(), Instant::now());
+        let mut batching = FlushBatching::default();
+        let start = Instant::now();
         batching.add_request();
         batching.begin_round();
         batching.add_request();

@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn run_all_finishes_all_work_concurrently_or_without_workers() {
-        let (workers, done) = (Arc::new(FlushWorkers::default()), AtomicUsize::new(0));
+        let workers = Arc::new(FlushWorkers::default());
+        let done = AtomicUsize::new(0);
         // Returns only when two tasks run at the same time.
         let together = Barrier::new(2);
         let work = |_task: u32| {

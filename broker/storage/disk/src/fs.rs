@@ -204,7 +204,8 @@ impl ReadFile for RealFile {
     fn read_at(&self, position: u64, buffer: &mut [u8], cached: bool) -> io::Result<usize> {
         let mut done = 0;
         while done < buffer.len() {
-            let (at, rest) = (position + done as u64, &mut buffer[done..]);
+            let at = position + done as u64;
+            let rest = &mut buffer[done..];
             let read = match cached {
                 true => linux::read_cached(&*self.0, rest, at),
                 false => rustix::io::pread(&*self.0, rest, at),
@@ -229,7 +230,8 @@ impl DataFile for RealFile {
         let mut done = 0;
         while done < total {
             let at = position + done as u64;
-            let (head, rest) = (head.get(done..).unwrap_or(&[]), &rest[done.saturating_sub(head.len())..]);
+            let rest = &rest[done.saturating_sub(head.len())..];
+            let head = head.get(done..).unwrap_or(&[]);
             match rustix::io::pwritev(&*self.0, &[IoSlice::new(head), IoSlice::new(rest)], at) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => done += written,

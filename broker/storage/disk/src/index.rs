@@ -157,7 +157,8 @@ impl IndexFiles {
         times: Arc<dyn DataFile>,
         len: u64,
     ) -> io::Result<Option<Self>> {
-        let (offset_bytes, time_bytes) = (read_whole(&*offsets, MAX_FILE_BYTES)?, read_whole(&*times, MAX_FILE_BYTES)?);
+        let offset_bytes = read_whole(&*offsets, MAX_FILE_BYTES)?;
+        let time_bytes = read_whole(&*times, MAX_FILE_BYTES)?;
         Ok(SegmentIndex::decode(base, &offset_bytes, &time_bytes, len).map(|index| Self {
             base,
             offsets,
@@ -218,7 +219,8 @@ fn read_entry(file: &dyn DataFile, position: usize, bytes: &mut [u8], cached: bo
 
 /// Number of leading entries for which `before` holds.
 fn partition_point(count: usize, before: impl Fn(usize) -> io::Result<bool>) -> io::Result<usize> {
-    let (mut low, mut high) = (0, count);
+    let mut low = 0;
+    let mut high = count;
     while low < high {
         let middle = low + (high - low) / 2;
         match before(middle)? {

@@ -253,7 +253,8 @@ impl LocalStore {
     /// `pause`.
     pub fn start_scrubber(&self, bytes_per_second: NonZeroU64, pause: Duration) -> io::Result<()> {
         let scrubber = self.scrubber.get_or_init(|| Arc::new(Scrubber::new(&self.shared, bytes_per_second))).clone();
-        let (shared, table) = (self.shared.clone(), self.table.clone());
+        let shared = self.shared.clone();
+        let table = self.table.clone();
         let thread = thread::Builder::new().name("scrub".into());
         self.threads.lock().push(thread.spawn(move || scrubber.run(&shared, &table, pause))?);
         Ok(())
@@ -297,7 +298,9 @@ fn start_threads(shared: &Arc<StoreContext>) -> io::Result<Vec<thread::JoinHandl
 
 impl Store for LocalStore {
     fn create(&self, id: PartitionId, _options: PartitionOptions) -> BoxFuture<'_, Result<(), StoreError>> {
-        let (shared, entry, folder) = (self.shared.clone(), self.entry(id), self.folder(id));
+        let shared = self.shared.clone();
+        let entry = self.entry(id);
+        let folder = self.folder(id);
         run_blocking(move || {
             if !shared.fs.allows_open(DescriptorPurpose::Partition) {
                 let text = "too many files are open for another partition; raise the limit (LimitNOFILE=, ulimit -Hn), or \
@@ -311,12 +314,15 @@ impl Store for LocalStore {
     }
 
     fn open(&self, id: PartitionId, options: PartitionOptions) -> BoxFuture<'_, Result<OpenPartition, StoreError>> {
-        let (shared, entry, folder) = (self.shared.clone(), self.entry(id), self.folder(id));
+        let shared = self.shared.clone();
+        let entry = self.entry(id);
+        let folder = self.folder(id);
         run_blocking(move || open_partition(id, shared, entry, folder, options)).boxed()
     }
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<PartitionId>, StoreError>> {
-        let (shared, folder) = (self.shared.clone(), self.partitions());
+        let shared = self.shared.clone();
+        let folder = self.partitions();
         run_blocking(move || {
             let names = shared.fs.read_dir(&folder).map_err(|error| unknown(format_args!("listing: {error}")))?;
             let (partitions, others): (Vec<_>, Vec<_>) = names
@@ -330,7 +336,9 @@ impl Store for LocalStore {
     }
 
     fn delete(&self, id: PartitionId) -> BoxFuture<'_, Result<(), StoreError>> {
-        let (shared, entry, folder) = (self.shared.clone(), self.entry(id), self.folder(id));
+        let shared = self.shared.clone();
+        let entry = self.entry(id);
+        let folder = self.folder(id);
         async move {
             let partitions = self.partitions();
             let deleted = run_blocking(move || {
@@ -354,7 +362,8 @@ impl Store for LocalStore {
     }
 
     fn delete_unused(&self, id: PartitionId) -> BoxFuture<'_, Result<bool, StoreError>> {
-        let (fs, folder) = (self.shared.fs.clone(), self.folder(id));
+        let fs = self.shared.fs.clone();
+        let folder = self.folder(id);
         async move {
             let unused = run_blocking(move || is_unused(&*fs, &folder)).await?;
             if unused {
@@ -366,8 +375,11 @@ impl Store for LocalStore {
     }
 
     fn set_aside(&self, id: PartitionId) -> BoxFuture<'_, Result<String, StoreError>> {
-        let (fs, entry, folder) = (self.shared.fs.clone(), self.entry(id), self.folder(id));
-        let (partitions, strays) = (self.partitions(), self.shared.data.join(STRAYS_FOLDER));
+        let fs = self.shared.fs.clone();
+        let entry = self.entry(id);
+        let folder = self.folder(id);
+        let partitions = self.partitions();
+        let strays = self.shared.data.join(STRAYS_FOLDER);
         let data = self.shared.data.clone();
         async move {
             let place = run_blocking(move || {
@@ -418,7 +430,8 @@ impl Store for LocalStore {
             for closed in futures_util::future::join_all(open.map(|handle| handle.close())).await {
                 result = result.and(closed);
             }
-            let (shared, data) = (self.shared.clone(), self.shared.data.clone());
+            let shared = self.shared.clone();
+            let data = self.shared.data.clone();
             let threads = std::mem::take(&mut *self.threads.lock());
             self.stop_threads();
             run_blocking(move || {

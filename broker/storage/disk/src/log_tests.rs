@@ -36,7 +36,8 @@ async fn compaction_on_segment_files_keeps_newest_records_across_restarts() {
         let partition = logs.open(id, Arc::clone(&config), round == 0).await.unwrap();
         assert_eq!(partition.bounds().log_end, offset);
         for step in 0..100 {
-            let (key, value) = (format!("key {}", (step * 7 + round) % 13), format!("{round} {step}"));
+            let key = format!("key {}", (step * 7 + round) % 13);
+            let value = format!("{round} {step}");
             let mut appended = partition.append_records(&[record(&key, &value, NOW + offset)]).unwrap();
             assert_eq!(appended.base_offset, offset);
             appended.wait_until_durable().await.unwrap();

@@ -153,7 +153,8 @@ impl ActiveSegment {
         }
         let first = self.recent.partition_point(|(header, _)| header.last_offset < from);
         let (_, position) = *self.recent.get(first)?;
-        let (mut len, mut next_offset) = (0, from);
+        let mut len = 0;
+        let mut next_offset = from;
         for (header, _) in self.recent.range(first..) {
             let fits = len + header.size <= read.max_bytes as u64 || (len == 0 && read.at_least_one);
             if header.last_offset >= read.until || !fits {
@@ -497,7 +498,8 @@ impl PartitionStore for LocalPartition {
     }
 
     fn replay_bytes(&self) -> u64 {
-        let (from, view) = (self.stored.lock().state_end, self.view.read());
+        let from = self.stored.lock().state_end;
+        let view = self.view.read();
         if from >= view.end {
             return 0;
         }

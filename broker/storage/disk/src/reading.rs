@@ -35,8 +35,10 @@ impl LocalPartition {
                     && base + i64::from(entry.relative) <= read.until
             };
             let (file, found, end) = if from >= view.active.base {
-                let (active, end) = (&view.active, view.end);
-                let (file, len) = (active.file.clone(), active.len);
+                let active = &view.active;
+                let end = view.end;
+                let file = active.file.clone();
+                let len = active.len;
                 match active.read_recent(read, from) {
                     Some(found) => (file, found, end),
                     None => {
@@ -56,7 +58,9 @@ impl LocalPartition {
                 };
                 drop(view);
                 let open = segment.open(&*self.shared.fs, &self.shared.segment_cache, cached)?;
-                let (base, len, end) = (segment.base, segment.len, segment.end);
+                let base = segment.base;
+                let len = segment.len;
+                let end = segment.end;
                 let start = open.floor(|entry| base + i64::from(entry.relative) <= from, cached)?;
                 let hint = open.floor(|entry| limit(entry, base, start), cached)?;
                 let span = SearchSpan { file: &*open.file, len, end, start, hint };

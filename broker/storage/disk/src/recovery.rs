@@ -218,7 +218,9 @@ impl PartitionRecovery<'_> {
         relative: i64,
     ) -> io::Result<ScannedSegment> {
         let file = self.open(base, position)?;
-        let (len, mut position, mut end) = (file.size()?, position, base + relative);
+        let len = file.size()?;
+        let mut position = position;
+        let mut end = base + relative;
         let mut scanner = BatchScanner::new(&*file, len);
         while let Some((header, bytes)) = scanner.batch(position)? {
             if header.base_offset != end {
@@ -229,7 +231,8 @@ impl PartitionRecovery<'_> {
                 file.write_at(position, [bytes, &[]])?;
             }
             index.add(&header, position);
-            (position, end) = (position + header.size, header.last_offset + 1);
+            position = position + header.size;
+            end = header.last_offset + 1;
         }
         if position < len && self.trust == FileTrust::Clean {
             return Err(damage_error(format_args!(
@@ -289,7 +292,9 @@ impl PartitionRecovery<'_> {
         // After any failure, the index is built again from the log.
         let bytes = read_checksummed(self.fs, &self.folder.join(ACTIVE_INDEX_FILE)).ok()??;
         let number = |at: usize| Some(u64::from_be_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
-        let (of, covered, count) = (number(0)? as i64, number(8)?, number(16)? as usize);
+        let of = number(0)? as i64;
+        let covered = number(8)?;
+        let count = number(16)? as usize;
         if of != base || covered > checkpoint || bytes.len() > MAX_ACTIVE_INDEX {
             return None;
         }

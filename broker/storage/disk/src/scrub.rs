@@ -131,7 +131,8 @@ impl Scrubber {
                 // A negative difference means that the clock was set back, and does not delay the next round.
                 if round.next.is_none() && !(0..ROUND_INTERVAL_MS).contains(&now.saturating_sub(round.began_ms)) {
                     round.damaged.retain(|damage| is_stored(table, damage));
-                    (round.began_ms, round.next) = (now, Some(FIRST_SEGMENT));
+                    round.began_ms = now;
+                    round.next = Some(FIRST_SEGMENT);
                 }
                 if let Some(next) = round.next {
                     return Ok(next);
@@ -186,7 +187,8 @@ impl Scrubber {
 
     /// Reads and checks a whole segment.
     fn read_segment(&self, shared: &StoreContext, segment: &LocalSegment) -> Result<ScrubResult, ScrubStopped> {
-        let (mut position, mut from) = (0, segment.base);
+        let mut position = 0;
+        let mut from = segment.base;
         let failed = |error: io::Error, from, position| match are_exhausted(&error) {
             true => ScrubResult::Unread,
             false => ScrubResult::Damaged { from, position, reason: error.to_string() },
@@ -199,7 +201,8 @@ impl Scrubber {
         while position < segment.len {
             match scanner.batch(position) {
                 Ok(Some((header, _))) if header.base_offset >= from && header.last_offset < segment.end => {
-                    (position, from) = (position + header.size, header.last_offset + 1);
+                    position = position + header.size;
+                    from = header.last_offset + 1;
                 }
                 Ok(_) => return Ok(failed(io::Error::other("no valid record batch"), from, position)),
                 Err(_) if *self.stopped.lock() => return Err(ScrubStopped),

@@ -90,7 +90,8 @@ impl LocalSegment {
                 (Some(index.clone()), index.max_timestamp())
             }
         };
-        let (memory, opened) = (Mutex::new(memory), Mutex::new(Weak::new()));
+        let memory = Mutex::new(memory);
+        let opened = Mutex::new(Weak::new());
         Ok(Self { base, end, len, max_timestamp, folder: folder.to_owned(), memory, opened })
     }
 
@@ -175,7 +176,8 @@ fn open_index(fs: &dyn FileSystem, folder: &Path, base: Offset, len: u64) -> Opt
 
 /// Builds an index from batch headers.
 pub(super) fn index_of(file: &dyn DataFile, base: Offset, len: u64) -> io::Result<SegmentIndex> {
-    let (mut index, mut position) = (SegmentIndex::new(base), 0);
+    let mut index = SegmentIndex::new(base);
+    let mut position = 0;
     extend_index(&mut index, file, &mut position, len)?;
     Ok(index)
 }

@@ -126,7 +126,8 @@ impl ScrubRound {
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut fields = FieldReader(bytes);
-        let (began_ms, count) = (fields.i64()?, fields.len()?);
+        let began_ms = fields.i64()?;
+        let count = fields.len()?;
         let damage = |fields: &mut FieldReader<'_>| {
             let (id, base) = fields.segment_id()?;
             Some(DamagedSegment { id, base, end: fields.i64()?, len: fields.i64()? as u64 })
@@ -159,8 +160,11 @@ impl PartitionState {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut fields = FieldReader(bytes);
         let log_start = fields.i64()?;
-        let (offset, base, position) = (fields.i64()?, fields.i64()?, u64::try_from(fields.i64()?).ok()?);
-        let (state_end, count) = (fields.i64()?, u64::try_from(fields.i64()?).ok()?);
+        let offset = fields.i64()?;
+        let base = fields.i64()?;
+        let position = u64::try_from(fields.i64()?).ok()?;
+        let state_end = fields.i64()?;
+        let count = u64::try_from(fields.i64()?).ok()?;
         let entry = |fields: &mut FieldReader<'_>| Some(StateEntry { key: fields.bytes()?, value: fields.bytes()? });
         let entries = (0..count).map(|_| entry(&mut fields)).collect::<Option<Vec<_>>>()?;
         let checkpoint = LogPosition { offset, base, position };

@@ -388,7 +388,8 @@ async fn missing_or_damaged_indexes_are_rebuilt() {
     store.close().await.expect("closed");
     drop((store, handle));
     let place = folder.path().join("data/partitions").join(folder_name(id));
-    let (offsets, times) = (files(&place, "index"), files(&place, "timeindex"));
+    let offsets = files(&place, "index");
+    let times = files(&place, "timeindex");
     assert!(offsets.len() >= 3 && offsets.len() == times.len(), "closed segments have index files");
     fs::remove_file(&offsets[0]).expect("removed");
     fs::write(&offsets[1], [0xff; 24]).expect("written");

@@ -52,7 +52,8 @@ impl Partition {
     ) -> Result<BatchList, LogError> {
         let (inner, cold) = self.fetch_with(offsets.clone(), max_bytes, at_least_one, isolation, Some(loaded)).await?;
         let FetchDataInfo { slice, bounds, mut aborted } = inner;
-        let (len, end) = (slice.len(), bounds.visible_end(isolation));
+        let len = slice.len();
+        let end = bounds.visible_end(isolation);
         let mut list = BatchList { next_offset: slice.next_offset, cold, pieces: slice.pieces, batches: Vec::new() };
         if cold.is_none() && list.next_offset < offsets.end.min(end) {
             // Stores return no batch that ends after the range.
@@ -80,9 +81,11 @@ impl BatchList {
         let until = self.batches.partition_point(|batch| batch.first <= last);
         let chosen = self.batches.get(from..until).unwrap_or_default();
         let Some((first, last)) = chosen.first().zip(chosen.last()) else { return BatchSlice::default() };
-        let (mut pieces, mut at) = (Vec::new(), 0);
+        let mut pieces = Vec::new();
+        let mut at = 0;
         for piece in &self.pieces {
-            let (start, end) = (first.bytes.start.max(at), last.bytes.end.min(at + piece.len()));
+            let start = first.bytes.start.max(at);
+            let end = last.bytes.end.min(at + piece.len());
             if start < end {
                 pieces.push(part_of(piece, start - at..end - at));
             }
@@ -117,7 +120,8 @@ fn push_joined(pieces: &mut Vec<ByteSource>, piece: ByteSource) {
 fn describe(headers: &[BatchHeader], mut aborted: Vec<(i64, Offset)>) -> Vec<ListedBatch> {
     aborted.sort_unstable_by_key(|(_, first)| *first);
     let mut aborted = aborted.into_iter().peekable();
-    let (mut aborting, mut at) = (HashSet::new(), 0);
+    let mut aborting = HashSet::new();
+    let mut at = 0;
     let batches = headers.iter().map(|header| {
         while let Some((producer, _)) = aborted.next_if(|(_, first)| *first <= header.last_offset()) {
             aborting.insert(producer);
@@ -153,7 +157,8 @@ fn scan(
     pieces: &[ByteSource],
     read: impl Fn(&FileRange, u64, &mut [u8]) -> std::io::Result<()>,
 ) -> Result<Vec<BatchHeader>, StoreError> {
-    let (mut headers, mut buffer) = (Vec::<BatchHeader>::new(), Vec::new());
+    let mut headers = Vec::<BatchHeader>::new();
+    let mut buffer = Vec::new();
     for piece in pieces {
         let mut at = 0;
         while at < piece.len() {

@@ -195,7 +195,8 @@ impl Partition {
         for segment in group {
             self.read_segment(handle, segment, &mut slices).await?;
         }
-        let (rules, source) = (Arc::clone(rules), slices.clone());
+        let rules = Arc::clone(rules);
+        let source = slices.clone();
         let mut dry_run = CleanedBatches::new(source, Arc::clone(&rules), transaction_metadata.clone());
         let (changes, metadata_at_end) = run_blocking(move || {
             let mut changes = false;

@@ -193,7 +193,8 @@ mod tests {
 
     #[test]
     fn accepts_exactly_what_the_java_client_reads() {
-        let (mut plain, mut wrong) = (None, Vec::new());
+        let mut plain = None;
+        let mut wrong = Vec::new();
         for line in include_str!("codec/forms.txt").lines().filter(|line| !line.starts_with('#')) {
             let [codec, outcome, form, hex] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
             let codec = ALL.into_iter().find(|known| format!("{known:?}").to_lowercase() == codec).unwrap();
@@ -241,7 +242,8 @@ mod tests {
 
     #[test]
     fn snappy_block_is_refused_if_it_cannot_have_its_declared_length() {
-        let (zeros, mut out) = (vec![0; 1 << 20], Vec::new());
+        let zeros = vec![0; 1 << 20];
+        let mut out = Vec::new();
         let densest = snap::raw::Encoder::new().compress_vec(&zeros).unwrap();
         assert!(densest.len() * 21 < zeros.len());
         decompress(Codec::Snappy, &densest, &mut out).unwrap();

@@ -156,7 +156,8 @@ impl LogManager {
         config: Arc<LogConfig>,
         location: Option<ShardLocation>,
     ) -> Partition {
-        let (store, clock) = (Arc::clone(&self.store), Arc::clone(&self.clock));
+        let store = Arc::clone(&self.store);
+        let clock = Arc::clone(&self.clock);
         Partition::open(id, config, store, location, clock, Arc::clone(&self.failure_signal)).await
     }
 
@@ -240,7 +241,8 @@ impl LogManager {
 }
 
 pub(super) async fn close_deleted(partition: &Partition) {
-    let (id, handle) = (partition.id(), partition.remove());
+    let id = partition.id();
+    let handle = partition.remove();
     // Waits for a running compaction.
     let _maintenance = partition.maintenance.lock().await;
     if let Some(handle) = handle

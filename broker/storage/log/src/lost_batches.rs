@@ -23,7 +23,8 @@ pub fn lost_batches(gap: Range<Offset>, aborted: &BTreeMap<Offset, i64>, timesta
     let empty = |offsets: Range<Offset>| {
         (!offsets.is_empty()).then(|| (offsets.end - 1, Bytes::copy_from_slice(&gap_batch(offsets).encode())))
     };
-    let (mut batches, mut next) = (Vec::new(), gap.start);
+    let mut batches = Vec::new();
+    let mut next = gap.start;
     for (&offset, &producer_id) in aborted.range(gap.clone()) {
         let marker = EndMarker {
             producer_id,

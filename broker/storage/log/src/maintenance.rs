@@ -89,13 +89,15 @@ impl Partition {
         if maintenance.reopen.not_before.is_some_and(|moment| moment > Instant::now()) {
             return;
         }
-        let (id, failure) = (self.id(), self.failure_reason());
+        let id = self.id();
+        let failure = self.failure_reason();
         match self.reopen().await {
             // It was sealed for a move or deleted meanwhile.
             Ok(()) if self.handle().is_err() => {}
             Ok(()) => {
                 maintenance.reopen = ReopenBackoff::default();
-                let (epoch, reason) = (self.leader_epoch(), failure.as_deref());
+                let epoch = self.leader_epoch();
+                let reason = failure.as_deref();
                 tracing::warn!(topic = %id.topic, partition = id.index, reason, epoch, "partition reopened");
             }
             // The partition's shard is moving to another broker.

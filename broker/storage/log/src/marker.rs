@@ -51,15 +51,19 @@ impl EndMarker {
             return None;
         }
         let record = records::views(batch.get(HEADER_LEN..)?, header.count).next()?.ok()?;
-        let (mut key, mut value) = (record.key?, record.value?);
-        let (_, kind) = (key.try_get_i16().ok()?, key.try_get_i16().ok()?);
-        let (_, coordinator_epoch) = (value.try_get_i16().ok()?, value.try_get_i32().ok()?);
+        let mut key = record.key?;
+        let mut value = record.value?;
+        let _ = key.try_get_i16().ok()?;
+        let kind = key.try_get_i16().ok()?;
+        let _ = value.try_get_i16().ok()?;
+        let coordinator_epoch = value.try_get_i32().ok()?;
         let commit = match kind {
             COMMIT => true,
             ABORT => false,
             _ => return None,
         };
-        let (producer_id, producer_epoch) = (header.producer_id, header.producer_epoch);
+        let producer_id = header.producer_id;
+        let producer_epoch = header.producer_epoch;
         Some(Self { producer_id, producer_epoch, coordinator_epoch, commit, attempt: 0, decided_ms: None })
     }
 }

@@ -360,7 +360,8 @@ impl PartitionStore for MemoryPartition {
                 let bytes = bytes?;
                 let (header, whole) = RecordBatches::new(&bytes).next().expect("a batch").expect("a valid batch");
                 assert_eq!(whole.len(), bytes.len(), "one batch at a time");
-                let (base, last) = (header.base_offset, header.last_offset());
+                let base = header.base_offset;
+                let last = header.last_offset();
                 Ok(StoredBatch { base, last, max_timestamp: header.max_timestamp, bytes })
             })
             .collect();

@@ -28,7 +28,8 @@ impl Partition {
         batch: &[u8],
         until: Offset,
     ) -> Result<Option<LogAppendInfo>, LogError> {
-        let (wanted, is_compacted) = (expected_end..until, self.config.load().cleanup.compact);
+        let wanted = expected_end..until;
+        let is_compacted = self.config.load().cleanup.compact;
         let is_slow = batch.len() > INLINE_DECOMPRESSION_BYTES && needs_decompression(batch, &wanted, is_compacted);
         let prepared = match is_slow && can_block_in_place() {
             true => tokio::task::block_in_place(|| prepare(batch, wanted, is_compacted)),

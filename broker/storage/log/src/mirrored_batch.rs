@@ -125,7 +125,8 @@ fn parse(batch: &[u8]) -> Result<BatchHeader, MirroredBatchError> {
 
 /// Checks that the records can be read, and that their offsets ascend within those of the batch.
 fn check_records(header: &BatchHeader, codec: Codec, records: &[u8]) -> Result<(), RecordError> {
-    let (mut previous, mut wrong) = (-1, None);
+    let mut previous = -1;
+    let mut wrong = None;
     records::walk(codec, records, header.count, |record| {
         if record.offset_delta <= previous || record.offset_delta > header.last_offset_delta {
             wrong = Some(record.offset_delta);
@@ -139,8 +140,10 @@ fn check_records(header: &BatchHeader, codec: Codec, records: &[u8]) -> Result<(
 
 /// Narrows `header` to `offsets`, and returns the records that are left.
 fn cut(header: &mut BatchHeader, codec: Codec, batch: &[u8], offsets: &Range<Offset>) -> Result<Vec<u8>, RecordError> {
-    let (mut buffer, mut kept) = (Vec::new(), Vec::new());
-    let (mut count, mut max_timestamp) = (0, NO_TIMESTAMP);
+    let mut buffer = Vec::new();
+    let mut kept = Vec::new();
+    let mut count = 0;
+    let mut max_timestamp = NO_TIMESTAMP;
     for record in records::views(records::plain(header, batch, &mut buffer)?, header.count) {
         let record = record?;
         let offset = header.offset(record.offset_delta);
@@ -163,9 +166,13 @@ pub(crate) fn gap_batch(offsets: Range<Offset>) -> BatchHeader {
     let (mut header, _) = records::build_batch(&[]);
     let last = offsets.end - 1;
     match i32::try_from(last - offsets.start) {
-        Ok(delta) => (header.base_offset, header.last_offset_delta) = (offsets.start, delta),
+        Ok(delta) => {
+            header.base_offset = offsets.start;
+            header.last_offset_delta = delta;
+        }
         Err(_) => {
-            (header.base_offset, header.last_offset_delta) = (last, 0);
+            header.base_offset = last;
+            header.last_offset_delta = 0;
             header.attributes = Attributes::new(Codec::None, false).with_delete_horizon();
             header.base_timestamp = offsets.start - last;
         }

@@ -15,7 +15,8 @@ pub struct OwnedRecord(Vec<u8>);
 
 impl OwnedRecord {
     pub fn new(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[(&[u8], Option<&[u8]>)]) -> Self {
-        let (mut encoded_headers, mut encoded) = (Vec::new(), Vec::new());
+        let mut encoded_headers = Vec::new();
+        let mut encoded = Vec::new();
         records::put_varlong(&mut encoded_headers, headers.len() as i64);
         for (name, value) in headers {
             records::put_nullable(&mut encoded_headers, Some(name));
@@ -104,7 +105,9 @@ mod tests {
     fn random_record(random: &mut StdRng) -> OwnedRecord {
         let bytes: Vec<u8> = (0..20_000).map(|index| index as u8).collect();
         let mut part = || random.random_bool(0.8).then(|| &bytes[..1 << random.random_range(0..14)]);
-        let (key, value, headers) = (part(), part(), [(&b"same"[..], part()), (&b"same"[..], part())]);
+        let key = part();
+        let value = part();
+        let headers = [(&b"same"[..], part()), (&b"same"[..], part())];
         let record = OwnedRecord::new(key, value, &headers);
         assert_eq!((record.view().key, record.view().value), (key, value));
         assert_eq!(record.view().each_header().collect::<Vec<_>>(), headers);
@@ -118,7 +121,8 @@ mod tests {
             let records: Vec<_> = (0..20).map(|_| random_record(&mut random)).collect();
             let plain: Vec<u8> = records.iter().flat_map(OwnedRecord::as_bytes).copied().collect();
             let mut header = BatchHeader::parse(&records[0].to_batch(0)).expect("a header");
-            (header.attributes, header.count) = (header.attributes.with_codec(codec), 20);
+            header.attributes = header.attributes.with_codec(codec);
+            header.count = 20;
             let read = |plain: &[u8]| {
                 let batch = [&header.encode()[..], &codec::compress(codec, plain).expect("compressed")].concat();
                 read_batch(&header, &batch).expect("a stream").map(Result::ok).collect::<Vec<_>>()

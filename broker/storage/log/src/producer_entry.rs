@@ -95,9 +95,11 @@ impl ProducerStateEntry {
                 timestamp: batch.timestamp,
             });
         }
-        let (oldest, last) = (self.batches().first()?, self.last_batch()?);
+        let oldest = self.batches().first()?;
+        let last = self.last_batch()?;
         let distance = |sequence: i32| (last.last_sequence().wrapping_sub(sequence) & i32::MAX) as u32;
-        let (first, end) = (distance(header.base_sequence), distance(header.last_sequence()));
+        let first = distance(header.base_sequence);
+        let end = distance(header.last_sequence());
         let is_duplicate = first >= end && first < self.contiguous_sequences && end > distance(oldest.first_sequence);
         is_duplicate.then_some(SequenceCheck::OldDuplicate { below: oldest.base_offset })
     }
@@ -167,7 +169,9 @@ impl ProducerStateEntry {
             ended_transactions: 0,
         });
         if producer.epoch != epoch {
-            (producer.epoch, producer.contiguous_sequences, producer.batch_count) = (epoch, 0, 0);
+            producer.epoch = epoch;
+            producer.contiguous_sequences = 0;
+            producer.batch_count = 0;
             producer.batches = Default::default();
         }
         producer.last_seen = producer.last_seen.max(now_ms);

@@ -350,7 +350,8 @@ mod tests {
 
     #[test]
     fn new_epoch_fences_old_one_and_begins_at_sequence_0() {
-        let (mut producers, mut offset) = (ProducerStateManager::default(), 0);
+        let mut producers = ProducerStateManager::default();
+        let mut offset = 0;
         assert!(
             is_new(append(&mut producers, header(1, 3, 77, 2), &mut offset)),
             "without state, any sequence number is accepted"
@@ -366,7 +367,8 @@ mod tests {
 
     #[test]
     fn sequence_numbers_wrap() {
-        let (mut producers, mut offset) = (ProducerStateManager::default(), 0);
+        let mut producers = ProducerStateManager::default();
+        let mut offset = 0;
         assert!(is_new(append(&mut producers, header(1, 0, i32::MAX - 1, 2), &mut offset)));
         assert!(is_new(append(&mut producers, header(1, 0, 0, 3), &mut offset)));
         let retry = append(&mut producers, header(1, 0, i32::MAX - 1, 2), &mut offset).unwrap();
@@ -376,7 +378,8 @@ mod tests {
 
     #[test]
     fn batch_that_never_arrived_is_out_of_order() {
-        let (mut producers, mut offset) = (ProducerStateManager::default(), 0);
+        let mut producers = ProducerStateManager::default();
+        let mut offset = 0;
         assert!(is_new(append(&mut producers, header(1, 0, 60, 10), &mut offset)));
         for first in [50, 0, 65] {
             assert_eq!(
@@ -413,7 +416,8 @@ mod tests {
     fn random_histories_agree_with_a_model() {
         for seed in 0..200 {
             let mut rng = lockgate_seed::rng(seed);
-            let (mut producers, mut offset) = (ProducerStateManager::default(), 0);
+            let mut producers = ProducerStateManager::default();
+            let mut offset = 0;
             // The model: every batch ever appended, as (sequence, count, offset).
             let mut history: Vec<(i32, i32, Offset)> = Vec::new();
             let mut next = rng.random_range(0..=i32::MAX);

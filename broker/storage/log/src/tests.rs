@@ -343,7 +343,9 @@ async fn idempotent_producer_keeps_order_through_stalls_failures_and_restarts() 
         let (mut rig, mut partition) = Rig::new(LogConfig::default()).await;
         let batch = |sequence: i32| {
             batch_of(&[record("k", &sequence.to_string(), NOW)], Codec::None, |header| {
-                (header.producer_id, header.producer_epoch, header.base_sequence) = (7, 0, sequence);
+                header.producer_id = 7;
+                header.producer_epoch = 0;
+                header.base_sequence = sequence;
             })
         };
         // Batches below are acknowledged. Those in flight above are retried in order.

@@ -189,7 +189,8 @@ async fn random_histories_with_restarts_agree_with_a_model() {
                         committed_values.extend(open.into_iter().map(|value| (first, value)));
                     }
                     if bump {
-                        (producer.epoch, producer.sequence) = (epoch, 0);
+                        producer.epoch = epoch;
+                        producer.sequence = 0;
                     }
                 }
                 8 => partition.checkpoint(&mut *partition.maintenance.lock().await).await.unwrap(),

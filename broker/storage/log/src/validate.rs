@@ -348,7 +348,8 @@ mod tests {
             (ResponseError::InvalidRecord, |header| (header.count, header.last_offset_delta) = (1, 0)),
             (ResponseError::InvalidRecord, |header| (header.count, header.last_offset_delta) = (3, 2)),
             (ResponseError::InvalidRecord, |header| {
-                (header.count, header.last_offset_delta) = (i32::MAX, i32::MAX - 1)
+                header.count = i32::MAX;
+                header.last_offset_delta = i32::MAX - 1;
             }),
             (ResponseError::InvalidRecord, |header| (header.count, header.last_offset_delta) = (0, -1)),
             (ResponseError::InvalidRecord, |header| header.base_offset = 4),

@@ -50,7 +50,8 @@ async fn catalog_of(trust: &ClusterTrust) -> Arc<Catalog> {
 
 #[tokio::test]
 async fn rotate_authority_replaces_authority_in_three_steps() {
-    let (folder, clock) = (TempDir::new().expect("a folder"), Arc::new(ManualClock::at(NOW_MS)));
+    let folder = TempDir::new().expect("a folder");
+    let clock = Arc::new(ManualClock::at(NOW_MS));
     let trust = open_in_folder(folder.path(), &[], clock.clone()).await.expect("the folder can be used");
     let first = trust.authority_certificate();
     for early in [AuthorityStep::Switch, AuthorityStep::Finish] {
@@ -89,13 +90,15 @@ async fn rotate_authority_replaces_authority_in_three_steps() {
 async fn rotation_interrupted_at_any_step_can_be_repeated() {
     let mut steps = 0;
     loop {
-        let (folder, clock) = (TempDir::new().expect("a folder"), Arc::new(ManualClock::at(NOW_MS)));
+        let folder = TempDir::new().expect("a folder");
+        let clock = Arc::new(ManualClock::at(NOW_MS));
         let mut files = TrustFolder::new(folder.path());
         files.steps_left = Some(AtomicUsize::new(usize::MAX));
         let files = Arc::new(files);
         let trust = open_layout(TrustStorage::Folder(files.clone()), &[], clock.clone()).await.expect("a layout");
         trust.publish_bootstrap(&["localhost:1".to_owned()]).await.expect("written");
-        let (first, catalog) = (trust.authority_certificate(), catalog_of(&trust).await);
+        let first = trust.authority_certificate();
+        let catalog = catalog_of(&trust).await;
         files.steps_left.as_ref().expect("set").store(steps, Ordering::Relaxed);
         let interrupted = rotate_everything(&trust, &clock, &catalog).await;
 
@@ -127,7 +130,8 @@ async fn rotation_reaches_other_brokers_even_if_store_loses_answers() {
         let clock = Arc::new(ManualClock::at(NOW_MS));
         let brokers = [(); 2].map(|()| open_in_bucket(&bucket, &[], clock.clone()));
         let [one, other] = brokers;
-        let (one, other) = (one.await.expect("a layout"), other.await.expect("a layout"));
+        let one = one.await.expect("a layout");
+        let other = other.await.expect("a layout");
         let catalog = catalog_of(&one).await;
         let first = other.authority_certificate();
         step(&one, &clock, AuthorityStep::Begin).await.expect("begun");

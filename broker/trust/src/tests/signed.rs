@@ -18,7 +18,8 @@ struct Fixture {
 }
 
 async fn fixture() -> Fixture {
-    let (folder, clock) = (TempDir::new().expect("a folder"), Arc::new(ManualClock::at(NOW_MS)));
+    let folder = TempDir::new().expect("a folder");
+    let clock = Arc::new(ManualClock::at(NOW_MS));
     let trust = open_in_folder(folder.path(), &[], clock.clone()).await.expect("the folder can be used");
     Fixture { folder, clock, trust }
 }
@@ -44,8 +45,10 @@ impl Fixture {
 
 #[tokio::test]
 async fn rotation_uses_certificate_of_company() {
-    let (fixture, pki) = (fixture().await, CompanyPki::default());
-    let (trust, own) = (&fixture.trust, fixture.trust.authority_certificate());
+    let fixture = fixture().await;
+    let pki = CompanyPki::default();
+    let trust = &fixture.trust;
+    let own = fixture.trust.authority_certificate();
     let request = trust.request_authority_certificate().await.expect("a request");
     let key = |request: &str| {
         let parsed = rcgen::CertificateSigningRequestParams::from_pem(request).expect("a request");
@@ -85,7 +88,8 @@ async fn rotation_uses_certificate_of_company() {
 
 #[tokio::test]
 async fn cluster_returns_to_authority_of_its_own() {
-    let (fixture, pki) = (fixture().await, CompanyPki::default());
+    let fixture = fixture().await;
+    let pki = CompanyPki::default();
     let signed = fixture.adopt(&pki).await;
     assert_eq!(fixture.step(AuthorityStep::Begin).await, AuthorityStage::Begun);
     assert_eq!(fixture.bundle()[..3], [signed.clone(), pki.intermediate.clone(), pki.root.clone()]);
@@ -100,7 +104,8 @@ async fn cluster_returns_to_authority_of_its_own() {
 /// Without a certificate, the requested authority signs its own one. It can still be replaced before the switch.
 #[tokio::test]
 async fn begin_after_request_uses_requested_key() {
-    let (fixture, pki) = (fixture().await, CompanyPki::default());
+    let fixture = fixture().await;
+    let pki = CompanyPki::default();
     let request = fixture.trust.request_authority_certificate().await.expect("a request");
     fixture.step(AuthorityStep::Begin).await;
     assert_eq!(fixture.bundle().len(), 2);
@@ -112,7 +117,8 @@ async fn begin_after_request_uses_requested_key() {
 
 #[tokio::test]
 async fn unusable_certificates_are_refused_and_change_nothing() {
-    let (fixture, pki) = (fixture().await, CompanyPki::default());
+    let fixture = fixture().await;
+    let pki = CompanyPki::default();
     let begin = async |certificates: &[CertificateDer<'static>]| {
         let before = contents(fixture.folder.path());
         let result = fixture.trust.begin_with_certificate(&pem::certificate_text(certificates)).await;
@@ -121,7 +127,8 @@ async fn unusable_certificates_are_refused_and_change_nothing() {
         assert!(matches!(error, TrustError::Refused(_)), "{error}");
         error.to_string()
     };
-    let (root, between) = (pki.root.clone(), pki.intermediate.clone());
+    let root = pki.root.clone();
+    let between = pki.intermediate.clone();
     let error = begin(std::slice::from_ref(&root)).await;
     assert!(error.contains("rotate-ca request"), "{error}");
 
@@ -216,7 +223,8 @@ async fn earliest_end_of_issuers_counts() {
 /// Brokers of earlier releases leave only the authority itself in the bundle.
 #[tokio::test]
 async fn start_restores_missing_issuers_in_bundle() {
-    let (fixture, pki) = (fixture().await, CompanyPki::default());
+    let fixture = fixture().await;
+    let pki = CompanyPki::default();
     let signed = fixture.adopt(&pki).await;
     let path = [signed.clone(), pki.intermediate.clone(), pki.root.clone()];
     for (before, after) in [

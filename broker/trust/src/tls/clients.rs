@@ -87,7 +87,8 @@ impl ClientCertificateVerifier {
         revocations: Arc<Revocations>,
         provider: Arc<CryptoProvider>,
     ) -> Result<Self, String> {
-        let (mut all, mut authorities) = (RootCertStore::empty(), RootCertStore::empty());
+        let mut all = RootCertStore::empty();
+        let mut authorities = RootCertStore::empty();
         for certificate in &listed {
             all.add(certificate.clone()).map_err(|error| error.to_string())?;
             if parse_certificate(certificate)?.may_sign() {
@@ -174,8 +175,8 @@ impl ClientCertificateVerifier {
         };
         // The client chooses both names, so they are cut.
         let short = |name: String| name.chars().take(NAME_CHARACTERS).collect::<String>();
-        let (name, issuer) =
-            (short(subject::subject_rfc2253(certificate).unwrap_or_default()), short(client.0.issuer().to_string()));
+        let name = short(subject::subject_rfc2253(certificate).unwrap_or_default());
+        let issuer = short(client.0.issuer().to_string());
         let file = self.file.display();
         let mut listed = self.listed.iter().filter_map(|listed| parse_certificate(listed).ok());
         let signer = listed.find(|signer| signer.0.subject().as_raw() == client.0.issuer().as_raw());

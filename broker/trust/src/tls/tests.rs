@@ -18,7 +18,8 @@ struct TlsFixture {
 /// Uses the system's clock, since rustls checks certificates against it.
 async fn new_fixture() -> TlsFixture {
     let folder = TempDir::new().expect("a folder");
-    let (data, names) = (folder.path().join("data"), ["broker.example.com".to_owned()]);
+    let data = folder.path().join("data");
+    let names = ["broker.example.com".to_owned()];
     let trust = crate::open_in_folder(&data, &names, Arc::new(SystemClock)).await;
     TlsFixture { folder, trust: Arc::new(trust.expect("the folder can be used")) }
 }
@@ -208,7 +209,8 @@ async fn clients_of_company_are_accepted_and_brokers_are_not() {
 async fn reload_uses_changed_files_and_ignores_invalid_ones() {
     let fixture = new_fixture().await;
     let authority = UserAuthority::new();
-    let (certificate_file, key_file) = (fixture.path("server.pem"), fixture.path("server.key"));
+    let certificate_file = fixture.path("server.pem");
+    let key_file = fixture.path("server.key");
     let write = |name: &str| {
         let (certificate, key) = authority.issue("server", &[name]);
         fs::write(&certificate_file, certificate.pem()).expect("written");
@@ -366,7 +368,8 @@ async fn own_certificate_of_version_1_is_served_if_the_key_belongs_to_it() {
     let fixture = new_fixture().await;
     let text = include_str!("testdata/version-1.pem");
     let certificates = pem::certificates(text).expect("certificates");
-    let (certificate, key) = (fixture.path("broker.pem"), fixture.path("broker.key"));
+    let certificate = fixture.path("broker.pem");
+    let key = fixture.path("broker.key");
     fs::write(&certificate, pem::certificate_text(&certificates[1..])).expect("written");
     fs::write(&key, text).expect("written");
     let settings = ListenerTlsSettings { files: Some((certificate, key.clone())), ..ListenerTlsSettings::default() };
@@ -385,7 +388,8 @@ async fn own_certificate_of_version_1_is_served_if_the_key_belongs_to_it() {
 async fn listed_certificate_authenticates_only_its_holder() {
     let fixture = new_fixture().await;
     let self_signed = |is_ca: rcgen::IsCa, years: i64| {
-        let (key, mut params) = (KeyPair::generate().expect("a key"), CertificateParams::default());
+        let key = KeyPair::generate().expect("a key");
+        let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, "alice");
         params.is_ca = is_ca;

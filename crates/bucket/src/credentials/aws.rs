@@ -106,9 +106,11 @@ async fn profile_credentials(
 
 /// Runs a program of the user's own, which prints the same JSON as the AWS command.
 async fn fetch_by_process(line: &str, variables: &Variables) -> Result<Provider> {
-    let (line, variables) = (line.to_owned(), variables.clone());
+    let line = line.to_owned();
+    let variables = variables.clone();
     let fetch = move || {
-        let (line, variables) = (line.clone(), variables.clone());
+        let line = line.clone();
+        let variables = variables.clone();
         async move {
             let output = command::run_shell(&variables, &line).await.map_err(|error| match error {
                 CommandError::NotInstalled => "there is no sh to run its credential_process".to_owned(),
@@ -125,9 +127,11 @@ async fn fetch_by_process(line: &str, variables: &Variables) -> Result<Provider>
 
 /// Runs the AWS command, which knows single sign-on, assumed roles and the service of containers.
 async fn fetch_by_command(profile: Option<&str>, variables: &Variables) -> Result<Provider> {
-    let (profile, variables) = (profile.map(str::to_owned), variables.clone());
+    let profile = profile.map(str::to_owned);
+    let variables = variables.clone();
     let fetch = move || {
-        let (profile, variables) = (profile.clone(), variables.clone());
+        let profile = profile.clone();
+        let variables = variables.clone();
         async move {
             let mut args = vec!["configure", "export-credentials", "--format", "process"];
             args.extend(profile.iter().flat_map(|name| ["--profile", name]));

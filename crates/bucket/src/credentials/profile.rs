@@ -117,7 +117,8 @@ fn parse_section(text: &str, name: &str) -> Option<BTreeMap<String, String>> {
                 found.get_or_insert_default();
             }
         } else if let (true, Some((key, value))) = (inside, line.split_once('=')) {
-            let (key, value) = (key.trim().to_ascii_lowercase(), value.trim().to_owned());
+            let key = key.trim().to_ascii_lowercase();
+            let value = value.trim().to_owned();
             found.get_or_insert_default().insert(key, value);
         }
     }

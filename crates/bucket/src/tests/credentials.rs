@@ -36,7 +36,8 @@ impl TestHome {
 
     /// Hides this machine's own credentials.
     pub(super) fn variables(&self, more: &[(&str, &str)]) -> Variables {
-        let (home, path) = (self.path().display().to_string(), format!("{}/bin", self.path().display()));
+        let home = self.path().display().to_string();
+        let path = format!("{}/bin", self.path().display());
         let usual = [("HOME", &*home), ("PATH", &*path), ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://127.0.0.1:1")];
         let azure = ("AZURE_POD_IDENTITY_AUTHORITY_HOST", "http://127.0.0.1:1");
         let google = ("GCE_METADATA_HOST", "127.0.0.1:1");

@@ -64,7 +64,8 @@ async fn azure_reports_each_deletion_in_order_and_retries() {
 async fn azure_limits_concurrent_deletions() {
     let store = MockServer::start(|_| response("")).await;
     let bucket = container(&store, TOKEN).await;
-    let (taken, path) = (Arc::new(AtomicUsize::new(0)), bucket.path("blob"));
+    let taken = Arc::new(AtomicUsize::new(0));
+    let path = bucket.path("blob");
     let counter = taken.clone();
     let paths = stream::iter(0..10 * CONCURRENT_DELETIONS).map(move |_| {
         counter.fetch_add(1, Ordering::SeqCst);

@@ -35,10 +35,12 @@ impl MockServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = format!("http://{}", listener.local_addr().expect("bound"));
         let requests = Arc::new(Mutex::new(Vec::new()));
-        let (received, respond) = (requests.clone(), Arc::new(respond));
+        let received = requests.clone();
+        let respond = Arc::new(respond);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (received, respond) = (received.clone(), respond.clone());
+                let received = received.clone();
+                let respond = respond.clone();
                 tokio::spawn(async move { serve(stream, &received, &*respond).await });
             }
         });

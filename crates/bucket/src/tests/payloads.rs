@@ -125,7 +125,8 @@ async fn configured_checksum_is_kept() {
 
 #[test]
 fn payloads_are_unsigned_only_over_https_and_without_the_variable() {
-    let (none, amazon) = (Variables::from([]), AmazonS3Builder::new());
+    let none = Variables::from([]);
+    let amazon = AmazonS3Builder::new();
     let https = amazon.clone().with_endpoint("https://127.0.0.1");
     assert!(may_be_unsigned(&amazon, &none) && may_be_unsigned(&https, &none));
     assert!(!may_be_unsigned(&amazon.clone().with_endpoint("HTTP://127.0.0.1"), &none));

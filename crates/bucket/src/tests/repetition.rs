@@ -22,7 +22,8 @@ async fn request_without_response_is_repeated_soon() {
         _ => (OBJECT.to_owned(), "text".to_owned()),
     })
     .await;
-    let (bucket, began) = (bucket(&store).await, Instant::now());
+    let bucket = bucket(&store).await;
+    let began = Instant::now();
     let path = bucket.path("a");
     let put = bucket.store.put_opts(&path, "1".into(), PutMode::Create.into());
     let (put, read) = tokio::join!(put, bucket.text("b"));
@@ -41,7 +42,8 @@ async fn rest_of_stalled_response_is_requested() {
         false => (OBJECT.to_owned(), "text… never".to_owned()),
     })
     .await;
-    let (bucket, began) = (bucket(&store).await, Instant::now());
+    let bucket = bucket(&store).await;
+    let began = Instant::now();
     let read = bucket.text("a").await;
     assert_eq!(read, Ok("text the rest".to_owned()));
     assert!(began.elapsed() < REQUEST_TIMEOUT, "after {:?}", began.elapsed());

@@ -285,7 +285,8 @@ async fn s3_uses_profile_and_role() {
     cloud.expect(S3, &keys("weak"), "Credential=AKPROD/", &[]).await;
     cloud.expect(S3, &keys("AKENV"), "Credential=AKENV/", &[]).await;
 
-    let (external_id, session_name) = (Some("ext".to_owned()), Some("ci".to_owned()));
+    let external_id = Some("ext".to_owned());
+    let session_name = Some("ci".to_owned());
     cloud.aws.role = Some(AwsRole { arn: ROLE.to_owned(), external_id, session_name });
     let fields = ["Action=AssumeRole&", "role%2Fdeploy&RoleSessionName=ci&", "ExternalId=ext", "Credential=AKPROD/"];
     cloud.expect(S3, &[], "Credential=AKROLE/", &[&fields]).await;

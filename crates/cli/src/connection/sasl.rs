@@ -65,7 +65,8 @@ impl SaslArgs {
         if *self == Self::default() {
             return Ok(());
         }
-        let (flags, mut file) = (self.clone(), settings.take().unwrap_or_default());
+        let flags = self.clone();
+        let mut file = settings.take().unwrap_or_default();
         // The file's password belongs to the file's user.
         if flags.sasl_username.is_some() && file.username.is_some() && flags.sasl_username != file.username {
             file.password = None;

@@ -117,7 +117,8 @@ mod tests {
     fn search_finds_the_last_records_between_any_gaps() {
         let mut random = lockgate_seed::rng(49);
         for _ in 0..300 {
-            let (first, count) = (random.random_range(0..100), random.random_range(1..20));
+            let first = random.random_range(0..100);
+            let count = random.random_range(1..20);
             let log = first..first + count + random.random_range(1..1_000);
             let share = [0.0, 0.01, 0.5, 1.0][random.random_range(0..4)];
             let records: Vec<i64> = log.clone().filter(|_| random.random_bool(share)).collect();

@@ -84,7 +84,8 @@ impl LogReader {
         }
         let mut starts = self.offsets(OffsetSpec::Latest).await?;
         for (partition, start) in &mut starts {
-            let (first, end) = (firsts.get(partition).copied().unwrap_or(0).min(*start), *start);
+            let first = firsts.get(partition).copied().unwrap_or(0).min(*start);
+            let end = *start;
             *start = offset.clamp(first, end);
             if *start != offset {
                 eprintln!("lockgate: {partition} {}; starting at {start}", OutOfRange { wanted: offset, first, end });

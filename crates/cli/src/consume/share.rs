@@ -65,7 +65,8 @@ impl ShareReader {
         let failed = |error| CliError::from(admin.krafka_error("joining the share group", &error));
         let consumer = builder.build().await.map_err(failed)?;
         consumer.subscribe(&args.topics).await.map_err(failed)?;
-        let (acknowledgement, now) = (args.acknowledge.unwrap_or(Acknowledgement::Accept), Instant::now());
+        let acknowledgement = args.acknowledge.unwrap_or(Acknowledgement::Accept);
+        let now = Instant::now();
         let group = group.to_owned();
         Ok(Self { admin, consumer, read_check, group, acknowledgement, ends, next_end_check: now, idle_since: now })
     }

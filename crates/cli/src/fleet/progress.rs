@@ -197,7 +197,8 @@ mod tests {
             steps.iter().filter_map(|step| filter.next_line(&event(host, step.clone()))).collect()
         };
         assert!(lines(Some("a"), &[Step::Connecting, Step::Checking, Step::Done]).is_empty());
-        let (half, all) = (Step::Uploading { bytes: 5, total: 9 }, Step::Uploading { bytes: 9, total: 9 });
+        let half = Step::Uploading { bytes: 5, total: 9 };
+        let all = Step::Uploading { bytes: 9, total: 9 };
         let waiting = Step::WaitingUntilReady { reason: "the broker is starting\n".to_owned() };
         let steps = [Step::Connecting, half, all, Step::Starting, waiting.clone(), waiting, Step::Done];
         let expected =

@@ -198,7 +198,8 @@ impl Resend<'_> {
 
     /// Waits for all results, so that the count is also true after a failure.
     async fn send(&mut self, letters: &[ConsumerRecord]) -> CliResult {
-        let (mut handles, mut failure) = (Vec::new(), None);
+        let mut handles = Vec::new();
+        let mut failure = None;
         for letter in letters {
             match (self.record_in(letter), &self.producer) {
                 (None, _) => {}
@@ -230,7 +231,8 @@ impl Resend<'_> {
             &mut self.counts.without_copy
         } else {
             let mut record = Record::new(self.args.topic.clone(), "");
-            (record.key, record.value) = (letter.key.clone(), letter.value.clone());
+            record.key = letter.key.clone();
+            record.value = letter.value.clone();
             // Its producer may have had another partitioner.
             let partition = letter.header_str("__dlq.errors.partition").and_then(|index| index.parse().ok());
             record.partition = partition.filter(|index| (0..self.partition_count).contains(index));

@@ -94,7 +94,8 @@ pub(crate) async fn group_kind(admin: &Admin, group: &str, is_share: bool) -> Cl
 }
 
 pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> CliResult {
-    let (group, target) = (args.group.as_str(), args.target.target());
+    let group = args.group.as_str();
+    let target = args.target.target();
     let existing = group_kind(admin, group, args.share).await?;
     let kind = existing.unwrap_or(if args.share { GroupKind::Share } else { GroupKind::Consumer });
     let before = ItemErrors::all(match admin.group_offsets(group, kind).await {

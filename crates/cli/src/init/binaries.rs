@@ -77,7 +77,8 @@ impl Sources<'_> {
 
     /// The files that have the checksums of a folder's release.
     pub(super) fn restore(&self, release: Release) -> CliResult<Binaries> {
-        let (version, platform) = (&release.version, own_platform());
+        let version = &release.version;
+        let platform = own_platform();
         let programs = self.find_programs(&release);
         let package = release.package.as_ref().and_then(|id| self.find_package(id, programs.contains_key(&platform)));
         let mut missing = Vec::new();

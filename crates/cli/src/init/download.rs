@@ -55,7 +55,8 @@ impl Download {
     pub(super) fn package(&self, architecture: Option<&str>) -> CliResult<BrokerPackage> {
         let has = |architecture| self.checksums.contains_key(&package_name(VERSION, architecture));
         let name = package_name(VERSION, architecture.unwrap_or(if !has(X86) && has(ARM) { ARM } else { X86 }));
-        let (path, list) = (self.folder.join(&name), self.list.display());
+        let path = self.folder.join(&name);
+        let list = self.list.display();
         let Some(checksum) = self.checksums.get(&name) else {
             return Err(CliError::Text(format!("{list} does not list {name}. Pass a package with --package.")));
         };

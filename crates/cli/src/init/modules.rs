@@ -72,7 +72,8 @@ fn read_folder(modules: &Path, folder: &Path, files: &mut Vec<(String, String)>)
     let mut entries = std::fs::read_dir(&place).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(unreadable)?;
     entries.sort_by_key(std::fs::DirEntry::file_name);
     for entry in entries {
-        let (name, path) = (entry.file_name(), entry.path());
+        let name = entry.file_name();
+        let path = entry.path();
         let name = name.to_string_lossy();
         if path.is_dir() {
             if !name.starts_with('.') && name != "tests" {

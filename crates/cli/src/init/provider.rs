@@ -148,7 +148,8 @@ mod tests {
         let other = |name: &str| format!("provider \"{name}\" {{\n  version = \"1.0.0\"\n  hashes = [\n  ]\n}}\n");
         let others = [other("a.example/a/a"), other(ProviderAddress::Registry.as_str()), "# A comment.\n".to_owned()];
         let lock = |locks: &str, version| ProviderAddress::Local.lock(locks, &release(version));
-        let (old, new) = (lock("", "1.0.0"), lock("", "2.0.0"));
+        let old = lock("", "1.0.0");
+        let new = lock("", "2.0.0");
         for seed in 0..100 {
             let mut random = lockgate_seed::rng(seed);
             let count = random.random_range(1..5);

@@ -40,7 +40,8 @@ impl Size {
             Cloud::Gcp => &[("disks", 5), ("load balancer", 18), ("jump host", 11)],
         };
         let costs = [&[("three brokers", 3 * price)], others, &[("bucket, with its restore points", 8)]].concat();
-        let (settings, total) = (self.settings().iter().map(line).collect(), costs.iter().map(|(_, cost)| cost).sum());
+        let settings = self.settings().iter().map(line).collect();
+        let total = costs.iter().map(|(_, cost)| cost).sum();
         SizeChoice { name: self, machine_type, settings, costs, total }
     }
 

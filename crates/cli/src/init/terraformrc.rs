@@ -66,7 +66,8 @@ mod tests {
     #[test]
     fn warning_is_given_for_a_block_without_the_mirror_of_the_folder() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (folder, file) = (folder.path(), folder.path().join("rc"));
+        let file = folder.path().join("rc");
+        let folder = folder.path();
         std::fs::create_dir_all(folder.join(MIRROR)).expect("made");
         let check = |text: &str| {
             std::fs::write(&file, text).expect("written");

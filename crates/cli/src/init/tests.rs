@@ -52,7 +52,8 @@ fn package_of(folder: &Path, version: &str, architecture: &str) -> PathBuf {
 fn size_chooses_machines_limits_and_acknowledgement() {
     let render = |cloud, size, architecture| {
         let parent = tempfile::tempdir().expect("a temporary folder");
-        let (folder, package) = (parent.path().join("out"), package_of(parent.path(), "1.2.3", architecture));
+        let folder = parent.path().join("out");
+        let package = package_of(parent.path(), "1.2.3", architecture);
         init(InitArgs { size, package: Some(package), ..args(cloud, &folder) }).expect("written");
         ["main.tf", "variables.tf", "README.md"]
             .map(|file| std::fs::read_to_string(folder.join(file)).expect(file))

@@ -86,7 +86,8 @@ pub(super) async fn run_audit(args: AuditArgs, connection: &ConnectionArgs, outp
 
 impl EntryFilters {
     fn into_query(self, stream: LogStream, since: TimeArgument, now_ms: i64) -> CliResult<LogQuery> {
-        let (from, until_ms) = (LogPosition::at(since.time_ms(now_ms)), self.until.map(|until| until.time_ms(now_ms)));
+        let from = LogPosition::at(since.time_ms(now_ms));
+        let until_ms = self.until.map(|until| until.time_ms(now_ms));
         if until_ms.is_some_and(|until_ms| until_ms <= from.time_ms) {
             let since = line::format_time(from.time_ms);
             return Err(CliError::Usage(format!("--until must be later than --since, which is {since}")));
@@ -113,7 +114,8 @@ async fn print_pages(
     out: &mut impl Write,
 ) -> CliResult<Vec<String>> {
     let format = if output.is_json() { line::json } else { line::text };
-    let (mut has_entries, mut damaged) = (false, None);
+    let mut has_entries = false;
+    let mut damaged = None;
     let is_enabled = loop {
         let page = read(&query).await.map_err(explain)?;
         page.entries.iter().try_for_each(|entry| writeln!(out, "{}", format(entry)))?;

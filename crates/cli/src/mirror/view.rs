@@ -67,7 +67,8 @@ pub(super) fn created(mirror: &MirrorStatus) -> String {
 /// The result of a promotion or failover.
 pub(super) fn ends(mirror: &MirrorStatus) -> String {
     let count = |state| mirror.topics.iter().filter(|topic| topic.state == state).count();
-    let (promoted, failed_over) = (count(MirrorState::Promoted), count(MirrorState::FailedOver));
+    let promoted = count(MirrorState::Promoted);
+    let failed_over = count(MirrorState::FailedOver);
     let mut text = format!("{}{}Writable topics: {}.\n", partitions(mirror), notes(mirror), promoted + failed_over);
     if failed_over > 0 {
         text += "Records from END on are missing. SOURCE END is the last one that was seen; the source may have had \
@@ -102,7 +103,8 @@ fn topic_notes(topic: &MirrorTopicStatus) -> Vec<String> {
 fn diverged_notes(topic: &MirrorTopicStatus, diverged: &DivergedTopic) -> Vec<String> {
     let first = format!("{} has diverged from the source's topic, which is copied to {}.", diverged.name, topic.name);
     let ranges = diverged.only_here.iter().map(|range| {
-        let (partition, last) = (range.partition, range.end.saturating_sub(1));
+        let partition = range.partition;
+        let last = range.end.saturating_sub(1);
         format!("  Only in {}: partition {partition}, offsets {} to {last}", diverged.name, range.start)
     });
     [first].into_iter().chain(ranges).collect()

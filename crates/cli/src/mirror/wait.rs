@@ -69,7 +69,8 @@ pub(super) async fn wait(
     &TimeoutArgs { timeout }: &TimeoutArgs,
 ) -> CliResult<MirrorStatus> {
     let start = Instant::now();
-    let (mut last_notice, mut first_ends) = (start, FirstEnds::new());
+    let mut last_notice = start;
+    let mut first_ends = FirstEnds::new();
     let mut has_failed = false;
     loop {
         let failed_before = std::mem::take(&mut has_failed);
@@ -87,7 +88,8 @@ pub(super) async fn wait(
             Err(error) if error.is_transient() => error.to_string(),
             Err(error) => return Err(error.into()),
         };
-        let (elapsed, reason) = (start.elapsed().as_secs(), reason.trim_end_matches('.'));
+        let elapsed = start.elapsed().as_secs();
+        let reason = reason.trim_end_matches('.');
         if elapsed >= timeout {
             let advice = match goal {
                 Goal::Promoted => format!("The promotion goes on; `lockgate mirror pause {name}` cancels it."),
@@ -249,9 +251,11 @@ mod tests {
 
     #[test]
     fn a_busy_partition_is_caught_up_when_it_has_what_the_source_had_at_first() {
-        let (mut topic, mut first_ends) = (mirror(Mirroring, &[Mirroring]).topics.remove(0), FirstEnds::new());
+        let mut topic = mirror(Mirroring, &[Mirroring]).topics.remove(0);
+        let mut first_ends = FirstEnds::new();
         for (end, source_end, wanted) in [(5, 10, false), (9, 20, false), (10, 30, true)] {
-            (topic.partitions[0].end, topic.partitions[0].source_end) = (Some(end), Some(source_end));
+            topic.partitions[0].end = Some(end);
+            topic.partitions[0].source_end = Some(source_end);
             assert_eq!(is_caught_up(&topic, &mut first_ends), wanted, "at {end}");
         }
     }

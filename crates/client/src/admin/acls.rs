@@ -199,7 +199,8 @@ impl Admin {
     pub async fn list_acls_of_all_kinds(&self, filter: &AclFilter) -> Result<(Vec<Acl>, Vec<UnknownAcl>)> {
         let response = self.call(DESCRIBE, &filter.to_request()).await?;
         check_code(response.error_code, response.error_message)?;
-        let (mut acls, mut unknown) = (Vec::new(), Vec::new());
+        let mut acls = Vec::new();
+        let mut unknown = Vec::new();
         for resource in response.resources {
             for acl in resource.acls {
                 let codes = [resource.resource_type, resource.pattern_type, acl.operation, acl.permission_type];
@@ -247,7 +248,9 @@ impl Admin {
 /// `codes` are those of resource type, pattern type, operation and permission.
 fn decode_acl(codes: [i8; 4], resource_name: &str, principal: &str, host: &str) -> Result<Acl, UnknownAcl> {
     let [resource_type, pattern_type, operation, permission] = codes;
-    let (resource_name, principal, host) = (resource_name.to_owned(), principal.to_owned(), host.to_owned());
+    let resource_name = resource_name.to_owned();
+    let principal = principal.to_owned();
+    let host = host.to_owned();
     let kinds = AclResourceType::from_code(resource_type)
         .zip(AclPatternType::from_code(pattern_type))
         .zip(AclOperation::from_code(operation).zip(AclPermission::from_code(permission)));

@@ -92,7 +92,8 @@ impl ConfigEntry {
     /// `0.50` as `0.5`.
     pub fn has_value(&self, text: &str) -> bool {
         let Some(value) = &self.value else { return false };
-        let (text, value) = (text.trim(), value.trim());
+        let text = text.trim();
+        let value = value.trim();
         let whole = |text: &str| text.parse::<i64>().ok();
         // Java takes a letter for the precision.
         let fraction = |text: &str| text.trim_end_matches(['d', 'D', 'f', 'F']).parse::<f64>().ok();

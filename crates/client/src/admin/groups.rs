@@ -109,7 +109,8 @@ impl Admin {
     /// The groups that can be listed at once, and the errors of the brokers whose groups are missing, in whole or in part. The id
     /// of a single broker is `None`.
     pub async fn list_available_groups(&self) -> Result<(Vec<GroupListing>, Vec<(Option<i32>, Error)>)> {
-        let (mut responses, mut errors) = (Vec::new(), Vec::new());
+        let mut responses = Vec::new();
+        let mut errors = Vec::new();
         for broker in self.all_brokers().await? {
             let response = self.call_one_of_all(broker.as_ref(), LIST, &ListGroupsRequest::default()).await;
             let checked = response.and_then(|response| {

@@ -57,7 +57,8 @@ impl Admin {
 impl crate::Profile {
     /// Addresses, certificates and the credential of this attempt, as the source of a mirror.
     pub fn as_mirror_source(&self, attempt: usize) -> (MirrorSource, MirrorSecrets) {
-        let (client, credential) = (self.tls().and_then(|tls| tls.client.clone()), self.credential(attempt));
+        let client = self.tls().and_then(|tls| tls.client.clone());
+        let credential = self.credential(attempt);
         let (client_certificate, client_key) = client.unzip();
         let source = MirrorSource {
             credential: None,

@@ -243,7 +243,8 @@ async fn list_offsets_fails_only_partitions_of_a_lost_leader() {
     let lost = MockBroker::start(|_, _| Some(Reply::Close)).await;
     let port: i32 = lost.server.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).expect("a port");
     let broker = MockBroker::start(move |header, _| {
-        let (version, orders) = (header.request_api_version, topic_name("orders"));
+        let version = header.request_api_version;
+        let orders = topic_name("orders");
         Some(match header.request_api_key {
             ListOffsetsRequest::KEY => {
                 let own = ListOffsetsPartitionResponse::default().with_offset(7);
@@ -287,7 +288,9 @@ fn respond_as_lockgate(header: &RequestHeader, mut body: Bytes) -> Option<Reply>
             let mut relayed = request.unknown_tagged_fields[&RELAY_TAG].clone();
             let mut number =
                 |length| relayed.split_to(length).iter().fold(0, |number, byte| number << 8 | i32::from(*byte));
-            let (id, key, version_of_relayed) = (number(4), number(2), number(2) as i16);
+            let id = number(4);
+            let key = number(2);
+            let version_of_relayed = number(2) as i16;
             assert_eq!(key, i32::from(ListGroupsRequest::KEY));
             ListGroupsRequest::decode(&mut relayed, version_of_relayed).expect("valid");
             let group = ListedGroup::default().with_group_id(group_id(&format!("group-of-{id}")));

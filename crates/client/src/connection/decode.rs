@@ -151,7 +151,8 @@ impl Buf for LengthCheckedBuf {
     fn try_get_i32(&mut self) -> Result<i32, TryGetError> {
         self.count_field()?;
         let value = self.bytes.try_get_i32()?;
-        let (length, position) = (usize::try_from(value).unwrap_or(0), self.bytes.len());
+        let length = usize::try_from(value).unwrap_or(0);
+        let position = self.bytes.len();
         if !self.hides_values || length <= position.min(self.limits.elements) {
             return Ok(value);
         }

@@ -79,7 +79,8 @@ impl TokenLogin {
         match self.fetch().await {
             Ok(Token { value, lifetime }) => {
                 let lifetime = lifetime.min(MAX_LIFETIME);
-                let (renew_at, expires_at) = (now + lifetime.mul_f64(RENEW_AFTER), now + lifetime);
+                let renew_at = now + lifetime.mul_f64(RENEW_AFTER);
+                let expires_at = now + lifetime;
                 Ok(cached.insert(CachedToken { value, renew_at, expires_at }).value.clone())
             }
             Err(error) => {

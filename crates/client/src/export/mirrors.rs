@@ -48,7 +48,8 @@ pub async fn export_mirrors(admin: &Admin) -> Result<ExportFile> {
 }
 
 fn attributes(MirrorStatus { name, spec, .. }: &MirrorStatus) -> Value {
-    let (mut attributes, source) = (json!(spec), &spec.source);
+    let mut attributes = json!(spec);
+    let source = &spec.source;
     let time = |ms| OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).ok()?.format(&Rfc3339).ok();
     attributes["name"] = json!(name);
     attributes["stop_at"] = json!(spec.stop_at_ms.and_then(time));

@@ -101,7 +101,8 @@ fn environment_completes_only_a_login_of_the_same_kind() {
 
 #[tokio::test]
 async fn token_file_is_read_for_each_connection_also_of_record_clients() {
-    let ((broker, messages), file) = (start_broker().await, tempfile::NamedTempFile::new().expect("a file"));
+    let (broker, messages) = start_broker().await;
+    let file = tempfile::NamedTempFile::new().expect("a file");
     let write = |token: &str| std::fs::write(file.path(), token).expect("written");
     let sasl = SaslSettings { token_file: Some(file.path().to_owned()), ..settings("EXTENSIONS=a=b") };
     let timeout = Some(std::time::Duration::from_secs(60));

@@ -208,7 +208,8 @@ mod tests {
             letters.collect()
         };
         for _ in 0..500 {
-            let (key, value) = (word(), word());
+            let key = word();
+            let value = word();
             let text = format!("#Thu Dec 24\n{}={}\nlast=1\n", store_escaped(&key, true), store_escaped(&value, false));
             let read = parse_pairs(&text).expect("valid");
             assert_eq!(read[&key], value.trim(), "{text}");

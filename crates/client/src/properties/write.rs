@@ -130,7 +130,8 @@ mod tests {
     use crate::properties::parse;
 
     fn config(user: &str, password: Option<&str>, trust: ClientTrust) -> ClientConfig {
-        let (servers, password) = (vec!["a:9093".to_owned(), "b:9093".to_owned()], password.map(Secret::from));
+        let servers = vec!["a:9093".to_owned(), "b:9093".to_owned()];
+        let password = password.map(Secret::from);
         ClientConfig { servers, trust, mechanism: SaslMechanism::ScramSha256, user: user.to_owned(), password }
     }
 
@@ -144,7 +145,8 @@ mod tests {
         };
         let mut refused = 0;
         for format in [ClientFormat::Java, ClientFormat::Librdkafka].repeat(500) {
-            let (user, password) = (text(), text());
+            let user = text();
+            let password = text();
             let config = config(&user, Some(&password), ClientTrust::File("/etc/kafka/ca ü.pem".to_owned()));
             let Ok(written) = config.text(format) else {
                 assert_eq!(format, ClientFormat::Librdkafka);
@@ -152,7 +154,8 @@ mod tests {
                 continue;
             };
             let read = parse(&written).expect("a valid file");
-            let (sasl, tls) = (read.settings.sasl.expect("SASL"), read.settings.tls.expect("TLS"));
+            let sasl = read.settings.sasl.expect("SASL");
+            let tls = read.settings.tls.expect("TLS");
             assert_eq!((sasl.username, sasl.password), (Some(user), config.password), "{written}");
             assert_eq!(sasl.mechanism, Some(LoginMechanism::Password(SaslMechanism::ScramSha256)));
             assert_eq!(tls.ca_file, Some("/etc/kafka/ca ü.pem".into()));

@@ -7,7 +7,8 @@ use crate::error::{BrokerError, Error, ErrorContext, error_code, tls_error};
 
 impl ErrorContext<'_> {
     pub(crate) fn krafka_error(&self, error: &KrafkaError) -> Error {
-        let (server, what) = (self.server.to_owned(), self.operation.to_owned());
+        let server = self.server.to_owned();
+        let what = self.operation.to_owned();
         match error {
             KrafkaError::Auth { message, source: None } if self.user.is_some() => {
                 let mut reason = message.trim_end_matches(['.', ' ', '-']);

@@ -33,7 +33,8 @@ async fn respond<R: Encodable + HeaderVersion>(client: &mut TcpStream, response:
     let mut request = vec![0; length as usize];
     client.read_exact(&mut request).await?;
     let header = decode_request_header_from_buffer(&mut Bytes::from(request)).map_err(io::Error::other)?;
-    let (version, mut body) = (header.request_api_version, Vec::new());
+    let version = header.request_api_version;
+    let mut body = Vec::new();
     let response_header = ResponseHeader::default().with_correlation_id(header.correlation_id);
     response_header.encode(&mut body, R::header_version(version)).map_err(io::Error::other)?;
     response.encode(&mut body, version).map_err(io::Error::other)?;

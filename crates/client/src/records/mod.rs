@@ -74,7 +74,8 @@ impl Profile {
         let Some(credential) = self.credential(attempt) else {
             return tls.map_or_else(AuthConfig::plaintext, AuthConfig::ssl);
         };
-        let (username, password) = (credential.username.as_str(), credential.password.expose());
+        let username = credential.username.as_str();
+        let password = credential.password.expose();
         let sasl = match credential.mechanism {
             SaslMechanism::Plain => AuthConfig::sasl_plain(username, password),
             SaslMechanism::ScramSha256 => AuthConfig::sasl_scram_sha256(username, password),

@@ -113,9 +113,11 @@ impl SocksTunnel {
         let Some(server) = timeout(GREETING_TIMEOUT, read_request(&mut client, &self.password)).await?? else {
             return Ok(());
         };
-        let (mut settings, is_relayed) = (self.profile.connection_settings(0), self.profile.relayed_login().is_some());
+        let mut settings = self.profile.connection_settings(0);
+        let is_relayed = self.profile.relayed_login().is_some();
         if !is_relayed {
-            (settings.tls, settings.login) = (None, None);
+            settings.tls = None;
+            settings.login = None;
         }
         let context = ErrorContext {
             server: &server,
@@ -250,7 +252,8 @@ mod tests {
 
     #[tokio::test]
     async fn client_without_password_is_refused() {
-        let ((client, mut server), password) = (duplex(1024), Secret::new("correct"));
+        let (client, mut server) = duplex(1024);
+        let password = Secret::new("correct");
         let connect = Socks5Stream::connect_with_socket(client, "b1:9093");
         let (request, connected) = tokio::join!(read_request(&mut server, &password), connect);
         assert_eq!(request.expect("a greeting"), None);

@@ -232,7 +232,8 @@ impl Registry {
 
     /// Fetches all that a schema refers to, and parses it.
     pub async fn parse(&self, schema: &RegisteredSchema) -> Result<Schema> {
-        let (mut texts, mut names) = (Vec::new(), HashSet::new());
+        let mut texts = Vec::new();
+        let mut names = HashSet::new();
         let mut pending: VecDeque<_> = schema.qualified_references().collect();
         while let Some(SchemaReference { name, subject, version }) =
             pending.pop_front().filter(|_| texts.len() < MAX_REFERENCES)

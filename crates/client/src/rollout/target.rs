@@ -45,13 +45,15 @@ impl Target {
     pub fn missing(&self, status: &ClusterStatus) -> Option<String> {
         let outdated: Vec<String> = self.outdated(status).map(describe_broker).collect();
         if !outdated.is_empty() {
-            let (count, all) = (outdated.len(), status.brokers.len());
+            let count = outdated.len();
+            let all = status.brokers.len();
             let wanted = [("version", &self.version), ("revision", &self.revision)];
             let wanted = wanted.iter().filter_map(|(name, value)| Some(format!("{name} {}", value.as_ref()?)));
             let wanted = wanted.collect::<Vec<_>>().join(" with ");
             return Some(format!("{count} of {all} brokers do not run {wanted}: {}.", outdated.join(", ")));
         }
-        let (accepting, wanted) = (accepting(status), self.brokers);
+        let accepting = accepting(status);
+        let wanted = self.brokers;
         if accepting < wanted {
             return Some(format!("{accepting} brokers accept shards, but {wanted} are required."));
         }

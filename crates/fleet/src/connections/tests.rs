@@ -26,7 +26,8 @@ async fn apply_with_new_host_that_is_cut_off_in_either_direction_changes_nothing
         (vec![("d", "b")], ProbeResult::Refused, "b: b:9094 cannot be reached from d (connection refused)"),
     ];
     for (pairs, result, expected) in cases {
-        let (world, four) = (three_brokers().await, cluster_of(&["a", "b", "c", "d"]));
+        let world = three_brokers().await;
+        let four = cluster_of(&["a", "b", "c", "d"]);
         drop(world.members(&four));
         for (from, to) in pairs {
             block(&world, from, to, result.clone());
@@ -43,7 +44,8 @@ async fn apply_with_new_host_that_is_cut_off_in_either_direction_changes_nothing
 
 #[tokio::test]
 async fn apply_with_address_of_another_machine_is_refused() {
-    let (world, mut definition) = (three_brokers().await, cluster_of(&["a", "b", "d"]));
+    let world = three_brokers().await;
+    let mut definition = cluster_of(&["a", "b", "d"]);
     definition.hosts.get_mut("d").expect("a host").advertised = Some("c".to_owned());
     let error = world.apply(&definition).await.expect_err("c is another broker").to_string();
     assert_eq!(error, format!("d: c:9094 cannot be reached from a, b (another machine or program answers); {ADVICE}"));
@@ -51,7 +53,8 @@ async fn apply_with_address_of_another_machine_is_refused() {
 
 #[tokio::test]
 async fn running_brokers_that_cannot_connect_fail_apply_upgrade_and_check() {
-    let (world, definition) = (three_brokers().await, cluster_of(&["a", "b", "c"]));
+    let world = three_brokers().await;
+    let definition = cluster_of(&["a", "b", "c"]);
     block(&world, "c", "a", dropped());
     let expected = format!("a: a:9094 cannot be reached from c (timed out); {ADVICE}");
     assert_eq!(world.apply(&definition).await.expect_err("a closed port").to_string(), expected);
@@ -63,7 +66,8 @@ async fn running_brokers_that_cannot_connect_fail_apply_upgrade_and_check() {
 
 #[tokio::test]
 async fn apply_waits_for_a_firewall_rule_that_takes_effect_late() {
-    let (world, mut definition) = (World::default(), cluster_of(&["a", "b"]));
+    let world = World::default();
+    let mut definition = cluster_of(&["a", "b"]);
     definition.ready_seconds = None;
     block(&world, "a", "b", dropped());
     let open = async {

@@ -139,7 +139,8 @@ fn config_with_random_settings_keeps_them_all() {
         let mut definition = definition("hosts.a = {}");
         definition.config.insert("section".to_owned(), random_table(&mut random, 3).into());
         let config = HostFiles::new(&definition, "a", &common(None)).config;
-        let (written, read) = (flatten(&definition.config), flatten(&config));
+        let written = flatten(&definition.config);
+        let read = flatten(&config);
         for (name, value) in written {
             assert_eq!(read.get(&name), Some(&value), "{name}");
         }

@@ -10,7 +10,8 @@ async fn broker_outside_of_its_cluster_fails_apply_and_check_with_the_reason() {
         (Fault::Unregistered, "the cluster has no broker at b:9094"),
     ];
     for (fault, reason) in cases {
-        let (world, definition) = (World::default(), cluster_of(&["a", "b"]));
+        let world = World::default();
+        let definition = cluster_of(&["a", "b"]);
         world.apply(&definition).await.expect("a new cluster");
         assert_eq!(world.check(&definition).await, NONE);
         world.set_fault("b", Some(fault));
@@ -23,7 +24,8 @@ async fn broker_outside_of_its_cluster_fails_apply_and_check_with_the_reason() {
 
 #[tokio::test]
 async fn apply_with_new_broker_ends_when_the_shards_have_moved() {
-    let (world, definition) = (World::default(), cluster_of(&["a", "b"]));
+    let world = World::default();
+    let definition = cluster_of(&["a", "b"]);
     world.apply(&definition).await.expect("a new cluster");
     assert_eq!(world.state.lock().unbalanced_for, 0);
     world.state.lock().unbalanced_for = 5;
@@ -32,7 +34,8 @@ async fn apply_with_new_broker_ends_when_the_shards_have_moved() {
 
 #[tokio::test]
 async fn check_accepts_drained_broker_but_no_stopped_or_unreachable_one() {
-    let (world, definition) = (World::default(), cluster_of(&["a", "b", "c"]));
+    let world = World::default();
+    let definition = cluster_of(&["a", "b", "c"]);
     world.apply(&definition).await.expect("a new cluster");
     world.state.lock().machines.get_mut("a").and_then(|a| a.process.as_mut()).expect("a process").is_draining = true;
     assert_eq!(world.check(&definition).await, NONE);

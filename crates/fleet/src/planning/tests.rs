@@ -69,7 +69,8 @@ fn plan_host_shows_changed_setting_and_restarts() {
         found.listening = [9093, 1].into();
     });
     let work = work.expect("a plan");
-    let (from, to) = (Some("\"127.0.0.1:1\"".to_owned()), Some("\"127.0.0.1:9644\"".to_owned()));
+    let from = Some("\"127.0.0.1:1\"".to_owned());
+    let to = Some("\"127.0.0.1:9644\"".to_owned());
     assert_eq!(work.plan.changes, [Change::Setting { name: "http.bind".to_owned(), from, to }]);
     assert!(work.plan.restart && work.files.len() == 1);
 }
@@ -79,7 +80,8 @@ fn plan_host_names_single_setting_of_listener() {
     let work = plan("1.0.0", |found| {
         found.config = found.config.as_ref().map(|text| text.replace("SASL_SSL", "SSL"));
     });
-    let (from, to) = (Some("\"SSL\"".to_owned()), Some("\"SASL_SSL\"".to_owned()));
+    let from = Some("\"SSL\"".to_owned());
+    let to = Some("\"SASL_SSL\"".to_owned());
     let change = Change::Setting { name: "listeners.0.protocol".to_owned(), from, to };
     assert_eq!(work.expect("a plan").plan.changes, [change]);
 }

@@ -4,7 +4,8 @@ use crate::planning::Scope;
 use crate::simulation::{Fault, World, payload, run};
 
 async fn installed(text: &str) -> (World, FleetDefinition) {
-    let (world, definition) = (World::default(), toml::from_str(text).expect("a definition"));
+    let world = World::default();
+    let definition = toml::from_str(text).expect("a definition");
     let members = world.members(&definition);
     run(&members, &definition).apply(&payload("1.0.0"), Scope::Everything).await.expect("a new fleet");
     (world, definition)

@@ -12,7 +12,8 @@ fn cluster(hosts: usize) -> FleetDefinition {
 
 async fn apply(world: &World, definition: &FleetDefinition, version: &str) -> Option<Result<FleetPlan, FleetError>> {
     let members = world.members(definition);
-    let (run, payload) = (run(&members, definition), payload(version));
+    let run = run(&members, definition);
+    let payload = payload(version);
     world.run(run.apply(&payload, Scope::Everything)).await
 }
 
@@ -26,7 +27,8 @@ fn machines(world: &World) -> BTreeMap<String, Machine> {
 
 #[tokio::test]
 async fn apply_on_new_hosts_installs_and_second_run_changes_nothing() {
-    let (world, definition) = (World::default(), cluster(3));
+    let world = World::default();
+    let definition = cluster(3);
     let plan = applied(&world, &definition, "1.0.0").await;
     let version = Change::Version { from: None, to: "1.0.0".to_owned() };
     assert!(
@@ -42,7 +44,8 @@ async fn apply_on_new_hosts_installs_and_second_run_changes_nothing() {
 
 #[tokio::test]
 async fn apply_with_three_unsuitable_hosts_of_fifty_reports_all_and_changes_nothing() {
-    let (world, definition) = (World::default(), cluster(50));
+    let world = World::default();
+    let definition = cluster(50);
     drop(world.members(&definition));
     let faults = [
         ("h07", Fault::Unreachable("no answer")),
@@ -65,7 +68,8 @@ async fn apply_with_three_unsuitable_hosts_of_fifty_reports_all_and_changes_noth
 
 #[tokio::test]
 async fn apply_with_refused_configuration_installs_nothing() {
-    let (world, definition) = (World::default(), cluster(3));
+    let world = World::default();
+    let definition = cluster(3);
     drop(world.members(&definition));
     world.state.lock().machines.get_mut("h01").expect("a machine").fault = Some(Fault::RefusedConfig);
     let Some(Err(FleetError::Refused(problems))) = apply(&world, &definition, "1.0.0").await else {
@@ -80,7 +84,8 @@ async fn apply_with_refused_configuration_installs_nothing() {
 
 #[tokio::test]
 async fn apply_with_new_version_restarts_one_by_one_with_controller_last() {
-    let (world, definition) = (World::default(), cluster(4));
+    let world = World::default();
+    let definition = cluster(4);
     applied(&world, &definition, "1.0.0").await;
     let plan = applied(&world, &definition, "1.1.0").await;
     assert!(plan.hosts.values().all(|host| host.restart), "{plan:?}");
@@ -91,7 +96,8 @@ async fn apply_with_new_version_restarts_one_by_one_with_controller_last() {
 
 #[tokio::test]
 async fn apply_stops_at_broker_that_does_not_start_and_shows_its_log() {
-    let (world, definition) = (World::default(), cluster(4));
+    let world = World::default();
+    let definition = cluster(4);
     applied(&world, &definition, "1.0.0").await;
     world.state.lock().machines.get_mut("h02").expect("a machine").fault = Some(Fault::CrashingBroker);
     let Some(Err(FleetError::Failed(problems))) = apply(&world, &definition, "1.1.0").await else {
@@ -109,7 +115,8 @@ async fn apply_stops_at_broker_that_does_not_start_and_shows_its_log() {
 
 #[tokio::test]
 async fn apply_beside_broker_that_an_operator_has_drained_leaves_it_drained() {
-    let (world, definition) = (World::default(), cluster(3));
+    let world = World::default();
+    let definition = cluster(3);
     applied(&world, &definition, "1.1.0").await;
     {
         let mut state = world.state.lock();
@@ -123,7 +130,8 @@ async fn apply_beside_broker_that_an_operator_has_drained_leaves_it_drained() {
 
 #[tokio::test]
 async fn apply_with_older_version_is_refused() {
-    let (world, definition) = (World::default(), cluster(1));
+    let world = World::default();
+    let definition = cluster(1);
     applied(&world, &definition, "1.1.0").await;
     let Some(Err(FleetError::Refused(problems))) = apply(&world, &definition, "1.0.0").await else {
         panic!("it must refuse")
@@ -133,7 +141,8 @@ async fn apply_with_older_version_is_refused() {
 
 #[tokio::test]
 async fn apply_with_another_cluster_leaves_running_broker_alone() {
-    let (world, definition) = (World::default(), cluster(1));
+    let world = World::default();
+    let definition = cluster(1);
     applied(&world, &definition, "1.0.0").await;
     let moved = FleetDefinition { cluster: Some("s3://other/kafka".to_owned()), ..definition };
     let Some(Err(FleetError::Refused(problems))) = apply(&world, &moved, "1.0.0").await else {
@@ -144,7 +153,8 @@ async fn apply_with_another_cluster_leaves_running_broker_alone() {
 
 #[tokio::test]
 async fn apply_with_another_region_restarts_brokers_in_the_same_cluster() {
-    let (world, definition) = (World::default(), cluster(2));
+    let world = World::default();
+    let definition = cluster(2);
     applied(&world, &definition, "1.0.0").await;
     let corrected = FleetDefinition { cluster: Some("s3://bucket/kafka?region=eu-west-1".to_owned()), ..definition };
     applied(&world, &corrected, "1.0.0").await;
@@ -153,7 +163,8 @@ async fn apply_with_another_region_restarts_brokers_in_the_same_cluster() {
 
 #[tokio::test]
 async fn apply_during_another_run_is_refused() {
-    let (world, definition) = (World::default(), cluster(2));
+    let world = World::default();
+    let definition = cluster(2);
     drop(world.members(&definition));
     world.state.lock().locked.insert("h01".to_owned());
     let Some(Err(FleetError::Refused(problems))) = apply(&world, &definition, "1.0.0").await else {
@@ -164,7 +175,8 @@ async fn apply_during_another_run_is_refused() {
 
 #[tokio::test]
 async fn upgrade_keeps_configuration_and_ignores_new_hosts() {
-    let (world, definition) = (World::default(), cluster(2));
+    let world = World::default();
+    let definition = cluster(2);
     applied(&world, &definition, "1.0.0").await;
     let changed = FleetDefinition { config: toml::toml! { limits.connections = 5 }, ..cluster(3) };
     let members = world.members(&changed);
@@ -177,7 +189,8 @@ async fn upgrade_keeps_configuration_and_ignores_new_hosts() {
 
 #[tokio::test]
 async fn restart_after_interruption_continues_with_marked_brokers() {
-    let (world, definition) = (World::default(), cluster(3));
+    let world = World::default();
+    let definition = cluster(3);
     applied(&world, &definition, "1.0.0").await;
     for (name, marks) in
         [("h00", vec![Mark::Roll]), ("h01", vec![Mark::Restart, Mark::Roll]), ("h02", vec![Mark::Roll])]

@@ -33,9 +33,11 @@ fn problems_name_setting_and_cause_unless_the_host_allows_it() {
         let wanted = config(settings);
         let found = problems(&wanted, &new_host());
         assert!(found.len() == 1 && found[0].starts_with(expected), "{settings}: {found:?}");
-        let (mut with_drop_in, mut running) = (new_host(), new_host());
+        let mut with_drop_in = new_host();
+        let mut running = new_host();
         with_drop_in.sandbox.overrides.insert(remedy.to_owned());
-        (running.config, running.service.is_active) = (Some(wanted.to_string()), true);
+        running.config = Some(wanted.to_string());
+        running.service.is_active = true;
         for allowing in [with_drop_in, running] {
             assert_eq!(problems(&wanted, &allowing), Vec::<String>::new(), "{settings}");
         }

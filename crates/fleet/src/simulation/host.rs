@@ -151,7 +151,8 @@ impl Host for SimulatedHost {
                 let machine = state.machine(name);
                 match &file.content {
                     Some(content) => {
-                        let (content, permissions) = (content.expose().to_owned(), file.permissions.to_owned());
+                        let content = content.expose().to_owned();
+                        let permissions = file.permissions.to_owned();
                         machine.files.insert(file.path.to_string(), StoredFile { content, permissions, written });
                     }
                     None => drop(machine.files.remove(&*file.path)),
@@ -188,7 +189,8 @@ impl Host for SimulatedHost {
         self.act(|state, name| {
             state.served.remove(name);
             let machine = state.machine(name);
-            (machine.process, machine.is_enabled) = (None, false);
+            machine.process = None;
+            machine.is_enabled = false;
             Ok(())
         })
         .await

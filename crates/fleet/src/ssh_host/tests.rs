@@ -157,7 +157,8 @@ fn definition(config: &str) -> FleetDefinition {
 #[tokio::test]
 async fn scripts_install_change_and_stop_a_broker_in_every_shell() {
     for shell in shells() {
-        let (system, first) = (SimulatedSystem::new(shell), definition(""));
+        let system = SimulatedSystem::new(shell);
+        let first = definition("");
         let members = system.members(&first);
         let plan = run(&members, &first).apply(&program("1.0.0"), Scope::Everything).await.expect("an installation");
         assert_eq!(plan.hosts["a"].state, HostState::New, "{shell}");
@@ -279,7 +280,8 @@ async fn inspect_reports_what_restricts_the_service() {
 #[tokio::test]
 async fn probe_tells_listeners_and_closed_ports_apart() {
     let bind = async || tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let (greeter, silent) = (bind().await, bind().await);
+    let greeter = bind().await;
+    let silent = bind().await;
     // Bound, so that no other test gets the port.
     let closed = tokio::net::TcpSocket::new_v4().expect("a socket");
     closed.bind(([127, 0, 0, 1], 0).into()).expect("a port");

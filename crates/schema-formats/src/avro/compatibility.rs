@@ -129,7 +129,8 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
     }
 
     fn compare(&mut self, reader: TypeId, writer: TypeId, path: Path) -> Result<(), SchemaError> {
-        let (own, written) = (&self.readers[reader], &self.writers[writer]);
+        let own = &self.readers[reader];
+        let written = &self.writers[writer];
         self.budget.spend(written.steps)?;
         match (&own.kind, &written.kind) {
             (_, Kind::Union(_)) if self.rules.needs_no_resolution(reader, writer)? => {}
@@ -142,7 +143,8 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
                 }
             },
             _ if !self.rules.matches(reader, writer) => {
-                let (written, own) = (written.describe(), own.describe());
+                let written = written.describe();
+                let own = own.describe();
                 self.report(path, &format!("the writer's type {written} cannot be read as {own}{}", R::NOTE));
             }
             (Kind::Array(own), Kind::Array(written)) => {

@@ -117,7 +117,8 @@ impl Decoder<'_> {
                 self.out.push(']');
             }
             Kind::Map(item) => {
-                let (start, mut entries) = (self.out.len(), BTreeMap::new());
+                let start = self.out.len();
+                let mut entries = BTreeMap::new();
                 while let count @ 1.. = self.input.block()? {
                     for _ in 0..count {
                         let key = self.input.text()?;
@@ -162,7 +163,8 @@ impl Decoder<'_> {
     }
 
     fn scalar(&mut self, scalar: &Type) -> Result<(), SchemaError> {
-        let (input, out) = (&mut self.input, &mut self.out);
+        let input = &mut self.input;
+        let out = &mut self.out;
         let logical = scalar.logical.filter(|_| self.notation == Notation::Logical);
         match &scalar.kind {
             Kind::Boolean => match input.array()? {
@@ -206,7 +208,8 @@ fn push_bytes(out: &mut String, bytes: &[u8], logical: Option<Logical>) {
         Logical::Decimal { scale, .. } => Some(Decimal::from_bytes(bytes, scale.try_into().ok()?)?.to_string()),
         Logical::BigDecimal => {
             let mut input = Input(bytes);
-            let (digits, scale) = (input.bytes().ok()?, input.number("scale").ok()?);
+            let digits = input.bytes().ok()?;
+            let scale = input.number("scale").ok()?;
             Some(Decimal::from_bytes(digits, scale).filter(|_| input.0.is_empty())?.to_string())
         }
         Logical::Uuid => print_uuid(bytes).map(quoted),

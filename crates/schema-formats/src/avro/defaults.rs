@@ -69,7 +69,8 @@ impl<'a> Defaults<'a> {
 
     fn value(&mut self, id: TypeId, json: &Json<'_>, depth: usize) -> Result<bool, SchemaError> {
         check_depth(depth)?;
-        let (types, is_reading) = (self.types, self.purpose == Purpose::Reading);
+        let types = self.types;
+        let is_reading = self.purpose == Purpose::Reading;
         self.budget.spend(if let Json::String(text) | Json::Number(text) = json {
             steps_for(text.len())
         } else {

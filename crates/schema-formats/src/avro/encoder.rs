@@ -177,8 +177,10 @@ impl<'a> Encoder<'a> {
             [(name, value)] => branches.iter().position(|branch| self.types[*branch].label() == *name).zip(Some(value)),
             _ => None,
         };
-        let (start, had_warning) = (self.out.len(), self.warning.is_some());
-        let (mut best, mut reasons) = (None::<(Loss, Choice<'a>)>, Vec::new());
+        let start = self.out.len();
+        let had_warning = self.warning.is_some();
+        let mut best = None::<(Loss, Choice<'a>)>;
+        let mut reasons = Vec::new();
         let has_parts = matches!(json, Json::Array(_) | Json::Object(_));
         for (attempt, choice) in
             named.into_iter().chain((0..branches.len()).map(|position| (position, json))).enumerate()

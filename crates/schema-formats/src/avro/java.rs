@@ -76,8 +76,8 @@ impl<'a> JavaRules<'a> {
                     && self.failure.is_none()
                     && !self.defaults.is_usable(field)? =>
                 {
-                    let (written, reason) =
-                        (self.writer.types[writer].label(), unusable_default(&self.readers[field.kind]));
+                    let written = self.writer.types[writer].label();
+                    let reason = unusable_default(&self.readers[field.kind]);
                     let reason = format!("Java tries this record for the writer's {written} in a union, and {reason}");
                     self.failure = Some(Incompatibility::new(&format!("{}.{name}", record.label()), reason));
                 }
@@ -153,7 +153,8 @@ impl<'a> Rules<'a> for JavaRules<'a> {
     }
 
     fn branch(&mut self, union: TypeId, writer: TypeId) -> Result<Option<TypeId>, SchemaError> {
-        let (readers, written) = (self.readers, &self.writer.types[writer].kind);
+        let readers = self.readers;
+        let written = &self.writer.types[writer].kind;
         let branches = self.unions.get(readers, union, self.budget)?;
         let has_kind = |branch: &TypeId| readers[*branch].kind.name() == written.name();
         let Some(name) = self.writer.name(writer) else {

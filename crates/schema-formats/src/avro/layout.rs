@@ -22,11 +22,13 @@ impl Layouts {
         budget: &Budget,
     ) -> Result<bool, SchemaError> {
         // Types may be recursive, so pairs count as equal until a difference in their parts is found.
-        let (mut pending, mut different) = (vec![(pair, None)], Vec::new());
+        let mut pending = vec![(pair, None)];
+        let mut different = Vec::new();
         let mut users = HashMap::<Pair, Vec<Pair>>::new();
         while let Some((part, user)) = pending.pop() {
             budget.spend(2)?;
-            let (own, written) = (&readers[part.0], &writer.types[part.1]);
+            let own = &readers[part.0];
+            let written = &writer.types[part.1];
             if own.kind.name() != written.kind.name() {
                 different.extend(user.or(Some(part)));
                 continue;
@@ -59,7 +61,8 @@ impl Layouts {
 
 /// The parts of two types of one kind. `None` if the types themselves differ.
 fn parts((reader, id): Pair, readers: &Types, writer: &Renamed<'_>) -> Option<Vec<Pair>> {
-    let (own, written) = (&readers[reader], &writer.types[id]);
+    let own = &readers[reader];
+    let written = &writer.types[id];
     if own.short_name() != writer.name(id).map(|name| name.short.as_str()) || own.size() != written.size() {
         return None;
     }

@@ -52,7 +52,8 @@ impl AvroSchema {
             let definitions = Definitions::collect(&json, &referenced, budget)?;
             let parsed = parser::parse(&json, &definitions, budget)?;
             let print = |style| printer::print(&json, &definitions, style, budget);
-            let (text, resolved) = (print(Style::Stored)?, print(Style::Resolved)?);
+            let text = print(Style::Stored)?;
+            let resolved = print(Style::Resolved)?;
             let bytes = parsed.bytes + text.len() + resolved.len();
             let parser::Parsed { types, root, invalid_name, .. } = parsed;
             Ok((Self { text, resolved, types, root, invalid_name }, bytes))

@@ -116,7 +116,8 @@ impl<'a> Parser<'a> {
     }
 
     fn union(&mut self, branches: &'a [Json<'a>], namespace: &'a str) -> Result<TypeId, SchemaError> {
-        let (mut ids, mut seen) = (Vec::new(), HashSet::new());
+        let mut ids = Vec::new();
+        let mut seen = HashSet::new();
         for branch in branches {
             let id = self.schema(branch, namespace)?;
             let branch = &self.types[id];

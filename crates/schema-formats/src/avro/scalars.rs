@@ -80,7 +80,8 @@ pub(super) fn write(out: &mut Vec<u8>, scalar: &Type, json: &Json<'_>, notation:
 
 fn write_float(out: &mut Vec<u8>, is_double: bool, json: &Json<'_>) -> Option<Written> {
     let (Json::Number(text) | Json::String(text)) = json else { return None };
-    let (double, float): (f64, f32) = (text.parse().ok()?, text.parse().ok()?);
+    let double: f64 = text.parse().ok()?;
+    let float: f32 = text.parse().ok()?;
     let (stored, printed) = if is_double { (double, double) } else { (float.into(), widened(float)) };
     // JSON has no numbers for NaN and infinity, so these, and only these, are strings.
     let given = Decimal::parse(text).map(|given| given.normalized());

@@ -36,7 +36,8 @@ impl<'a> Rules<'a> for SpecificationRules<'a> {
     const NOTE: &'static str = "";
 
     fn matches(&self, reader: TypeId, writer: TypeId) -> bool {
-        let (own, written) = (&self.readers[reader], &self.writers[writer]);
+        let own = &self.readers[reader];
+        let written = &self.writers[writer];
         let has_alias = |name| self.by_alias.get(name).is_some_and(|types| types.contains(&reader));
         own.kind.reads(&written.kind)
             && own.decimal().zip(written.decimal()).is_none_or(|(own, written)| own == written)

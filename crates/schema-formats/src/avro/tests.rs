@@ -217,7 +217,8 @@ fn budget_ends_parsers_and_comparisons() {
     // Java tries each of the reader's records for each of the writer's, because only the first one fits.
     let mut reader = union("a", "string");
     reader[0]["fields"][0]["type"] = json!("int");
-    let (reader, writer) = (parse(reader), parse(union("b", "int")));
+    let reader = parse(reader);
+    let writer = parse(union("b", "int"));
     let compared = |budget| reader.reading_problems(&writer, &budget);
     assert_eq!(compared(Budget::for_request()), Ok(Vec::new()));
     assert_eq!(compared(Budget::with_limits(100_000, usize::MAX)), Err(SchemaError::TooMuchWork { steps: 100_000 }));
@@ -235,7 +236,8 @@ fn long_chains_of_names_get_an_error() {
         let fields: Value = fields.collect();
         parse(json!({"type": "record", "name": "Root", "namespace": namespace, "fields": fields}))
     };
-    let (reader, writer) = (root("a", json!(["null", "R5999"])), root("b", json!("R5999")));
+    let reader = root("a", json!(["null", "R5999"]));
+    let writer = root("b", json!("R5999"));
     let error = reader.reading_problems(&writer, &Budget::for_request()).expect_err("too deep");
     assert!(error.to_string().contains("more than 5000 levels"), "{error}");
 }
@@ -353,7 +355,9 @@ fn random_bytes_are_refused_or_survive_printing() {
         {"name": "m", "type": {"type": "map", "values": {"type": "long", "logicalType": "timestamp-micros"}}},
         {"name": "l", "type": {"type": "array", "items": {"type": "enum", "name": "E", "symbols": ["A", "B"]}}},
     ]);
-    let (schema, mut random, mut valid) = (parse(record("R", fields)), lockgate_seed::rng(1), 0);
+    let schema = parse(record("R", fields));
+    let mut random = lockgate_seed::rng(1);
+    let mut valid = 0;
     for _ in 0..50_000 {
         let bytes: Vec<u8> = (0..random.random_range(0..10))
             .filter_map(|_| [0, 0, 0, 1, 2, 2, 4, 6, 0x80, 0xff].choose(&mut random).copied())

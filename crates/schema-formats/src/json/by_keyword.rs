@@ -23,7 +23,9 @@ type Constraint<'a> = (Node<'a>, ConstraintKind);
 type Pair = [(usize, ConstraintKind); 2];
 
 pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget) -> Verdict {
-    let (assumed, failed, patterns) = (IndexSet::new(), HashSet::new(), HashMap::new());
+    let assumed = IndexSet::new();
+    let failed = HashSet::new();
+    let patterns = HashMap::new();
     let mut comparison = KeywordComparison { assumed, failed, patterns, budget, depth: 0 };
     match budget.temporarily(|| comparison.schemas(reader.ignoring_drafts(), writer.ignoring_drafts())) {
         Err(SchemaError::Invalid(_)) => Ok(false),
@@ -64,7 +66,9 @@ impl<'a> KeywordComparison<'a> {
         schema: Node<'a>,
         check: impl FnOnce(&mut Self, &[Constraint<'a>]) -> Verdict,
     ) -> Verdict {
-        let (mut found, mut pending, mut seen) = (Vec::new(), vec![schema], HashSet::new());
+        let mut found = Vec::new();
+        let mut pending = vec![schema];
+        let mut seen = HashSet::new();
         while let Some(node) = pending.pop() {
             self.budget.spend(NODE_STEPS + (node.items_of("enum").len() + node.items_of("type").len()) / 8)?;
             if !seen.insert(address(node.value)) {
@@ -97,7 +101,8 @@ impl<'a> KeywordComparison<'a> {
         if self.depth > MAX_COMPARISON_DEPTH {
             return Err(too_deep());
         }
-        let (pair, before) = ([reader, writer].map(|(node, kind)| (address(node.value), kind)), self.assumed.len());
+        let pair = [reader, writer].map(|(node, kind)| (address(node.value), kind));
+        let before = self.assumed.len();
         if self.failed.contains(&pair) {
             return Ok(false);
         }
@@ -174,7 +179,8 @@ impl<'a> KeywordComparison<'a> {
         let missing = self.missing(reader.keyword("required"), writer.keyword("required"))?;
         Ok(missing.into_iter().all(has_default)
             && all(keys("properties"), |name| {
-                let (needed, written) = (self.of_property(reader, name)?, self.of_property(writer, name)?);
+                let needed = self.of_property(reader, name)?;
+                let written = self.of_property(writer, name)?;
                 all(needed, |needed| any(&written, |written| self.schemas(needed, *written)))
             })?
             && all(keys("patternProperties"), |key| self.schemas(of_pattern(reader, key), of_pattern(writer, key)))?

@@ -107,7 +107,9 @@ pub(super) struct Comparison<'a> {
 
 impl<'a> Comparison<'a> {
     pub(super) fn new(budget: &'a Budget) -> Self {
-        let (assumed, failed, patterns) = (IndexSet::new(), HashMap::new(), Patterns::new(budget));
+        let assumed = IndexSet::new();
+        let failed = HashMap::new();
+        let patterns = Patterns::new(budget);
         Self { assumed, failed, evaluators: HashMap::new(), patterns, budget, is_exact: false, depth: 0, held_bytes: 0 }
     }
 
@@ -157,7 +159,9 @@ impl<'a> Comparison<'a> {
         node: Node<'a>,
         closing: Option<Node<'a>>,
     ) -> Result<Vec<Constraint<'a>>, SchemaError> {
-        let (mut found, mut pending, mut seen) = (Vec::new(), vec![(node, closing)], HashSet::new());
+        let mut found = Vec::new();
+        let mut pending = vec![(node, closing)];
+        let mut seen = HashSet::new();
         while let Some((node, closing)) = pending.pop() {
             self.budget.spend(NODE_STEPS + (node.items_of("enum").len() + node.items_of("type").len()) / 8)?;
             if !seen.insert(address(node.value)) {

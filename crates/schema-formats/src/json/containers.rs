@@ -45,8 +45,10 @@ impl<'a> Comparison<'a> {
     }
 
     fn property(&mut self, reader: Node<'a>, writer: Constraint<'a>, text: &'a str, path: &str) -> Checked {
-        let (path, name) = (format!("{path}/properties/{text}"), Name { text: Some(text), ..Name::default() });
-        let (applying, misses) = (self.applying(reader, Member::Property(name))?, [reader]);
+        let path = format!("{path}/properties/{text}");
+        let name = Name { text: Some(text), ..Name::default() };
+        let applying = self.applying(reader, Member::Property(name))?;
+        let misses = [reader];
         let needed = (applying.certain.iter().map(|needed| (*needed, name)))
             .chain(applying.possible.iter().map(|(pattern, needed)| (*needed, Name { matches: Some(pattern), ..name })))
             .chain(applying.additional.map(|needed| (needed, Name { misses: &misses, ..name })));
@@ -79,7 +81,8 @@ impl<'a> Comparison<'a> {
     }
 
     fn dependency(&mut self, needed: Node<'a>, writer: Constraint<'a>, name: &str, path: &str) -> Checked {
-        let (is_list, object) = (needed.value.is_array(), writer.node);
+        let is_list = needed.value.is_array();
+        let object = writer.node;
         let keywords = ["dependencies", if is_list { "dependentRequired" } else { "dependentSchemas" }];
         let written = keywords
             .into_iter()
@@ -103,7 +106,8 @@ impl<'a> Comparison<'a> {
     }
 
     pub(super) fn arrays(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
-        let ((first, rest), last) = (item_keywords(reader), prefix_length(reader).max(self.written_prefix(writer)?));
+        let (first, rest) = item_keywords(reader);
+        let last = prefix_length(reader).max(self.written_prefix(writer)?);
         self.budget.spend(last)?;
         let mut problems = all_of((0..=last).map(|index| {
             let needed = reader.items_of(first).get(index).map(|value| reader.with(value)).or(reader.child(rest));
@@ -119,9 +123,12 @@ impl<'a> Comparison<'a> {
     /// `contains` with its limits. The writer treats all items from `last` on alike.
     fn contained(&mut self, reader: Node<'a>, writer: Constraint<'a>, last: usize, path: &str) -> Checked {
         let Some(needed) = reader.child("contains") else { return Ok(Problems::new()) };
-        let (array, written, path) = (writer.node, writer.node.child("contains"), format!("{path}/contains"));
+        let array = writer.node;
+        let written = writer.node.child("contains");
+        let path = format!("{path}/contains");
         let limit = |node: Node<'_>, keyword, otherwise| node.keyword(keyword).as_f64().unwrap_or(otherwise);
-        let (least, most) = (limit(reader, "minContains", 1.0), limit(reader, "maxContains", f64::MAX));
+        let least = limit(reader, "minContains", 1.0);
+        let most = limit(reader, "maxContains", f64::MAX);
         let written_least = written.map_or(0.0, |_| limit(array, "minContains", 1.0));
         let has_enough = least <= 0.0
             || written_least >= least && self.schemas(needed, written.unwrap_or(array.anything()), &path)?.is_empty()

@@ -64,7 +64,8 @@ impl Documents {
         });
         let values = std::iter::once(Ok(root)).chain(referenced).collect::<Result<_, _>>()?;
         let names = std::iter::once(String::new()).chain(references.iter().map(|one| one.name.clone())).collect();
-        let (unindexed, mut index) = (Self { values, names, ..Self::default() }, Self::default());
+        let unindexed = Self { values, names, ..Self::default() };
+        let mut index = Self::default();
         for document in 0..unindexed.values.len() {
             let root = Node::of_document(&unindexed, document, Dialect::AllKeywords);
             visit(root, "", budget, &mut |node, pointer| index.add(node, root, pointer, budget))?;
@@ -76,7 +77,8 @@ impl Documents {
     }
 
     fn add(&mut self, node: Node<'_>, root: Node<'_>, pointer: &str, budget: &Budget) -> Result<(), SchemaError> {
-        let (schema, place) = (node.value, || (node.document, pointer.to_owned()));
+        let schema = node.value;
+        let place = || (node.document, pointer.to_owned());
         let id = schema["$id"].as_str().or(schema["id"].as_str());
         let dynamic =
             [schema["$dynamicAnchor"].as_str(), (schema["$recursiveAnchor"] == true).then_some(RECURSIVE_ANCHOR)];
@@ -133,7 +135,9 @@ fn file_name(url: &str) -> &str {
 /// Parses JSON after counting what its tree needs, which can be 150 times the size of the text.
 pub(super) fn parse(text: &str, budget: &Budget) -> Result<Value, SchemaError> {
     budget.spend(text.len() / 2)?;
-    let (mut bytes, mut in_string, mut escaped) = (2 * text.len(), false, false);
+    let mut bytes = 2 * text.len();
+    let mut in_string = false;
+    let mut escaped = false;
     for byte in text.bytes() {
         bytes += match byte {
             _ if in_string => 0,

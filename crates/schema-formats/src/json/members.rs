@@ -84,7 +84,8 @@ impl<'a> Comparison<'a> {
         self.budget.spend(4 + name.text.unwrap_or_default().len() / 16)?;
         let declared =
             name.text.and_then(|text| schema.keyword("properties").get(text)).map(|value| schema.with(value));
-        let (mut certain, mut possible) = (Vec::from_iter(declared), Vec::new());
+        let mut certain = Vec::from_iter(declared);
+        let mut possible = Vec::new();
         for (pattern, subschema) in schema.entries("patternProperties") {
             match self.matches(name, pattern)? {
                 Match::Yes => certain.push(subschema),

@@ -77,7 +77,8 @@ impl Retrieve for ReferenceRetriever {
 }
 
 fn without_whitespace(json: &str) -> String {
-    let (mut in_string, mut escaped) = (false, false);
+    let mut in_string = false;
+    let mut escaped = false;
     let is_kept = |character: &char| {
         in_string ^= *character == '"' && !escaped;
         escaped = *character == '\\' && !escaped;

@@ -109,8 +109,8 @@ impl<'a> Node<'a> {
             return Ok(vec![named]);
         }
         // The outermost resource with this anchor wins, and every way starts in the schema's own.
-        let (anchor, root) =
-            (if keyword == "$dynamicRef" { fragment } else { RECURSIVE_ANCHOR }, &self.documents.values[0]);
+        let anchor = if keyword == "$dynamicRef" { fragment } else { RECURSIVE_ANCHOR };
+        let root = &self.documents.values[0];
         let mut candidates = Vec::new();
         for place in self.documents.dynamic_anchors.get(anchor).into_iter().flatten() {
             match self.at(place, budget)? {
@@ -128,7 +128,8 @@ impl<'a> Node<'a> {
             _ => self.place_of(url, budget)?.map_or(Ok(None), |place| self.at(place, budget))?,
         };
         let Some(base) = base else { return Ok(None) };
-        let (fragment, document) = (percent_decode_str(fragment).decode_utf8_lossy(), self.root_of(base.document));
+        let fragment = percent_decode_str(fragment).decode_utf8_lossy();
+        let document = self.root_of(base.document);
         // Generated schemas often give ids to subschemas, and still mean the whole document by `#`.
         if fragment.is_empty() || fragment.starts_with('/') {
             return Ok(base.descend(&fragment).or_else(|| document.descend(&fragment)));

@@ -94,7 +94,8 @@ impl<'a> Patterns<'a> {
         let mut reached: BTreeSet<_> = offsets().collect();
         for (piece, part) in pieces {
             self.budget.spend(self.steps(&[part]) * (2 + name.len()).pow(2) / 2)?;
-            let (mut starts, mut ends) = (BTreeSet::new(), BTreeSet::new());
+            let mut starts = BTreeSet::new();
+            let mut ends = BTreeSet::new();
             for start in offsets().filter(|start| matches!(piece, Piece::Behind(_)) || reached.contains(start)) {
                 let Some(found) = self.ends(part, name.as_bytes(), start) else { return Ok(Match::Maybe) };
                 starts.extend((!found.is_empty()).then_some(start));
@@ -113,7 +114,8 @@ impl<'a> Patterns<'a> {
     fn ends(&mut self, part: usize, name: &[u8], offset: usize) -> Option<Vec<usize>> {
         let Automaton { dfa, cache, .. } = &mut self.automata[part];
         let config = start::Config::new().anchored(Anchored::Yes).look_behind(name[..offset].last().copied());
-        let (mut state, mut ends) = (dfa.start_state(cache, &config).ok()?, Vec::new());
+        let mut state = dfa.start_state(cache, &config).ok()?;
+        let mut ends = Vec::new();
         for end in offset..=name.len() {
             // An automaton reports a match one byte late.
             state = match name.get(end) {
@@ -137,7 +139,8 @@ impl<'a> Patterns<'a> {
         let (first, Some(start)) = (variant * 7 % bytes.len(), self.start(&parts)) else { return Ok(None) };
         bytes.rotate_left(first);
         bytes.sort_by_key(|byte| !byte.is_ascii());
-        let (mut seen, mut pending) = (HashSet::new(), VecDeque::from([(start, Vec::new())]));
+        let mut seen = HashSet::new();
+        let mut pending = VecDeque::from([(start, Vec::new())]);
         while let Some((states, text)) = pending.pop_front().filter(|_| seen.len() <= MAX_SEARCHED_STATES) {
             self.budget.spend(self.steps(&parts) * bytes.len() + text.len() / 8)?;
             if text.len() >= length
@@ -184,13 +187,16 @@ impl<'a> Patterns<'a> {
     /// The combinations of the patterns that are understood. `None` if their automata have too many states.
     fn reachable(&mut self, compiled: &[Option<Vec<usize>>]) -> Result<Option<Vec<Vec<Option<bool>>>>, SchemaError> {
         let parts: Vec<_> = compiled.iter().flatten().flatten().copied().collect();
-        let (bytes, mut found) = (self.distinct_bytes(&parts)?, BTreeSet::new());
+        let bytes = self.distinct_bytes(&parts)?;
+        let mut found = BTreeSet::new();
         let Some(start) = self.start(&parts) else { return Ok(None) };
-        let (mut seen, mut pending) = (HashSet::from([(start.clone(), 0)]), vec![(start, Vec::new())]);
+        let mut seen = HashSet::from([(start.clone(), 0)]);
+        let mut pending = vec![(start, Vec::new())];
         // With each state goes the start of a character that is not complete yet.
         while let Some((states, unfinished)) = pending.pop() {
             self.budget.spend(compiled.len() + self.steps(&parts) * bytes.len() / 2)?;
-            let (mut rest, mut combination) = (&states[..], Vec::new());
+            let mut rest = &states[..];
+            let mut combination = Vec::new();
             for own in compiled {
                 let (first, others) = rest.split_at(own.as_ref().map_or(0, Vec::len));
                 combination.push(own.as_ref().and_then(|own| self.accepts(own, first)));
@@ -225,7 +231,8 @@ impl<'a> Patterns<'a> {
     fn may_all_accept(&mut self, parts: &[usize]) -> Result<bool, SchemaError> {
         let bytes = self.distinct_bytes(parts)?;
         let Some(start) = self.start(parts) else { return Ok(true) };
-        let (mut seen, mut pending) = (HashSet::from([start.clone()]), vec![start]);
+        let mut seen = HashSet::from([start.clone()]);
+        let mut pending = vec![start];
         while let Some(states) = pending.pop() {
             self.budget.spend(self.steps(parts) * bytes.len())?;
             if seen.len() > MAX_SEARCHED_STATES || self.accepts(parts, &states) != Some(false) {
@@ -314,7 +321,8 @@ impl<'a> Patterns<'a> {
             .build(&format!("{around}(?:{translated}){around}"));
         let Ok(dfa) = built else { return Ok(None) };
         self.budget.reserve(2 * dfa.get_nfa().memory_usage() + CACHE_BYTES)?;
-        let (cache, steps) = (dfa.create_cache(), 2 + dfa.get_nfa().states().len() / 128);
+        let cache = dfa.create_cache();
+        let steps = 2 + dfa.get_nfa().states().len() / 128;
         self.automata.push(Automaton { dfa, cache, must_match, steps });
         Ok(Some(self.automata.len() - 1))
     }
@@ -328,7 +336,8 @@ pub(super) fn translation_steps(pattern: &str) -> usize {
 /// Patterns that together mean the same, each with whether a name has to match it: `^(?!a)b` is "not `^(?:a)`" and `^b`.
 fn without_lookaheads(pattern: &str) -> Vec<(String, bool)> {
     let split = || {
-        let (mut rest, mut parts) = (pattern.strip_prefix('^')?, Vec::new());
+        let mut rest = pattern.strip_prefix('^')?;
+        let mut parts = Vec::new();
         while rest.starts_with("(?=") || rest.starts_with("(?!") {
             let (end, _) = outside_groups(rest).find(|(_, byte)| *byte == b')')?;
             parts.push((format!("^(?:{})", &rest[3..end]), rest.starts_with("(?=")));
@@ -343,7 +352,9 @@ fn without_lookaheads(pattern: &str) -> Vec<(String, bool)> {
 
 /// Splits a pattern at the lookarounds that are in no group. `None` without any, or if the pieces depend on each other.
 fn pieces(pattern: &str) -> Option<Vec<(Piece, &str)>> {
-    let (mut found, mut plain_start, mut start) = (Vec::new(), 0, 0);
+    let mut found = Vec::new();
+    let mut plain_start = 0;
+    let mut start = 0;
     for (offset, byte) in outside_groups(pattern) {
         let group = if byte == b')' { pattern.get(start..offset)? } else { "" };
         let lookaround = LOOKAROUNDS.iter().find_map(|(opening, piece)| Some((*piece, group.strip_prefix(opening)?)));
@@ -362,7 +373,9 @@ fn pieces(pattern: &str) -> Option<Vec<(Piece, &str)>> {
 
 /// The bytes of a pattern, with their offsets, that are not escaped and after which no group or class is open.
 fn outside_groups(pattern: &str) -> impl Iterator<Item = (usize, u8)> {
-    let (mut depth, mut in_class, mut escaped) = (0, false, false);
+    let mut depth = 0;
+    let mut in_class = false;
+    let mut escaped = false;
     pattern.bytes().enumerate().filter(move |(_, byte)| {
         if std::mem::take(&mut escaped) {
             return false;

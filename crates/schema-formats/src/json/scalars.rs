@@ -155,7 +155,8 @@ pub(super) fn compare(reader: Node<'_>, writer: Node<'_>, types: Types, path: &s
     for (min, max, _) in SIZES.into_iter().filter(|(_, _, sized)| types.has(*sized)) {
         let sizes =
             |keyword, otherwise| [reader, writer].map(|node| node.keyword(keyword).as_f64().unwrap_or(otherwise));
-        let ([least, written_least], [most, written_most]) = (sizes(min, 0.0), sizes(max, f64::MAX));
+        let [least, written_least] = sizes(min, 0.0);
+        let [most, written_most] = sizes(max, f64::MAX);
         stricter.extend([(min, least > written_least), (max, most < written_most)]);
     }
     if types.has(Types::NUMBER) {

@@ -37,7 +37,8 @@ pub(super) fn is_closing(schema: Node<'_>) -> bool {
 impl<'a> Comparison<'a> {
     pub(super) fn unevaluated_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         let Some(needed) = reader.child("unevaluatedProperties") else { return Ok(Problems::new()) };
-        let (own, written) = (self.evaluators(reader)?, self.evaluators(writer.closing.unwrap_or(writer.node))?);
+        let own = self.evaluators(reader)?;
+        let written = self.evaluators(writer.closing.unwrap_or(writer.node))?;
         let mut names = BTreeSet::new();
         for evaluator in own.iter().chain(written.iter()) {
             self.hold(1 + evaluator.node.entries("properties").count())?;
@@ -52,7 +53,8 @@ impl<'a> Comparison<'a> {
 
     pub(super) fn unevaluated_items(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         let Some(needed) = reader.child("unevaluatedItems") else { return Ok(Problems::new()) };
-        let (own, path) = (self.evaluators(reader)?, format!("{path}/unevaluatedItems"));
+        let own = self.evaluators(reader)?;
+        let path = format!("{path}/unevaluatedItems");
         let last = longest_prefix(&own).max(self.written_prefix(writer)?);
         all_of((0..=last).map(|index| self.unevaluated(needed, &own, writer, Member::Item(index), &path)))
     }
@@ -164,7 +166,9 @@ impl<'a> Comparison<'a> {
         let evaluators = self.evaluators(closing)?;
         let mut places = evaluators.iter().filter(|evaluator| address(evaluator.node.value) == address(inside.value));
         let given = places.next().filter(|_| places.next().is_none()).map_or(&[][..], |only| &only.guards);
-        let (mut cases, mut certain, mut is_total) = (Vec::new(), Vec::new(), false);
+        let mut cases = Vec::new();
+        let mut certain = Vec::new();
+        let mut is_total = false;
         for (index, Evaluator { node, guards, is_open }) in evaluators.iter().enumerate() {
             self.budget.spend(1 + guards.len() * given.len())?;
             if guards.iter().any(|guard| given.iter().any(|other| are_exclusive(*guard, *other))) {
@@ -198,7 +202,8 @@ impl<'a> Comparison<'a> {
         if let Some(known) = self.evaluators.get(&address(schema.value)) {
             return Ok(known.clone());
         }
-        let (mut found, mut unguarded) = (Vec::new(), HashSet::new());
+        let mut found = Vec::new();
+        let mut unguarded = HashSet::new();
         self.add_evaluators(schema, &[], &mut Vec::new(), &mut unguarded, &mut found)?;
         let found = Evaluators::from(found);
         self.evaluators.insert(address(schema.value), found.clone());

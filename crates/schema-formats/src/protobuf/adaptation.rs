@@ -82,7 +82,8 @@ fn repair_enums<'a>(
     names.extend(enums.iter().map(|values| values.name().to_owned()));
     for values in enums {
         values.reserved_range.clear();
-        let (prefix, mut numbers) = (values.name().to_owned(), HashSet::new());
+        let prefix = values.name().to_owned();
+        let mut numbers = HashSet::new();
         for value in &mut values.value {
             if !names.insert(value.name().to_owned()) {
                 budget.reserve(prefix.len())?;

@@ -17,12 +17,14 @@ pub(crate) fn compare(
     writer: &ProtobufSchema,
     budget: &Budget,
 ) -> Result<Vec<Incompatibility>, SchemaError> {
-    let (own, written) = (reader.file.package_name(), writer.file.package_name());
+    let own = reader.file.package_name();
+    let written = writer.file.package_name();
     if own != written {
         return Ok(vec![Incompatibility::new("package", format!("the writer has {written:?}, the reader {own:?}"))]);
     }
     let name_bytes = reader.longest_name + writer.longest_name;
-    let (mut problems, mut seen) = (Vec::new(), HashSet::new());
+    let mut problems = Vec::new();
+    let mut seen = HashSet::new();
     let by_name =
         |written: MessageDescriptor| (reader.file.parent_pool().get_message_by_name(written.full_name()), written);
     let mut pending: VecDeque<_> = writer.file.messages().map(by_name).collect();
@@ -107,7 +109,9 @@ fn compare_messages(reader: &MessageDescriptor, writer: &MessageDescriptor) -> V
 }
 
 fn compare_fields(reader: &FieldDescriptor, writer: &FieldDescriptor) -> Option<String> {
-    let (own, written, number) = (reader.kind(), writer.kind(), reader.number());
+    let own = reader.kind();
+    let written = writer.kind();
+    let number = reader.number();
     if encoding(&own) != encoding(&written) || reader.is_group() != writer.is_group() {
         return Some(format!("field {number} of type {} cannot be read as {}", type_name(&written), type_name(&own)));
     }

@@ -80,7 +80,9 @@ impl Sizes {
             }
         }
         let Count { definitions, name_bytes, uses, lookups, defaults, extensions, errors, deepest, .. } = count;
-        let (tokens, name, text) = (source.option_tokens, self.longest_name, file.encoded_len());
+        let tokens = source.option_tokens;
+        let name = self.longest_name;
+        let text = file.encoded_len();
         let option_searches = self.extensions + self.most_oneof_fields + self.longest_default / 64;
         let searches = defaults * self.most_values + extensions * self.most_ranges + tokens * option_searches;
         let lookup_steps = (lookups + tokens * deepest / 4) * (1 + name / 64);
@@ -155,7 +157,8 @@ impl Count<'_> {
 
     fn enumeration(&mut self, scope: Scope, values: &EnumDescriptorProto) -> Result<(), SchemaError> {
         self.define(scope, values.name());
-        let (count, ranges) = (values.value.len(), &values.reserved_range);
+        let count = values.value.len();
+        let ranges = &values.reserved_range;
         self.sizes.most_values = self.sizes.most_values.max(count);
         self.small_parts(scope, ranges.len() + values.reserved_name.len());
         // Each value is inserted into a sorted list, which moves all greater ones.

@@ -86,7 +86,8 @@ impl<'a> Lexer<'a> {
                 return Err(self.error(format!("the character {character:?} is allowed only in strings and comments")));
             }
         };
-        (self.token, self.end) = (token, self.start + length);
+        self.token = token;
+        self.end = self.start + length;
         self.charge(1, length)?;
         Ok(spelling)
     }
@@ -122,7 +123,8 @@ fn number_length(text: &[u8]) -> usize {
 
 /// The string at the start of `text`, and its length there.
 fn unquoted(text: &[u8]) -> Result<(Token, usize), &'static str> {
-    let (mut rest, mut value) = (&text[1..], Vec::new());
+    let mut rest = &text[1..];
+    let mut value = Vec::new();
     loop {
         match rest.split_off_first() {
             None | Some(b'\n') => return Err("the string has no end on its line"),

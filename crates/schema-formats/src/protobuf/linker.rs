@@ -53,7 +53,8 @@ pub(super) fn link(
         match (budget.attempt(|| linker.link_main(fidelity)), linker.next_attempt) {
             (Ok(linked), _) => return Ok(LinkedFile { defect: linked.defect.or(defect), ..linked }),
             (Err(error @ SchemaError::Invalid(_)), Some(next)) => {
-                (fidelity, defect) = (next, (next == Fidelity::Repaired).then_some(error))
+                fidelity = next;
+                defect = (next == Fidelity::Repaired).then_some(error);
             }
             (Err(error), _) => return Err(error),
         }
@@ -82,7 +83,8 @@ impl<'a> Linker<'a> {
         let mut source = SourceFile::parse(MAIN_FILE, self.texts[MAIN_FILE], self.budget)?;
         let header = Header::of(&source.descriptor);
         self.load_imports(&mut source)?;
-        let (mut extensions, mut declares_map_entries) = (source.descriptor.extension.clone(), false);
+        let mut extensions = source.descriptor.extension.clone();
+        let mut declares_map_entries = false;
         adaptation::each_message(&mut source.descriptor.message_type, &mut |message| {
             extensions.extend_from_slice(&message.extension);
             let options = message.options.iter().flat_map(|options| &options.uninterpreted_option);
@@ -151,7 +153,8 @@ impl<'a> Linker<'a> {
     fn load_imports(&mut self, source: &mut SourceFile) -> Result<(), SchemaError> {
         let file = &mut source.descriptor;
         let public: HashSet<_> = std::mem::take(&mut file.public_dependency).into_iter().collect();
-        let (mut visible, mut exports) = (BTreeSet::new(), BTreeSet::from([file.name().to_owned()]));
+        let mut visible = BTreeSet::new();
+        let mut exports = BTreeSet::from([file.name().to_owned()]);
         let mut declared = HashSet::new();
         self.exports.insert(file.name().to_owned(), BTreeSet::new());
         for (name, index) in file.dependency.iter().zip(0..) {
@@ -173,7 +176,8 @@ impl<'a> Linker<'a> {
                 source.defect.get_or_insert(error);
             }
         }
-        (file.dependency, file.weak_dependency) = (visible.into_iter().collect(), Vec::new());
+        file.dependency = visible.into_iter().collect();
+        file.weak_dependency = Vec::new();
         self.exports.insert(file.name().to_owned(), exports);
         Ok(())
     }
@@ -184,12 +188,14 @@ impl<'a> Linker<'a> {
             source.option_tokens = 0;
         }
         adaptation::allow_similar_names(&mut source.descriptor);
-        let (name, reserved) = (source.descriptor.name().to_owned(), source.reserved_bytes);
+        let name = source.descriptor.name().to_owned();
+        let reserved = source.reserved_bytes;
         let peak = self.sizes.charge(&source, self.budget)?;
         let added = source.add_to(&mut self.pool);
         self.budget.release(reserved + peak);
         let Err(error) = added else { return Ok(()) };
-        let (reason, path) = (error.to_string(), error.path().unwrap_or_default());
+        let reason = error.to_string();
+        let path = error.path().unwrap_or_default();
         Err(match (&self.missing_import, self.texts.get(name.as_str())) {
             (Some(missing), _) => SchemaError::new(format!("{missing} ({reason})")),
             (None, Some(text)) if source::descriptor_bytes(text).is_none() => {

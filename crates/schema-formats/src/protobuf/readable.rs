@@ -142,7 +142,9 @@ fn common_type(message: &DynamicMessage) -> Option<String> {
             Some(format!("\"{:04}-{:02}-{:02}\"", within("year", 9_999)?, within("month", 12)?, within("day", 31)?))
         }
         "google.type.TimeOfDay" => {
-            let (hours, minutes, seconds) = (within("hours", 24)?, within("minutes", 59)?, within("seconds", 60)?);
+            let hours = within("hours", 24)?;
+            let minutes = within("minutes", 59)?;
+            let seconds = within("seconds", 60)?;
             let fraction = format!(".{:09}", within("nanos", 999_999_999)?);
             Some(format!(
                 "\"{hours:02}:{minutes:02}:{seconds:02}{}\"",

@@ -63,7 +63,8 @@ impl ProtobufSchema {
         if message.descriptor().full_name() != "google.protobuf.Any" {
             return None;
         }
-        let (url, bytes) = (message.get_field_by_number(1)?, message.get_field_by_number(2)?);
+        let url = message.get_field_by_number(1)?;
+        let bytes = message.get_field_by_number(2)?;
         let inner = self.file.parent_pool().get_message_by_name(url.as_str()?.rsplit('/').next()?)?;
         DynamicMessage::decode(inner, bytes.as_bytes()?.clone()).ok()
     }

@@ -51,7 +51,8 @@ impl KnownHostsCommand {
 /// Whether a file of `RevokedHostKeys`, with public keys or a revocation list, includes the key or its authority.
 pub(super) async fn is_revoked(file: &Path, presented: &PublicKeyOrCertificate) -> Result<bool, String> {
     let text = text_file::read(file).map_err(|error| error.to_string())?;
-    let (key, certificate) = (presented.public_key(), presented.certificate());
+    let key = presented.public_key();
+    let certificate = presented.certificate();
     if !text.starts_with(REVOCATION_LIST_MARK) {
         let authority = certificate.map(|certificate| certificate.signature_key());
         let mut listed = text.lines().filter_map(public_key);

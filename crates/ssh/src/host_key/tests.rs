@@ -68,7 +68,8 @@ fn listed_key_is_accepted_and_another_one_names_file_and_line() {
 
 #[test]
 fn key_without_a_port_counts_only_if_none_is_listed_with_it() {
-    let ((with, with_text), (without, without_text)) = (host_key(), host_key());
+    let (with, with_text) = host_key();
+    let (without, without_text) = host_key();
     let fixture = Fixture::new(2222, &format!("db.example.com {without_text}\n"));
     assert!(fixture.known(without.clone()).is_ok());
     let error = fixture.known(with.clone()).expect_err("unknown");
@@ -123,7 +124,8 @@ fn algorithms_of_known_keys_are_asked_for_first() {
 
 #[test]
 fn certificate_of_a_listed_authority_is_checked_in_every_respect() {
-    let (authority, (key, _)) = (new_key(Algorithm::Ed25519), host_key());
+    let authority = new_key(Algorithm::Ed25519);
+    let (key, _) = host_key();
     let listed = format!("@cert-authority *.example.com {}\n", key_text(authority.public_key()));
     let fixture = Fixture::new(22, &listed);
     for name in ["db.example.com", "*.example.com"] {
@@ -153,7 +155,8 @@ fn certificate_of_a_listed_authority_is_checked_in_every_respect() {
 
 #[test]
 fn certificate_of_an_unknown_authority_counts_as_its_plain_key() {
-    let (authority, (key, text)) = (new_key(Algorithm::Ed25519), host_key());
+    let authority = new_key(Algorithm::Ed25519);
+    let (key, text) = host_key();
     let signed = || certificate(&key, &authority, |builder| builder.all_principals_valid().map(drop));
     assert!(Fixture::new(22, "").known(signed()).expect_err("unknown").contains("is unknown"));
     assert!(Fixture::new(22, &format!("db.example.com {text}\n")).known(signed()).is_ok());
@@ -167,7 +170,8 @@ fn new_key_is_added_only_if_the_config_says_so() {
         [(NewHostKeys::Refuse, false), (NewHostKeys::AcceptAll, false), (NewHostKeys::Add, true)]
     {
         for hash_known_hosts in [false, true] {
-            let ((key, _), (_, other)) = (host_key(), host_key());
+            let (key, _) = host_key();
+            let (_, other) = host_key();
             // The last line has no end.
             let mut fixture = Fixture::new(2222, &format!("other {other}"));
             fixture.config = HostConfig { new_host_keys, hash_known_hosts, ..fixture.config };
@@ -189,7 +193,8 @@ fn new_key_is_added_only_if_the_config_says_so() {
 
 #[test]
 fn file_is_read_and_extended_in_the_encoding_that_it_was_saved_in() {
-    let ((key, text), (new, _)) = (host_key(), host_key());
+    let (key, text) = host_key();
+    let (new, _) = host_key();
     let content = format!("\u{feff}db.example.com {text}\r\n");
     let utf16 = |unit: fn(u16) -> [u8; 2]| content.encode_utf16().flat_map(unit).collect::<Vec<_>>();
     let joined = [b"# J\xf6rg\n", content.as_bytes()].concat();

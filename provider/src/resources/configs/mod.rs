@@ -165,7 +165,8 @@ impl<M: ConfigModel> ConfigsResource<M> {
         // A key that another resource needs stays, and is no longer part of this one.
         let still_needed = ownership.release(&before.difference(&after).cloned().collect(), &kept);
         let old = prior.clone().map(|prior| without_keys(without_keys(prior, &lost), &still_needed));
-        let (old, new) = (config_of(old.as_ref()), config_of(planned.as_ref()));
+        let old = config_of(old.as_ref());
+        let new = config_of(planned.as_ref());
         let overwritten = Self::overwrite_warning(&connection, &owner, &old, &new).await;
         let alteration = Alteration { resource: owner, changes: config_changes(&old, &new) };
         match alter(&connection, alteration.clone(), false).await {
@@ -184,14 +185,16 @@ impl<M: ConfigModel> ConfigsResource<M> {
         prior: &ConfigField,
         planned: &ConfigField,
     ) -> Option<Diagnostic> {
-        let (prior, mut added) = (config_entries(prior), config_entries(planned));
+        let prior = config_entries(prior);
+        let mut added = config_entries(planned);
         added.retain(|key, _| !prior.contains_key(key));
         if added.is_empty() {
             return None;
         }
         let entries = connection.admin.describe_configs_of(owner).await.ok()?;
         let replaced = entries.iter().filter(|entry| entry.source == M::SOURCE).filter_map(|entry| {
-            let (value, before) = (added.get(&entry.name)?, entry.value.as_ref()?);
+            let value = added.get(&entry.name)?;
+            let before = entry.value.as_ref()?;
             (!entry.has_value(value)).then(|| format!("{} was {before:?}", entry.name))
         });
         let replaced = replaced.reduce(|list, next| format!("{list}, {next}"))?;

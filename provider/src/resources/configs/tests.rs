@@ -17,7 +17,8 @@ fn stored(cluster: &FakeCluster) -> Vec<String> {
 #[tokio::test]
 async fn a_key_of_two_resources_is_reset_with_the_last_one() {
     let cluster = FakeCluster::default();
-    let (first, second) = (group(&[("own", "1"), ("shared", "2")]), group(&[("shared", "2")]));
+    let first = group(&[("own", "1"), ("shared", "2")]);
+    let second = group(&[("shared", "2")]);
     let configs = GroupConfigResource::new(cluster.session().await);
     let created = configs.create(first.clone(), first.clone()).await;
     for (removed, holders, left) in
@@ -47,7 +48,8 @@ async fn a_create_that_replaces_another_value_warns() {
 #[tokio::test]
 async fn failed_requests_keep_the_state() {
     let cluster = FakeCluster::default();
-    let (configs, state) = (GroupConfigResource::new(cluster.session().await), group(&[("key", "1")]));
+    let configs = GroupConfigResource::new(cluster.session().await);
+    let state = group(&[("key", "1")]);
     let private = configs.create(state.clone(), state.clone()).await.private;
     for method in ["describe_configs_of", "alter_configs_of"] {
         cluster.contents().errors.insert(method, ErrorCode::GroupAuthorizationFailed);

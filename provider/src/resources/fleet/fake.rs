@@ -125,7 +125,8 @@ impl FakeConnection {
     /// The machines of all hosts, or the problems of those that cannot be reached.
     fn machines(&self) -> Result<BTreeMap<String, FakeMachine>, FleetError> {
         let contents = self.fleet.contents();
-        let (mut machines, mut problems) = (BTreeMap::new(), Vec::new());
+        let mut machines = BTreeMap::new();
+        let mut problems = Vec::new();
         for host in self.definition.hosts.keys() {
             match self.machine(&contents, host) {
                 Ok(machine) => drop(machines.insert(host.clone(), machine)),

@@ -54,9 +54,11 @@ impl FleetResource {
         if !prior.cluster.is_null() || is_unprotected(prior) || is_unprotected(planned) {
             return None;
         }
-        let (added, running) = (listed_hosts(private, ADDED), entries(&prior.versions));
+        let added = listed_hosts(private, ADDED);
+        let running = entries(&prior.versions);
         let has_records = |name: &String| running.contains_key(name) || !added.contains(&name.as_str());
-        let (mut replaced, mut unknown) = (Vec::new(), Vec::new());
+        let mut replaced = Vec::new();
+        let mut unknown = Vec::new();
         for (name, before) in prior.hosts.known()?.iter().filter(|(name, _)| has_records(name)) {
             match planned.hosts.known().map_or(Machine::Unknown, |hosts| compare(name, before, hosts)) {
                 Machine::Same => {}

@@ -297,7 +297,9 @@ fn single_broker_on(name: &str, address: Field<String>, machine_id: Field<String
 
 #[tokio::test]
 async fn the_machine_of_a_single_broker_is_replaced_only_without_protection() {
-    let (old, new, id) = (|| Field::from("10.0.0.1"), || Field::from("10.0.0.9"), |id: &str| Field::<String>::from(id));
+    let old = || Field::from("10.0.0.1");
+    let new = || Field::from("10.0.0.9");
+    let id = |id: &str| Field::<String>::from(id);
     let cases = [
         ("another address and id", id("1"), single_broker_on("b1", new(), id("2")), true),
         ("another id", id("1"), single_broker_on("b1", old(), id("2")), true),

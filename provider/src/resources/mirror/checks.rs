@@ -98,7 +98,8 @@ pub(super) fn ended_warning(plan: &ResourcePlan<MirrorModel>) -> Option<Diagnost
     let prior = plan.prior.as_ref().filter(|prior| prior.has_ended() && plan.requires_replace.is_empty())?;
     let planned = MirrorModel { deletion_protection: prior.deletion_protection.clone(), ..plan.state.clone() };
     (planned.spec() != prior.spec() || planned.paused != prior.paused).then(|| {
-        let (name, state) = (prior.name.text(), prior.state.text());
+        let name = prior.name.text();
+        let state = prior.state.text();
         let detail = format!("The state of mirror {name:?} is {state}, so this change copies nothing. To copy again, create a new mirror.");
         Diagnostic::warning("The mirror has ended", detail)
     })

@@ -83,7 +83,8 @@ impl Resource for MirrorResource {
             Ok(connection) => connection,
             Err(error) => return failed(error),
         };
-        let (spec, secrets) = (Box::new(planned.spec()), config.secrets());
+        let spec = Box::new(planned.spec());
+        let secrets = config.secrets();
         let request = MirrorRequest::Create { name: name.clone(), spec, secrets, dry_run: false };
         let created = match connection.admin.change_mirror(&request).await {
             Ok(status) => status,

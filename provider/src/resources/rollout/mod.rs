@@ -180,7 +180,8 @@ impl Resource for RolloutResource {
         _: RolloutModel,
         private: PrivateState,
     ) -> ResourceOutcome<RolloutModel> {
-        let (timeout, protection) = (planned.timeout.clone(), planned.protection.clone());
+        let timeout = planned.timeout.clone();
+        let protection = planned.protection.clone();
         if planned == (RolloutModel { timeout, protection: protection.clone(), ..prior.clone() }) {
             return ResourceOutcome::new(Some(planned), private);
         }

@@ -42,7 +42,8 @@ impl Observed for ObservedCluster<'_> {
     }
 
     fn report(&self, waited: Duration, reason: &str) {
-        let (cluster, waited_seconds) = (&self.name, waited.as_secs());
+        let cluster = &self.name;
+        let waited_seconds = waited.as_secs();
         tracing::warn!(reason, cluster, waited_seconds, "waiting for rollout");
         terminal::print(&format!(
             "lockgate: waiting for the rollout in {cluster} ({waited_seconds} s elapsed): {reason}"

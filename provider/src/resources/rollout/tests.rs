@@ -77,7 +77,8 @@ impl Fixture {
     }
 
     fn keep(&mut self, outcome: ResourceOutcome<RolloutModel>) -> Diagnostics {
-        (self.state, self.private) = (outcome.state, outcome.private);
+        self.state = outcome.state;
+        self.private = outcome.private;
         outcome.diagnostics
     }
 
@@ -113,7 +114,8 @@ impl Fixture {
 #[tokio::test(start_paused = true)]
 async fn apply_waits_through_a_lost_connection_until_all_brokers_are_replaced() {
     let mut fixture = Fixture::applied("a=old b=old").await;
-    let (cluster, new) = (fixture.cluster.clone(), config("new"));
+    let cluster = fixture.cluster.clone();
+    let new = config("new");
     let cloud = async {
         sleep(Duration::from_secs(900)).await;
         run_brokers(&cluster, "c=new b=old");
@@ -246,7 +248,8 @@ async fn protection_refuses_to_destroy_or_replace_the_cluster_until_it_is_null()
     let protected = |protection| RolloutModel { protection, ..config("old") };
     let mut fixture = Fixture::applied("a=old b=old").await;
     assert!(!fixture.apply(&protected("one".to_owned().into())).await.has_errors());
-    let (resource, state) = (fixture.resource().await, fixture.state.clone().expect("applied"));
+    let resource = fixture.resource().await;
+    let state = fixture.state.clone().expect("applied");
     assert_only(&resource.plan_destroy(&state, &mut fixture.private).await, Severity::Error, &["is protected"]);
     for other in [Field::Unknown, "two".to_owned().into()] {
         let mut plan = plan_model(&resource.schema(), Some(&state), &protected(other));

@@ -118,7 +118,8 @@ fn every_type_has_an_example_and_every_resource_an_import() {
 fn every_attribute_has_a_description_with_its_default() {
     fn check_attributes(place: &str, attributes: &[Attribute], problems: &mut Vec<String>) {
         for attribute in attributes {
-            let (place, text) = (format!("{place}.{}", attribute.name()), attribute.description());
+            let place = format!("{place}.{}", attribute.name());
+            let text = attribute.description();
             if text.len() < 10 || !text.ends_with('.') {
                 problems.push(format!("{place}: {text:?} is not a sentence"));
             }

@@ -52,7 +52,8 @@ fn list<'a>(
     nested: &mut Vec<(String, &'a [Attribute])>,
 ) {
     for attribute in attributes {
-        let (name, description) = (attribute.name(), attribute.description());
+        let name = attribute.name();
+        let description = attribute.description();
         let _ = write!(text, "- `{name}` ({}) {description}", facts(attribute));
         if let AttributeShape::Nested(_, inner) = attribute.shape() {
             let path = if parent.is_empty() { name.to_owned() } else { format!("{parent}.{name}") };

@@ -17,7 +17,8 @@ fn clients_that_outlive_a_restore_lose_nothing_that_is_acknowledged() -> Result<
     let mut cluster = Cluster::of_folder(1, |_| options.clone())?;
     let prompt = prompt_of(&cluster)?;
     prompt.run("lockgate topic create plain ledger")?;
-    let (steps, broker) = (prompt.folder.path(), &cluster.brokers[0]);
+    let steps = prompt.folder.path();
+    let broker = &cluster.brokers[0];
     let environment = ProgramEnvironment::of(broker, admin_login(broker)?, "SCRAM-SHA-256", "");
     let script = workspace().join("tests/clients/python/restore_client.py");
     let program =

@@ -94,7 +94,8 @@ fn create_points(cluster: &mut Cluster, prompt: &Prompt) -> Result<Vec<Point>> {
         lockgate topic create brief -c retention.ms=3000 -c segment.ms=1000 -c max.message.bytes=2000000 -c acknowledge=bucket
         lockgate topic create streams-counted-in streams-numbered streams-latest --partitions 2"
     ))?;
-    let (folder, login) = (prompt.folder.path(), admin_login(&cluster.brokers[0])?);
+    let folder = prompt.folder.path();
+    let login = admin_login(&cluster.brokers[0])?;
     let mut python =
         ProgramEnvironment::of_cluster(cluster, login, "SCRAM-SHA-256", "").command(&installed("venv/bin/python")?);
     python.arg(workspace().join("tests/clients/python/restore_client.py")).arg("load").env("LG_FOLDER", folder);
@@ -107,14 +108,17 @@ fn create_points(cluster: &mut Cluster, prompt: &Prompt) -> Result<Vec<Point>> {
     moved.extend(
         WRITERS.iter().flat_map(|id| [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].map(|topic| coordinator_partition(topic, id))),
     );
-    let (mut mover, mut streams, mut points) = (None, Vec::new(), Vec::new());
+    let mut mover = None;
+    let mut streams = Vec::new();
+    let mut points = Vec::new();
     for index in 0..POINTS {
         if index == QUIET_POINTS {
             let groups = moved.iter().map(|partition| vec![partition.clone()]).collect();
             mover = Some(Mover::start(cluster, MoverSettings { groups, interval: Duration::from_secs(3) })?);
         }
         if index == POINTS - STREAMS_POINTS {
-            let (programs, state) = (streams_of(cluster)?, folder.join("state").display().to_string());
+            let programs = streams_of(cluster)?;
+            let state = folder.join("state").display().to_string();
             for args in [["Counting", "feed", "1000000"].as_slice(), &["Numbering", &state]] {
                 streams.push(programs.start(args, &folder.join("java"))?);
             }
@@ -161,7 +165,8 @@ fn wait_for_sweep(prompt: &Prompt) -> Result<()> {
 }
 
 fn check(cluster: &Cluster, point: &Point, acknowledged: &[Acknowledged]) -> Result<()> {
-    let (operator, kcat) = (Operator::of(&cluster.brokers[0])?, cluster.kcat(&cluster.bootstrap())?);
+    let operator = Operator::of(&cluster.brokers[0])?;
+    let kcat = cluster.kcat(&cluster.bootstrap())?;
     let counts = [("ledger", PARTITIONS), ("plain", PARTITIONS), ("state", 2)];
     let all = counts
         .iter()
@@ -178,7 +183,9 @@ fn check(cluster: &Cluster, point: &Point, acknowledged: &[Acknowledged]) -> Res
         offsets(OffsetSpec::Latest).filter(|ends| offsets(OffsetSpec::LastStable).as_ref() == Some(ends))
     })?;
     let name = |record: &KcatRecord| record.value().splitn(3, ' ').take(2).collect::<Vec<_>>().join(" ");
-    let (ledger, state, brief) = (kcat.read("ledger")?, kcat.read("state")?, kcat.read("brief")?);
+    let ledger = kcat.read("ledger")?;
+    let state = kcat.read("state")?;
+    let brief = kcat.read("brief")?;
     let mut transactions = BTreeMap::<_, Vec<_>>::new();
     ledger.iter().for_each(|record| transactions.entry(name(record)).or_default().push(record.partition));
     let partial = transactions.iter().find(|(_, partitions)| !partitions.iter().copied().eq(0..PARTITIONS));
@@ -220,8 +227,11 @@ fn check(cluster: &Cluster, point: &Point, acknowledged: &[Acknowledged]) -> Res
 }
 
 fn continue_streams(cluster: &Cluster) -> Result<()> {
-    let (folder, streams, kcat) = (tempfile::tempdir()?, streams_of(cluster)?, cluster.kcat(&cluster.bootstrap())?);
-    let (log, before) = (folder.path().join("java"), kcat.read("streams-numbered")?.len());
+    let folder = tempfile::tempdir()?;
+    let streams = streams_of(cluster)?;
+    let kcat = cluster.kcat(&cluster.bootstrap())?;
+    let log = folder.path().join("java");
+    let before = kcat.read("streams-numbered")?.len();
     ensure!(before > 0, "the application had not begun");
     let _application = streams.start(&["Numbering", &folder.path().join("state").display().to_string()], &log)?;
     streams.start(&["Counting", "feed", "500"], &log)?.succeeds(TIMEOUT, "the records are written")?;

@@ -17,11 +17,13 @@ fn with_registry() -> Options {
 
 #[test]
 fn commands_of_the_page_restore_a_cluster_beside_the_original() -> Result<()> {
-    let (cluster, source) = (Cluster::of_folder(2, |_| with_registry())?, Broker::start(&Options::default())?);
+    let cluster = Cluster::of_folder(2, |_| with_registry())?;
+    let source = Broker::start(&Options::default())?;
     cluster.settled()?;
     let mut prompt = prompt_of(&cluster)?;
     let alice = |broker: &Broker| {
-        let (servers, ca) = (broker.bootstrap(), broker.ca_path());
+        let servers = broker.bootstrap();
+        let ca = broker.ca_path();
         format!(
             "env -u LOCKGATE_CLUSTER LOCKGATE_SASL_PASSWORD=correct-horse lockgate --bootstrap-servers {servers} \
              --tls-ca-file {} --sasl-username alice",
@@ -99,7 +101,8 @@ fn rollout_begins_with_a_point() -> Result<()> {
         ..options(&["backup_interval_ms = 3600000"])
     };
     let mut cluster = Cluster::of_folder(1, |_| of("old"))?;
-    let (prompt, reasons) = (prompt_of(&cluster)?, "lockgate --json backup list | jq -c '[.[].reason]'");
+    let prompt = prompt_of(&cluster)?;
+    let reasons = "lockgate --json backup list | jq -c '[.[].reason]'";
     prompt.until(reasons, r#"["schedule"]"#)?;
     cluster.join(&of("new"))?;
     cluster.join(&of("new"))?;

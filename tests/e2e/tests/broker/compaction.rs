@@ -222,7 +222,8 @@ impl Topic {
         let keyed = scan.records.iter().filter_map(|(offset, record)| Some((record.key.as_ref()?, *offset)));
         let newest: HashMap<_, _> = keyed.collect();
         for (key, (offset, placed)) in promised.iter().filter(|(_, (offset, _))| *offset < scan.end) {
-            let (found, record) = (newest.get(key), &placed.record);
+            let found = newest.get(key);
+            let record = &placed.record;
             let expired = self.retention_ms.is_some_and(|keep| record.timestamp + keep <= scan.ended_ms);
             let forgotten = record.value.is_none() && scan.ended + SLACK >= placed.sent + grace;
             // A slow reader may get a value whose tombstone is removed before the reader reaches it.
@@ -369,7 +370,8 @@ impl Fixture {
     /// Starts a compaction, which needs a new record in a closed segment.
     fn nudge(&self, connection: &mut Connection) -> Result<()> {
         for (topic, _, _) in self.topics.iter().filter(|(topic, _, _)| topic.tombstones.is_some()) {
-            let (key, value) = (Some(Bytes::from_static(NUDGE)), Some(Bytes::from_static(b"now")));
+            let key = Some(Bytes::from_static(NUDGE));
+            let value = Some(Bytes::from_static(b"now"));
             let record = Record { timestamp: lockgate_harness::batch::now_ms(), key, value, headers: Vec::new() };
             produce(connection, topic.name, 0, encode(&[record], Sender::default()))?;
         }
@@ -403,7 +405,8 @@ fn is_cleaned(path: &Path) -> bool {
 /// during a replacement.
 fn kill_on(fixture: &mut Fixture, seconds: u64, rng: &mut impl Rng) -> Result<(usize, usize)> {
     let end = Instant::now() + Duration::from_secs(seconds);
-    let (mut kills, mut during_replacement) = (0, 0);
+    let mut kills = 0;
+    let mut during_replacement = 0;
     while Instant::now() < end {
         fixture.progress()?;
         thread::sleep(Duration::from_millis(rng.random_range(300..2500)));
@@ -424,14 +427,19 @@ fn kill_on(fixture: &mut Fixture, seconds: u64, rng: &mut impl Rng) -> Result<(u
 fn compaction_and_retention_keep_and_remove_correct_records() -> Result<()> {
     let seed = lockgate_seed::seed();
     let mut fixture = Fixture::start()?;
-    let (draining, reading) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
-    let (mut producers, mut readers) = (Vec::new(), Vec::new());
+    let draining = Arc::new(AtomicBool::new(false));
+    let reading = Arc::new(AtomicBool::new(true));
+    let mut producers = Vec::new();
+    let mut readers = Vec::new();
     for (topic, _, account) in &fixture.topics {
         for number in 0..topic.producers {
             let rng = keyed::rng(seed, producers.len());
             producers.push(keyed::start(&fixture.target, topic.name, topic.kind, account, rng, number, &draining));
         }
-        let (topic, target, account, reading) = (*topic, fixture.target.clone(), account.clone(), reading.clone());
+        let topic = *topic;
+        let target = fixture.target.clone();
+        let account = account.clone();
+        let reading = reading.clone();
         readers.push(thread::spawn(move || topic.read_until_stopped(&target, &account, &reading)));
     }
     let (kills, during_replacement) = kill_on(&mut fixture, longer(LOAD_SECONDS), &mut keyed::rng(seed, usize::MAX))?;
@@ -457,7 +465,8 @@ fn compaction_and_retention_keep_and_remove_correct_records() -> Result<()> {
     println!("{kills} kills, {during_replacement} of them while segments were replaced");
     for (topic, _, account) in &fixture.topics {
         let account = lock(account);
-        let (records, aborted) = (account.placed.len(), account.doomed.len());
+        let records = account.placed.len();
+        let aborted = account.doomed.len();
         println!("{}: {records} records ({aborted} aborted), log start {}", topic.name, account.log_start);
         ensure!(topic.kind != Kind::Transactional || aborted > 0, "nothing was aborted");
         ensure!(account.log_start > 0 || topic.retention_ms.is_none(), "{}: retention freed nothing", topic.name);

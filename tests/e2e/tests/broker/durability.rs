@@ -58,7 +58,8 @@ fn sigkill_under_load_loses_nothing() -> Result<()> {
     let topic = Operator::of(&broker)?.topic(TOPIC, PARTITIONS, &[("segment.bytes", "1048576")])?;
     let target = target(&broker)?;
     let load = Load::start(&target, seed);
-    let (mut slowest, mut made) = (Duration::ZERO, Vec::new());
+    let mut slowest = Duration::ZERO;
+    let mut made = Vec::new();
     for cycle in 0..KILLS {
         let before = load.acknowledged();
         // Waits for an acknowledgement after every start, so that every recovery has records to lose.
@@ -145,7 +146,9 @@ fn duplicate_batch_is_acknowledged_after_original_is_durable() -> Result<()> {
     let mut broker = Broker::start(&options)?;
     let topic = Operator::of(&broker)?.topic(TOPIC, 1, &[])?;
     let target = target(&broker)?;
-    let (mut first, mut second, mut reader) = (target.connect()?, target.connect()?, target.connect()?);
+    let mut first = target.connect()?;
+    let mut second = target.connect()?;
+    let mut reader = target.connect()?;
     let (producer_id, producer_epoch) = init_producer_id(&mut first)?;
     let batch = |base_sequence: i32| {
         let value = format!("record {base_sequence}");
@@ -290,7 +293,8 @@ fn broker_starts_and_deletes_on_a_volume_that_another_file_has_filled() -> Resul
     broker.kill()?;
     take_remaining_space(&volume)?;
     broker.start_again().context("start with ballast")?;
-    let (mut connection, operator) = (target.connect()?, Operator::of(&broker)?);
+    let mut connection = target.connect()?;
+    let operator = Operator::of(&broker)?;
     exactly(&broker, &mut connection, topic, count)?;
     take_remaining_space(&volume)?;
     // More than the last block of the catalog has room for.
@@ -299,7 +303,8 @@ fn broker_starts_and_deletes_on_a_volume_that_another_file_has_filled() -> Resul
     }
     take_remaining_space(&volume)?;
     operator.wait(operator.admin().delete_topics(&["other"]))?;
-    let (folder, limit) = (broker.data().join(format!("partitions/{other}-0")), Duration::from_secs(30));
+    let folder = broker.data().join(format!("partitions/{other}-0"));
+    let limit = Duration::from_secs(30);
     lockgate_harness::until(limit, "the topic's files are deleted", || (!folder.exists()).then_some(()))?;
     take_remaining_space(&volume)?;
     let mut alter = std::process::Command::new(lockgate_harness::broker::binary("lockgate")?);

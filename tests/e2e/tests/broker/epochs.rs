@@ -28,7 +28,8 @@ fn append(connection: &mut Connection, count: usize) -> Result<()> {
 fn read(connection: &mut Connection, offset: i64, current: i32, last_fetched: i32) -> Result<FetchResult> {
     let mut request = fetch_request(TOPIC, 0, offset, 0, 1 << 20);
     let partition = &mut request.topics[0].partitions[0];
-    (partition.current_leader_epoch, partition.last_fetched_epoch) = (current, last_fetched);
+    partition.current_leader_epoch = current;
+    partition.last_fetched_epoch = last_fetched;
     fetch_with(connection, &request)
 }
 
@@ -100,7 +101,8 @@ fn consumers_detect_truncation_by_leader_epoch() -> Result<()> {
     }
     let mut connection = connect(&broker)?;
     append(&mut connection, 2)?;
-    let (first, last) = (epoch_at(&mut connection, 0)?, epoch_at(&mut connection, 3)?);
+    let first = epoch_at(&mut connection, 0)?;
+    let last = epoch_at(&mut connection, 3)?;
     ensure!(last >= first + 2, "the epochs are {first} and {last}");
     ask(&mut connection, first, last)?;
 

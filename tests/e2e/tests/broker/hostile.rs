@@ -56,8 +56,10 @@ impl AttackedBroker {
         Operator::of(&broker)?.topic("honest", 1, &[])?;
         let mut connection =
             Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(&broker)?)?;
-        let (stop, round_trips) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let (stopping, count) = (stop.clone(), round_trips.clone());
+        let stop = Arc::new(AtomicBool::new(false));
+        let round_trips = Arc::new(AtomicU64::new(0));
+        let stopping = stop.clone();
+        let count = round_trips.clone();
         let honest = thread::spawn(move || {
             let mut next = 0;
             while !stopping.load(Ordering::Relaxed) {
@@ -414,7 +416,8 @@ fn storage_keeps_file_descriptors_with_many_connections() -> Result<()> {
         let produced = Connection::plain(address).and_then(|mut new| produce_to_all(&mut new, "rolling", PARTITIONS));
         produced.ok()
     })?;
-    let (log, metrics) = (broker.log_text(), broker.metrics()?);
+    let log = broker.log_text();
+    let metrics = broker.metrics()?;
     ensure!(metrics.contains("\nlockgate_partitions_offline 0\n"), "partitions are offline\n{}", broker.log_tail());
     ensure!(!log.contains("partition failed") && !log.contains("cannot be opened"), "{}", broker.log_tail());
     ensure!(log.matches("connections refused").count() == 1, "too many log lines\n{}", broker.log_tail());

@@ -54,7 +54,8 @@ fn announced_requests_do_not_delay_clients_or_occupy_memory() -> Result<()> {
     let known = ConnectionKind::LoggedIn(broker.address(), tls.clone(), admin_login(&broker)?);
     let mut honest = NormalClient::begin(&known, "honest")?;
     let before = honest.measure(WINDOW)?;
-    let (memory, files) = (resident(&broker)?, broker.open_files()?);
+    let memory = resident(&broker)?;
+    let files = broker.open_files()?;
 
     let third = ATTACKERS / 3;
     let doors = [
@@ -71,7 +72,8 @@ fn announced_requests_do_not_delay_clients_or_occupy_memory() -> Result<()> {
     attack.end()?;
 
     until(Duration::from_secs(30), "the attackers' resources are released", || {
-        let (now, open) = (resident(&broker).ok()?, broker.open_files().ok()?);
+        let now = resident(&broker).ok()?;
+        let open = broker.open_files().ok()?;
         (open <= files + 2 && now < memory + KEPT).then_some(())
     })
     .with_context(|| format!("{memory} and {peak} bytes, now {:?}; {files} files", broker.usage()))?;

@@ -46,7 +46,8 @@ impl GroupFixture {
     fn play(&mut self, scenario: &str, meanwhile: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
         let program = workspace().join("tests/clients/python/consumer_group_client.py");
         let command: Vec<PathBuf> = vec![installed("venv/bin/python")?, program];
-        let (scenario, environment) = (scenario.to_owned(), self.environment.clone());
+        let scenario = scenario.to_owned();
+        let environment = self.environment.clone();
         let client = thread::spawn(move || run(&command, &[&scenario], &environment).map(drop));
         let beside = meanwhile(self);
         let played = client.join().map_err(|_| anyhow!("the client's thread panicked"))?;

@@ -126,7 +126,8 @@ fn newest_java_client_has_transactions_and_both_group_protocols() -> Result<()> 
 
 #[test]
 fn share_consumers_divide_a_partition_and_get_released_records_again() -> Result<()> {
-    let (fixture, name) = (Fixture::start(cluster::size(), &Options::default())?, format!("{PREFIX}jobs"));
+    let fixture = Fixture::start(cluster::size(), &Options::default())?;
+    let name = format!("{PREFIX}jobs");
     let operator = Operator::of(&fixture.cluster.brokers[0])?;
     operator.topic(&name, 1, &[])?;
     operator.configure_group(&name, &[("share.auto.offset.reset", "earliest")])?;
@@ -205,7 +206,8 @@ fn java_client_reauthenticates_before_session_ends() -> Result<()> {
 /// The client authenticates with its certificate: the mapping rules turn the subject into the principal of the ACLs.
 #[test]
 fn client_certificate_is_mapped_to_principal() -> Result<()> {
-    let (authority, stranger) = (Authority::new()?, Authority::new()?);
+    let authority = Authority::new()?;
+    let stranger = Authority::new()?;
     let [port] = free_ports();
     let listener = format!(
         "\n[[listeners]]\nname = \"mutual\"\nbind = \"127.0.0.1:{port}\"\nadvertised = \"localhost:{port}\"\n\
@@ -217,7 +219,8 @@ fn client_certificate_is_mapped_to_principal() -> Result<()> {
     let mut fixture = Fixture::start(1, &Options { listener: vec![listener], ..Options::default() })?;
     fixture.environment.bootstrap = format!("localhost:{port}");
     let of = |store: &std::path::Path| vec![format!("LG_KEYSTORE={}", store.display()), "LG_SECONDS=1".to_owned()];
-    let (known, unknown) = (authority.client("Machine-7")?, stranger.client("Machine-7")?);
+    let known = authority.client("Machine-7")?;
+    let unknown = stranger.client("Machine-7")?;
     let nobody = authority.client("Machine-8")?;
     for version in [NEWEST, PREVIEW, OLDEST] {
         fixture.extra = of(&known.store);

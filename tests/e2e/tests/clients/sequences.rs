@@ -47,7 +47,8 @@ impl Client {
         let servers: Vec<_> = cluster.brokers.iter().map(|broker| broker.plaintext_address().to_string()).collect();
         let mut child =
             command.args([&servers.join(","), TOPIC]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let (output, (sender, lines)) = (BufReader::new(child.stdout.take().context("no output")?), mpsc::channel());
+        let output = BufReader::new(child.stdout.take().context("no output")?);
+        let (sender, lines) = mpsc::channel();
         std::thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
         Ok(Self { name, child, lines })
     }
@@ -116,7 +117,8 @@ fn send(connection: &mut Connection, producer: (i64, i16), base_sequence: i32) -
 #[test]
 fn batch_does_not_overtake_a_refused_first_one() -> Result<()> {
     for brokers in [1, 2] {
-        let (cluster, mut producers) = (start(brokers)?, Vec::new());
+        let cluster = start(brokers)?;
+        let mut producers = Vec::new();
         for (broker, reconnects) in (0..brokers).flat_map(|broker| [(broker, false), (broker, true)]) {
             let mut connection = connect(&cluster.brokers[broker])?;
             let producer = init_producer_id(&mut connection)?;
@@ -205,7 +207,8 @@ fn copy_while_stopped(cluster: &mut Cluster, from: &Path, to: &Path) -> Result<(
 }
 
 fn restore_under_running_clients(mut cluster: Cluster, has_consumer: bool) -> Result<()> {
-    let (data, backup) = (cluster.bucket(), tempfile::tempdir()?);
+    let data = cluster.bucket();
+    let backup = tempfile::tempdir()?;
     create_topic(&cluster)?;
     copy_while_stopped(&mut cluster, &data, backup.path())?;
     let mut survivor = Client::start("producer.py", &cluster)?;

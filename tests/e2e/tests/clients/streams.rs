@@ -135,7 +135,8 @@ fn count_in_streams_group(cluster: &mut Cluster, state: &str, output: &Path) -> 
 /// `count` gets the application's state folder, and the file for the output of all Java processes.
 fn with_cluster(brokers: usize, count: fn(&mut Cluster, &str, &Path) -> Result<()>) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let (state, output) = (folder.path().join("state").display().to_string(), folder.path().join("output"));
+    let state = folder.path().join("state").display().to_string();
+    let output = folder.path().join("output");
     let mut cluster = Cluster::start(brokers, &Options::default())?;
     prepare(&cluster)
         .and_then(|()| count(&mut cluster, &state, &output))
@@ -200,7 +201,8 @@ fn count_with_moves(
     let mut records = 0;
     // The application has to keep up while the moves go on, or it would meet none of them.
     let mut count_more = |cluster: &Cluster| {
-        let (before, began) = (mover.finished(), Instant::now());
+        let before = mover.finished();
+        let began = Instant::now();
         let has_moved = |topic: &str| mover.finished().get(topic) > before.get(topic);
         while !topics.iter().map(String::as_str).chain([OFFSETS_TOPIC, TRANSACTIONS_TOPIC]).all(has_moved) {
             ensure!(began.elapsed() < TIMEOUT, "not all topics have moved: {:?}", mover.finished());

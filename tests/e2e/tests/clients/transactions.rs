@@ -65,7 +65,8 @@ fn concurrent_batches_start_transaction_in_order() -> Result<()> {
     let init = init.with_transactional_id(Some(id.clone()));
     let producer = when_loaded(|| connection.call(&init, 5), |answer| answer.error_code)?;
     check(producer.error_code, "InitProducerId")?;
-    let (mut producer_id, mut epoch) = (producer.producer_id, producer.producer_epoch);
+    let mut producer_id = producer.producer_id;
+    let mut epoch = producer.producer_epoch;
     for transaction in 0..20 {
         let mut sent = Vec::new();
         for sequence in 0..PIPELINED {
@@ -93,7 +94,8 @@ fn concurrent_batches_start_transaction_in_order() -> Result<()> {
             .with_committed(true);
         let ended = connection.call(&end, 5)?;
         check(ended.error_code, "EndTxn")?;
-        (producer_id, epoch) = (ended.producer_id, ended.producer_epoch);
+        producer_id = ended.producer_id;
+        epoch = ended.producer_epoch;
     }
     Ok(())
 }

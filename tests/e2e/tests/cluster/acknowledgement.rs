@@ -59,7 +59,8 @@ fn only_records_of_journal_topics_travel_between_brokers() -> Result<()> {
     let leader = || leaders(cluster.brokers[0].plaintext_address(), "small").ok()?.get(&0).copied();
     let port = until(TIMEOUT, "the shard has an owner", leader)?;
     let owner = usize::from(cluster.brokers[1].plaintext_address().port() == port);
-    let (owner, member) = (&cluster.brokers[owner], &cluster.brokers[1 - owner]);
+    let member = &cluster.brokers[1 - owner];
+    let owner = &cluster.brokers[owner];
 
     let copied =
         until(TIMEOUT, "the journal is in use", || copied_bytes(owner, member).ok().filter(|bytes| *bytes > 0))?;
@@ -99,7 +100,8 @@ fn auto_goes_to_the_bucket_and_back_and_loses_nothing() -> Result<()> {
     let leader = || leaders(cluster.brokers[0].plaintext_address(), "auto").ok()?.get(&0).copied();
     let port = until(TIMEOUT, "the shard has an owner", leader)?;
     let at = usize::from(cluster.brokers[1].plaintext_address().port() == port);
-    let (owner, mut acknowledged) = (&cluster.brokers[at], 0);
+    let owner = &cluster.brokers[at];
+    let mut acknowledged = 0;
     let mut connection = Connection::plain(owner.plaintext_address())?;
     until(TIMEOUT, "the partition is open", || produce(&mut connection, "auto", 0, batch(10)).ok())?;
     let switches = || owner.log_text().matches("acknowledgement switched").count();

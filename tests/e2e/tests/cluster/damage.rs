@@ -80,7 +80,8 @@ fn run_at(url: &str, args: &str, status: i32) -> Result<String> {
         .args(["--cluster", url, "cluster"])
         .args(args.split(' '))
         .output()?;
-    let (stdout, stderr) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
+    let stdout = String::from_utf8(output.stdout)?;
+    let stderr = String::from_utf8(output.stderr)?;
     ensure!(output.status.code() == Some(status), "{args} ended with {}:\n{stdout}{stderr}", output.status);
     println!("$ lockgate cluster {args}\n{stdout}{stderr}");
     Ok(stdout)
@@ -111,7 +112,8 @@ fn stuck_consumer(kcat: &Kcat) -> Result<Process> {
 #[test]
 fn flipped_bit_in_the_wal_is_reported_and_repaired() -> Result<()> {
     let (mut cluster, kcat) = start(1, &[])?;
-    let (bucket, operator) = (cluster.bucket(), Operator::of(&cluster.brokers[0])?);
+    let bucket = cluster.bucket();
+    let operator = Operator::of(&cluster.brokers[0])?;
     for (user, operation) in [("viewer", AclOperation::Describe), ("operator", AclOperation::Alter)] {
         operator.user(user, "password")?;
         operator.allow(user, AclResourceType::Cluster, "kafka-cluster", &[operation])?;
@@ -130,8 +132,8 @@ fn flipped_bit_in_the_wal_is_reported_and_repaired() -> Result<()> {
     let refusals = reassign(&mut cluster.connect(0)?, &[((TOPIC.to_owned(), 0), vec![0])])?;
     ensure!(refusals.values().any(|refusal| refusal.contains("wal/")), "{refusals:?}");
 
-    let (broker, login) =
-        (&cluster.brokers[0], |user: &str| Login { user: user.to_owned(), password: "password".to_owned() });
+    let broker = &cluster.brokers[0];
+    let login = |user: &str| Login { user: user.to_owned(), password: "password".to_owned() };
     ensure!(refused(broker, &login("viewer"), &["cluster", "check"])?.contains("needs Alter"));
     ensure!(refused(broker, &login("operator"), &["cluster", "repair"])?.contains("not a super user"));
     ensure!(refused(broker, &login("operator"), &["cluster", "check"])?.contains("Damage found in 1 of"));
@@ -201,7 +203,8 @@ fn flipped_bit_in_an_l0_file_costs_one_block_and_merges_resume() -> Result<()> {
 #[ignore = "a minute: make test-damage"]
 fn catalog_is_repaired_without_a_login_and_a_copy_without_its_original() -> Result<()> {
     let (mut cluster, kcat) = start(1, &[])?;
-    let (bucket, operator) = (cluster.bucket(), Operator::of(&cluster.brokers[0])?);
+    let bucket = cluster.bucket();
+    let operator = Operator::of(&cluster.brokers[0])?;
     operator.topic("forgotten", 1, &[])?;
     operator.topic("later", 1, &[])?;
     produce(&kcat, 0..3, 10)?;
@@ -238,11 +241,13 @@ fn healthy_cluster_is_not_reported_during_writes_moves_deletions_and_restarts() 
     let options = Options { cluster: vec!["garbage_age_ms = 1000".to_owned()], ..Options::default() };
     let mut cluster = Cluster::start(3, &options)?;
     cluster.settled()?;
-    let (operator, kcat) = (Operator::of(&cluster.brokers[0])?, cluster.kcat(&cluster.bootstrap())?);
+    let operator = Operator::of(&cluster.brokers[0])?;
+    let kcat = cluster.kcat(&cluster.bootstrap())?;
     operator.topic(TOPIC, 1, &[("max.message.bytes", "2000000")])?;
     operator.topic("others", 8, &[])?;
     operator.topic("compacted", 1, &[("cleanup.policy", "compact"), ("segment.ms", "100")])?;
-    let (flow, mut connection) = (SequenceProducer::start(&kcat, "others")?, cluster.connect(0)?);
+    let flow = SequenceProducer::start(&kcat, "others")?;
+    let mut connection = cluster.connect(0)?;
     let [first, _, last] = &mut cluster.brokers[..] else { anyhow::bail!("three brokers") };
     let mut load = || -> Result<()> {
         for round in 0..8 {
@@ -261,7 +266,8 @@ fn healthy_cluster_is_not_reported_during_writes_moves_deletions_and_restarts() 
         last.start_again().map(drop)
     };
     std::thread::scope(|scope| {
-        let (load, mut checks) = (scope.spawn(&mut load), 0);
+        let load = scope.spawn(&mut load);
+        let mut checks = 0;
         while !load.is_finished() {
             done(first, &["cluster", "check", "--checksums"])?;
             checks += 1;

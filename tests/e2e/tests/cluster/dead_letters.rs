@@ -32,7 +32,8 @@ fn total(broker: &Broker, name: &str) -> Option<i64> {
 fn lag_and_dead_letters_cross_brokers_and_follow_a_new_leader() -> Result<()> {
     let cluster = Cluster::start(2, &Options::default())?;
     cluster.settled()?;
-    let (through, operator) = (&cluster.brokers[0], Operator::of(&cluster.brokers[0])?);
+    let through = &cluster.brokers[0];
+    let operator = Operator::of(&cluster.brokers[0])?;
     let run = |line: &str| done(through, &line.split(' ').collect::<Vec<_>>());
     let guest = Login { user: "guest".to_owned(), password: "guest's own secret".to_owned() };
     operator.user(&guest.user, &guest.password)?;
@@ -42,7 +43,8 @@ fn lag_and_dead_letters_cross_brokers_and_follow_a_new_leader() -> Result<()> {
     operator.topic("dlq.jobs", 3, &[])?;
     // Last, so that a broker that knows this topic knows all of the above.
     operator.topic("orders", PARTITIONS, &[])?;
-    let (mut connections, mut expected) = ([cluster.connect(0)?, cluster.connect(1)?], BTreeSet::new());
+    let mut connections = [cluster.connect(0)?, cluster.connect(1)?];
+    let mut expected = BTreeSet::new();
     for partition in 0..PARTITIONS {
         let values: Vec<_> = (0..=partition).map(|offset| format!("{partition}-{offset}")).collect();
         expected.extend(values.iter().map(|value| format!("{}:{value}", partition % 3)));

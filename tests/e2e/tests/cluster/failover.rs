@@ -191,7 +191,8 @@ fn transactions_span_all_brokers_while_one_is_killed() -> Result<()> {
     let environment = ProgramEnvironment { bootstrap: cluster.bootstrap(), ..environment };
     let program = vec![installed("venv/bin/python")?, workspace().join("tests/clients/python/transactions_client.py")];
     let play = |scenarios: &'static [&'static str]| {
-        let (program, environment) = (program.clone(), environment.clone());
+        let program = program.clone();
+        let environment = environment.clone();
         thread::spawn(move || run(&program, scenarios, &environment))
     };
     let playing = [play(&["spread"]), play(&["exactly_once", "settled_offsets"])];

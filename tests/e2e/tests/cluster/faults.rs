@@ -17,7 +17,8 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 #[test]
 fn acknowledgements_are_correct_and_cluster_recovers_under_all_faults() -> Result<()> {
     let failures = Mutex::new(Vec::new());
-    let (compacted, expired) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let compacted = AtomicUsize::new(0);
+    let expired = AtomicUsize::new(0);
     let plan = |seed| FaultPlan { recovery_timeout: RECOVERY_TIMEOUT, ..FaultPlan::of(seed) };
     run(1..=lockgate_harness::longer(SEEDS), JOBS, plan, |seed, outcome| {
         let failure = match outcome {

@@ -15,7 +15,8 @@ fn lose(choose: impl Fn(&Path) -> (Vec<PathBuf>, String)) -> Result<()> {
     let (mut cluster, kcat) = start(1, &["shards = 1"])?;
     produce(&kcat, 0..RECORDS, 10)?;
     cluster.brokers[0].kill()?;
-    let (bucket, aside) = (cluster.bucket(), tempfile::tempdir()?);
+    let bucket = cluster.bucket();
+    let aside = tempfile::tempdir()?;
     let wal_object = find(&bucket, "wal", "record-0-")?.0;
     let shard = wal_object.ancestors().nth(2).context("no shard")?;
     let (removed, named) = choose(shard);

@@ -54,7 +54,8 @@ fn copy_of_the_bucket_is_a_separate_cluster_and_a_moved_bucket_works() -> Result
     let mut live = Cluster::start(2, &Options { cluster: vec![JOURNAL.to_owned()], ..Options::default() })?;
     live.settled()?;
     Operator::of(&live.brokers[0])?.topic(TOPIC, PARTITIONS, &[])?;
-    let (kcat, folder) = (live.kcat(&live.bootstrap())?, tempfile::tempdir()?);
+    let kcat = live.kcat(&live.bootstrap())?;
+    let folder = tempfile::tempdir()?;
     produce_1024(&kcat)?;
     until(TIMEOUT, "the bucket has all records", || (!live.brokers.iter().any(has_pending_writes)).then_some(()))?;
     copy(&live.bucket(), &folder.path().join("copy"))?;
@@ -86,7 +87,8 @@ fn broker_with_a_wrong_address_stays_out_and_says_why() -> Result<()> {
     cluster.settled()?;
     Operator::of(&cluster.brokers[0])?.topic(TOPIC, PARTITIONS, &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
-    let (flow, before) = (SequenceProducer::start(&kcat, TOPIC)?, controllers(&cluster)?);
+    let flow = SequenceProducer::start(&kcat, TOPIC)?;
+    let before = controllers(&cluster)?;
 
     let [closed] = free_ports();
     let newcomer = launch(&cluster.bucket(), Some(closed), "")?;

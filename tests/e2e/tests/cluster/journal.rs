@@ -44,7 +44,8 @@ fn leader(cluster: &Cluster) -> Option<usize> {
 
 /// Sends 48 batches of almost 1 MiB without waiting in between, and returns their number.
 fn send_burst(cluster: &Cluster, leader: usize) -> Result<usize> {
-    let (address, batch) = (cluster.brokers[leader].plaintext_address(), Batch::of([vec![b'x'; 1_000_000]]));
+    let address = cluster.brokers[leader].plaintext_address();
+    let batch = Batch::of([vec![b'x'; 1_000_000]]);
     let batch = batch.encode().freeze();
     let send = || produce(&mut Connection::plain(address)?, TOPIC, 0, batch.clone());
     thread::scope(|scope| {
@@ -162,7 +163,9 @@ fn lose_markers() -> Result<bool> {
     let owner = until(TIMEOUT, "the partition has a leader", || leader(&cluster))?;
     let mut connection = Connection::plain(cluster.brokers[owner].plaintext_address())?;
     let mut begin = |name| OpenTransaction::begin(&cluster, name, 1 - owner, &mut connection);
-    let (mut committed, mut aborted, _running) = (begin("committed")?, begin("aborted")?, begin("running")?);
+    let mut committed = begin("committed")?;
+    let mut aborted = begin("aborted")?;
+    let _running = begin("running")?;
     thread::sleep(UNTIL_IN_BUCKET);
 
     cluster.proxies[owner].set(Faults { cut: Some(StoreOutage::Refuse), ..Faults::default() });

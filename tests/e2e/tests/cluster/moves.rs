@@ -56,7 +56,8 @@ fn move_under_load(cluster: &mut Cluster) -> Result<()> {
     partitions.extend([PAYMENTS, ARCHIVE].map(|topic| (topic.to_owned(), 0)));
     partitions.extend(["readers", "member"].map(|group| coordinator_partition(OFFSETS_TOPIC, group)));
     partitions.extend(["long", "short"].map(|id| coordinator_partition(TRANSACTIONS_TOPIC, id)));
-    let (producer, member) = (SequenceProducer::start(&kcat, ORDERS)?, Reader::start(&kcat, "member", ORDERS)?);
+    let producer = SequenceProducer::start(&kcat, ORDERS)?;
+    let member = Reader::start(&kcat, "member", ORDERS)?;
     let long = begin_transaction(&kcat, "long", "long")?;
     let mut aborted = begin_transaction(&kcat, "short", "aborted")?;
     until(TIMEOUT, "both transactions have records", || {
@@ -111,14 +112,16 @@ fn move_under_load(cluster: &mut Cluster) -> Result<()> {
 /// The last broker gets all shards, so the partitions move between two of its own.
 fn move_to_a_broker_that_fails(cluster: &mut Cluster, partitions: &[Partition], killed: usize) -> Result<()> {
     let survivor = until(TIMEOUT, "a new controller", || cluster.controller().ok().filter(|now| *now != killed))?;
-    let (victim, mut connection) = (3 - killed - survivor, cluster.connect(survivor)?);
+    let victim = 3 - killed - survivor;
+    let mut connection = cluster.connect(survivor)?;
     let brokers = ClusterMetadata::of(&mut connection)?.ports;
     let all_to = |broker: usize| -> Result<Vec<_>> {
         let port = cluster.brokers[broker].address().port();
         let (id, _) = brokers.iter().find(|(_, other)| **other == port).context("a broker is not listed")?;
         Ok(partitions.iter().map(|partition| (partition.clone(), vec![*id])).collect())
     };
-    let (gather, moves) = (all_to(survivor)?, all_to(victim)?);
+    let gather = all_to(survivor)?;
+    let moves = all_to(victim)?;
     let before = until(TIMEOUT, "one broker leads all partitions", || {
         reassign(&mut connection, &gather).ok().filter(BTreeMap::is_empty)?;
         in_progress(&mut connection).ok().filter(BTreeSet::is_empty)?;
@@ -207,8 +210,10 @@ fn shards_with_archive(cluster: &Cluster) -> Result<BTreeSet<String>> {
 
 /// The steps of `docs/cluster-operations.md`, for a topic and a partition of an internal one.
 fn kafka_tool_moves_a_partition(cluster: &Cluster, connection: &mut Connection) -> Result<()> {
-    let (mut jvm, file) = (Jvm::start()?, tempfile::NamedTempFile::new()?);
-    let (server, path) = (cluster.brokers[0].plaintext_address(), file.path().display());
+    let mut jvm = Jvm::start()?;
+    let file = tempfile::NamedTempFile::new()?;
+    let server = cluster.brokers[0].plaintext_address();
+    let path = file.path().display();
     let mut tool = |line: &str| {
         let arguments: Vec<_> = format!("--bootstrap-server {server} {line}").split(' ').map(str::to_owned).collect();
         let run = jvm.run("org.apache.kafka.tools.reassign.ReassignPartitionsCommand", &arguments, "")?;

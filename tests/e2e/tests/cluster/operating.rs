@@ -165,7 +165,8 @@ fn single_broker_reports_its_status() -> Result<()> {
 #[test]
 fn wait_balanced_waits_for_cluster_that_starts_later() -> Result<()> {
     let mut broker = Broker::start(&Options::default())?;
-    let (data, url) = (broker.data().to_owned(), format!("file://{}", broker.data().display()));
+    let data = broker.data().to_owned();
+    let url = format!("file://{}", broker.data().display());
     let wait = || -> Result<Child> {
         let args = ["--cluster", &url, "cluster", "status", "--wait-balanced", "--timeout", "30"];
         Ok(Command::new(binary("lockgate")?).args(args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?)

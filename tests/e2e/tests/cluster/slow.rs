@@ -53,7 +53,8 @@ impl Consumer {
 
     /// Waits for a record of each partition that was produced after this call.
     fn gets_new_records(&self, cluster: &Cluster, limit: Duration, when: &str) -> Result<()> {
-        let (began, now_ms) = (Instant::now(), SystemClock.now_ms());
+        let began = Instant::now();
+        let now_ms = SystemClock.now_ms();
         until(limit, &format!("all partitions deliver {when}"), || {
             thread::sleep(Duration::from_millis(500));
             let text = std::fs::read_to_string(self.1.path()).ok()?;
@@ -82,7 +83,8 @@ fn clients_connect_produce_and_consume_with_2_s_per_request() -> Result<()> {
     // All leases from before have expired then.
     thread::sleep(Duration::from_secs(8));
     let kcat = cluster.kcat(&cluster.bootstrap())?;
-    let (producer, consumer) = (start_producer(&cluster)?, Consumer::start(&cluster)?);
+    let producer = start_producer(&cluster)?;
+    let consumer = Consumer::start(&cluster)?;
     consumer.gets_new_records(&cluster, FLOW_TIMEOUT, "after the clients' start")?;
     for broker in &cluster.brokers {
         until(FLOW_TIMEOUT, "it is ready", || broker.health("/readyz").ok().filter(|(status, _)| *status == 200))?;
@@ -99,7 +101,8 @@ fn fail_over(latency_ms: u64) -> Result<()> {
     let mut cluster = start(3)?;
     set_latency(&cluster, latency_ms);
     let kcat = cluster.kcat(&cluster.bootstrap())?;
-    let (producer, consumer) = (start_producer(&cluster)?, Consumer::start(&cluster)?);
+    let producer = start_producer(&cluster)?;
+    let consumer = Consumer::start(&cluster)?;
     consumer.gets_new_records(&cluster, FLOW_TIMEOUT, "after the clients' start")?;
     consumer.gets_new_records(&cluster, FLOW_TIMEOUT, "from producer to consumer")?;
     let controller = cluster.controller()?;
@@ -209,7 +212,8 @@ fn failovers_end_with_a_twentieth_of_a_core() -> Result<()> {
             std::fs::write(limit.0.join("cgroup.procs"), broker.process_id()?.to_string())?;
         }
         let kcat = cluster.kcat(&cluster.bootstrap())?;
-        let (producer, consumer) = (start_producer(&cluster)?, Consumer::start(&cluster)?);
+        let producer = start_producer(&cluster)?;
+        let consumer = Consumer::start(&cluster)?;
         consumer.gets_new_records(&cluster, FLOW_TIMEOUT, "after the clients' start")?;
         let killed = (cluster.controller()? + after_controller) % 3;
         cluster.brokers[killed].kill()?;

@@ -5,7 +5,8 @@ use lockgate_tools::java_calls::{compare, exempt_methods, reasons, uncalled_meth
 
 #[test]
 fn every_method_has_a_scenario_or_a_reason() -> Result<()> {
-    let (uncalled, exempt) = (uncalled_methods()?, exempt_methods()?);
+    let uncalled = uncalled_methods()?;
+    let exempt = exempt_methods()?;
     let missing: Vec<_> = uncalled.difference(&exempt).collect();
     ensure!(missing.is_empty(), "neither called nor listed in uncalled.txt: {missing:#?}");
     let unused: Vec<_> = exempt.difference(&uncalled).collect();

@@ -59,7 +59,8 @@ fn names(folder: &Path) -> Result<BTreeSet<String>> {
 #[test]
 fn release_has_files_for_registry_with_correct_checksums() -> Result<()> {
     let folder = release(&[])?;
-    let (release, registry) = (folder.path().join("dist/release"), folder.path().join("dist/registry"));
+    let release = folder.path().join("dist/release");
+    let registry = folder.path().join("dist/registry");
     let manifest = format!("terraform-provider-lockgate_{VERSION}_manifest.json");
     let wanted = BTreeSet::from([zip_name(), manifest.clone(), sums_name()]);
     ensure!(names(&release)? == wanted, "{:?} instead of {wanted:?}", names(&release)?);
@@ -104,7 +105,8 @@ fn check_download(dist: &Path) -> Result<()> {
         &[("DIST", dist.to_str().context("path is not UTF-8")?), ("GPG_KEY", "")],
     )?;
     let download = dist.join("download");
-    let (sums, program) = (format!("lockgate_{VERSION}_SHA256SUMS"), format!("lockgate_{VERSION}_{}", platform()));
+    let sums = format!("lockgate_{VERSION}_SHA256SUMS");
+    let program = format!("lockgate_{VERSION}_{}", platform());
     let mut wanted = names(&dist.join("packages"))?;
     ensure!(wanted.len() == 2, "{wanted:?} instead of a deb and an rpm");
     wanted.insert(program.clone());

@@ -47,7 +47,8 @@ fn fleet(cluster: &LabCluster, hosts: &[&str], more: &str) -> Result<FleetFile> 
 
 #[test]
 fn check_config_reports_whether_bucket_can_be_used() -> Result<()> {
-    let (store, folder) = (Bucket::start()?, tempfile::tempdir()?);
+    let store = Bucket::start()?;
+    let folder = tempfile::tempdir()?;
     let config = folder.path().join("lockgate.toml");
     let check = |bucket: &str| -> Result<(Option<i32>, String)> {
         let url = format!("s3://{bucket}/events?endpoint=http://{}", store.address());
@@ -86,7 +87,9 @@ fn plan_reports_problems_of_all_hosts() -> Result<()> {
         println!("SKIPPED: this machine runs systemd, so a broker could be installed");
         return Ok(());
     }
-    let (sshd, folder, [port, peer_port, http_port, closed]) = (Sshd::start()?, tempfile::tempdir()?, free_ports());
+    let sshd = Sshd::start()?;
+    let folder = tempfile::tempdir()?;
+    let [port, peer_port, http_port, closed] = free_ports();
     let text = format!(
         "port = {port}\npeer_port = {peer_port}\nhttp_port = {http_port}\n[ssh]\nprivate_key_file = {}\nknown_hosts_file = {}\n\
          [hosts]\nhere = {{ address = {:?}, advertised = \"10.0.0.1\" }}\n\
@@ -125,7 +128,8 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     let first = fleet(&cluster, &LabCluster::BROKERS, "")?.with_program(earlier);
     let run = first.run(&["apply", "--yes"])?;
     ensure!(cluster.done(&["topic", "list"])?.contains("PARTITIONS"), "the cluster does not serve");
-    let (creation, creation_steps) = (run.duration - run.uploading(), run.text());
+    let creation = run.duration - run.uploading();
+    let creation_steps = run.text();
     ensure!(run.hosts("installing") == LabCluster::BROKERS, "{}", run.text());
 
     let starts = cluster.starts()?;
@@ -211,7 +215,8 @@ fn filter(machine: &Machine, hook: &str, rule: &str) -> Result<()> {
 
 /// b4 has no broker yet, and gets none while a connection between it and the others fails.
 fn refuses_host_that_is_cut_off(cluster: &LabCluster) -> Result<()> {
-    let (b1, b4) = (cluster.lab.machine("b1"), cluster.lab.machine("b4"));
+    let b1 = cluster.lab.machine("b1");
+    let b4 = cluster.lab.machine("b4");
     let file = fleet(cluster, &["b1", "b2", "b4"], "ready_seconds = 1\nconfig = { limits = { connections = 5000 } }")?;
     let cases = [
         (
@@ -385,8 +390,10 @@ fn refuses_brokers_that_cannot_be_used(folder: &Path, text: &str, machine: &Mach
     );
 
     // Too long for DNS, so no server is asked.
-    let (alias, address) = ("a".repeat(64), machine.address.to_string());
-    let (config, ssh) = (folder.join("ssh_config"), folder.join("ssh"));
+    let alias = "a".repeat(64);
+    let address = machine.address.to_string();
+    let config = folder.join("ssh_config");
+    let ssh = folder.join("ssh");
     std::fs::write(&config, format!("Host {alias}\nHostName {address}\n"))?;
     std::fs::write(&ssh, format!("#!/bin/sh\nexec /usr/bin/ssh -F {} \"$@\"\n", config.display()))?;
     std::fs::set_permissions(&ssh, Permissions::from_mode(0o755))?;
@@ -401,7 +408,8 @@ fn refuses_brokers_that_cannot_be_used(folder: &Path, text: &str, machine: &Mach
 #[ignore = "a minute: make lab"]
 fn fleet_creates_cluster_on_ipv6_and_a_permitted_low_port() -> Result<()> {
     let Some(lab) = Lab::boot(&["b1", "b2"])? else { return Ok(()) };
-    let (store, folder) = (lab.store()?, tempfile::tempdir()?);
+    let store = lab.store()?;
+    let folder = tempfile::tempdir()?;
     let url = format!("s3://{BUCKET}/kafka?endpoint=http://{}", store.address());
     FleetFile::write(folder.path(), &lab, Some(&url), &["b1", "b2"], "port = 443")?;
     let mut text = std::fs::read_to_string(folder.path().join("fleet.toml"))?;

@@ -27,7 +27,8 @@ fn files() -> PathBuf {
 fn each_alert_fires_only_for_its_condition() -> Result<()> {
     let cases = workspace().join("tests/monitoring/alerts.yml");
     stdout_of(Command::new("promtool").args(["test", "rules"]).arg(&cases))?;
-    let (rules, cases) = (fs::read_to_string(files().join("lockgate.rules.yml"))?, fs::read_to_string(cases)?);
+    let rules = fs::read_to_string(files().join("lockgate.rules.yml"))?;
+    let cases = fs::read_to_string(cases)?;
     let explained = fs::read_to_string(workspace().join("docs/alerts.md"))?;
     for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         ensure!(cases.contains(&format!("alertname: {alert}\n")), "{alert} has no case that fires");
@@ -97,8 +98,10 @@ struct Prometheus {
 
 impl Prometheus {
     fn start<'a>(brokers: impl Iterator<Item = &'a Broker>) -> Result<Self> {
-        let ([port, host_port], folder) = (free_ports(), tempfile::tempdir()?);
-        let (address, host) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{host_port}"));
+        let [port, host_port] = free_ports();
+        let folder = tempfile::tempdir()?;
+        let address = format!("127.0.0.1:{port}");
+        let host = format!("127.0.0.1:{host_port}");
         let rules = files().join("lockgate.rules.yml");
         let mut config = format!(
             "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: [{}]\nscrape_configs:\n  \
@@ -183,8 +186,8 @@ fn load(servers: &str, through: &Broker) -> Result<()> {
 #[test]
 fn metrics_in_dashboards_and_docs_exist() -> Result<()> {
     let tables = vec!["[schema_registry]\nenabled = true\nbind = \"127.0.0.1:0\"".to_owned()];
-    let (cluster, alone) =
-        (Cluster::start(2, &Options::default())?, Broker::start(&Options { tables, ..Options::default() })?);
+    let cluster = Cluster::start(2, &Options::default())?;
+    let alone = Broker::start(&Options { tables, ..Options::default() })?;
     shell(alone.data(), &format!("lockgate --cluster file://{} schema list", alone.data().display()))?;
     let prometheus = Prometheus::start(cluster.brokers.iter().chain([&alone]))?;
     for (servers, through) in [(cluster.bootstrap(), &cluster.brokers[0]), (alone.bootstrap(), &alone)] {
@@ -204,7 +207,8 @@ fn metrics_in_dashboards_and_docs_exist() -> Result<()> {
 
     // Scrapers that support Prometheus's own format get only that.
     for broker in [&cluster.brokers[0], &alone] {
-        let (url, text) = (format!("http://{}/metrics", broker.http_address()), tempfile::NamedTempFile::new()?);
+        let url = format!("http://{}/metrics", broker.http_address());
+        let text = tempfile::NamedTempFile::new()?;
         stdout_of(Command::new("curl").args(["-fsS", "-H", "Accept: text/plain", "-o"]).arg(text.path()).arg(url))?;
         stdout_of(Command::new("promtool").args(["check", "metrics"]).stdin(text.reopen()?))?;
     }

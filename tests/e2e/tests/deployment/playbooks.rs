@@ -83,7 +83,8 @@ fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
     let package = packages::deb(folder.path(), None)?;
     let vars = json!({"broker_package": package, "broker_metrics_token": "for Prometheus alone"});
     lab.inventory(&["alone"], &["watch"], &vars)?;
-    let (alone, watch) = (lab.machine("alone"), lab.machine("watch"));
+    let alone = lab.machine("alone");
+    let watch = lab.machine("watch");
 
     let wrong = lab.refused("site", &["-e", "broker_port=many"])?;
     ensure!(wrong.contains("broker_port") && changed_nothing(&wrong), "{wrong}");
@@ -147,7 +148,8 @@ fn playbooks_operate_independent_brokers() -> Result<()> {
     let Some(lab) = Lab::boot(&["one", "other"])? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let [old, new] = ["0.0.1", "0.0.2"].map(|version| packages::deb(&folder.path().join(version), Some(version)));
-    let (old, new) = (old?, new?);
+    let old = old?;
+    let new = new?;
     lab.inventory(&["one", "other"], &[], &json!({"broker_package": old}))?;
     lab.play("site", &[])?;
     lab.inventory(&["one", "other"], &[], &json!({"broker_package": new}))?;
@@ -185,7 +187,8 @@ fn playbooks_operate_independent_brokers() -> Result<()> {
 
 /// The machine `one` gets the package from a repository, `other` as a file.
 fn check_shows_upgrade(lab: &Lab, package: &Path) -> Result<()> {
-    let (one, other) = (lab.machine("one"), lab.machine("other"));
+    let one = lab.machine("one");
+    let other = lab.machine("other");
     one.send(package, "/var/cache/apt/archives/")?;
     use_local_repository(one)?;
     let state = || anyhow::Ok((started(one)?, installed_version(one)?, started(other)?, other.run("ls /var/cache")?));
@@ -212,7 +215,8 @@ impl Operator {
     /// Serves until the process ends.
     fn start() -> Result<Self> {
         let listener = TcpListener::bind((HOST, 0))?;
-        let (address, heard) = (listener.local_addr()?, Arc::new(Mutex::new(String::new())));
+        let address = listener.local_addr()?;
+        let heard = Arc::new(Mutex::new(String::new()));
         let hears = heard.clone();
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -285,7 +289,8 @@ impl MonitoredCluster {
 #[ignore = "a quarter of an hour: make lab"]
 fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
     let Some(monitored) = MonitoredCluster::boot()? else { return Ok(()) };
-    let (cluster, lab) = (&monitored.cluster, &monitored.cluster.lab);
+    let cluster = &monitored.cluster;
+    let lab = &monitored.cluster.lab;
     let first = monitored.inventory(&LabCluster::BROKERS, Some("0.0.1"))?;
     manual::install(lab, &first)?;
     let again = lab.play("site", &[])?;
@@ -349,7 +354,8 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
     monitored.watches(3)?;
     lab.play("status", &[])?;
 
-    let (before, older) = (started(b4)?, json!({"broker_package": first["broker_package"]}));
+    let before = started(b4)?;
+    let older = json!({"broker_package": first["broker_package"]});
     lab.play("upgrade", &["--limit", "b4", "-e", &older.to_string()])?;
     ensure!(installed_version(b4)? == "0.0.1" && started(b4)? != before, "the broker was not downgraded");
 
@@ -358,7 +364,8 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
 
 /// A rolling playbook that failed continues at the failed broker when it runs again.
 fn rollout_stops_at_failed_broker(cluster: &LabCluster, playbook: &str) -> Result<()> {
-    let (lab, config) = (&cluster.lab, "/etc/lockgate/lockgate.toml");
+    let lab = &cluster.lab;
+    let config = "/etc/lockgate/lockgate.toml";
     let before = cluster.starts()?;
     // The brokers that are not the controller are sorted by name, so one is complete before the next one fails.
     let status: Value = serde_json::from_str(&cluster.done(&["--json", "cluster", "status"])?)?;
@@ -397,7 +404,8 @@ fn secrets_are_replaced(cluster: &LabCluster) -> Result<()> {
     };
     only("begin")?;
     let flow = cluster.flow()?;
-    let (stop, connections) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let stop = AtomicBool::new(false);
+    let connections = AtomicUsize::new(0);
     thread::scope(|scope| {
         let client = scope.spawn(|| -> Result<()> {
             while !stop.load(Ordering::Relaxed) {
@@ -439,10 +447,12 @@ fn image_steps_work_on_running_machine() -> Result<()> {
     let checksum = checksum.split(' ').next().context("no checksum")?;
     let path = format!("{}:{}", installed("ansible/bin")?.display(), std::env::var("PATH")?);
     for (name, more) in [("image", ""), ("watch", "-var monitoring=true -var grafana=false")] {
-        let (machine, templates) = (lab.machine(name), folder.path().join(name));
+        let machine = lab.machine(name);
+        let templates = folder.path().join(name);
         let settings =
             format!("-var package={package} -var package_sha256={checksum} -var machine={} {more}", machine.address);
-        let (key, templates) = (machine.key().display(), templates.display());
+        let key = machine.key().display();
+        let templates = templates.display();
         let packer = format!(
             "ssh-add -q {key}; packer/validate {templates} {settings}; packer build -color=false -only=null.lockgate {settings} {templates}"
         );

@@ -29,7 +29,8 @@ pub(crate) struct MirrorFixture {
 
 impl MirrorFixture {
     pub(crate) fn start() -> Result<Self> {
-        let (kafka, lockgate) = (Kafka::shared()?, Broker::start(&Options::default())?);
+        let kafka = Kafka::shared()?;
+        let lockgate = Broker::start(&Options::default())?;
         let at_kafka = Operator::plain(kafka.plaintext_address())?;
         let at_lockgate = Operator::of(&lockgate)?;
         let from = Kcat::plain(kafka.plaintext_address());

@@ -101,7 +101,8 @@ fn migration_keeps_all_records_and_group_offsets() -> Result<()> {
     // Consumers with lag miss no record, and only repeat records after the translated offset.
     let resumed = contents(&fixture.to.read_as(BEHIND, TOPIC)?);
     for (partition, all) in &all {
-        let (place, middle) = (translated.get(partition).copied().unwrap_or(0), middle[partition]);
+        let place = translated.get(partition).copied().unwrap_or(0);
+        let middle = middle[partition];
         let done = source.iter().filter(|record| record.partition == *partition && record.offset < middle).count();
         ensure!((0..=done as i64).contains(&place), "{place} in {partition}, where {done} records had been read");
         ensure!(resumed[partition] == all[place as usize..], "the group does not resume at {place} in {partition}");

@@ -8,7 +8,8 @@ use lockgate_harness::operator::Operator;
 
 /// Both sides have the same records, with partition, offset, timestamp, key, value and headers. Returns them.
 pub(super) fn same_records(source: &Kcat, target: &Kcat, topic: &str) -> Result<Vec<KcatRecord>> {
-    let (expected, found) = (source.read(topic)?, target.read(topic)?);
+    let expected = source.read(topic)?;
+    let found = target.read(topic)?;
     let different = expected.iter().zip(&found).find(|(expected, found)| expected != found);
     ensure!(different.is_none(), "{topic} differs between source and mirror: {different:#?}");
     ensure!(expected.len() == found.len(), "{topic} has {} records instead of {}", found.len(), expected.len());

@@ -38,7 +38,8 @@ fn ends(status: &MirrorStatus, topic: &str) -> Vec<Option<i64>> {
 #[test]
 fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()> {
     let broker = Broker::start(&plaintext())?;
-    let (operator, kcat) = (Operator::plain(broker.plaintext_address())?, Kcat::plain(broker.plaintext_address()));
+    let operator = Operator::plain(broker.plaintext_address())?;
+    let kcat = Kcat::plain(broker.plaintext_address());
     operator.topic("orders", 1, &[])?;
     operator.topic("orders-by-key", 1, &[("cleanup.policy", "compact"), ("delete.retention.ms", "0")])?;
     kcat.produce("orders", 0, "none", "a:1\nb:2\n")?;
@@ -54,7 +55,8 @@ fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()
             ..<_>::default()
         }),
     };
-    let (topics, topic_prefix) = (vec!["orders*".to_owned()], "copy-".to_owned());
+    let topics = vec!["orders*".to_owned()];
+    let topic_prefix = "copy-".to_owned();
     let spec = MirrorSpec { source, topics, topic_prefix, deletion_protection: true, ..MirrorSpec::default() };
     let secrets = |password: &str| MirrorSecrets { password: Some(password.into()), client_key: None };
 
@@ -136,7 +138,8 @@ fn promotion_and_failover_outlive_the_controller() -> Result<()> {
 fn promote_and_fail_over(source: &mut Broker, cluster: &mut Cluster) -> Result<()> {
     const PARTITIONS: i32 = 4;
     let address = source.plaintext_address();
-    let (from, at_source) = (Kcat::plain(address), Operator::plain(address)?);
+    let from = Kcat::plain(address);
+    let at_source = Operator::plain(address)?;
     for topic in ["orders", "payments"] {
         at_source.topic(topic, PARTITIONS, &[])?;
         (0..PARTITIONS).try_for_each(|partition| from.produce(topic, partition, "none", "a:1\nb:2\n"))?;

@@ -62,7 +62,8 @@ struct Drill {
 
 #[test]
 fn drill_fails_over_goes_back_and_undoes_mistakes() -> Result<()> {
-    let (page, folder) = (Guide::read("docs/disaster-recovery.md")?, tempfile::tempdir()?);
+    let page = Guide::read("docs/disaster-recovery.md")?;
+    let folder = tempfile::tempdir()?;
     std::fs::write(folder.path().join("mirror.password"), "correct horse battery staple")?;
     let mut drill = Drill { primary: Region::start(2)?, standby: Region::start(1)?, page, folder };
     let result = drill.set_up().and_then(|()| drill.fail_over()).and_then(|()| drill.go_back());
@@ -80,13 +81,15 @@ impl Drill {
 
     fn shell(&self, commands: &str) -> Result<String> {
         let [primary, standby] = [&self.primary, &self.standby].map(|region| region.cluster.bucket());
-        let (primary, standby) = (primary.display(), standby.display());
+        let primary = primary.display();
+        let standby = standby.display();
         let time = std::fs::read_to_string(self.folder.path().join("time")).unwrap_or_default();
         shell(self.folder.path(), &format!("PRIMARY=file://{primary} STANDBY=file://{standby} TIME={time}\n{commands}"))
     }
 
     fn set_up(&self) -> Result<()> {
-        let (primary, standby) = (&self.primary, &self.standby);
+        let primary = &self.primary;
+        let standby = &self.standby;
         for topic in [ORDERS, PAYMENTS] {
             primary.operator.topic(topic, 2, &[])?;
             primary.write(topic, "one")?;
@@ -131,8 +134,10 @@ impl Drill {
         self.primary.cluster.brokers.iter_mut().try_for_each(Broker::launch)?;
         self.primary.cluster.brokers.iter_mut().try_for_each(Broker::wait_ready)?;
         self.primary.cluster.settled()?;
-        let (primary, standby) = (&self.primary, &self.standby);
-        let (old_topics, standby_topics) = (primary.topics()?, standby.topics()?);
+        let primary = &self.primary;
+        let standby = &self.standby;
+        let old_topics = primary.topics()?;
+        let standby_topics = standby.topics()?;
 
         let plan = self.run("### Check the primary", 0)?;
         ensure!(plan.contains("payments-back") && !plan.contains("orders-back"), "{plan}");
@@ -165,7 +170,8 @@ impl Drill {
     }
 
     fn undo_mistakes(&self) -> Result<()> {
-        let (primary, standby) = (&self.primary, &self.standby);
+        let primary = &self.primary;
+        let standby = &self.standby;
         let good = primary.kcat.read(ORDERS)?;
         self.shell("date -u +%FT%T.%3NZ >time")?;
         let time = now_ms();

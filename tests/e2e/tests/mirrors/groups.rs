@@ -20,7 +20,8 @@ const GROUPS: usize = 24;
 #[ignore = "kills the controller, and waits for rounds of the mirror: make test-mirrors"]
 fn groups_follow_their_source_until_they_commit_here_also_after_a_failover() -> Result<()> {
     let options = Options { plaintext: true, ..Options::default() };
-    let (source, mut cluster) = (Broker::start(&options)?, Cluster::start(3, &options)?);
+    let source = Broker::start(&options)?;
+    let mut cluster = Cluster::start(3, &options)?;
     cluster.settled()?;
     copy_offsets(&source, &mut cluster).with_context(|| cluster.log_tails())
 }
@@ -28,7 +29,8 @@ fn groups_follow_their_source_until_they_commit_here_also_after_a_failover() -> 
 #[test]
 fn offsets_of_a_streams_group_are_copied() -> Result<()> {
     let options = Options { plaintext: true, ..Options::default() };
-    let (source, target) = (Broker::start(&options)?, Broker::start(&options)?);
+    let source = Broker::start(&options)?;
+    let target = Broker::start(&options)?;
     let address = source.plaintext_address();
     Operator::plain(address)?.topic(TOPIC, 1, &[])?;
     Kcat::plain(address).produce(TOPIC, 0, "none", "a:1\nb:2\n")?;

@@ -73,7 +73,9 @@ fn sasl(mechanism: &str) -> MirrorSasl {
 
 #[test]
 fn mirrors_log_in_with_a_certificate_and_with_tokens_that_expire() -> Result<()> {
-    let (authority, (issuer, issuer_ca), [port]) = (Authority::new()?, Issuer::start_with_tls()?, free_ports());
+    let authority = Authority::new()?;
+    let (issuer, issuer_ca) = Issuer::start_with_tls()?;
+    let [port] = free_ports();
     let issuer_ca_file = authority.folder().join("issuer.pem");
     std::fs::write(&issuer_ca_file, &issuer_ca)?;
     issuer.set_lifetime(10);
@@ -108,7 +110,8 @@ fn mirrors_log_in_with_a_certificate_and_with_tokens_that_expire() -> Result<()>
     target.add("certificate", source(port, &tls, None), secrets)?;
 
     target.gets(broker.plaintext_address(), 0)?;
-    let (issued, expiry) = (issuer.tokens_issued(), lockgate_harness::issuer::now() + 10);
+    let issued = issuer.tokens_issued();
+    let expiry = lockgate_harness::issuer::now() + 10;
     until(TIMEOUT, "the first tokens have expired", || (lockgate_harness::issuer::now() > expiry).then_some(()))?;
     target.gets(broker.plaintext_address(), 1)?;
     ensure!(issuer.tokens_issued() > issued, "the mirror reads with an expired token");
@@ -136,7 +139,8 @@ fn mirrors_log_in_at_kafka_with_tls_and_passwords() -> Result<()> {
     let mut kafka = Kafka::start_quickly(&KafkaOptions { properties, tls: Some(store), ..KafkaOptions::default() })?;
     prepare(kafka.plaintext_address())?;
 
-    let (mut target, identity) = (Target::start()?, authority.client(USER)?);
+    let mut target = Target::start()?;
+    let identity = authority.client(USER)?;
     let tls = MirrorTls { ca_certificate: Some(made.cert.pem()), client_certificate: Some(identity.certificate.pem()) };
     let client_key = Some(identity.key.serialize_pem().as_str().into());
     let secrets = MirrorSecrets { password: Some(PASSWORD.into()), client_key };

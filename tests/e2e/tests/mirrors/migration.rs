@@ -54,15 +54,19 @@ fn folder(kafka: &Kafka, lockgate: &Broker) -> Result<tempfile::TempDir> {
 
 #[test]
 fn guide_moves_records_offsets_and_users_from_apache_kafka() -> Result<()> {
-    let (kafka, lockgate) = (Kafka::shared()?, Broker::start(&Options::default())?);
+    let kafka = Kafka::shared()?;
+    let lockgate = Broker::start(&Options::default())?;
     follow_guide(&kafka, &lockgate).with_context(|| lockgate.log_tail())
 }
 
 fn follow_guide(kafka: &Kafka, lockgate: &Broker) -> Result<()> {
-    let (guide, folder) = (Guide::read(GUIDE)?, folder(kafka, lockgate)?);
+    let guide = Guide::read(GUIDE)?;
+    let folder = folder(kafka, lockgate)?;
     let folder = folder.path();
-    let (at_kafka, at_lockgate) = (Operator::plain(kafka.plaintext_address())?, Operator::of(lockgate)?);
-    let (from, to) = (Kcat::plain(kafka.plaintext_address()), Kcat::configured(&folder.join("lockgate.properties")));
+    let at_kafka = Operator::plain(kafka.plaintext_address())?;
+    let at_lockgate = Operator::of(lockgate)?;
+    let from = Kcat::plain(kafka.plaintext_address());
+    let to = Kcat::configured(&folder.join("lockgate.properties"));
     at_kafka.user(SUPER_USER, PASSWORD)?;
     at_kafka.user(GROUP, PASSWORD)?;
     at_kafka.allow(GROUP, AclResourceType::Topic, TOPIC, &[AclOperation::Read, AclOperation::Write])?;

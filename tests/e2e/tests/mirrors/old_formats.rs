@@ -19,7 +19,8 @@ const TOPICS: [(&str, &str, &str); 3] =
 #[ignore = "starts Apache Kafka 2.8 and ZooKeeper: make test-mirrors"]
 fn mirror_copies_messages_of_old_formats() -> Result<()> {
     let kafka = OldestKafka::start()?;
-    let (source, from) = (Operator::plain(kafka.address())?, Kcat::plain(kafka.address()));
+    let source = Operator::plain(kafka.address())?;
+    let from = Kcat::plain(kafka.address());
     for (topic, format, timestamps) in TOPICS {
         source.topic(topic, 1, &[("message.format.version", format), ("message.timestamp.type", timestamps)])?;
         for codec in ["none", "gzip", "snappy", "lz4"] {
@@ -35,7 +36,8 @@ fn mirror_copies_messages_of_old_formats() -> Result<()> {
     let mirror = target.create_mirror("kafka", plain_spec(&[kafka.address()], &["*"]), MirrorSecrets::default())?;
     for (topic, ..) in TOPICS {
         mirror.reaches(topic, 0, 80)?;
-        let (expected, found) = (read(&from, topic)?, read(&Kcat::plain(broker.plaintext_address()), topic)?);
+        let expected = read(&from, topic)?;
+        let found = read(&Kcat::plain(broker.plaintext_address()), topic)?;
         // Format 0 has no timestamps. kcat shows 0 for that, and Kafka's value is -1.
         let expected = expected.replace(" 0 key-", " -1 key-");
         ensure!(found == expected && found.lines().count() == 80, "{topic} has\n{found}\ninstead of\n{expected}");

@@ -19,7 +19,8 @@ fn includes(text: &str, part: &str) -> Result<()> {
 #[test]
 fn commands_of_the_page_create_change_and_end_mirrors() -> Result<()> {
     let options = Options { plaintext: true, ..Options::default() };
-    let (source, target) = (Broker::start(&options)?, Broker::start(&options)?);
+    let source = Broker::start(&options)?;
+    let target = Broker::start(&options)?;
     let [source_kcat, target_kcat] = [&source, &target].map(|broker| Kcat::plain(broker.plaintext_address()));
     let operator = Operator::of(&source)?;
     operator.user("mirror", PASSWORD)?;

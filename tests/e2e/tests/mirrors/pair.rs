@@ -7,7 +7,8 @@ use lockgate_harness::guide::Prompt;
 /// `SRC` and `DST` are their URLs. `mirror FLAGS` creates the mirror `m`, and `caught_up` waits for it.
 pub(super) fn pair() -> Result<(Broker, Broker, Prompt)> {
     let options = Options { plaintext: true, top: vec!["maintenance_interval_ms = 200".into()], ..Options::default() };
-    let (source, target) = (Broker::start(&options)?, Broker::start(&options)?);
+    let source = Broker::start(&options)?;
+    let target = Broker::start(&options)?;
     let prompt = Prompt::new(format!(
         r#"SRC=file://{} DST=file://{}
         src() {{ lockgate --cluster $SRC "$@"; }}

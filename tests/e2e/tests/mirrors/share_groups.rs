@@ -20,14 +20,16 @@ fn plaintext() -> Options {
 
 #[test]
 fn workers_continue_at_the_copied_start_offset() -> Result<()> {
-    let (source, target) = (Broker::start(&plaintext())?, Broker::start(&plaintext())?);
+    let source = Broker::start(&plaintext())?;
+    let target = Broker::start(&plaintext())?;
     move_workers(&source, &target, 1).with_context(|| target.log_text())
 }
 
 #[test]
 #[ignore = "starts four brokers: make test-mirrors"]
 fn start_offsets_reach_the_coordinators_on_all_brokers() -> Result<()> {
-    let (source, cluster) = (Broker::start(&plaintext())?, Cluster::start(3, &plaintext())?);
+    let source = Broker::start(&plaintext())?;
+    let cluster = Cluster::start(3, &plaintext())?;
     cluster.settled()?;
     move_workers(&source, &cluster.brokers[0], 12).with_context(|| cluster.log_tails())
 }
@@ -40,7 +42,8 @@ fn run(broker: &Broker, arguments: &str) -> Result<String> {
 
 /// Mirrors the group `workers`, which consumes, and some idle groups.
 fn move_workers(source: &Broker, target: &Broker, idle_groups: usize) -> Result<()> {
-    let (address, operator) = (source.plaintext_address(), Operator::plain(target.plaintext_address())?);
+    let address = source.plaintext_address();
+    let operator = Operator::plain(target.plaintext_address())?;
     Operator::plain(address)?.topic(TOPIC, 1, &[])?;
     Kcat::plain(address).produce(TOPIC, 0, "none", "a:1\nb:2\nc:3\nd:4\ne:5\n")?;
     let work = |broker, flags: &str| run(broker, &format!("consume {TOPIC} -g workers --share -f %k {flags}"));

@@ -76,7 +76,8 @@ struct Pair {
 
 impl Pair {
     fn new(kafka: SocketAddr, lockgate: SocketAddr) -> Result<Self> {
-        let (source, target) = (Operator::plain(kafka)?, Operator::plain(lockgate)?);
+        let source = Operator::plain(kafka)?;
+        let target = Operator::plain(lockgate)?;
         Ok(Self { kafka, lockgate, source, target, from: Kcat::plain(kafka), to: Kcat::plain(lockgate) })
     }
 
@@ -96,7 +97,8 @@ impl Pair {
     }
 
     fn follows_changes(&self) -> Result<()> {
-        let (source, mirror) = (&self.source, self.target.mirror("kafka"));
+        let source = &self.source;
+        let mirror = self.target.mirror("kafka");
         source.topic(LATE, 1, &[])?;
         self.from.produce(LATE, 0, "none", "a:1\n")?;
         let more = [NewPartitions { topic: TOPIC.to_owned(), total: 3 }];
@@ -145,7 +147,8 @@ impl Pair {
         mirror.until("the mirror has ended", |status| status.state.is_final())?;
 
         same_records(&self.from, &self.to, TOPIC)?;
-        let (expected, found) = (committed(&self.source, GROUP)?, committed(&self.target, GROUP)?);
+        let expected = committed(&self.source, GROUP)?;
+        let found = committed(&self.target, GROUP)?;
         ensure!(!expected.is_empty() && expected == found, "the group has the offsets {found:?}, not {expected:?}");
         Transaction::open(self.lockgate, "mirrored-open", TOPIC, 1)?.end(true)?;
         let read = self.to.read_as(GROUP, TOPIC)?;

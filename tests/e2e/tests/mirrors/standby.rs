@@ -34,7 +34,8 @@ fn standby_follows_users_acls_and_quotas_but_changes_none_of_its_own() -> Result
     prompt.until("as alice first consume orders -b -e", "one")?;
     prompt.prints("as bob own consume orders -b -e", "one")?;
     prompt.prints("dst quota list", "1000")?;
-    let (users, acls) = (prompt.run("dst user list")?, prompt.run("dst acl list")?);
+    let users = prompt.run("dst user list")?;
+    let acls = prompt.run("dst acl list")?;
     ensure!(!users.contains("ANONYMOUS") && !acls.contains("Alter"), "{users}{acls}");
     ensure!(source.log_text().contains("ReadCredentials"), "{}", source.log_tail());
 

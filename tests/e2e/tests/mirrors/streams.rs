@@ -172,7 +172,8 @@ impl Migration {
     }
 
     fn compare(&self) -> Result<()> {
-        let (source, target) = (&self.source, &self.target);
+        let source = &self.source;
+        let target = &self.target;
         let input = same_records(&source.kcat, &target.kcat, INPUT)?.len();
         let output = same_records(&source.kcat, &target.kcat, PLAIN)?.len();
         ensure!(output < input, "not exercised: the application has no work left");
@@ -182,7 +183,8 @@ impl Migration {
         println!("{input} records of input, {output} of output and {aborted} aborted ones");
 
         for topic in [INPUT, PLAIN, COMPACTED, CHANGELOG, REPARTITION] {
-            let (expected, found) = (source.kcat.read(topic)?, target.kcat.read(topic)?);
+            let expected = source.kcat.read(topic)?;
+            let found = target.kcat.read(topic)?;
             let common = same_at_common_offsets(&expected, &found)?;
             println!("{topic}: both sides hold {common} offsets");
             if topic == REPARTITION {
@@ -193,7 +195,8 @@ impl Migration {
             let ends = |side| offsets(side, topic, OffsetSpec::Latest);
             ensure!(ends(source)? == ends(target)?, "{topic} ends at {:?}, not at {:?}", ends(target), ends(source));
         }
-        let (expected, found) = (committed(&source.operator, GROUP)?, committed(&target.operator, GROUP)?);
+        let expected = committed(&source.operator, GROUP)?;
+        let found = committed(&target.operator, GROUP)?;
         ensure!(!expected.is_empty() && expected == found, "the group has the offsets {found:?}, not {expected:?}");
         Ok(())
     }

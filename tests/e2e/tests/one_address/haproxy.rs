@@ -25,7 +25,8 @@ pub(super) fn has_own_hosts(test: &str) -> Result<bool> {
     if hosts.contains(DOMAIN) {
         return Ok(true);
     }
-    let (file, names) = (tempfile::NamedTempFile::new()?, (0..10).map(|id| format!(" b{id}.{DOMAIN}")));
+    let file = tempfile::NamedTempFile::new()?;
+    let names = (0..10).map(|id| format!(" b{id}.{DOMAIN}"));
     std::fs::write(&file, format!("{hosts}\n127.0.0.1 {DOMAIN}{}\n", names.collect::<String>()))?;
     let mut command = Command::new("unshare");
     command.args(["--mount", "sh", "-c", r#"mount --bind "$0" /etc/hosts && exec "$@""#]).arg(file.path());
@@ -40,7 +41,9 @@ fn clients_use_transactions_while_brokers_are_killed_added_and_removed() -> Resu
     if !has_own_hosts("one_address::haproxy::clients_use_transactions_while_brokers_are_killed_added_and_removed")? {
         return Ok(());
     }
-    let ([front], ports, folder) = (free_ports(), free_ports::<4>(), tempfile::tempdir()?);
+    let [front] = free_ports();
+    let ports = free_ports::<4>();
+    let folder = tempfile::tempdir()?;
     let options =
         |index: usize| Options { tables: vec![listener("one", ports[index], front, true)], ..Options::default() };
     let mut cluster = Cluster::of_folder(3, options)?;
@@ -57,7 +60,8 @@ fn clients_use_transactions_while_brokers_are_killed_added_and_removed() -> Resu
     )?;
     let _haproxy = Process(Command::new("haproxy").args(["-db", "-q", "-f"]).arg(folder.path().join("cfg")).spawn()?);
 
-    let (operator, first) = (Operator::of(&cluster.brokers[0])?, &cluster.brokers[0]);
+    let operator = Operator::of(&cluster.brokers[0])?;
+    let first = &cluster.brokers[0];
     for topic in [
         "librdkafka-spread",
         "kafkajs-spread",
@@ -67,7 +71,9 @@ fn clients_use_transactions_while_brokers_are_killed_added_and_removed() -> Resu
     ] {
         operator.topic(topic, 6, &[])?;
     }
-    let (bootstrap, login, java) = (format!("{DOMAIN}:{front}"), admin_login(first)?, folder.path().join("java"));
+    let bootstrap = format!("{DOMAIN}:{front}");
+    let login = admin_login(first)?;
+    let java = folder.path().join("java");
     let streams = Streams { bootstrap: bootstrap.clone(), login: Some((first.ca_path(), login.clone())) };
     let _counting = streams.start(&["Counting", "run", &folder.path().join("state").display().to_string()], &java)?;
     let mut feeding = streams.start(&["Counting", "feed", "20000"], &java)?;
@@ -120,7 +126,8 @@ fn forwarding_a_byte_costs_at_most_half_as_much_as_serving_it() -> Result<()> {
         |index: usize| Options { tables: vec![listener("one", ports[index], 9095, true)], ..Options::default() };
     let cluster = Cluster::of_folder(2, options)?;
     cluster.settled()?;
-    let (near, other) = (&cluster.brokers[0], id_of(&cluster, 1)?);
+    let near = &cluster.brokers[0];
+    let other = id_of(&cluster, 1)?;
     Operator::of(near)?.topic("orders", 8, &[])?;
     let leaders = ClusterMetadata::of(&mut cluster.connect(0)?)?.leaders;
     let partition =
@@ -133,7 +140,8 @@ fn forwarding_a_byte_costs_at_most_half_as_much_as_serving_it() -> Result<()> {
     for _ in 0..FETCHES {
         ensure!(fetch(&mut connection, "orders", partition, 0, 0)?.records.len() > 1_000_000);
     }
-    let (after, gib) = (cpu()?, forwarded_bytes(near, "one")? / f64::from(1 << 30));
+    let after = cpu()?;
+    let gib = forwarded_bytes(near, "one")? / f64::from(1 << 30);
     let [forwarding, serving] = [0, 1].map(|index| (after[index] - before[index]) / gib);
     println!("{gib:.1} GiB: {forwarding:.2} CPU s/GiB to forward, {serving:.2} to serve from memory");
     ensure!(forwarding <= serving / 2.0);

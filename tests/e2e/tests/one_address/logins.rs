@@ -25,11 +25,13 @@ fn kcat_reaches_all_brokers_with_kerberos_and_with_a_certificate() -> Result<()>
     if !has_own_hosts("one_address::logins::kcat_reaches_all_brokers_with_kerberos_and_with_a_certificate")? {
         return Ok(());
     }
-    let (kdc, mut prompt) = (Kdc::start()?, Prompt::new(String::new())?);
+    let kdc = Kdc::start()?;
+    let mut prompt = Prompt::new(String::new())?;
     kdc.add_principal("alice")?;
     kdc.login("alice")?;
     prompt.run(PKI)?;
-    let (folder, mut keytab) = (prompt.folder.path().to_owned(), vec![5, 2]);
+    let folder = prompt.folder.path().to_owned();
+    let mut keytab = vec![5, 2];
     for host in ["", "b0.", "b1.", "b2."] {
         keytab.extend(&fs::read(kdc.add_principal(&format!("kafka/{host}{DOMAIN}"))?)?[2..]);
     }
@@ -40,7 +42,8 @@ fn kcat_reaches_all_brokers_with_kerberos_and_with_a_certificate() -> Result<()>
     let cluster = Cluster::of_folder(2, |index| {
         let [tickets, certificates] = [(0, "tickets"), (1, "certificates")]
             .map(|(at, name)| listener(name, ports[index][at], ports[0][at], false));
-        let (ca, keytab) = (folder.join("ca.pem"), folder.join("keytab"));
+        let ca = folder.join("ca.pem");
+        let keytab = folder.join("keytab");
         let tables = vec![
             format!("{tickets}\nmechanisms = ['GSSAPI']"),
             format!("{certificates}\nprotocol = 'SSL'\nclient_certificates = 'required'\nclient_ca_file = {ca:?}"),
@@ -49,8 +52,10 @@ fn kcat_reaches_all_brokers_with_kerberos_and_with_a_certificate() -> Result<()>
         Options { tables, ..Options::default() }
     })?;
     cluster.settled()?;
-    let (near, operator) = (&cluster.brokers[0], Operator::of(&cluster.brokers[0])?);
-    let ([tickets, certificates], ca) = (ports[0].map(|port| format!("{DOMAIN}:{port}")), near.ca_path());
+    let near = &cluster.brokers[0];
+    let operator = Operator::of(&cluster.brokers[0])?;
+    let [tickets, certificates] = ports[0].map(|port| format!("{DOMAIN}:{port}"));
+    let ca = near.ca_path();
     let with_certificate = format!(
         "bootstrap.servers={certificates}\nssl.ca.location={}\nsecurity.protocol=SSL\n\
          ssl.certificate.location=bob.pem\nssl.key.location=bob.key",

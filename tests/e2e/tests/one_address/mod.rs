@@ -63,10 +63,15 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
         ..Options::default()
     })?;
     cluster.settled()?;
-    let ([open, proxied], near, far) = (ports[0], &cluster.brokers[0], &cluster.brokers[1]);
-    let (own, other) = (id_of(&cluster, 0)?, id_of(&cluster, 1)?);
-    let (name, admin) = (format!("b{other}.{DOMAIN}"), admin_login(near)?);
-    let (operator, app) = (Operator::of(near)?, Login { user: "app".to_owned(), password: "correct horse".to_owned() });
+    let [open, proxied] = ports[0];
+    let near = &cluster.brokers[0];
+    let far = &cluster.brokers[1];
+    let own = id_of(&cluster, 0)?;
+    let other = id_of(&cluster, 1)?;
+    let name = format!("b{other}.{DOMAIN}");
+    let admin = admin_login(near)?;
+    let operator = Operator::of(near)?;
+    let app = Login { user: "app".to_owned(), password: "correct horse".to_owned() };
     operator.topic("orders", 8, &[])?;
     operator.user(&app.user, &app.password)?;
     let prompt = Prompt::new(format!("export LOCKGATE_CLUSTER=file://{}", cluster.bucket().display()))?;

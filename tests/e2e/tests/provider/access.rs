@@ -77,7 +77,8 @@ fn url(broker: &Broker) -> String {
 
 /// Explicit servers, with additional lines in and after `tls`.
 fn servers(broker: &Broker, tls: &str, more: &str) -> String {
-    let (server, ca) = (broker.bootstrap(), broker.ca_path());
+    let server = broker.bootstrap();
+    let ca = broker.ca_path();
     format!("  bootstrap_servers = [{server:?}]\n  tls = {{\n    ca_file = {ca:?}\n{tls}  }}\n{more}")
 }
 
@@ -85,7 +86,8 @@ fn servers(broker: &Broker, tls: &str, more: &str) -> String {
 fn certificate() -> Result<BrokerAccess> {
     let authority = Authority::new()?;
     let client = authority.client("pipeline")?;
-    let (certificate_path, key_path) = (authority.folder().join("client.pem"), authority.folder().join("client.key"));
+    let certificate_path = authority.folder().join("client.pem");
+    let key_path = authority.folder().join("client.key");
     std::fs::write(&certificate_path, client.certificate.pem())?;
     std::fs::write(&key_path, client.key.serialize_pem())?;
 

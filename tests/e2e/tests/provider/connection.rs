@@ -192,7 +192,8 @@ fn connection_errors_are_reported_once() -> Result<()> {
     let mut authority = rcgen::CertificateParams::new(Vec::new())?;
     authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     std::fs::write(&stranger, authority.self_signed(&rcgen::KeyPair::generate()?)?.pem())?;
-    let (server, ca) = (broker.bootstrap(), broker.ca_path());
+    let server = broker.bootstrap();
+    let ca = broker.ca_path();
     let servers = |ca: &std::path::Path| {
         format!(
             "provider \"lockgate\" {{\n  bootstrap_servers = [{server:?}]\n  tls = {{\n    ca_file = {ca:?}\n  }}\n  sasl = \

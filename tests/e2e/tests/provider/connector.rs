@@ -53,7 +53,9 @@ fn example_is_valid() -> Result<()> {
 #[test]
 #[ignore = "make test-connect"]
 fn connector_is_validated_run_paused_and_imported_without_showing_secrets() -> Result<()> {
-    let (broker, ssh, [port]) = (Broker::start(&Options::default())?, Sshd::start()?, free_ports());
+    let broker = Broker::start(&Options::default())?;
+    let ssh = Sshd::start()?;
+    let [port] = free_ports();
     let prompt = Prompt::new(format!(
         "export LOCKGATE_CLUSTER=file://{}
         rest() {{ to=$1; shift; curl -sf --noproxy '*' -u terraform:open \"$@\" 'http://127.0.0.1:{port}/connectors/a%20file'$to; }}",
@@ -73,7 +75,8 @@ fn connector_is_validated_run_paused_and_imported_without_showing_secrets() -> R
         }}"#
     );
     let mut terraform = Terraform::new(&config)?;
-    let (file, trace) = (prompt.folder.path().join(SECRET), terraform.path().join("trace"));
+    let file = prompt.folder.path().join(SECRET);
+    let trace = terraform.path().join("trace");
     fs::write(&file, "one\ntwo\n")?;
     for (name, value) in
         [("LOCKGATE_CONNECT_PASSWORD", "open"), ("TF_LOG", "TRACE"), ("TF_LOG_PATH", &trace.to_string_lossy())]

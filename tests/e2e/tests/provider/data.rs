@@ -163,8 +163,8 @@ fn data_sources_return_existing_objects() -> Result<()> {
     let offset = json!({"topic": "orders", "partition": 0, "offset": 2, "end_offset": 3, "lag": 1});
     ensure!(group["state"] == "Empty" && group["members"] == json!([]), "{group}");
     ensure!(group["offsets"].as_array().is_some_and(|offsets| offsets.contains(&offset)), "{group}");
-    let (queue, start) =
-        (&outputs["queue"], json!({"topic": "orders", "partition": 0, "offset": 1, "end_offset": 3, "lag": 2}));
+    let queue = &outputs["queue"];
+    let start = json!({"topic": "orders", "partition": 0, "offset": 1, "end_offset": 3, "lag": 2});
     let unread = json!({"topic": "orders", "partition": 1, "offset": 0, "end_offset": 0, "lag": 0});
     ensure!(queue["group_type"] == "share" && queue["offsets"] == json!([start, unread]), "{queue}");
 

@@ -116,7 +116,8 @@ impl Fixture {
         self.operator.wait(self.operator.admin().schema_registry().register("orders-value", &schema))?;
         self.operator.user("billing", SECRET)?;
         self.operator.allow("billing", AclResourceType::Topic, "orders", &[AclOperation::Read])?;
-        let (address, tls) = (self.broker.address(), tls_config(&self.broker.ca_path())?);
+        let address = self.broker.address();
+        let tls = tls_config(&self.broker.ca_path())?;
         let mut connection = Connection::login(address, tls, &login_of(&self.broker, "admin")?)?;
         produce(&mut connection, "orders", 0, Batch::of(["first", "second"]).encode().freeze())?;
         commit(&mut connection, "billing", "orders", 1)
@@ -124,7 +125,8 @@ impl Fixture {
 
     /// Deletes all topics, subjects, ACLs, users and quotas that examples have made.
     fn clear(&self) -> Result<()> {
-        let (operator, admin) = (&self.operator, self.operator.admin());
+        let operator = &self.operator;
+        let admin = self.operator.admin();
         let topics = operator.wait(admin.list_topics())?;
         let registry = admin.schema_registry();
         // Schemas that refer to others are deleted first, so a second round deletes the rest.

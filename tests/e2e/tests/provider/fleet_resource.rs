@@ -126,7 +126,8 @@ fn mistakes_are_reported_before_any_connection() -> Result<()> {
 fn apply_reports_host_that_cannot_be_used_and_leaves_no_state() -> Result<()> {
     let sshd = Sshd::configured("ForceCommand echo this server runs no commands >&2; exit 3")?;
     let settings = |known_hosts: &Path| {
-        let (key, known_hosts) = (sshd.private_key_file(), known_hosts.display());
+        let key = sshd.private_key_file();
+        let known_hosts = known_hosts.display();
         format!("ssh = {{ private_key_file = {key:?}, known_hosts_file = \"{known_hosts}\" }}")
     };
     let address = format!("{:?}, advertised = \"kafka.example\"", sshd.address());

@@ -73,7 +73,8 @@ fn interrupted_apply_keeps_state_and_cluster_consistent() -> Result<()> {
     output.includes("Interrupt received.")?;
     ensure!(!output.text.contains("Plugin did not respond"), "the provider did not wait\n{}", output.text);
 
-    let (stored, present) = (stored(&terraform)?, fixture.present()?);
+    let stored = stored(&terraform)?;
+    let present = fixture.present()?;
     ensure!(stored == present, "only in one of state and cluster: {:?}", stored.symmetric_difference(&present));
     ensure!(
         (CREATED_COUNT..TOPICS).contains(&stored.len()),
@@ -98,7 +99,8 @@ fn crashed_provider_keeps_reported_resources_and_others_can_be_imported() -> Res
     ensure!(output.code == 1, "exit code {}\n{}", output.code, output.text);
     let reported = output.text.matches(CREATED).count();
 
-    let (stored, present) = (stored(&terraform)?, fixture.present()?);
+    let stored = stored(&terraform)?;
+    let present = fixture.present()?;
     ensure!((CREATED_COUNT..TOPICS).contains(&reported), "not interrupted midway: {reported} topics were created");
     ensure!(stored.len() == reported, "{reported} topics were reported, and {} are in the state", stored.len());
     ensure!(stored.is_subset(&present), "not in the cluster: {:?}", stored.difference(&present));

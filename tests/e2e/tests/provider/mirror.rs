@@ -62,7 +62,8 @@ fn mirror_resource_keeps_its_secret_and_never_resumes_after_a_failover() -> Resu
     fixture.applies(&config.replace("  groups =", "  deletion_protection = false\n  groups ="), CHANGED)?;
     ensure!(mirror.status()?.state == MirrorState::FailedOver, "an apply has resumed the mirror");
 
-    let (operator, name) = (&fixture.operator, "old-cluster".to_owned());
+    let operator = &fixture.operator;
+    let name = "old-cluster".to_owned();
     operator.wait(operator.admin().mirror_request(&MirrorRequest::Delete { name }))?;
     let output = fixture.apply()?;
     output

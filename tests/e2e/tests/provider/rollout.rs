@@ -56,7 +56,9 @@ fn example(file: &str) -> Result<String> {
 }
 
 fn folder(url: &str, jump_host: &Sshd) -> Result<Terraform> {
-    let (host, key, host_key) = (jump_host.address(), jump_host.private_key_file(), jump_host.host_key()?);
+    let host = jump_host.address();
+    let key = jump_host.private_key_file();
+    let host_key = jump_host.host_key()?;
     let mut terraform = Terraform::new(&format!(
         r#"
 variable "revision" {{}}
@@ -105,7 +107,8 @@ fn cluster_status(url: &str, arguments: &[&str]) -> Result<Output> {
 #[test]
 fn rollout_fails_with_reason_and_then_rolls_back_and_succeeds() -> Result<()> {
     let mut cluster = Cluster::start(2, &with_revision(FIRST))?;
-    let (url, jump_host) = (format!("file://{}", cluster.bucket().display()), Sshd::start()?);
+    let url = format!("file://{}", cluster.bucket().display());
+    let jump_host = Sshd::start()?;
     let mut terraform = folder(&url, &jump_host)?;
     terraform.set("TF_VAR_revision", FIRST);
     terraform.apply()?;

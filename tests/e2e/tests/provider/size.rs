@@ -10,7 +10,8 @@ use lockgate_tools::provider_size::{check_requests, measure};
 /// `make provider-size` measures ten thousand, with targets for the times.
 #[test]
 fn plan_of_many_resources_takes_few_requests_and_little_time() -> Result<()> {
-    let (objects, parallelism) = (200, 10);
+    let objects = 200;
+    let parallelism = 10;
     let phases = measure(objects, parallelism)?;
     check_requests(&phases, objects)?;
     for phase in &phases {

@@ -77,7 +77,8 @@ fn user_resource_supports_create_import_update_drift_and_delete() -> Result<()> 
         iterations: 8192,
         password: "late".into(),
     });
-    let (operator, admin) = (&fixture.operator, fixture.operator.admin());
+    let operator = &fixture.operator;
+    let admin = fixture.operator.admin();
     let created = operator.wait(admin.create_users(creations.into()))?;
     ensure!(
         created["alice"].as_ref().is_err_and(|error| error.code() == Some(ErrorCode::DuplicateResource)),

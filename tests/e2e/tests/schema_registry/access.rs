@@ -103,7 +103,8 @@ fn tokens_and_certificates_name_the_principal() -> Result<()> {
     assert!(change(&["--oauth2-bearer", &issuer.forged()?])?.contains("401"));
 
     let authority = Authority::new()?;
-    let (client, file) = (authority.client("billing")?, authority.certificate_path());
+    let client = authority.client("billing")?;
+    let file = authority.certificate_path();
     let change =
         change_with_curl(&format!("protocol = 'SSL'\nclient_certificates = 'required'\nclient_ca_file = {file:?}"))?;
     let options = ["--cert", &client.store.to_string_lossy()];

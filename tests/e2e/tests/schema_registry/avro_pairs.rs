@@ -73,10 +73,16 @@ fn change(random: &mut StdRng, schema: &mut Value) {
     }
     match (random.random_range(0..8), schema.get("name").cloned()) {
         (0 | 1, Some(_)) => schema["name"] = pick(random, &TYPE_NAMES),
-        (2, Some(old)) => (schema["name"], schema["aliases"]) = (pick(random, &TYPE_NAMES), json!([old])),
+        (2, Some(old)) => {
+            schema["name"] = pick(random, &TYPE_NAMES);
+            schema["aliases"] = json!([old]);
+        }
         (3, Some(_)) => schema["aliases"] = json!([pick(random, &TYPE_NAMES)]),
         (4, Some(_)) if schema["type"] == "fixed" => schema["size"] = json!(random.random_range(2..4)),
-        (4, Some(_)) if schema["type"] == "enum" => (schema["symbols"], schema["default"]) = (json!(["A"]), json!("A")),
+        (4, Some(_)) if schema["type"] == "enum" => {
+            schema["symbols"] = json!(["A"]);
+            schema["default"] = json!("A");
+        }
         (5, _) => *schema = json!([any_type(random, 1), schema]),
         (6, _) => *schema = json!([schema, "null"]),
         _ => *schema = any_type(random, 0),
@@ -108,7 +114,8 @@ fn change_list(random: &mut StdRng, list: &mut Vec<Value>, length: usize, has_fi
 /// Java gets the text that a registry stores. `None` for a schema that is invalid, or whose records could be endless.
 fn parse(schema: &Value) -> Option<Schema> {
     let schema = Schema::parse(SchemaType::Avro, &schema.to_string(), &[], &Budget::for_request()).ok()?;
-    let (mut pending, mut is_finite) = (vec![serde_json::from_str::<Value>(schema.text()).ok()?], true);
+    let mut pending = vec![serde_json::from_str::<Value>(schema.text()).ok()?];
+    let mut is_finite = true;
     // A type may be named only in a union that has null.
     while let Some(part) = pending.pop() {
         let is_name = |part: &Value| part.as_str().is_some_and(|name| !PRIMITIVES.contains(&name));
@@ -167,11 +174,14 @@ fn java_reads_the_records_of_compatible_pairs() -> Result<()> {
     let answers = stdout_of(&mut java)?;
     ensure!(answers.lines().count() == pairs.len(), "Java has not answered for all pairs");
 
-    let (mut wrong, mut compatible, mut missed_by_avro) = (Vec::new(), 0, 0);
+    let mut wrong = Vec::new();
+    let mut compatible = 0;
+    let mut missed_by_avro = 0;
     for ((reader, writer), answer) in pairs.iter().zip(answers.lines()) {
         let answer: Value = serde_json::from_str(answer)?;
         let problems = reader.reading_problems(writer, &Budget::for_request())?;
-        let (is_read, is_accepted) = (answer["failure"].is_null(), answer["accepted"] == true);
+        let is_read = answer["failure"].is_null();
+        let is_accepted = answer["accepted"] == true;
         compatible += usize::from(problems.is_empty());
         missed_by_avro += usize::from(is_accepted && !is_read);
         if if problems.is_empty() { !is_read } else { is_read && is_accepted } {

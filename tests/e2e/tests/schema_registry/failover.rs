@@ -22,7 +22,8 @@ type Acknowledged = Mutex<Vec<(i64, String)>>;
 fn two_schemas_never_get_one_id() -> Result<()> {
     let mut fixture = Fixture::start(3, "acknowledge = \"journal\"")?;
     let clients = (0..6).map(|number| fixture.admin(number % 3)).collect::<Result<Vec<_>>>()?;
-    let (acknowledged, is_over) = (&Acknowledged::default(), &AtomicBool::new(false));
+    let acknowledged = &Acknowledged::default();
+    let is_over = &AtomicBool::new(false);
     thread::scope(|scope| {
         for (number, client) in clients.iter().enumerate() {
             scope.spawn(move || {

@@ -100,7 +100,8 @@ impl RestClient {
         self.runtime.block_on(async {
             let response = request.send().await?;
             ensure!(response.headers()["Content-Type"] == MEDIA_TYPE, "{response:?}");
-            let (status, text) = (response.status(), response.text().await?);
+            let status = response.status();
+            let text = response.text().await?;
             ensure!(status == 200, "{line}: {status}, {text}");
             Ok(serde_json::from_str(&text)?)
         })

@@ -26,7 +26,8 @@ fn fail_over(mirror: &MirrorHandle) -> Result<()> {
 
 #[test]
 fn mirrored_registry_keeps_ids_and_takes_changes_after_a_failover_in_both_directions() -> Result<()> {
-    let (primary, standby) = (Fixture::start(1, "")?, Fixture::start(1, "")?);
+    let primary = Fixture::start(1, "")?;
+    let standby = Fixture::start(1, "")?;
     let first = primary.admin(0)?.register("orders", "First")?;
     let mirror = mirror_schemas(&primary, &standby)?;
     gets_schema(&standby, first, "First")?;

@@ -33,7 +33,8 @@ fn produce_and_consume_keep_the_data() -> Result<()> {
     produce("json --value-schema json-value", b"\n12345678901234567.89\r\n \r\n")?;
     assert_eq!(fixture.lockgate("consume json -b -e --decode")?, "12345678901234567.89\n");
 
-    let (plain, logical) = ("avro --value-schema avro-value", "avro --value-schema avro-value --logical-types");
+    let plain = "avro --value-schema avro-value";
+    let logical = "avro --value-schema avro-value --logical-types";
     assert_fails(
         produce(plain, b"\n{\"price\":\"12.34\"}"),
         "Line 2: the value does not match its schema: $.price exceeds",

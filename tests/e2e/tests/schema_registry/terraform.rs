@@ -112,7 +112,8 @@ fn existing_subject(fixture: &Fixture, terraform: &Terraform) -> Result<()> {
 
 /// Reads the registry by its URL, as that of another cluster would be.
 fn export(fixture: &Fixture) -> Result<()> {
-    let (folder, broker) = (tempfile::tempdir()?, &fixture.cluster.brokers[0]);
+    let folder = tempfile::tempdir()?;
+    let broker = &fixture.cluster.brokers[0];
     let mut export = fixture.command()?;
     export.args(["export", "terraform", "--force", "--schema-registry-url", &fixture.urls[0], "--output"]);
     export

@@ -117,7 +117,8 @@ fn ten_thousand_subjects_with_ten_versions_take_less_than_100_mib() -> Result<()
     write_versions(
         &fixture,
         (0..100_000).map(|number| {
-            let (subject, version) = (number % 10_000, number / 10_000 + 1);
+            let subject = number % 10_000;
+            let version = number / 10_000 + 1;
             let fields = fields[..5 + version as usize].join(",");
             let schema =
                 format!(r#"{{"type":"record","name":"Event{subject}","namespace":"com.example","fields":[{fields}]}}"#);

@@ -45,7 +45,8 @@ fn does_large_work(broker: &Broker) -> bool {
 fn long_request_blocks_nothing_and_is_cancelled() -> Result<()> {
     let mut fixture = Fixture::start(1, "")?;
     store_slow_subject(&fixture)?;
-    let (admin, broker) = (fixture.admin(0)?, &fixture.cluster.brokers[0]);
+    let admin = fixture.admin(0)?;
+    let broker = &fixture.cluster.brokers[0];
     let schema = r#"{"type": "array", "items": "Large"}"#;
     let mut file = tempfile::Builder::new().suffix(".avsc").tempfile()?;
     file.write_all(schema.as_bytes())?;

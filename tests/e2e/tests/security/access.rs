@@ -157,7 +157,8 @@ fn user_without_acls_is_denied_everything() -> Result<()> {
 }
 
 fn groups_and_cluster(connection: &mut Connection) -> Result<()> {
-    let (group, cluster) = (ResponseError::GroupAuthorizationFailed, ResponseError::ClusterAuthorizationFailed);
+    let group = ResponseError::GroupAuthorizationFailed;
+    let cluster = ResponseError::ClusterAuthorizationFailed;
     refused(commit(connection, "spies", "secrets", 1), group)?;
     let find = FindCoordinatorRequest::default().with_key(StrBytes::from_static_str("spies"));
     code(connection.call(&find, 2)?.error_code, group)?;

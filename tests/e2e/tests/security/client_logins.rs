@@ -165,7 +165,8 @@ fn token_options(issuer: &Issuer) -> Options {
 
 #[test]
 fn tokens_come_from_a_file_a_command_and_the_three_clouds() -> Result<()> {
-    let (issuer, file) = (Issuer::start()?, tempfile::NamedTempFile::new()?);
+    let issuer = Issuer::start()?;
+    let file = tempfile::NamedTempFile::new()?;
     let token = issuer.sign(&issuer.claims(3600))?;
     std::fs::write(file.path(), format!("{token}\n"))?;
     let path = file.path().to_str().context("UTF-8")?;
@@ -237,7 +238,8 @@ fn serve_as_msk(mut client: TcpStream, broker: SocketAddr) -> Result<()> {
     ensure!(handshake.mechanism.as_str() == "AWS_MSK_IAM" && message["host"] == "localhost");
     ensure!(message["x-amz-credential"].as_str().is_some_and(|text| text.starts_with("ID/")));
     let mut broker = TcpStream::connect(broker)?;
-    let (mut from, mut to) = (broker.try_clone()?, client.try_clone()?);
+    let mut from = broker.try_clone()?;
+    let mut to = client.try_clone()?;
     thread::spawn(move || std::io::copy(&mut from, &mut to));
     std::io::copy(&mut client, &mut broker)?;
     Ok(broker.shutdown(Shutdown::Both)?)
@@ -245,7 +247,8 @@ fn serve_as_msk(mut client: TcpStream, broker: SocketAddr) -> Result<()> {
 
 #[test]
 fn msk_is_reached_with_the_role_of_the_instance() -> Result<()> {
-    let (msk, [port]) = (TcpListener::bind("127.0.0.1:0")?, free_ports());
+    let msk = TcpListener::bind("127.0.0.1:0")?;
+    let [port] = free_ports();
     let server = format!("localhost:{}", msk.local_addr()?.port());
     thread::spawn(move || {
         for client in msk.incoming().flatten() {

@@ -48,7 +48,8 @@ fn shell(folder: &Path, data: &Path, commands: &str) -> Result<String> {
 
 #[test]
 fn documented_commands_sign_the_ca() -> Result<()> {
-    let (broker, folder) = (Broker::start(&Options::default())?, tempfile::tempdir()?);
+    let broker = Broker::start(&Options::default())?;
+    let folder = tempfile::tempdir()?;
     let root = folder.path().join("root.pem");
     shell(folder.path(), broker.data(), PKI)?;
     let section = Guide::read("docs/security.md")?.section("## Have your own PKI sign the authority")?;
@@ -107,7 +108,8 @@ fn brokers_trust_each_other_and_clients_trust_company() -> Result<()> {
 
 fn adopt(cluster: &mut Cluster) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let (bucket, root) = (cluster.bucket(), folder.path().join("root.pem"));
+    let bucket = cluster.bucket();
+    let root = folder.path().join("root.pem");
     shell(folder.path(), &bucket, PKI)?;
     shell(folder.path(), &bucket, ADOPT)?;
     let login = admin_login(&cluster.brokers[0])?;

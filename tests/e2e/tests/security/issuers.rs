@@ -42,7 +42,8 @@ fn recipe(heading: &str, issuer: &Issuer) -> Result<String> {
 
 fn token(issuer: &Issuer, claims: &Value, changes: &Value) -> Result<String> {
     let mut claims = claims.clone();
-    (claims["iat"], claims["exp"]) = (json!(now()), json!(now() + 3600));
+    claims["iat"] = json!(now());
+    claims["exp"] = json!(now() + 3600);
     changes.as_object().context("an object")?.iter().for_each(|(name, value)| claims[name] = value.clone());
     claims["iss"] = json!(issuer.localize(claims["iss"].as_str().context("no iss")?));
     claims.as_object_mut().context("an object")?.retain(|_, value| !value.is_null());
@@ -180,9 +181,11 @@ fn shapes() -> Vec<Shape> {
 
 #[test]
 fn one_broker_follows_all_recipes() -> Result<()> {
-    let (aws, others) = (Issuer::signing_with(Algorithm::Es384)?, Issuer::signing_with(Algorithm::Rs256)?);
+    let aws = Issuer::signing_with(Algorithm::Es384)?;
+    let others = Issuer::signing_with(Algorithm::Rs256)?;
     let issuer_of = |heading: &str| if heading == "AWS" { &aws } else { &others };
-    let (page, shapes) = (Guide::read(PAGE)?, shapes());
+    let page = Guide::read(PAGE)?;
+    let shapes = shapes();
     let mut headings: Vec<_> = shapes.iter().map(|shape| shape.heading).collect();
     headings.dedup();
     assert_eq!(headings.len(), page.blocks("toml").len(), "each recipe has a test");
@@ -223,7 +226,8 @@ fn one_broker_follows_all_recipes() -> Result<()> {
 
 #[test]
 fn check_config_accepts_the_recipes_and_warns_of_oauthbearer_with_a_public_issuer() -> Result<()> {
-    let (file, recipes) = (tempfile::NamedTempFile::new()?, Guide::read(PAGE)?.blocks("toml").concat());
+    let file = tempfile::NamedTempFile::new()?;
+    let recipes = Guide::read(PAGE)?.blocks("toml").concat();
     let public = "[oauthbearer]\njwks = 'keys.json'\nissuer = 'https://accounts.google.com'\naudiences = ['other']\n";
     for (more, warns) in [("", false), (public, true)] {
         std::fs::write(&file, format!("[[listeners]]\n{MECHANISMS}\n{recipes}{more}"))?;
@@ -238,11 +242,13 @@ fn check_config_accepts_the_recipes_and_warns_of_oauthbearer_with_a_public_issue
 fn groups_apply_on_all_brokers_and_change_with_each_authentication() -> Result<()> {
     let issuer = Issuer::start()?;
     let cluster = Cluster::start(2, &options(vec![recipe("People", &issuer)?]))?;
-    let (group, operator) = ("Group:people:kafka-operators", Operator::of(&cluster.brokers[0])?);
+    let group = "Group:people:kafka-operators";
+    let operator = Operator::of(&cluster.brokers[0])?;
     operator.topic("orders", 1, &[])?;
     // A slow cluster may need longer for the activation than one request waits.
     until(TIMEOUT, "groups are active", || allow(&operator, group, AclResourceType::Cluster, "kafka-cluster").ok())?;
-    let (folder, command) = (tempfile::tempdir()?, Guide::read(PAGE)?.section("## Groups")?.block("sh")?);
+    let folder = tempfile::tempdir()?;
+    let command = Guide::read(PAGE)?.section("## Groups")?.block("sh")?;
     let run = |command: &str| {
         shell(folder.path(), &format!("export LOCKGATE_CLUSTER=file://{}\n{command}", cluster.bucket().display()))
     };
@@ -250,8 +256,8 @@ fn groups_apply_on_all_brokers_and_change_with_each_authentication() -> Result<(
     let refusal = run(&format!("{} --deny", command.trim())).expect_err("a Deny for a group");
     assert!(refusal.to_string().contains("can only allow"), "{refusal}");
 
-    let (member, former) =
-        (token(&issuer, &person(), &json!({}))?, token(&issuer, &person(), &json!({"groups": "kafka-guests"}))?);
+    let member = token(&issuer, &person(), &json!({}))?;
+    let former = token(&issuer, &person(), &json!({"groups": "kafka-guests"}))?;
     for broker in &cluster.brokers {
         let mut connection = until(TIMEOUT, "a login", || log_in(broker, &member).ok())?;
         until(TIMEOUT, "the ACL applies", || may_describe(&mut connection, "orders").ok()?.then_some(()))?;
@@ -272,7 +278,8 @@ fn groups_apply_on_all_brokers_and_change_with_each_authentication() -> Result<(
 
 #[test]
 fn console_signs_on_with_an_issuer_and_previews_acls_of_groups() -> Result<()> {
-    let (issuer, cookies) = (Issuer::start()?, tempfile::NamedTempFile::new()?);
+    let issuer = Issuer::start()?;
+    let cookies = tempfile::NamedTempFile::new()?;
     let section = format!(
         "[[issuers]]\nissuer = {ISSUER:?}\njwks = {:?}\naudiences = [{AUDIENCE:?}]\nrequired_claims = ['any']\nprefix = 'sso:'\n\
          allowed_super_users = ['User:sso:app']\nconsole_client_id = 'console'\n\
@@ -313,7 +320,8 @@ fn console_signs_on_with_an_issuer_and_previews_acls_of_groups() -> Result<()> {
 
 #[test]
 fn pods_token_goes_only_to_configured_urls_and_unreadable_keys_have_a_metric() -> Result<()> {
-    let (issuer, file) = (Issuer::start()?, tempfile::NamedTempFile::new()?);
+    let issuer = Issuer::start()?;
+    let file = tempfile::NamedTempFile::new()?;
     std::fs::write(&file, "the-pods-token\n")?;
     issuer.publish_discovery("https://api");
     let section = format!(
@@ -339,7 +347,9 @@ fn client_secret_works_with_issuers_that_decode_it_and_with_those_that_do_not() 
     use base64::Engine;
     let issuer = Issuer::start()?;
     let broker = Broker::start(&options(issuer.settings()))?;
-    let (servers, ca, url) = (broker.bootstrap(), broker.ca_path(), issuer.token_url());
+    let servers = broker.bootstrap();
+    let ca = broker.ca_path();
+    let url = issuer.token_url();
     for expected in ["app:a+b%c", "app:a%2Bb%25c"] {
         issuer.require_client(format!("Basic {}", base64::prelude::BASE64_STANDARD.encode(expected)));
         let login = format!("--tls-ca-file {ca:?} --sasl-token-endpoint {url} --sasl-username app");

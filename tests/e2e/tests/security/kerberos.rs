@@ -33,7 +33,8 @@ fn realm() -> Result<Kdc> {
 
 /// Creates the topic of the scenario `group`. Only ACLs for the user's short name allow it, so the name has been mapped.
 fn prepare(broker: &Broker, prefix: &str) -> Result<String> {
-    let (operator, topic) = (Operator::of(broker)?, format!("{prefix}group"));
+    let operator = Operator::of(broker)?;
+    let topic = format!("{prefix}group");
     operator.allow(USER, AclResourceType::Topic, prefix, &[AclOperation::Read, AclOperation::Write])?;
     operator.allow(USER, AclResourceType::Group, prefix, &[AclOperation::Read])?;
     operator.topic(&topic, 4, &[])?;

@@ -20,7 +20,8 @@ fn revoked_certificate_loses_its_connection_and_gets_no_new_one() -> Result<()> 
     let mut prompt =
         Prompt::new(r#"ca() { openssl ca -config ca.cnf -cert ca.pem -keyfile ca.key "$@"; }"#.to_owned())?;
     prompt.run(PKI)?;
-    let ([port], folder) = (free_ports(), prompt.folder.path().display().to_string());
+    let [port] = free_ports();
+    let folder = prompt.folder.path().display().to_string();
     let listener = format!(
         "[[listeners]]\nname = 'certificates'\nbind = '127.0.0.1:{port}'\nprotocol = 'SSL'\nclient_certificates = 'required'\n\
          client_ca_file = '{folder}/ca.pem'\nclient_crl_file = '{folder}/crl.pem'"

@@ -74,7 +74,8 @@ async fn tunnel_carries_data_both_ways_and_ends_with_its_target() -> Result<()> 
     let mut tunnel = session.open_tcp("localhost", port).await?;
     let data: Vec<u8> = (0..5_000_000_u32).map(|n| ((n * 31) >> 3) as u8).collect();
     let (mut reader, mut writer) = tokio::io::split(&mut tunnel);
-    let (sent, mut received) = (data.clone(), Vec::new());
+    let sent = data.clone();
+    let mut received = Vec::new();
     let writing = async {
         writer.write_all(&sent).await?;
         writer.shutdown().await
@@ -307,7 +308,8 @@ async fn certificates_prove_host_and_user() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_share_one_connection_to_jump_host() -> Result<()> {
-    let (jump, target) = (Sshd::start()?, Sshd::start()?);
+    let jump = Sshd::start()?;
+    let target = Sshd::start()?;
     fs::copy(jump.private_key_file(), target.private_key_file())?;
     fs::copy(jump.file("authorized_keys"), target.file("authorized_keys"))?;
     let known = fs::read_to_string(jump.known_hosts_file())? + &fs::read_to_string(target.known_hosts_file())?;
@@ -319,7 +321,8 @@ async fn sessions_share_one_connection_to_jump_host() -> Result<()> {
     );
     let settings = configured(&target, &config)?;
     let sessions = (0..30).map(|n| {
-        let (address, settings) = (format!("db{n}").parse::<SshAddress>(), settings.clone());
+        let address = format!("db{n}").parse::<SshAddress>();
+        let settings = settings.clone();
         tokio::spawn(async move {
             let session = SshSession::connect(&address.map_err(SshError::Other)?, &settings).await?;
             session.run("echo here", tokio::io::empty()).await

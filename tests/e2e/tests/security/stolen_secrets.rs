@@ -25,7 +25,8 @@ fn lockgate(bucket: &Path, args: &[&str]) -> Result<()> {
 fn rotate_password_keeps_clients_connected() -> Result<()> {
     let cluster = Cluster::start(1, &Options::default())?;
     let broker = &cluster.brokers[0];
-    let (old, tls) = (admin_login(broker)?, tls_config(&broker.ca_path())?);
+    let old = admin_login(broker)?;
+    let tls = tls_config(&broker.ca_path())?;
     lockgate(broker.data(), &["cluster", "rotate-password", "admin"])?;
     lockgate(broker.data(), &["topic", "list"])?;
     ensure!(Connection::login(broker.address(), tls.clone(), &old).is_err(), "the old password is still accepted");
@@ -36,7 +37,8 @@ fn rotate_password_keeps_clients_connected() -> Result<()> {
 #[test]
 fn rotate_ca_keeps_clients_connected() -> Result<()> {
     let broker = Broker::start(&Options::default())?;
-    let (before, login) = (fs::read_to_string(broker.ca_path())?, admin_login(&broker)?);
+    let before = fs::read_to_string(broker.ca_path())?;
+    let login = admin_login(&broker)?;
     let mut open = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &login)?;
     let steps = AtomicUsize::new(0);
     thread::scope(|scope| {
@@ -83,7 +85,8 @@ fn brokers_create_new_ca_after_files_are_deleted() -> Result<()> {
 
     let old = tempfile::NamedTempFile::new()?;
     fs::write(old.path(), before)?;
-    let (login, address) = (admin_login(&cluster.brokers[0])?, cluster.brokers[0].address());
+    let login = admin_login(&cluster.brokers[0])?;
+    let address = cluster.brokers[0].address();
     ensure!(
         Connection::login(address, tls_config(old.path())?, &login).is_err(),
         "a broker presents an old certificate"

@@ -323,7 +323,8 @@ fn unknown_users_take_as_long_as_wrong_passwords() -> Result<()> {
         Ok(began.elapsed())
     };
     // The fastest of several runs, alternating, so that other load on the machine affects neither.
-    let (mut known, mut unknown) = (Duration::MAX, Duration::MAX);
+    let mut known = Duration::MAX;
+    let mut unknown = Duration::MAX;
     for _ in 0..8 {
         known = known.min(attempt("mallory")?);
         unknown = unknown.min(attempt("nobody")?);
@@ -443,7 +444,8 @@ fn client_certificates_that_kafka_accepts_are_accepted() -> Result<()> {
     let admin = std::fs::read_to_string(broker.data().join("admin/client.properties"))?;
     let connects = |name: &str| -> Result<bool> {
         let file = folder.path().join(name);
-        let (certificate, key) = (file.with_extension("pem"), file.with_extension("key"));
+        let certificate = file.with_extension("pem");
+        let key = file.with_extension("key");
         let lines = format!(
             "bootstrap.servers={}\nssl.certificate.location={}\nssl.key.location={}\n",
             broker.address(),
@@ -469,7 +471,8 @@ fn broker_serves_its_certificate_of_version_1_and_warns() -> Result<()> {
         openssl req -x509 $new -keyout ca.key -subj /CN=ca -out ca.pem
         openssl req $new -keyout broker.key -subj /CN=localhost -out broker.csr
         openssl x509 -req -in broker.csr -CA ca.pem -CAkey ca.key -set_serial 2 -days 2 -out broker.pem";
-    let (folder, [port]) = (tempfile::tempdir()?, lockgate_harness::broker::free_ports());
+    let folder = tempfile::tempdir()?;
+    let [port] = lockgate_harness::broker::free_ports();
     let made = Command::new("sh").args(["-c", MAKE]).current_dir(folder.path()).output()?;
     ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let [ca, certificate, key] = ["ca.pem", "broker.pem", "broker.key"].map(|name| folder.path().join(name));

@@ -83,7 +83,8 @@ fn every_command_reaches_brokers_through_one_ssh_connection() -> Result<()> {
     let _proxy = Proxy::start(advertised, broker.cut_address(), Duration::from_secs(3600))?;
     let bootstrap = format!("localhost:{}", broker.cut_address().port());
     let commands = host.use_cluster(&["--cluster", &url(&broker), "--bootstrap-servers", &bootstrap])?;
-    let (connections, tunnels) = (host.sshd.connections(), host.sshd.tunnels());
+    let connections = host.sshd.connections();
+    let tunnels = host.sshd.tunnels();
     ensure!(connections == commands, "{connections} SSH connections of {commands} commands");
     let to = |server: &str| tunnels.iter().filter(|target| *target == server).count();
     // Four commands ask for the bootstrap server alone, and the others for the leaders of partitions, too.

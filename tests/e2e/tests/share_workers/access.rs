@@ -120,7 +120,8 @@ fn consumer_byte_rate_throttles_workers() -> Result<()> {
     for (_, result) in fixture.operator.wait(fixture.operator.admin().alter_quotas(&[quota], false))? {
         result?;
     }
-    let (mut first, mut second) = (fixture.session()?, fixture.session()?);
+    let mut first = fixture.session()?;
+    let mut second = fixture.session()?;
     let response = first.fetch(&[], WAIT_MS)?;
     ensure!(deliveries(&response).len() == 1 && response.throttle_time_ms > 0, "{:?}", deliveries(&response));
     let response = second.fetch(&[], WAIT_MS)?;

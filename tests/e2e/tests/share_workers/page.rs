@@ -29,17 +29,20 @@ fn python_worker_of_the_page_finishes_all_jobs() -> Result<()> {
 
 fn follow(heading: &str, language: &str, file: &str, mut interpreter: Command) -> Result<()> {
     let page = Guide::read("docs/share-groups.md")?;
-    let (broker, folder) = (Broker::start(&Options::default())?, tempfile::tempdir()?);
+    let broker = Broker::start(&Options::default())?;
+    let folder = tempfile::tempdir()?;
     let folder = folder.path();
     let run = |commands: &str| {
         shell(folder, &format!("export LOCKGATE_CLUSTER=file://{}\n{commands}", broker.data().display()))
     };
-    let (queue, worker) = (page.section("## A first queue")?, page.section("## Workers")?.section(heading)?);
+    let queue = page.section("## A first queue")?;
+    let worker = page.section("## Workers")?.section(heading)?;
     std::fs::write(folder.join("worker.password"), "correct horse battery staple")?;
     run(&queue.block("sh")?)?;
     run(&worker.block("sh")?)?;
     std::fs::write(folder.join(file), worker.block(language)?)?;
-    let (output, errors) = (folder.join("output"), folder.join("errors"));
+    let output = folder.join("output");
+    let errors = folder.join("errors");
     interpreter.arg(file).current_dir(folder).stdout(File::create(&output)?).stderr(File::create(&errors)?);
     let _process = Process(interpreter.spawn()?);
 

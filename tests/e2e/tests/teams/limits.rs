@@ -78,7 +78,8 @@ fn exhaust(
     request: impl Fn(&mut User, usize) -> Result<Option<ResponseError>> + Sync,
 ) -> Result<()> {
     let run = |thread: usize| {
-        let (mut greedy, mut refused) = (User::new("greedy", brokers)?, 0);
+        let mut greedy = User::new("greedy", brokers)?;
+        let mut refused = 0;
         for number in (thread..10_000).step_by(8) {
             let error = request(&mut greedy, number)?;
             ensure!(error.is_none_or(|error| error == refusal), "{error:?}");
@@ -109,7 +110,8 @@ fn add_users(broker: &Broker, partitions: i32) -> Result<uuid::Uuid> {
 }
 
 fn coordinators_keep_a_reserve(brokers: &[Broker]) -> Result<()> {
-    let (prompt, mut other) = (prompt(&brokers[0])?, User::new("other", brokers)?);
+    let prompt = prompt(&brokers[0])?;
+    let mut other = User::new("other", brokers)?;
     until(TIMEOUT, "the coordinators are ready", || {
         (0..3).all(|it| matches!((other.commit(it, 0), other.init(it)), (Ok(None), Ok(None)))).then_some(())
     })?;
@@ -134,7 +136,8 @@ fn coordinators_keep_a_reserve(brokers: &[Broker]) -> Result<()> {
 
 /// After the coordinators have loaded what the greedy user has left.
 fn holders_are_remembered(brokers: &[Broker], least: usize) -> Result<()> {
-    let (mut greedy, mut other) = (User::new("greedy", brokers)?, User::new("other", brokers)?);
+    let mut greedy = User::new("greedy", brokers)?;
+    let mut other = User::new("other", brokers)?;
     prompt(&brokers[0])?
         .until(&format!("test $(as greedy group list | wc -l) -gt {least} && echo loaded"), "loaded")?;
     until(TIMEOUT, "the other user works", || {
@@ -174,7 +177,8 @@ fn broker_keeps_a_reserve(broker: &Broker, topic: uuid::Uuid) -> Result<()> {
             .next_fetch(&[], 0);
         Ok::<_, anyhow::Error>(ResponseError::try_from_code(connection.call(&request, 1)?.error_code))
     };
-    let (mut greedy, mut other) = (connect(broker, "greedy")?, connect(broker, "other")?);
+    let mut greedy = connect(broker, "greedy")?;
+    let mut other = connect(broker, "other")?;
     until(TIMEOUT, "share groups are active", || open(&mut greedy, "greedy", 1_000).ok()?.is_none().then_some(()))?;
     ensure!(
         open(&mut greedy, "greedy", 1)? == Some(ShareSessionLimitReached) && open(&mut other, "other", 4)?.is_none()
@@ -216,10 +220,12 @@ fn cluster_keeps_reserves_also_after_a_failover() -> Result<()> {
 
 #[test]
 fn schema_versions_have_a_reserve() -> Result<()> {
-    let (alone, cluster) = (Broker::start(&options(5_000))?, Cluster::start(2, &options(5_000))?);
+    let alone = Broker::start(&options(5_000))?;
+    let cluster = Cluster::start(2, &options(5_000))?;
     for broker in [&alone, &cluster.brokers[0]] {
         add_users(broker, 1)?;
-        let (mut greedy, mut other) = (connect(broker, "greedy")?, connect(broker, "other")?);
+        let mut greedy = connect(broker, "greedy")?;
+        let mut other = connect(broker, "other")?;
         let register = |connection: &mut Connection, topic: String| {
             super::schemas::send(
                 connection,
@@ -240,7 +246,8 @@ fn schema_versions_have_a_reserve() -> Result<()> {
 fn fetch_sessions_have_a_reserve(broker: &Broker) -> Result<()> {
     let topic = FetchTopic::default().with_topic(topic_name("shared")).with_partitions(vec![FetchPartition::default()]);
     let request = FetchRequest::default().with_session_epoch(0).with_topics(vec![topic]);
-    let (mut greedy, mut other) = (connect(broker, "greedy")?, connect(broker, "other")?);
+    let mut greedy = connect(broker, "greedy")?;
+    let mut other = connect(broker, "other")?;
     let refused = (0..2_000).find(|_| greedy.call(&request, 12).is_ok_and(|response| response.session_id == 0));
     ensure!(refused == Some(1_000), "{refused:?}");
     ensure!(other.call(&request, 12)?.session_id != 0, "fetch sessions have no reserve");
@@ -300,7 +307,8 @@ fn memory_of_each_broker_has_reserves() -> Result<()> {
         tables: vec![format!("[schema_registry]\nenabled = true\nbind = '127.0.0.1:{}'", ports[index])],
         ..Options::default()
     };
-    let (alone, cluster) = (Broker::start(&options(2))?, Cluster::of_folder(2, options)?);
+    let alone = Broker::start(&options(2))?;
+    let cluster = Cluster::of_folder(2, options)?;
     for (broker, port) in [(&alone, ports[2]), (&cluster.brokers[0], ports[0])] {
         add_users(broker, 1)?;
         fetch_sessions_have_a_reserve(broker)?;

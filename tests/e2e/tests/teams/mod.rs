@@ -14,7 +14,9 @@ const PASSWORD: &str = "a team's secret";
 
 /// `lockgate` is the administrator, and `as USER …` a user with [`PASSWORD`].
 fn prompt(broker: &Broker) -> Result<Prompt> {
-    let (data, servers, ca) = (broker.data().display(), broker.bootstrap(), broker.ca_path());
+    let data = broker.data().display();
+    let servers = broker.bootstrap();
+    let ca = broker.ca_path();
     Prompt::new(format!(
         "export LOCKGATE_CLUSTER=file://{data} LOCKGATE_BOOTSTRAP_SERVERS={servers}
         as() {{ env -u LOCKGATE_CLUSTER LOCKGATE_SASL_PASSWORD={PASSWORD:?} lockgate --tls-ca-file {ca:?} --sasl-username \"$@\"; }}"

@@ -26,7 +26,9 @@ fn example(folder: &str) -> Result<Terraform> {
 #[test]
 fn team_runs_streams_and_dead_letters_with_its_own_login() -> Result<()> {
     let broker = Broker::start(&Options::default())?;
-    let (prompt, mut platform, mut team) = (prompt(&broker)?, example("platform")?, example("team")?);
+    let prompt = prompt(&broker)?;
+    let mut platform = example("platform")?;
+    let mut team = example("team")?;
     prompt.run("lockgate topic create search.index")?;
     platform.set("TF_VAR_cluster", &format!("file://{}", broker.data().display()));
     platform.set(
@@ -46,7 +48,8 @@ fn team_runs_streams_and_dead_letters_with_its_own_login() -> Result<()> {
     team.plans_nothing()?;
     let folder = tempfile::tempdir()?;
     let streams = Streams { bootstrap: broker.bootstrap(), login: Some((broker.ca_path(), login("payments-app"))) };
-    let (log, state) = (folder.path().join("java"), folder.path().join("state").display().to_string());
+    let log = folder.path().join("java");
+    let state = folder.path().join("state").display().to_string();
     let application = streams.start_with_prefix("payments.", &["Numbering", &state], &log)?;
 
     let topic =

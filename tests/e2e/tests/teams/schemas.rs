@@ -49,7 +49,8 @@ fn view_outside(users: &mut [Connection]) -> Result<Vec<(u16, String)>> {
 fn aliases_and_references_of_an_owner_grant_nothing_outside() -> Result<()> {
     let tables = vec!["[schema_registry]\nenabled = true\nbind = '127.0.0.1:0'".to_owned()];
     let broker = Broker::start(&Options { tables, ..Options::default() })?;
-    let (prompt, operator) = (prompt(&broker)?, Operator::of(&broker)?);
+    let prompt = prompt(&broker)?;
+    let operator = Operator::of(&broker)?;
     ["owner", "reader"].into_iter().try_for_each(|user| operator.user(user, PASSWORD))?;
     let mut admin = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(&broker)?)?;
     for (index, subject) in OUTSIDE.iter().chain(&["or-old"]).enumerate() {
@@ -73,7 +74,8 @@ fn aliases_and_references_of_an_owner_grant_nothing_outside() -> Result<()> {
         "for prefix in or-a or-o; do as owner acl create -p User:reader --subject $prefix --prefixed -o All; done
         for prefix in or- dlq.or-; do as owner acl create -p User:reader --topic $prefix --prefixed -o All; done",
     )?;
-    let (mut random, mut changes) = (lockgate_seed::rng(1), 0);
+    let mut random = lockgate_seed::rng(1);
+    let mut changes = 0;
     let all: Vec<_> = INSIDE.iter().chain(&INSIDE).chain(&OUTSIDE).chain(&["common"]).copied().collect();
     for step in 0..150 {
         let [subject, other] = [(); 2].map(|()| *all.choose(&mut random).expect("subjects"));

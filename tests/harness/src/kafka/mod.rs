@@ -140,7 +140,8 @@ impl Kafka {
 
     fn start_with(options: &KafkaOptions, jvm_flags: &[&str]) -> Result<Self> {
         let temporary = tempfile::Builder::new().prefix("kafka-test-").tempdir()?;
-        let (folder, ports) = (temporary.path().to_owned(), Ports::free());
+        let folder = temporary.path().to_owned();
+        let ports = Ports::free();
         let properties = format(&folder, ports, options)?;
         let began = Instant::now();
         let mut jvm = java(options.heap, jvm_flags)?;

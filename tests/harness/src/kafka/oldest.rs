@@ -20,8 +20,10 @@ pub struct OldestKafka {
 impl OldestKafka {
     pub fn start() -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("kafka-test-").tempdir()?;
-        let ([port, zookeeper_port], path) = (free_ports(), folder.path());
-        let (root, timeout) = (path.display(), TIMEOUT.as_millis());
+        let [port, zookeeper_port] = free_ports();
+        let path = folder.path();
+        let root = path.display();
+        let timeout = TIMEOUT.as_millis();
 
         let settings = path.join("zookeeper.properties");
         let text = format!(

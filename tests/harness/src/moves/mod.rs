@@ -108,7 +108,8 @@ pub fn in_progress(connection: &mut Connection) -> Result<BTreeSet<Partition>> {
 /// Moves a partition to the [next broker](ClusterMetadata::next_broker), and waits until that leads it. Repeats a request that
 /// is refused, as it is in a cluster's first seconds.
 pub fn move_and_wait(connection: &mut Connection, partition: &Partition) -> Result<()> {
-    let (name, mut refused) = (format!("{}-{}", partition.0, partition.1), BTreeMap::new());
+    let name = format!("{}-{}", partition.0, partition.1);
+    let mut refused = BTreeMap::new();
     let accepted = until(MOVE_TIMEOUT, &format!("a move of {name} is accepted"), || {
         let target = ClusterMetadata::of(connection).ok()?.next_broker(partition)?;
         refused = reassign(connection, &[(partition.clone(), vec![target])]).ok()?;

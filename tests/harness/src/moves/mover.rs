@@ -221,7 +221,8 @@ impl Client {
             let Some(highest) = self.watched.get_mut(partition) else { continue };
             *highest = leader.epoch.max(*highest);
             if session.leaders.insert(partition.clone(), *leader) != Some(*leader) {
-                let (connection, partition) = (session.number, partition.clone());
+                let connection = session.number;
+                let partition = partition.clone();
                 self.note(MoveEvent::Seen { connection, partition, leader: *leader });
             }
         }
@@ -262,7 +263,8 @@ impl Client {
                 && leader.broker != target
             {
                 self.sources.insert(partition.clone(), leader.broker);
-                let (epoch_before, is_stored) = (leader.epoch, response.is_ok());
+                let epoch_before = leader.epoch;
+                let is_stored = response.is_ok();
                 let requested = RequestedMove { epoch_before, target, is_stored, last_listed: Instant::now() };
                 self.moves.insert(partition.clone(), requested);
             }

@@ -145,7 +145,9 @@ impl BucketRequests {
 /// Sends batches until all are acknowledged. Returns the number of retries.
 fn send(mut connection: Connection, partition: i32, total: usize) -> Result<usize> {
     let bytes = frame(&produce_request(TOPIC, partition, -1, records(RECORDS)), PRODUCE, 1)?;
-    let (mut under_way, mut acknowledged, mut refused) = (0, 0, 0);
+    let mut under_way = 0;
+    let mut acknowledged = 0;
+    let mut refused = 0;
     while acknowledged < total {
         while under_way < WINDOW && acknowledged + under_way < total {
             connection.send_raw(&bytes)?;

@@ -220,7 +220,8 @@ impl Side {
         // Merging the files of the unthrottled load.
         thread::sleep(Duration::from_secs(20));
         let leaders = leaders(cluster.brokers[0].plaintext_address(), TOPIC)?;
-        let (before, began) = (puts()?, Instant::now());
+        let before = puts()?;
+        let began = Instant::now();
         thread::scope(|scope| {
             let sending: Vec<_> =
                 leaders.iter().map(|(partition, port)| scope.spawn(|| send_steadily(*partition, *port))).collect();
@@ -234,7 +235,8 @@ impl Side {
 fn send_steadily(partition: i32, port: u16) -> Result<()> {
     let mut connection = Connection::plain(([127, 0, 0, 1], port).into())?;
     let batch = Batch::of(std::iter::repeat_n(Bytes::from(vec![b'x'; RECORD]), 32)).encode().freeze();
-    let (pause, began) = (Duration::from_secs(1) * PARTITIONS as u32 / 32, Instant::now());
+    let pause = Duration::from_secs(1) * PARTITIONS as u32 / 32;
+    let began = Instant::now();
     for sent in 1.. {
         produce(&mut connection, TOPIC, partition, batch.clone())?;
         if began.elapsed() >= STEADY {

@@ -36,7 +36,8 @@ const CLUSTERS: [(&str, &str, &[Load]); 4] = [
 pub(super) fn lockgate(size: &Size) -> Result<()> {
     let duration = size.duration(DURATION);
     for (machines, acknowledge, loads) in CLUSTERS {
-        let (settings, environment) = (format!("acknowledge = {acknowledge:?}"), environment_of(machines)?);
+        let settings = format!("acknowledge = {acknowledge:?}");
+        let environment = environment_of(machines)?;
         let setup = Setup { brokers: 3, settings: &[&settings], environment: &environment, ..Setup::default() };
         let cluster = MeteredCluster::start(setup)?;
         let topic = cluster.create_topic(TOPIC, PARTITIONS)?;
@@ -46,7 +47,8 @@ pub(super) fn lockgate(size: &Size) -> Result<()> {
             let work = || cluster.count(|| measure(load, &topic, duration, || cluster.cpu_seconds(), print));
             let (measured, in_bucket) = with_share_in_bucket(&cluster, work)?;
             let (produced, counts) = measured?;
-            let (all, seconds) = (counts.total(), produced.elapsed.as_secs_f64());
+            let all = counts.total();
+            let seconds = produced.elapsed.as_secs_f64();
             print("PUT and LIST/s", (all.puts + all.lists) as f64 / seconds);
             print("GET/s", all.gets as f64 / seconds);
             print("peak resident MiB", mib(cluster.peak_bytes()?));
@@ -62,7 +64,8 @@ pub(super) fn lockgate(size: &Size) -> Result<()> {
 }
 
 pub(super) fn kafka(size: &Size) -> Result<()> {
-    let (duration, nodes) = (size.duration(DURATION), start_kafka(size.folder(), TOPIC, PARTITIONS as i32)?);
+    let duration = size.duration(DURATION);
+    let nodes = start_kafka(size.folder(), TOPIC, PARTITIONS as i32)?;
     let topic = Topic::when_open(nodes[0].plaintext_address(), TOPIC, PARTITIONS)?;
     let cpu = || nodes.iter().map(|node| Ok(node.usage()?.cpu_seconds)).sum();
     // The highest load compiles the JVM's code soonest.
@@ -89,7 +92,8 @@ fn measure(
     cpu_seconds: impl Fn() -> Result<f64>,
     print: impl Fn(&str, f64),
 ) -> Result<Produced> {
-    let (before, began) = (cpu_seconds()?, Instant::now());
+    let before = cpu_seconds()?;
+    let began = Instant::now();
     let produced = apply(load, topic, duration)?;
     print("% of a core", 100.0 * (cpu_seconds()? - before) / began.elapsed().as_secs_f64());
     if produced.bytes > 0 {
@@ -106,11 +110,13 @@ fn with_share_in_bucket<T>(cluster: &MeteredCluster, work: impl FnOnce() -> T) -
     let (running, ended) = mpsc::channel::<()>();
     thread::scope(|scope| {
         let sampling = scope.spawn(move || {
-            let (mut in_bucket, mut samples) = (0, 0);
+            let mut in_bucket = 0;
+            let mut samples = 0;
             while ended.recv_timeout(Duration::from_secs(5)) == Err(RecvTimeoutError::Timeout) {
                 let metrics = cluster.brokers.iter().map(|broker| broker.metrics()).collect::<Result<String>>()?;
                 for line in metrics.lines().filter(|line| line.starts_with("lockgate_shard_auto_uses_bucket")) {
-                    (in_bucket, samples) = (in_bucket + u32::from(line.ends_with(" 1")), samples + 1);
+                    in_bucket = in_bucket + u32::from(line.ends_with(" 1"));
+                    samples = samples + 1;
                 }
             }
             Ok(f64::from(in_bucket) / f64::from(samples.max(1)))

@@ -31,10 +31,13 @@ pub(super) fn serve(args: &[String]) -> Result<()> {
     println!("{}", listener.local_addr()?.port());
     match args {
         [job, folder, start, size, tls @ ..] if job == "produce" => {
-            let (tls, start) = (server_config(tls)?, start.parse::<usize>()?);
+            let tls = server_config(tls)?;
+            let start = start.parse::<usize>()?;
             let place = start..start + size.parse::<usize>()?;
             for (number, stream) in listener.incoming().enumerate() {
-                let (stream, tls, place) = (stream?, tls.clone(), place.clone());
+                let stream = stream?;
+                let tls = tls.clone();
+                let place = place.clone();
                 let file = File::create(Path::new(folder).join(format!("floor-{number}.log")))?;
                 spawn(move || with_tls(stream, tls, |stream| take_frames(stream, &file, place)));
             }
@@ -42,7 +45,9 @@ pub(super) fn serve(args: &[String]) -> Result<()> {
         [job, file, tls @ ..] if job == "fetch" => {
             let tls = server_config(tls)?;
             for stream in listener.incoming() {
-                let (stream, tls, file) = (stream?, tls.clone(), File::open(file)?);
+                let stream = stream?;
+                let tls = tls.clone();
+                let file = File::open(file)?;
                 spawn(move || match tls {
                     None => send_file(stream, &file),
                     tls => with_tls(stream, tls, |stream| send_bytes(stream, &file)),
@@ -146,7 +151,8 @@ fn check(batch: &[u8]) -> Result<()> {
     let mut rest = &batch[HEAD..];
     let mut count = 0;
     while !rest.is_empty() {
-        let (mut size, mut shift) = (0u64, 0);
+        let mut size = 0u64;
+        let mut shift = 0;
         loop {
             let (&byte, tail) = rest.split_first().context("truncated record")?;
             rest = tail;
@@ -167,7 +173,9 @@ fn check(batch: &[u8]) -> Result<()> {
 /// Each request is four bytes; each answer is the next `FETCH` bytes of the file.
 fn send_file(mut stream: TcpStream, file: &File) -> Result<()> {
     stream.set_nodelay(true)?;
-    let (mut request, mut position, size) = ([0; 4], 0u64, file.metadata()?.len());
+    let mut request = [0; 4];
+    let mut position = 0u64;
+    let size = file.metadata()?.len();
     while stream.read_exact(&mut request).is_ok() {
         if position + FETCH as u64 > size {
             position = 0;
@@ -182,7 +190,8 @@ fn send_file(mut stream: TcpStream, file: &File) -> Result<()> {
 }
 
 fn send_bytes(stream: &mut dyn Duplex, mut file: &File) -> Result<()> {
-    let (mut request, mut piece) = ([0; 4], vec![0; RECEIVE]);
+    let mut request = [0; 4];
+    let mut piece = vec![0; RECEIVE];
     while stream.read_exact(&mut request).is_ok() {
         let mut left = FETCH;
         while left > 0 {

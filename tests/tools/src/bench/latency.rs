@@ -13,7 +13,8 @@ const ROUND_TRIPS: usize = 400;
 
 pub(super) fn run() -> Result<()> {
     let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
-    let (login, tls) = (admin_login(&broker)?, tls_config(&broker.ca_path())?);
+    let login = admin_login(&broker)?;
+    let tls = tls_config(&broker.ca_path())?;
     Operator::of(&broker)?.topic("bench-latency", 1, &[])?;
     println!("{:<26} {:>10} {:>10}", "single producer, acks=all", "p50 ms", "p99 ms");
     let folder = tempfile::tempdir()?;

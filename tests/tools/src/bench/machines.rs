@@ -43,7 +43,8 @@ pub(super) fn environment_of(size: &str) -> Result<Vec<(&'static str, String)>> 
 }
 
 pub(super) fn lockgate(size: &Size) -> Result<()> {
-    let (journals, program) = (tempfile::tempdir_in("/dev/shm")?, workspace().join(WRAPPER));
+    let journals = tempfile::tempdir_in("/dev/shm")?;
+    let program = workspace().join(WRAPPER);
     let mut environment = environment_of("small")?;
     environment.push(("PROGRAM", binary("lockgate")?.display().to_string()));
     environment.push(("JOURNALS", journals.path().display().to_string()));

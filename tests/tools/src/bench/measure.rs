@@ -20,7 +20,8 @@ pub(super) struct Cost {
 impl Cost {
     /// Runs `work`, and returns what the broker used.
     pub(super) fn of<T>(broker: &Broker, work: impl FnOnce() -> Result<T>) -> Result<(T, Self)> {
-        let (before, started) = (broker.usage()?, Instant::now());
+        let before = broker.usage()?;
+        let started = Instant::now();
         let done = work()?;
         let elapsed = started.elapsed();
         Ok((done, Self { elapsed, cpu: broker.usage()?.cpu_seconds - before.cpu_seconds }))

@@ -75,9 +75,11 @@ impl MeteredCluster {
 
     /// Starts them at once, and waits until they are ready.
     pub(super) fn add_brokers(&mut self, setup: Setup, count: usize) -> Result<()> {
-        let (url, settings) = (self.store.url(), setup.settings.join("\n"));
+        let url = self.store.url();
+        let settings = setup.settings.join("\n");
         let brokers = in_parallel(self.brokers.len()..self.brokers.len() + count, |index| {
-            let ([port], zone) = (free_ports(), index % setup.zones);
+            let [port] = free_ports();
+            let zone = index % setup.zones;
             let table = format!(
                 "\n[cluster]\nurl = {url:?}\nbind = \"127.0.0.1:{port}\"\nadvertised = \"127.0.0.1:{port}\"\n\
                  zone = \"zone-{zone}\"\n{settings}\n"

@@ -110,7 +110,8 @@ fn start_kafka() -> Result<Kafka> {
 }
 
 fn copy(size: &Size, batch_records: usize, start_target: fn() -> Result<Target>) -> Result<()> {
-    let (kafka, bytes) = (start_kafka()?, size.bytes(MIB));
+    let kafka = start_kafka()?;
+    let bytes = size.bytes(MIB);
     let source = kafka.plaintext_address();
     size.fill_page_cache(bytes)?;
     Operator::plain(source)?.topic(TOPIC, PARTITIONS as i32, &[])?;
@@ -118,7 +119,8 @@ fn copy(size: &Size, batch_records: usize, start_target: fn() -> Result<Target>)
     let produced = Flood { bytes, batch_records }.run(&topic)?;
     topic.check_ends(&produced)?;
 
-    let (mut theirs, mut ours) = (Vec::new(), Vec::new());
+    let mut theirs = Vec::new();
+    let mut ours = Vec::new();
     for _ in 0..ROUNDS {
         theirs.push(with_mirror_maker(source, &start_target()?, &produced)?);
         ours.push(with_mirror(source, &start_target()?, &produced)?);
@@ -143,7 +145,8 @@ fn with_mirror(source: SocketAddr, target: &Target, produced: &Produced) -> Resu
 }
 
 fn with_mirror_maker(source: SocketAddr, target: &Target, produced: &Produced) -> Result<Figures> {
-    let (address, tasks) = (target.address(), thread::available_parallelism()?);
+    let address = target.address();
+    let tasks = thread::available_parallelism()?;
     Operator::plain(address)?.topic(TOPIC, PARTITIONS as i32, &[])?;
     // It is tuned for throughput: with its defaults, a task has one request with batches of 16 KiB in flight.
     let mirror = MirrorMaker::start_for_measurement(&format!(

@@ -30,7 +30,8 @@ pub fn small_batches() -> Result<RoundTrip> {
     round_trip(&settings, |cluster, topic| {
         // Few bytes are in flight, so that flushes stay small on a busy machine too.
         let step = Steady { batch_records: 2, ..Steady::new(5.0, Duration::from_millis(500)) };
-        let (mut produced, mut most_runs) = (Produced::default(), 0);
+        let mut produced = Produced::default();
+        let mut most_runs = 0;
         loop {
             produced = produced.merge(step.run(topic)?);
             // Otherwise a busy machine keeps much of the topic in memory, and merges it while it is read.

@@ -106,7 +106,8 @@ fn measure(name: &str, size: &Size, mut client: Command, cpu: impl Fn() -> Resul
     let mut child = client.arg(size.duration(DURATION).as_secs().to_string()).stdout(Stdio::piped()).spawn()?;
     let mut lines = BufReader::new(child.stdout.take().context("no output")?).lines();
     ensure!(lines.next().transpose()?.as_deref() == Some("ready"), "the client ended before it was ready");
-    let (before, started) = (cpu()?, Instant::now());
+    let before = cpu()?;
+    let started = Instant::now();
     let result = lines.next().context("the client ended without a result")??;
     let cores = (cpu()? - before) / started.elapsed().as_secs_f64();
     ensure!(child.wait()?.success(), "the client failed");
@@ -150,7 +151,8 @@ fn java(size: &Size) -> Result<()> {
         let cluster = MeteredCluster::start(setup)?;
         cluster.create_topic(TOPIC, 300)?;
         let object = |name: &str| anyhow::Ok(cluster.store.last_object(&format!("{PREFIX}/{name}"))?.1);
-        let (ca, path) = (size.folder().join("ca.pem"), size.folder().join("small.properties"));
+        let ca = size.folder().join("ca.pem");
+        let path = size.folder().join("small.properties");
         fs::write(&ca, object("public/ca.pem")?)?;
         let login: serde_json::Value = serde_json::from_slice(&object("admin/admin.json")?)?;
         let settings = format!(
@@ -179,10 +181,12 @@ fn idle(size: &Size) -> Result<()> {
     for ((build, program), count) in programs().into_iter().flat_map(|build| [(build.clone(), 1), (build, 3)]) {
         with_brokers(count, program.as_deref(), 1_000, |brokers| {
             sleep(duration / 4);
-            let (cpu, wakeups) = (cpu_seconds(brokers)?, context_switches(brokers)?);
+            let cpu = cpu_seconds(brokers)?;
+            let wakeups = context_switches(brokers)?;
             sleep(duration);
             let per_second = |amount: f64| amount / duration.as_secs_f64() / count as f64;
-            let (cores, wakeups) = (cpu_seconds(brokers)? - cpu, context_switches(brokers)? - wakeups);
+            let cores = cpu_seconds(brokers)? - cpu;
+            let wakeups = context_switches(brokers)? - wakeups;
             print_goal(&format!("one of {count}: % of a core{build}"), per_second(cores) * 100.0, AtMost(1.0));
             let name = format!("one of {count}: wake-ups a second{build}");
             match count {

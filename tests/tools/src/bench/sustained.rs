@@ -201,7 +201,8 @@ fn with_progress<T>(cluster: &MeteredCluster, work: impl FnOnce() -> T) -> T {
             for minute in (1..).take_while(|_| ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout))
             {
                 let written = mib(cluster.store.counts().total().written_bytes);
-                let (runs, peak) = (cluster.sorted_runs().unwrap_or(0), mib(cluster.peak_bytes().unwrap_or(0)));
+                let runs = cluster.sorted_runs().unwrap_or(0);
+                let peak = mib(cluster.peak_bytes().unwrap_or(0));
                 println!("    minute {minute}: {written:.0} MiB written, {runs} sorted runs, peak {peak:.0} MiB");
             }
         });

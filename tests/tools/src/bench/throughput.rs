@@ -60,7 +60,8 @@ impl Bench {
         let idle = broker.usage()?;
         let folder = tempfile::tempdir()?;
         let certificate = own_certificate(folder.path())?;
-        let (operator, login) = (Operator::of(&broker)?, admin_login(&broker)?);
+        let operator = Operator::of(&broker)?;
+        let login = admin_login(&broker)?;
         let tls = tls_config(&broker.ca_path())?;
         Ok(Self { mib, folder, broker, operator, tls, login, certificate, start_up, idle })
     }
@@ -102,7 +103,8 @@ impl Bench {
             self.operator.topic(&topic, 1, &[])?;
         }
         fill_page_cache(self.folder.path())?;
-        let (mut floors, mut brokers) = (Vec::new(), Vec::new());
+        let mut floors = Vec::new();
+        let mut brokers = Vec::new();
         for _ in 0..RUNS {
             floors.push(if work == "produce" { self.floor_produce(record, tls)? } else { self.floor_fetch(tls)? });
             brokers.push(if work == "produce" { self.produce(&topic, record, tls)? } else { self.fetch(&topic, tls)? });
@@ -133,7 +135,8 @@ impl Bench {
         let bytes = frame(&request, PRODUCE, 1)?;
         let mut connection = self.connect(tls)?;
         self.measure(|| {
-            let (mut sent, total) = (0, (self.mib << 20) / BATCH);
+            let mut sent = 0;
+            let total = (self.mib << 20) / BATCH;
             for answered in 0..total {
                 while sent < total && sent < answered + WINDOW {
                     connection.send_raw(&bytes)?;
@@ -149,7 +152,8 @@ impl Bench {
     fn fetch(&self, topic: &str, tls: bool) -> Result<Figures> {
         let mut connection = self.connect(tls)?;
         self.measure(|| {
-            let (mut offset, mut got) = (0, 0u64);
+            let mut offset = 0;
+            let mut got = 0u64;
             while got < (self.mib << 20) as u64 {
                 let request = fetch_request(topic, 0, offset, 0, floor::FETCH as i32);
                 let correlation = connection.send(&request, FETCH)?;
@@ -246,7 +250,8 @@ impl Floor {
                 Box::new(StreamOwned::new(client, socket))
             }
         };
-        let (before, started) = (usage_of(self.child.id())?, Instant::now());
+        let before = usage_of(self.child.id())?;
+        let started = Instant::now();
         let bytes = work(&mut *stream)?;
         Ok(figures(bytes, started.elapsed(), usage_of(self.child.id())?.cpu_seconds - before.cpu_seconds))
     }
@@ -273,7 +278,8 @@ fn batch(record: usize) -> Bytes {
 
 /// The offset after the last complete batch.
 fn after_last(records: &[u8]) -> Option<i64> {
-    let (mut at, mut next) = (0, None);
+    let mut at = 0;
+    let mut next = None;
     while let Some(head) = records.get(at..at + 61) {
         let size = 12 + i32::from_be_bytes(head[8..12].try_into().ok()?) as usize;
         if at + size > records.len() {

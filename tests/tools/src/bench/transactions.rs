@@ -52,7 +52,8 @@ pub fn run(count: usize) -> Result<()> {
     );
     println!("{:<40} {:>39.2} {:>10.2}", "bare write and fdatasync", bare.p50, bare.p99);
     for producers in PRODUCERS {
-        let (mut plain, mut transactional) = (Vec::new(), Vec::new());
+        let mut plain = Vec::new();
+        let mut transactional = Vec::new();
         for _ in 0..RUNS {
             plain.push(Figures::measure(&broker, producers, count, false)?);
             transactional.push(Figures::measure(&broker, producers, count, true)?);
@@ -189,7 +190,8 @@ impl Producer {
             .with_transactional_id(self.id.clone());
         let (code, offset) = produced(&self.connection.call(&request, PRODUCE)?)?;
         check(code, "Produce")?;
-        (self.last, self.sequence) = (offset, self.sequence + RECORDS as i32);
+        self.last = offset;
+        self.sequence = self.sequence + RECORDS as i32;
         match self.id.clone() {
             None => Ok(()),
             Some(id) => {
@@ -208,7 +210,9 @@ impl Producer {
             .with_committed(true);
         let answer = self.connection.call(&request, END_TXN)?;
         check(answer.error_code, "EndTxn")?;
-        (self.producer_id, self.epoch, self.sequence) = (answer.producer_id.0, answer.producer_epoch, 0);
+        self.producer_id = answer.producer_id.0;
+        self.epoch = answer.producer_epoch;
+        self.sequence = 0;
         Ok(())
     }
 

@@ -36,7 +36,8 @@ impl UploadFloor {
     pub(super) fn start(store: &MeteredStore) -> Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["upload-floor", &store.url()]).envs(MeteredStore::environment()).stdout(Stdio::piped());
-        let (mut child, mut address) = (command.spawn()?, String::new());
+        let mut child = command.spawn()?;
+        let mut address = String::new();
         BufReader::new(child.stdout.take().context("piped")?).read_line(&mut address)?;
         Ok(Self { child, address: address.trim().parse().context("the minimal program did not start")? })
     }
@@ -61,7 +62,9 @@ pub(super) fn serve(url: &str) -> Result<()> {
     println!("{}", listener.local_addr()?);
     thread::scope(|scope| {
         for (number, stream) in listener.incoming().enumerate() {
-            let (stream, runtime, bucket) = (stream?, &runtime, &bucket);
+            let stream = stream?;
+            let runtime = &runtime;
+            let bucket = &bucket;
             scope.spawn(move || {
                 if let Err(error) = serve_connection(&stream, number, runtime, bucket) {
                     eprintln!("the minimal program failed: {error:#}");
@@ -91,7 +94,8 @@ fn serve_connection(mut stream: &TcpStream, number: usize, runtime: &Runtime, bu
             if requests == 0 {
                 break;
             }
-            let (store, path) = (bucket.store.clone(), bucket.path(&format!("records/{number}-{counter}")));
+            let store = bucket.store.clone();
+            let path = bucket.path(&format!("records/{number}-{counter}"));
             let buffer = buffer.freeze();
             let upload = async move { store.put(&path, buffer.slice(..len).into()).await.map(|_| buffer) };
             if started.send((runtime.spawn(upload), requests)).is_err() {
@@ -105,7 +109,9 @@ fn serve_connection(mut stream: &TcpStream, number: usize, runtime: &Runtime, bu
 
 /// Returns the bytes and the number of the requests in `buffer`; none when the client has ended.
 fn receive_object(mut stream: &TcpStream, buffer: &mut BytesMut) -> Result<(usize, usize)> {
-    let (mut len, mut requests, mut size) = (0, 0, [0; 4]);
+    let mut len = 0;
+    let mut requests = 0;
+    let mut size = [0; 4];
     while len < OBJECT_BYTES {
         stream.set_read_timeout((requests > 0).then_some(IDLE))?;
         match stream.peek(&mut size) {
@@ -118,7 +124,8 @@ fn receive_object(mut stream: &TcpStream, buffer: &mut BytesMut) -> Result<(usiz
         let end = len + u32::from_be_bytes(size) as usize;
         buffer.resize(end.max(buffer.len()), 0);
         stream.read_exact(&mut buffer[len..end])?;
-        (len, requests) = (end, requests + 1);
+        len = end;
+        requests = requests + 1;
     }
     Ok((len, requests))
 }

@@ -77,12 +77,14 @@ pub fn measure() -> Result<Vec<CrossZoneShare>> {
     let scenarios: Vec<_> = ROWS.iter().flat_map(|(_, scenarios)| *scenarios).collect();
     let results = program::run(&command, &scenarios, &environment).with_context(|| cluster.log_tails())?;
 
-    let (mut shares, mut before) = (Vec::new(), [0; 2]);
+    let mut shares = Vec::new();
+    let mut before = [0; 2];
     for result in results {
         let counters = result.detail.as_str().context("no counters")?;
         ensure!(bytes(counters, "unknown")? == 0, "{}: clients in no known zone:\n{counters}", result.scenario);
         let after = [bytes(counters, "same_zone")?, bytes(counters, "cross_zone")?];
-        let (same, cross) = (after[0] - before[0], after[1] - before[1]);
+        let same = after[0] - before[0];
+        let cross = after[1] - before[1];
         ensure!(same + cross > 0, "{}: no bytes were counted", result.scenario);
         shares.push(cross as f64 / (same + cross) as f64);
         before = after;

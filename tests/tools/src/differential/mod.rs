@@ -151,7 +151,8 @@ pub(crate) fn step_differences(step: String, kafka: &Fields, lockgate: &Fields) 
         kafka,
         lockgate,
     };
-    let (closed, other) = (kafka.get(peer::CONNECTION), lockgate.get(peer::CONNECTION));
+    let closed = kafka.get(peer::CONNECTION);
+    let other = lockgate.get(peer::CONNECTION);
     if closed != other {
         let shown = |fields: &Fields| fields.get(peer::CONNECTION).cloned().or_else(|| Some(codes(fields)));
         return vec![difference(peer::CONNECTION, shown(kafka), shown(lockgate))];
@@ -165,7 +166,8 @@ pub(crate) fn step_differences(step: String, kafka: &Fields, lockgate: &Fields) 
         if whole.iter().any(inside) {
             continue;
         }
-        let (one, other) = (kafka.get(field), lockgate.get(field));
+        let one = kafka.get(field);
+        let other = lockgate.get(field);
         if one == other || message_may_differ(field, kafka, lockgate) {
             continue;
         }
@@ -179,7 +181,8 @@ pub(crate) fn step_differences(step: String, kafka: &Fields, lockgate: &Fields) 
 fn message_may_differ(field: &str, kafka: &Fields, lockgate: &Fields) -> bool {
     let Some(parent) = field.strip_suffix("error_message") else { return false };
     let code = |fields: &Fields| fields.get(&format!("{parent}error_code")).cloned();
-    let (one, other) = (code(kafka), code(lockgate));
+    let one = code(kafka);
+    let other = code(lockgate);
     one != other || (one.is_some_and(|code| code != "0") && kafka.get(field).is_some_and(|message| message == "None"))
 }
 

@@ -211,7 +211,8 @@ pub(crate) const PRODUCER_ID_STEP: i64 = 1024;
 
 /// Gives intact batches Kafka's producer ids, and removes the CRC that covers them.
 fn renumber_producers(records: &mut Bytes) {
-    let (mut bytes, mut at) = (BytesMut::from(&records[..]), 0);
+    let mut bytes = BytesMut::from(&records[..]);
+    let mut at = 0;
     for batch in batch::parse(records.clone()).0 {
         let head = &mut bytes[at..];
         if batch.intact && batch.producer_id >= 0 {

@@ -126,7 +126,9 @@ impl FaultFixture {
         let end = plan.steps.iter().map(|step| step.ends).max().unwrap_or_default();
         let mut resizes = plan.resizes.iter().peekable();
         while began.elapsed() <= end || under_way.contains(&true) || resizes.peek().is_some() {
-            let (now, before, count) = (began.elapsed(), under_way.clone(), self.cluster.brokers.len());
+            let now = began.elapsed();
+            let before = under_way.clone();
+            let count = self.cluster.brokers.len();
             // The last ones are early rather than after the faults, which would make the run longer.
             while let Some((_, resize)) = resizes.next_if(|(at, _)| *at.min(&end) <= now) {
                 self.resize(plan, *resize, &mover)?;
@@ -222,7 +224,8 @@ impl FaultFixture {
     /// Keeps the load running until a transaction is committed, so that the clients meet what the blackout has left. If none is
     /// in time, the load's end reports what is stuck.
     fn wait_for_return(&mut self, load: &Load, timeout: Duration) -> Result<()> {
-        let (began, before) = (Instant::now(), load.commits()?);
+        let began = Instant::now();
+        let before = load.commits()?;
         while load.commits()? == before && began.elapsed() < timeout {
             self.restart_exited()?;
             thread::sleep(Duration::from_millis(500));
@@ -272,8 +275,10 @@ impl FaultFixture {
 
     /// Applies the current faults to store, network and clocks.
     fn apply_faults<'a>(&self, steps: impl Iterator<Item = &'a FaultStep>) -> Result<()> {
-        let (mut stores, mut latency) = (vec![Faults::default(); self.cluster.proxies.len()], Duration::ZERO);
-        let (mut cut, mut clocks) = (HashSet::<PeerLink>::from_iter(self.newcomer.clone()), self.base);
+        let mut stores = vec![Faults::default(); self.cluster.proxies.len()];
+        let mut latency = Duration::ZERO;
+        let mut cut = HashSet::<PeerLink>::from_iter(self.newcomer.clone());
+        let mut clocks = self.base;
         for step in steps {
             match &step.fault {
                 Fault::Store { broker, faults } => stores[*broker] = faults.clone(),

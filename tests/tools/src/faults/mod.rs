@@ -78,7 +78,8 @@ pub fn play(name: &str, plan: FaultPlan) -> Result<Outcome> {
     let played = fixture.play(&plan, &folder);
     let mut violations = fixture.wait_for_leavers(plan.recovery_timeout);
     violations.extend(keep_logs(&fixture.cluster, &folder)?);
-    let (objects, switches) = (fixture.data_objects(), fixture.switches());
+    let objects = fixture.data_objects();
+    let switches = fixture.switches();
     drop(fixture);
     let read = played.and_then(|played| Ok((history::read(&played.history)?, played.moves)));
     let (history, moves) = read.with_context(|| format!("{plan}: {}", folder.display()))?;

@@ -290,9 +290,11 @@ mod tests {
 
     #[test]
     fn brokers_join_and_leave_and_only_running_ones_leave() {
-        let (mut final_counts, mut has_joined_and_left) = (std::collections::BTreeSet::new(), false);
+        let mut final_counts = std::collections::BTreeSet::new();
+        let mut has_joined_and_left = false;
         for plan in (1..=200).map(FaultPlan::of) {
-            let (mut started, mut left) = (BROKERS, 0);
+            let mut started = BROKERS;
+            let mut left = 0;
             for (_, resize) in &plan.resizes {
                 let Resize::Leave { broker } = *resize else {
                     started += 1;

@@ -42,7 +42,8 @@ pub fn run(baseline: &Path, journal: bool) -> Result<()> {
     ensure!(violations.is_empty(), "{violations:#?}\nlogs: {}", folder.display());
     let records = count(&history, |event| matches!(event, Event::Acknowledged { .. }));
     let transactions = count(&history, |event| matches!(event, Event::Committed { .. }));
-    let (objects, moves) = (upgrade.data_objects().puts, finished_moves(&played.moves));
+    let objects = upgrade.data_objects().puts;
+    let moves = finished_moves(&played.moves);
     upgrade.report(&format!(
         "clean: {records} records, {transactions} transactions, {objects} data objects, {moves} moves"
     ));

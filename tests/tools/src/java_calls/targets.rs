@@ -27,7 +27,8 @@ pub(super) fn with_kafka<T>(brokers: usize, play: impl FnOnce(&str) -> Result<T>
         Kafka::start_quickly(&KafkaOptions { properties, node, ..KafkaOptions::default() })
     };
     let nodes = (1..=brokers).map(start).collect::<Result<Vec<_>>>()?;
-    let (plaintext, users) = (nodes[0].plaintext_address(), nodes[0].sasl_address());
+    let plaintext = nodes[0].plaintext_address();
+    let users = nodes[0].sasl_address();
     play(&format!(
         "brokers={brokers}\nplaintext={plaintext}\nbootstrap.servers={users}\nsecurity.protocol=SASL_PLAINTEXT\n"
     ))

@@ -40,14 +40,16 @@ pub fn compare(pair: &Pair, scenarios: &[&Scenario]) -> Result<Report> {
     let mut list = Differences::read(&list_path())?;
     let mut report = Report::default();
     let mut jvm = Jvm::start()?;
-    let (kafka, lockgate) = (pair.kafka_access(), pair.lockgate_access()?);
+    let kafka = pair.kafka_access();
+    let lockgate = pair.lockgate_access()?;
     for scenario in scenarios {
         let mut play = |name: &str, access: &Access| {
             let mut fixture = ToolFixture::new(scenario.name, access, &mut jvm)?;
             (scenario.play)(&mut fixture).with_context(|| format!("{} with {name}", scenario.name))?;
             Ok::<_, anyhow::Error>(fixture.into_steps())
         };
-        let (kafka, lockgate) = (play("Kafka", &kafka)?, play("Lockgate", &lockgate)?);
+        let kafka = play("Kafka", &kafka)?;
+        let lockgate = play("Lockgate", &lockgate)?;
         report.steps += kafka.len();
         report.fields += kafka.iter().flat_map(|step| &step.printed).map(|(_, lines)| lines.len()).sum::<usize>();
         for difference in differences(scenario.name, &kafka, &lockgate)? {

@@ -85,17 +85,20 @@ pub(super) fn lines(text: &str, own: &[(&str, &str)]) -> Vec<String> {
 pub(super) fn differing(kafka: &[String], lockgate: &[String]) -> Vec<(Option<String>, Option<String>)> {
     let common = common(kafka, lockgate);
     let mut found = Vec::new();
-    let (mut one, mut other) = (0, 0);
+    let mut one = 0;
+    let mut other = 0;
     for (next_one, next_other) in common.into_iter().chain([(kafka.len(), lockgate.len())]) {
         found.extend(beside(&kafka[one..next_one], &lockgate[other..next_other]));
-        (one, other) = (next_one + 1, next_other + 1);
+        one = next_one + 1;
+        other = next_other + 1;
     }
     found
 }
 
 fn beside(kafka: &[String], lockgate: &[String]) -> Vec<(Option<String>, Option<String>)> {
     let setting = |line: &str| line.split_once('=').map(|(setting, _)| setting.to_owned());
-    let (mut found, mut left) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut left = Vec::new();
     let mut rest = lockgate.to_vec();
     for line in kafka {
         let same = |other: &String| setting(other).is_some_and(|name| setting(line) == Some(name));
@@ -121,11 +124,14 @@ fn common(one: &[String], other: &[String]) -> Vec<(usize, usize)> {
             };
         }
     }
-    let (mut at, mut there, mut pairs) = (0, 0, Vec::new());
+    let mut at = 0;
+    let mut there = 0;
+    let mut pairs = Vec::new();
     while at < one.len() && there < other.len() {
         if one[at] == other[there] {
             pairs.push((at, there));
-            (at, there) = (at + 1, there + 1);
+            at = at + 1;
+            there = there + 1;
         } else if longest[at + 1][there] >= longest[at][there + 1] {
             at += 1;
         } else {

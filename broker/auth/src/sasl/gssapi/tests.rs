@@ -121,8 +121,10 @@ async fn replaced_keytab_counts_at_once_and_a_damaged_one_changes_nothing() {
 
 #[tokio::test]
 async fn replays_and_wrong_later_messages_are_refused() {
-    let (broker, login) = (Broker::start(KerberosSettings::default()).await, alice());
-    let (token, choice) = (login.token(), login.wrap(&OFFER));
+    let broker = Broker::start(KerberosSettings::default()).await;
+    let login = alice();
+    let token = login.token();
+    let choice = login.wrap(&OFFER);
     assert!(broker.exchange(&login, &token, &choice).await.is_ok());
     assert_refused(broker.exchange(&login, &token, &choice).await, "replay: ");
     let other = Login { session_key: TestKey { type_number: 18, byte: 9 }, ..alice() };
@@ -136,7 +138,8 @@ async fn replays_and_wrong_later_messages_are_refused() {
 
 #[tokio::test]
 async fn token_without_handshake_selects_gssapi_only_where_it_is_offered() {
-    let (broker, token) = (Broker::start(KerberosSettings::default()).await, alice().token());
+    let broker = Broker::start(KerberosSettings::default()).await;
+    let token = alice().token();
     assert!(!broker.authenticator.session([SaslMechanism::Plain].into()).select_by_token(&token));
     let mut session = broker.authenticator.session([SaslMechanism::Plain, SaslMechanism::Gssapi].into());
     assert!(!session.select_by_token(&[0, 18, 0, 3]), "an ApiVersions request");

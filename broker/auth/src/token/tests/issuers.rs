@@ -12,7 +12,8 @@ struct TestIssuer {
 
 impl TestIssuer {
     fn new(name: &str, changes: Value) -> Self {
-        let (signer, keys) = (Signer::ec(&ECDSA_P256_SHA256_FIXED_SIGNING), NamedTempFile::new().expect("a file"));
+        let signer = Signer::ec(&ECDSA_P256_SHA256_FIXED_SIGNING);
+        let keys = NamedTempFile::new().expect("a file");
         std::fs::write(keys.path(), set(&[signer.jwk("k")]).to_string()).expect("written");
         let mut settings = json!({
             "issuer": name, "jwks": keys.path(), "audiences": ["lockgate"], "required_claims": ["any"],
@@ -52,7 +53,8 @@ async fn no_verifier_exists_without_an_issuer() {
 
 #[tokio::test]
 async fn issuer_and_audience_select_the_keys_and_the_prefix() {
-    let (a, b) = (TestIssuer::new("a", json!({})), TestIssuer::new("b", json!({})));
+    let a = TestIssuer::new("a", json!({}));
+    let b = TestIssuer::new("b", json!({}));
     let people = TestIssuer::new("a", json!({"audiences": ["people"], "prefix": "people:"}));
     let verifier = verifier(None, &[&a, &b, &people]).await;
     assert_eq!(a.log_in(&verifier, json!({})).await, "User:a:app");
@@ -103,7 +105,8 @@ async fn super_users_are_refused_unless_allowed_or_from_oauthbearer() {
 
 #[tokio::test]
 async fn groups_come_from_the_configured_claim_with_the_prefix() {
-    let (a, b) = (TestIssuer::new("a", json!({"groups_claim": "/realm/roles"})), TestIssuer::new("b", json!({})));
+    let a = TestIssuer::new("a", json!({"groups_claim": "/realm/roles"}));
+    let b = TestIssuer::new("b", json!({}));
     let verifier = verifier(None, &[&a, &b]).await;
     for (roles, outcome) in [
         (json!(["ops", "dev team", "ops"]), "User:a:app Group:a:dev team Group:a:ops"),

@@ -143,14 +143,16 @@ fn random_clusters_become_even_and_then_stay() {
         let zone_count = random.random_range(1..=3);
         let zones: String =
             (0..random.random_range(0..12)).map(|_| ['a', 'b', 'c'][random.random_range(0..zone_count)]).collect();
-        let (shards, has_pins) = (random.random_range(1..=16), random.random_bool(0.2));
+        let shards = random.random_range(1..=16);
+        let has_pins = random.random_bool(0.2);
         simulated.cluster.shards = shards;
         simulated.join(&zones);
         simulated.settle();
         let mut topics = Vec::new();
         for _ in 0..simulated.random.random_range(1..8) {
             let random = &mut simulated.random;
-            let (count, scale) = (random.random_range(1..40), 2.0 * MIB * 10f64.powf(random.random_range(0.0..2.0)));
+            let count = random.random_range(1..40);
+            let scale = 2.0 * MIB * 10f64.powf(random.random_range(0.0..2.0));
             let rates: Vec<_> = (0..count).map(|_| scale * 10f64.powf(random.random_range(0.0..1.5))).collect();
             let placed: Vec<_> = (0..random.random_range(1..6)).map(|_| random.random_range(1..=shards)).collect();
             topics.push(simulated.create_topic_in(&placed, &rates));

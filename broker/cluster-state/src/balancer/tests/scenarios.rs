@@ -29,7 +29,8 @@ fn overload(simulated: &mut SimulatedCluster) {
 #[test]
 fn from_3_to_12_brokers_and_back_takes_two_minutes_each() {
     for seed in 0..SEEDS {
-        let (zones, mib) = (if seed % 2 == 0 { "abc" } else { "aaa" }, if seed % 3 == 0 { 24.0 } else { 240.0 });
+        let zones = if seed % 2 == 0 { "abc" } else { "aaa" };
+        let mib = if seed % 3 == 0 { 24.0 } else { 240.0 };
         let mut simulated = SimulatedCluster::new(seed, zones, 4);
         simulated.noise = 0.2;
         simulated.create_topic_in(&[1, 2, 3, 4], &[0.0; 100]);
@@ -44,7 +45,8 @@ fn from_3_to_12_brokers_and_back_takes_two_minutes_each() {
             assert_eq!((simulated.cluster.shards, simulated.written_shards()), (12, 12), "{context}");
             assert_eq!(simulated.zone_difference(topic), 0, "{context}");
             // Nine brokers need 72 partitions. A shard that has gone to another zone sends its last 8 back, too.
-            let (moves, most) = (simulated.moves.len() - before, if zones == "aaa" { 76 } else { 72 + 2 * 8 });
+            let moves = simulated.moves.len() - before;
+            let most = if zones == "aaa" { 76 } else { 72 + 2 * 8 };
             assert!(moves <= most, "{context}: {moves} moves");
             simulated.assert_stable(LONG, &context);
             for id in (3..12).rev() {
@@ -181,7 +183,8 @@ fn nothing_moves_while_the_cluster_is_unsettled_or_a_report_is_missing() {
             assert_eq!(simulated.step(), Decision::Wait(Wait::Unsettled(reason)));
         }
         assert_eq!(simulated.balancer.rebalance(&simulated.cluster, false), Err(reason));
-        (simulated.cluster, simulated.silent) = (settled, None);
+        simulated.cluster = settled;
+        simulated.silent = None;
         simulated.run(60);
         assert_ne!(simulated.moves, [], "after {reason}");
     }

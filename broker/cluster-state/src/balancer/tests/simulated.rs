@@ -53,7 +53,8 @@ impl SimulatedCluster {
     pub(super) fn join(&mut self, zones: &str) {
         for zone in zones.chars() {
             let id = self.cluster.brokers.last().map_or(0, |broker| broker.id + 1);
-            let (incarnation, zone) = (self.random.random(), zone.to_string().into());
+            let incarnation = self.random.random();
+            let zone = zone.to_string().into();
             self.cluster.brokers.push(Broker { id, incarnation, zone, draining: false });
         }
         self.cluster.shards_are_balanced = false;
@@ -82,7 +83,8 @@ impl SimulatedCluster {
             emptiest[chosen].push(shard);
         }
         self.cluster.owners = held.iter().flat_map(|(id, shards)| shards.iter().map(|shard| (*shard, *id))).collect();
-        (self.cluster.shards_are_balanced, self.cluster.moves_in_progress) = (true, 0);
+        self.cluster.shards_are_balanced = true;
+        self.cluster.moves_in_progress = 0;
     }
 
     /// A topic that is placed as with balancing.

@@ -82,7 +82,9 @@ impl JournalFolder {
             TryLockError::Error(error) => unusable(error),
         })?;
         lock.set_permissions(Permissions::from_mode(0o700)).map_err(unusable)?;
-        let (mut inherited, mut unrecovered, mut failures) = (InheritedTails::default(), BTreeSet::new(), 0);
+        let mut inherited = InheritedTails::default();
+        let mut unrecovered = BTreeSet::new();
+        let mut failures = 0;
         for entry in fs::read_dir(&path).map_err(unusable)? {
             let folder = entry.map_err(unusable)?.path();
             match tail_files::read(&folder, &origin) {

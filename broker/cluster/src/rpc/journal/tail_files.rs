@@ -99,7 +99,9 @@ impl TailFiles {
     pub(super) fn shrink(&mut self) -> io::Result<()> {
         if self.ends.is_empty() && self.stream.get_mut().current.take().is_some() {
             let next = self.header.end.next_multiple_of(SEGMENT_BYTES);
-            (self.header.start, self.header.end, self.stream.get_mut().position) = (next, next, next);
+            self.header.start = next;
+            self.header.end = next;
+            self.stream.get_mut().position = next;
             self.write_header()?;
         }
         let Segments { folder, oldest, first_needed, .. } = self.stream.get_mut();
@@ -161,9 +163,11 @@ pub(super) fn read(folder: &Path, origin: &[u8]) -> Result<(TailHeader, Inherite
     if header.origin != origin {
         return Err(UnusableFiles::OtherOrigin(header.origin));
     }
-    let (mut records, mut position) = (Vec::new(), header.start);
+    let mut records = Vec::new();
+    let mut position = header.start;
     while position < header.end {
-        let (offset, filled) = (position % SEGMENT_BYTES, records.len());
+        let offset = position % SEGMENT_BYTES;
+        let filled = records.len();
         let len = (SEGMENT_BYTES - offset).min(header.end - position);
         records.resize(filled + len as usize, 0);
         File::open(segment(folder, position / SEGMENT_BYTES))?.read_exact_at(&mut records[filled..], offset)?;

@@ -52,7 +52,8 @@ fn files(folder: &TempDir) -> PathBuf {
 
 /// Process 1 has kept the writes 11 and 12, in three segments.
 fn left_behind() -> (TempDir, Vec<(Sequence, Bytes)>) {
-    let (folder, writes) = (tempdir().expect("a folder"), vec![write(11, SEGMENT_BYTES), write(12, SEGMENT_BYTES)]);
+    let folder = tempdir().expect("a folder");
+    let writes = vec![write(11, SEGMENT_BYTES), write(12, SEGMENT_BYTES)];
     assert_eq!(keep(&join(&start(&folder, 1), 10), 10, &writes), Some(12));
     (folder, writes)
 }
@@ -69,9 +70,11 @@ fn change(file: &Path, change: fn(&mut Vec<u8>)) {
 
 #[test]
 fn files_have_the_kept_writes_after_every_request_and_do_not_grow() {
-    let (folder, mut random) = (tempdir().expect("a folder"), lockgate_seed::rng(1));
+    let folder = tempdir().expect("a folder");
+    let mut random = lockgate_seed::rng(1);
     let owner = join(&start(&folder, 1), 10);
-    let (mut durable, mut last) = (10, 10);
+    let mut durable = 10;
+    let mut last = 10;
     for _ in 0..150 {
         durable = random.random_range(durable..=last + 1);
         last = last.max(durable);
@@ -183,7 +186,8 @@ fn deleted_files_end_the_membership_until_the_next_row() {
 
 #[test]
 fn folder_is_private_and_has_one_process() {
-    let (folder, linked) = (tempdir().expect("a folder"), tempdir().expect("a folder"));
+    let folder = tempdir().expect("a folder");
+    let linked = tempdir().expect("a folder");
     let _running = start(&folder, 1);
     assert_eq!(fs::metadata(folder.path().join(PRIVATE_FOLDER)).expect("a folder").permissions().mode() & 0o777, 0o700);
     assert!(matches!(open(&folder, "boot 1"), Err(JournalFolderError::Locked(_))));

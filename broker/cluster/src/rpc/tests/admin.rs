@@ -11,7 +11,8 @@ use super::Cluster;
 #[tokio::test]
 async fn admin_requests_return_remote_responses() {
     let cluster = Cluster::new().await;
-    let (asked, knows) = (cluster.broker().await, cluster.broker().await);
+    let asked = cluster.broker().await;
+    let knows = cluster.broker().await;
     assert_eq!(asked.mesh.describe_status(&knows.address).await.expect("an answer"), None, "it is not the controller");
     let status = Bytes::from_static(b"{}");
     *knows.handler.status.lock() = Some(status.clone());

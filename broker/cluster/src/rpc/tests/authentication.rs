@@ -109,7 +109,8 @@ async fn connection_to_client_listener_is_refused() {
 #[tokio::test]
 async fn garbage_and_idle_connections_do_not_block_brokers() {
     let cluster = Cluster::new().await;
-    let (one, mut two) = (cluster.broker().await, cluster.broker().await);
+    let one = cluster.broker().await;
+    let mut two = cluster.broker().await;
     let mut silent = Vec::new();
     for _ in 0..2 * lockgate_common::limits::PEER_HANDSHAKES {
         silent.push(TcpStream::connect(&*two.address).await.expect("the listener accepts"));
@@ -169,7 +170,8 @@ async fn expired_certificates_and_removed_authorities_are_refused() {
     // After the authority was replaced, brokers with certificates of the old one are refused and disconnected.
     let other = Cluster::new().await;
     let bundle = |cluster: &Cluster| cluster.folder.path().join("public/ca.pem");
-    let (old, new) = (std::fs::read(bundle(&cluster)).expect("read"), std::fs::read(bundle(&other)).expect("read"));
+    let old = std::fs::read(bundle(&cluster)).expect("read");
+    let new = std::fs::read(bundle(&other)).expect("read");
     std::fs::write(bundle(&cluster), &new).expect("written");
     assert!(tls.reload_if_stale().await.expect("reread"));
     assert!(matches!(timeout(LONG, watch.next()).await.expect("an end"), None | Some(Err(_))));

@@ -25,7 +25,8 @@ impl BalancerHandler for DryRunsOnly {
 #[tokio::test]
 async fn traffic_large_plans_and_refusals_reach_the_caller() {
     let cluster = Cluster::new().await;
-    let (caller, called) = (cluster.broker().await, cluster.broker().await);
+    let caller = cluster.broker().await;
+    let called = cluster.broker().await;
     assert_eq!(caller.mesh.take_traffic(&called.address).await.expect("an answer"), DryRunsOnly.take_traffic());
     let plan = caller.mesh.rebalance(&called.address, true).await.expect("an answer");
     assert_eq!(plan.map(|plan| plan.len()), Ok(5_000_000), "above gRPC's default limit");

@@ -72,7 +72,8 @@ async fn brokers_on_a_bucket_and_its_copy_refuse_each_other() {
     let cluster = Cluster::new().await;
     let before = cluster.broker().await;
     let copy = cluster.copy().await;
-    let (after, on_copy) = (cluster.broker().await, copy.broker().await);
+    let after = cluster.broker().await;
+    let on_copy = copy.broker().await;
     for live in [&before, &after] {
         assert!(is_refused(&on_copy, live).await && is_refused(live, &on_copy).await);
     }
@@ -82,7 +83,8 @@ async fn brokers_on_a_bucket_and_its_copy_refuse_each_other() {
 #[tokio::test]
 async fn owner_on_a_copy_seals_no_journal_member() {
     let cluster = Cluster::new().await;
-    let (live, on_copy) = (cluster.broker().await, cluster.copy().await.broker().await);
+    let live = cluster.broker().await;
+    let on_copy = cluster.copy().await.broker().await;
     let member = JournalMember { incarnation: Incarnation(Uuid::from_u128(7)), address: live.address.clone() };
     let request = TailRequest { shard: 1, epoch: 9, owner: 3, after: 0 };
     let read = on_copy.mesh.read_writes(&member, request).await;
@@ -94,7 +96,8 @@ async fn owner_on_a_copy_seals_no_journal_member() {
 #[tokio::test]
 async fn deleted_probes_are_written_again() {
     let cluster = Cluster::new().await;
-    let (one, two) = (cluster.broker().await, cluster.broker().await);
+    let one = cluster.broker().await;
+    let two = cluster.broker().await;
     for object in cluster.objects().await {
         cluster.bucket.store.delete(&object.location).await.expect("deleted");
     }
@@ -106,8 +109,8 @@ async fn deleted_probes_are_written_again() {
 async fn earlier_release_is_limited_to_heartbeats_once_the_check_is_required() {
     let cluster = Cluster::new().await;
     let tls = cluster.tls().await;
-    let (mut new, mut old) =
-        (Broker::start("127.0.0.1:0", tls.clone()).await, cluster.broker_of_earlier_release().await);
+    let mut new = Broker::start("127.0.0.1:0", tls.clone()).await;
+    let mut old = cluster.broker_of_earlier_release().await;
     let proposal = CatalogProposal { version: 1, records: Vec::new() };
     assert_eq!(old.mesh.propose(&new.address, proposal.clone()).await.ok(), Some(2));
     assert_eq!(new.mesh.propose(&old.address, proposal.clone()).await.ok(), Some(2));
@@ -129,7 +132,8 @@ async fn earlier_release_is_limited_to_heartbeats_once_the_check_is_required() {
 #[tokio::test]
 async fn broker_that_knows_it_is_on_a_copy_avoids_earlier_releases() {
     let cluster = Cluster::new().await;
-    let (new, old) = (cluster.broker().await, cluster.broker_of_earlier_release().await);
+    let new = cluster.broker().await;
+    let old = cluster.broker_of_earlier_release().await;
     let on_copy = cluster.copy().await.broker().await;
     assert!(is_refused(&on_copy, &new).await && is_refused(&on_copy, &old).await);
     assert!(!is_refused(&new, &old).await);

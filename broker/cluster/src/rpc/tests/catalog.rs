@@ -10,7 +10,8 @@ fn proposal() -> CatalogProposal {
 #[tokio::test]
 async fn propose_returns_version_or_known_reason() {
     let cluster = Cluster::new().await;
-    let (one, two) = (cluster.broker().await, cluster.broker().await);
+    let one = cluster.broker().await;
+    let two = cluster.broker().await;
     two.on_proposal(|proposed| async move {
         assert_eq!(proposed, proposal());
         Ok(42)
@@ -66,7 +67,8 @@ async fn propose_without_response_has_unknown_outcome() {
 #[tokio::test]
 async fn watch_catalog_streams_snapshot_then_changes() {
     let cluster = Cluster::new().await;
-    let (one, two) = (cluster.broker().await, cluster.broker().await);
+    let one = cluster.broker().await;
+    let two = cluster.broker().await;
     let record = |number: usize| Bytes::from(format!("{number:1000}"));
     let snapshot = CatalogUpdate { base: None, version: 100, records: (0..10_000).map(record).collect() };
     let change =

@@ -12,7 +12,8 @@ fn part(durable: u64, writes: &[(u64, &'static str)]) -> JournalPart {
 #[tokio::test]
 async fn journal_member_keeps_writes_until_a_new_owner_reads_them() {
     let cluster = Cluster::new().await;
-    let (owner, member) = (cluster.broker().await, cluster.broker().await);
+    let owner = cluster.broker().await;
+    let member = cluster.broker().await;
     let own = Incarnation(Uuid::from_u128(7));
     let to = JournalMember { incarnation: own, address: member.address.clone() };
     let membership = JournalMembership { member: own, shard: 3, epoch: 5, joined: 10 };
@@ -54,8 +55,10 @@ async fn journal_member_keeps_writes_until_a_new_owner_reads_them() {
 #[tokio::test]
 async fn stopping_member_is_needed_until_the_bucket_has_its_writes() {
     let cluster = Cluster::new().await;
-    let (owner, member) = (cluster.broker().await, cluster.broker().await);
-    let (own, keeper) = (Incarnation(Uuid::from_u128(7)), member.handler.journal.clone());
+    let owner = cluster.broker().await;
+    let member = cluster.broker().await;
+    let own = Incarnation(Uuid::from_u128(7));
+    let keeper = member.handler.journal.clone();
     let to = JournalMember { incarnation: own, address: member.address.clone() };
     let membership = JournalMembership { member: own, shard: 3, epoch: 5, joined: 10 };
     let (parts, receiver) = mpsc::unbounded_channel();

@@ -33,9 +33,11 @@ async fn messages_between_three_brokers_arrive_in_order() {
 #[tokio::test]
 async fn messages_reach_restarted_broker() {
     let cluster = Cluster::new().await;
-    let (one, mut two) = (cluster.broker().await, cluster.broker().await);
+    let one = cluster.broker().await;
+    let mut two = cluster.broker().await;
     until_one_arrives(&one, &mut two).await;
-    let (address, mut refusals) = (two.address.clone(), one.mesh.refusals());
+    let address = two.address.clone();
+    let mut refusals = one.mesh.refusals();
     two.stop().await;
     // No message is needed to notice the end.
     assert_eq!(timeout(LONG, refusals.recv()).await.expect("a report"), Ok(address.clone()));
@@ -50,7 +52,8 @@ async fn messages_reach_restarted_broker() {
 #[tokio::test]
 async fn unresponsive_broker_delays_no_other_broker() {
     let cluster = Cluster::new().await;
-    let (one, mut two) = (cluster.broker().await, cluster.broker().await);
+    let one = cluster.broker().await;
+    let mut two = cluster.broker().await;
     let mute = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address: Address = mute.local_addr().expect("bound").to_string().into();
     // Accepts connections and the first bytes, but never responds.

@@ -231,7 +231,8 @@ impl Broker {
     async fn start(address: &str, tls: Arc<PeerTls>) -> Self {
         let listener = TcpListener::bind(address).await.expect("a free port");
         let address: Address = listener.local_addr().expect("bound").to_string().into();
-        let ((received, receiver), (updates, updated)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let (received, receiver) = mpsc::unbounded_channel();
+        let (updates, updated) = mpsc::unbounded_channel();
         let handler = Arc::new(TestHandler {
             received,
             proposed: Mutex::new(Box::new(|proposal| async move { Ok(proposal.version + 1) }.boxed())),

@@ -25,7 +25,8 @@ impl MoveHandler for OwnerOfShard1 {
 #[tokio::test]
 async fn steps_and_large_responses_reach_the_caller_and_other_shards_are_refused() {
     let cluster = Cluster::new().await;
-    let (caller, owner) = (cluster.broker().await, cluster.broker().await);
+    let caller = cluster.broker().await;
+    let owner = cluster.broker().await;
     let moves = (0..2).map(|index| (PartitionId { topic: Uuid::from_u128(1), index }, 1)).collect();
     let batch = MoveBatch { catalog_version: 3, source: 1, target: 2, moves };
     let sealed = caller.mesh.move_step(&owner.address, MoveStep::Seal, &batch).await.expect("an answer");

@@ -22,7 +22,8 @@ fn verify_request() -> VerifyPartitionsRequest {
 #[tokio::test]
 async fn write_marker_returns_remote_outcome() {
     let cluster = Cluster::new().await;
-    let (one, two) = (cluster.broker().await, cluster.broker().await);
+    let one = cluster.broker().await;
+    let two = cluster.broker().await;
     for outcome in [MarkerOutcome::Written, MarkerOutcome::Retry, MarkerOutcome::Fenced] {
         *two.handler.marked.lock() = Box::new(move |asked| {
             assert_eq!(asked, marker_request());
@@ -43,7 +44,8 @@ async fn write_marker_returns_remote_outcome() {
 #[tokio::test]
 async fn add_or_verify_returns_coordinators_response() {
     let cluster = Cluster::new().await;
-    let (one, two) = (cluster.broker().await, cluster.broker().await);
+    let one = cluster.broker().await;
+    let two = cluster.broker().await;
     assert_eq!(one.mesh.add_or_verify(&two.address, &verify_request()).await, Ok(verify_request().partitions));
     let answers = [
         Ok(TransactionPartitions::new()),

@@ -124,7 +124,8 @@ impl UpdateAssembler {
     }
 
     fn joined(&mut self, part: proto::CatalogPart) -> Result<Option<CatalogUpdate>, MalformedMessage> {
-        let (base, version) = (part.base, part.catalog_version);
+        let base = part.base;
+        let version = part.catalog_version;
         let (mut update, mut bytes) =
             self.begun.take().unwrap_or_else(|| (CatalogUpdate { base, version, records: Vec::new() }, 0));
         if (update.base, update.version) != (base, version) {

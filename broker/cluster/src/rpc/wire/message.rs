@@ -92,7 +92,8 @@ impl WireFormat for BrokerFeatures {
     type Proto = proto::Versions;
 
     fn encode(&self) -> proto::Versions {
-        let (supported, wanted) = (self.supported.versions(), self.wanted.versions());
+        let supported = self.supported.versions();
+        let wanted = self.wanted.versions();
         proto::Versions {
             protocol: Some(proto::VersionRange { min: 1, max: supported.protocol }),
             catalog: Some(proto::VersionRange { min: 1, max: supported.catalog }),

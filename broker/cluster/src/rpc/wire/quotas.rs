@@ -72,7 +72,9 @@ mod tests {
         assert!(changed(|request| request.waits.truncate(1)) && changed(|request| request.broker.clear()));
         assert!(changed(|request| {
             let many = limits::QUOTA_REPORTED + 1;
-            (request.allowances, request.used, request.waits) = (vec![1; many], vec![0.0; many], vec![false; many]);
+            request.allowances = vec![1; many];
+            request.used = vec![0.0; many];
+            request.waits = vec![false; many];
         }));
         let told = vec![QuotaShare { quota: 1, fraction: 0.5 }, QuotaShare { quota: 2, fraction: 1.5 }];
         assert_eq!(parts(told.clone().into()), told[..1]);

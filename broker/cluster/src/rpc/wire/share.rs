@@ -54,7 +54,8 @@ impl WireFormat for SharePeerRequest {
             Request::Writes(Writes { group, writes }) => {
                 let writes =
                     writes.into_iter().map(|Write { topic_id, partition, state_epoch, sequence, snapshot }| {
-                        let (topic, snapshot) = (uuid("topic_id", &topic_id)?, decode_snapshot(snapshot)?);
+                        let topic = uuid("topic_id", &topic_id)?;
+                        let snapshot = decode_snapshot(snapshot)?;
                         Ok(ShareStateWrite { topic, partition, state_epoch, sequence, snapshot })
                     });
                 Self::Write { group: name_of("group", group)?, writes: writes.collect::<Result<_, _>>()? }
@@ -134,7 +135,8 @@ mod tests {
 
     #[test]
     fn share_requests_and_responses_round_trip() {
-        let (topic, snapshot) = (Uuid::from_u128(7), Some(Snapshot::at(12)));
+        let topic = Uuid::from_u128(7);
+        let snapshot = Some(Snapshot::at(12));
         let write = |snapshot| ShareStateWrite { topic, partition: 3, state_epoch: u64::MAX, sequence: 9, snapshot };
         let loads = vec![ShareStateLoad { topic, partition: 3, leader_epoch: 5 }];
         for request in [
@@ -144,8 +146,8 @@ mod tests {
         ] {
             assert_eq!(SharePeerRequest::decode(request.encode()), Ok(request));
         }
-        let (loaded, fenced) =
-            (|snapshot| Ok(LoadedShareState { state_epoch: 4, snapshot }), ResponseError::FencedStateEpoch);
+        let loaded = |snapshot| Ok(LoadedShareState { state_epoch: 4, snapshot });
+        let fenced = ResponseError::FencedStateEpoch;
         for response in [
             Ok(SharePeerResponse::Loaded(vec![loaded(snapshot), Err(fenced), loaded(None)])),
             Ok(SharePeerResponse::Written(vec![Err(fenced), Ok(())])),

@@ -188,7 +188,8 @@ fn invalid_fields_are_refused_by_name() {
 /// The bytes are those of release 0.1.0.
 #[test]
 fn journal_and_subject_acls_are_sent_as_versions() {
-    let (journal, acls) = (FeatureSet::from_iter([Feature::Journal]), FeatureSet::from_iter([Feature::SubjectAcls]));
+    let journal = FeatureSet::from_iter([Feature::Journal]);
+    let acls = FeatureSet::from_iter([Feature::SubjectAcls]);
     let both = FeatureSet::from_iter([Feature::Journal, Feature::SubjectAcls]);
     let decode = |bytes: &[u8]| BrokerFeatures::decode(proto::Versions::decode(bytes).expect("valid protobuf"));
     let ranges = [0x0a, 4, 0x08, 1, 0x10, 2, 0x12, 4, 0x08, 1, 0x10, 2];

@@ -110,7 +110,8 @@ fn invalid_transaction_requests_are_refused() {
 #[test]
 fn decoding_garbage_never_panics() {
     let mut random = lockgate_seed::rng(11);
-    let (marker, asked) = (marker_request().encode().encode_to_vec(), verify_request().encode().encode_to_vec());
+    let marker = marker_request().encode().encode_to_vec();
+    let asked = verify_request().encode().encode_to_vec();
     for _ in 0..2_000 {
         for (bytes, decode) in [
             (&marker, (|bytes| _ = proto::WriteMarkerRequest::decode(bytes).map(MarkerRequest::decode)) as fn(&[u8])),

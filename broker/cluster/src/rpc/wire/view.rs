@@ -29,7 +29,8 @@ impl WireFormat for View {
 
     fn decode(proto: proto::View) -> Result<Self, MalformedMessage> {
         let proto::ActiveVersions { protocol, catalog, flags } = present("view.versions", proto.versions)?;
-        let (brokers, shards) = (proto.brokers.len(), proto.shards.len());
+        let brokers = proto.brokers.len();
+        let shards = proto.shards.len();
         let view = Self {
             controller: proto.controller,
             version: proto.version,

@@ -77,8 +77,10 @@ mod tests {
 
     #[test]
     fn move_that_does_not_finish_holds_back_only_its_partition() {
-        let (id, name) = (Uuid::from_u128(1), TopicName::parse("orders").expect("a name"));
-        let (configs, shards) = (BTreeMap::new(), vec![1, 1]);
+        let id = Uuid::from_u128(1);
+        let name = TopicName::parse("orders").expect("a name");
+        let configs = BTreeMap::new();
+        let shards = vec![1, 1];
         let topic = Topic {
             id,
             name: name.clone(),

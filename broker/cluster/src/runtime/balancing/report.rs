@@ -30,7 +30,9 @@ pub(super) struct Activity {
 
 impl Activity {
     pub(super) fn pause(&mut self) {
-        (self.state, self.planned, self.loads) = (None, 0, Vec::new());
+        self.state = None;
+        self.planned = 0;
+        self.loads = Vec::new();
     }
 
     /// `wait`: `None` if the balancer has acted.
@@ -61,7 +63,8 @@ impl Balancing {
             Err(reason) => reason.to_string(),
             Ok(()) => activity.state.clone().unwrap_or_else(|| Wait::Unsettled(Unsettled::Measuring).to_string()),
         };
-        let (loads, planned) = (activity.loads.clone(), activity.planned);
+        let loads = activity.loads.clone();
+        let planned = activity.planned;
         drop(activity);
         // After the planned moves, so that one that starts in between is counted twice rather than not at all.
         let image = self.cluster.catalog.image();

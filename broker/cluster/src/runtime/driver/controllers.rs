@@ -34,7 +34,8 @@ struct ControllerObject {
 
 /// Reads the newest objects.
 pub(super) fn list(bucket: &Bucket, handle: &DriverHandle) {
-    let (bucket, handle) = (bucket.clone(), handle.clone());
+    let bucket = bucket.clone();
+    let handle = handle.clone();
     tokio::spawn(async move {
         let event = match timeout(handle.bucket_timeout(), newest(&bucket)).await {
             Ok(Ok(found)) => Event::ControllersListed(found),
@@ -92,7 +93,8 @@ fn path_of(bucket: &Bucket, epoch: Epoch) -> object_store::path::Path {
 
 /// Creates an object unless it exists, and reports the one that exists afterwards.
 pub(super) fn create(bucket: &Bucket, handle: &DriverHandle, object: ControllerRef) {
-    let (bucket, handle) = (bucket.clone(), handle.clone());
+    let bucket = bucket.clone();
+    let handle = handle.clone();
     tokio::spawn(async move {
         let epoch = object.epoch;
         let event = match timeout(handle.bucket_timeout(), created(&bucket, object)).await {
@@ -153,7 +155,8 @@ async fn created(bucket: &Bucket, object: ControllerRef) -> Result<ControllerRef
 
 /// Writes a small object and reads its modification time: the bucket's clock.
 pub(super) fn read_clock(bucket: &Bucket, handle: &DriverHandle, incarnation: Incarnation) {
-    let (bucket, handle) = (bucket.clone(), handle.clone());
+    let bucket = bucket.clone();
+    let handle = handle.clone();
     tokio::spawn(async move {
         let path = bucket.path(&format!("probe/clock-{}", incarnation.0));
         let read = async {

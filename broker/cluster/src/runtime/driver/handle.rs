@@ -192,7 +192,8 @@ impl LateLeases for DriverHandle {
     }
 
     fn confirm(&self, mut waiting: Vec<(ShardId, Epoch)>) -> Confirmation<'_> {
-        let (arrived, mut confirmed) = (self.shared.clocks.now(), Vec::new());
+        let arrived = self.shared.clocks.now();
+        let mut confirmed = Vec::new();
         Box::pin(async move {
             let all_decided = async {
                 loop {

@@ -30,7 +30,8 @@ fn path_of(bucket: &Bucket, object: LivenessObject) -> Path {
 }
 
 pub(super) fn read(bucket: &Bucket, handle: &DriverHandle, object: LivenessObject) {
-    let (bucket, path) = (bucket.clone(), path_of(bucket, object));
+    let path = path_of(bucket, object);
+    let bucket = bucket.clone();
     spawn(handle, async move {
         // A damaged object counts as missing: an error would prevent elections for good.
         let stored = match bucket.store.get(&path).await {
@@ -50,7 +51,8 @@ pub(super) fn read(bucket: &Bucket, handle: &DriverHandle, object: LivenessObjec
 }
 
 pub(super) fn write(bucket: &Bucket, handle: &DriverHandle, object: LivenessObject, note: LivenessNote) {
-    let (bucket, path) = (bucket.clone(), path_of(bucket, object));
+    let path = path_of(bucket, object);
+    let bucket = bucket.clone();
     let LivenessNote { incarnation, number, address, isolated, brokers } = note;
     let stored = StoredNote { incarnation: incarnation.0, number, address: address.to_string(), isolated, brokers };
     spawn(handle, async move {

@@ -60,7 +60,8 @@ impl OpenShards {
 
     pub(super) fn read_epoch(&self, shard: ShardId, request: u64) {
         let offline = self.environment.offline.clone();
-        let (bucket, handle) = (self.bucket.clone(), self.handle.clone());
+        let bucket = self.bucket.clone();
+        let handle = self.handle.clone();
         tokio::spawn(async move {
             let epoch =
                 match timeout(handle.bucket_timeout(), offline.attempt(shard, stored_epoch(&bucket, shard))).await {
@@ -81,7 +82,9 @@ impl OpenShards {
 
     pub(super) fn open(&self, shard: ShardId, expected: Epoch) {
         debug_assert!(self.open.keys().all(|(open, _)| *open != shard), "a shard is closed before it is opened again");
-        let (bucket, environment, handle) = (self.bucket.clone(), self.environment.clone(), self.handle.clone());
+        let bucket = self.bucket.clone();
+        let environment = self.environment.clone();
+        let handle = self.handle.clone();
         tokio::spawn(async move {
             match environment
                 .offline
@@ -109,8 +112,10 @@ impl OpenShards {
 
     /// Registers an opened shard, and reports when it fails.
     pub(super) fn opened(&mut self, opened: Arc<Shard>) -> Event {
-        let (shard, epoch) = (opened.number(), opened.epoch() as Epoch);
-        let (mut failed, handle) = (opened.failed(), self.handle.clone());
+        let shard = opened.number();
+        let epoch = opened.epoch() as Epoch;
+        let mut failed = opened.failed();
+        let handle = self.handle.clone();
         tokio::spawn(async move {
             if let Ok(reason) = failed.wait_for(Option::is_some).await {
                 tracing::info!(shard, epoch, reason = reason.as_deref(), "shard closed");
@@ -137,7 +142,9 @@ impl OpenShards {
             let interval_ms = if shard == CATALOG_SHARD { CATALOG_OVERLAP_MS } else { DATA_OVERLAP_MS };
             if now.monotonic.since(open.proof_began) >= interval_ms && !self.lacks_cpu {
                 open.proof_began = now.monotonic;
-                let (open, bucket, handle) = (open.shard.clone(), self.bucket.clone(), self.handle.clone());
+                let open = open.shard.clone();
+                let bucket = self.bucket.clone();
+                let handle = self.handle.clone();
                 tokio::spawn(async move {
                     // The running proofs report failures.
                     if let Ok(Ok(())) = timeout(handle.bucket_timeout(), open.prove_ownership_by_listing(&bucket)).await
@@ -149,8 +156,10 @@ impl OpenShards {
             return;
         }
         open.proof_began = now.monotonic;
-        let (handle, clocks) = (self.handle.clone(), clocks.clone());
-        let (open, requested_proofs) = (open.shard.clone(), open.requested_proofs.clone());
+        let handle = self.handle.clone();
+        let clocks = clocks.clone();
+        let requested_proofs = open.requested_proofs.clone();
+        let open = open.shard.clone();
         tokio::spawn(async move {
             loop {
                 let wanted = requested_proofs.load(Ordering::Acquire);
@@ -172,7 +181,8 @@ impl OpenShards {
 
     pub(super) fn stop_writes(&self, shard: ShardId, epoch: Epoch) {
         let Some(open) = self.get(shard, epoch) else { return };
-        let (handle, stopping) = (self.handle.clone(), self.stopping.clone());
+        let handle = self.handle.clone();
+        let stopping = self.stopping.clone();
         tokio::spawn(async move {
             if let Ok(Err(error)) = timeout(FLUSH_TIMEOUT, open.flush_memory()).await {
                 tracing::debug!(shard, %error, "shard memory not flushed before the move");

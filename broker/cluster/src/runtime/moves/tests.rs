@@ -68,11 +68,13 @@ impl Fixture {
     /// Partitions in shard 1 that are to move to shard 2 if they are even, otherwise to shard 3.
     async fn new(partitions: i32) -> Self {
         let catalog = Catalog::load(Box::new(MemoryCatalogLog::default())).await.expect("a catalog");
-        let (owners, clock) = (Arc::new(Owners::default()), Arc::new(ManualClock::at(0)));
+        let owners = Arc::new(Owners::default());
+        let clock = Arc::new(ManualClock::at(0));
         let audit = Arc::new(AuditLog::new(clock.clone()));
         let mover = Mover { catalog, membership: broker_1_of_3(), steps: owners.clone(), clock, audit };
         let fixture = Self { mover, owners };
-        let (name, shards) = (TopicName::parse("orders").expect("a name"), vec![1; partitions as usize]);
+        let name = TopicName::parse("orders").expect("a name");
+        let shards = vec![1; partitions as usize];
         let topic = Topic {
             id: TOPIC,
             name,
@@ -86,7 +88,8 @@ impl Fixture {
         fixture.store(vec![CatalogRecord::DataShards { count: 3 }, CatalogRecord::Topic(topic)]).await;
         let mut plan = MovePlan::new(&fixture.image(), 0);
         for index in 0..partitions {
-            let (to, cause) = (2 + index.unsigned_abs() % 2, MoveCause::Balancer);
+            let to = 2 + index.unsigned_abs() % 2;
+            let cause = MoveCause::Balancer;
             plan.start(&MoveRequest { partition: id(index), to, cause, reason: String::new() }).expect("started");
         }
         fixture.store(plan.into_records()).await;

@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn target_replaces_the_state_of_a_source_on_the_same_broker() {
-        let (claims, calls) = (CoordinatorClaims::default(), Arc::new(Calls::default()));
+        let claims = CoordinatorClaims::default();
+        let calls = Arc::new(Calls::default());
         let taken = || std::mem::take(&mut *calls.0.lock());
         claims.claim(ID, 1, 0, calls.clone());
         claims.load(ID, 0);

@@ -43,7 +43,9 @@ fn not_served(shard: ShardId) -> StoreError {
 
 /// The move of a batch as the storage layer knows it, if the catalog has it in progress.
 fn in_progress(image: &CatalogImage, batch: &MoveBatch, (id, number): (PartitionId, u32)) -> Option<PartitionMove> {
-    let (running, source, target) = (image.moves.running.get(&id)?, batch.source, batch.target);
+    let running = image.moves.running.get(&id)?;
+    let source = batch.source;
+    let target = batch.target;
     let is_same = (running.number, running.from, running.to) == (number, source, target);
     is_same.then_some(PartitionMove { id, number, source, target })
 }
@@ -63,7 +65,8 @@ impl ShardServer {
         if timeout(limits::MOVE_STEP_TIMEOUT, current).await != Ok(true) {
             return Err(StoreError::Rejected("this broker's catalog does not have the move yet".into()));
         }
-        let (shard, image) = (self.leased_shard(step.shard(&batch)).await?, self.catalog.image());
+        let shard = self.leased_shard(step.shard(&batch)).await?;
+        let image = self.catalog.image();
         let known: Vec<_> = batch.moves.iter().map(|one| in_progress(&image, &batch, *one)).collect();
         let moves: Vec<_> = known.iter().flatten().copied().collect();
         let done = match step {

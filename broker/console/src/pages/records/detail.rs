@@ -181,10 +181,12 @@ impl Source {
 
     /// Without links.
     pub(super) async fn show(&self, context: &PageContext, stored: StoredRecord) -> Result<RecordDetail, PageError> {
-        let (topic, id) = (self.topic.name.to_string(), format!("{}-{}", self.partition, self.offset));
+        let topic = self.topic.name.to_string();
+        let id = format!("{}-{}", self.partition, self.offset);
         let decoders = decoders(&context.request);
         with_schemas(&context.console, &context.access, async move |mut schemas| {
-            let (view, mut parts) = (stored.record.view(), Vec::new());
+            let view = stored.record.view();
+            let mut parts = Vec::new();
             for side in [Side::Key, Side::Value] {
                 parts.push(PartView::new(side, schemas.decode(&topic, side, decoders, &view).await));
             }
@@ -235,10 +237,12 @@ impl Source {
 }
 
 pub(in crate::pages) async fn record(context: &PageContext) -> Page {
-    let (source, decoders) = (Source::of(context)?, decoder_fields(&context.request));
+    let source = Source::of(context)?;
+    let decoders = decoder_fields(&context.request);
     let mut record = match source.find(context).await? {
         Ok(stored) => {
-            let (has_key, has_value) = (stored.record.view().key.is_some(), stored.record.view().value.is_some());
+            let has_key = stored.record.view().key.is_some();
+            let has_value = stored.record.view().value.is_some();
             let mut record = source.show(context, stored).await?;
             let downloads = [
                 ("Download value", "value", has_value),

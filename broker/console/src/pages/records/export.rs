@@ -32,12 +32,16 @@ struct Export {
 
 /// A file cannot say what it lacks, so a page does that first.
 pub(in crate::pages) async fn download(context: &PageContext) -> Page {
-    let (topic, request) = (context.topic(Operation::Read)?, &context.request);
-    let (start, deadline) = (start(request, context.services.clock.now_ms())?, Instant::now() + DOWNLOAD_TIME);
-    let (mut export, mut notes) = (Export::default(), Vec::new());
+    let topic = context.topic(Operation::Read)?;
+    let request = &context.request;
+    let start = start(request, context.services.clock.now_ms())?;
+    let deadline = Instant::now() + DOWNLOAD_TIME;
+    let mut export = Export::default();
+    let mut notes = Vec::new();
     for partition in wanted_partitions(request, &topic)? {
         if let Err(reason) = export.read(context, &topic, partition, start, deadline).await {
-            let (count, reason) = (export.lines.len(), reason.trim_end_matches('.'));
+            let count = export.lines.len();
+            let reason = reason.trim_end_matches('.');
             notes.push(format!("The file would end in partition {partition}, after {count} records: {reason}."));
             break;
         }

@@ -139,7 +139,8 @@ fn is_backwards(request: &PageRequest) -> bool {
 }
 
 pub(super) async fn records(context: &PageContext) -> Page {
-    let (topic, request) = (context.topic(Operation::Read)?, &context.request);
+    let topic = context.topic(Operation::Read)?;
+    let request = &context.request;
     let (list, problem) = match pager(request, &topic, context.services.clock.now_ms()) {
         Ok(pager) => (list(context, &topic, pager).await, None),
         Err(error) => (RecordList::default(), Some(error.message)),
@@ -159,7 +160,9 @@ pub(super) async fn records(context: &PageContext) -> Page {
 
 /// An offset or time that is typed counts in both directions, and its record is the first one.
 fn start(request: &PageRequest, now_ms: i64) -> Result<ScanStart, PageError> {
-    let (order, at, is_backwards) = (request.field("start"), request.field("at").trim(), is_backwards(request));
+    let order = request.field("start");
+    let at = request.field("at").trim();
+    let is_backwards = is_backwards(request);
     let is_offset = |number: &i64| order == "offset" || *number < FIRST_TYPED_TIME_MS;
     let offset = at.strip_prefix("offset").map_or(at.parse().ok().filter(is_offset), |rest| rest.trim().parse().ok());
     let time = || at.parse().map(|time: RecordTime| time.time_ms(now_ms)).or_else(|_| parse_time(at));
@@ -239,8 +242,11 @@ fn search(request: &PageRequest, topic: &Topic, partition: i32, start: ScanStart
 }
 
 async fn list(context: &PageContext, topic: &Topic, mut pager: Pager) -> RecordList {
-    let (request, is_tail) = (&context.request, pager.is_tail);
-    let (key, text, shares) = (request.field("key"), request.field("text"), pager.partitions.len().min(MAX_SHARES));
+    let request = &context.request;
+    let is_tail = pager.is_tail;
+    let key = request.field("key");
+    let text = request.field("text");
+    let shares = pager.partitions.len().min(MAX_SHARES);
     let scan_of = |partition: i32, start: ScanStart, limit: usize| Scan {
         shares: shares as u16,
         limit: Some(limit),
@@ -250,7 +256,8 @@ async fn list(context: &PageContext, topic: &Topic, mut pager: Pager) -> RecordL
     let (records, is_stopped) = read.await;
     let (passed, left) = pager.progress();
     let passed = passed.saturating_add(request.field("passed").parse().unwrap_or(0));
-    let (cursor, has_failures) = (pager.cursor(true), pager.failures().next().is_some());
+    let cursor = pager.cursor(true);
+    let has_failures = pager.failures().next().is_some();
     let has_progress = !is_tail && (is_stopped || !key.is_empty() || !text.is_empty());
     let total = passed.saturating_add(left);
     let count = |number: u64| render::count(number.try_into().unwrap_or(i64::MAX));

@@ -83,7 +83,8 @@ impl PartitionCursor {
         self.has_old_leader = result.offsets.is_none();
         if let Some(offsets) = result.offsets {
             let (first, end) = if is_backwards { (offsets.end, offsets.start) } else { (offsets.start, offsets.end) };
-            (self.first, self.end) = (self.first.or(Some(first)), Some(end));
+            self.first = self.first.or(Some(first));
+            self.end = Some(end);
         }
         let last = result.records.back();
         let end = self.end.filter(|_| !self.has_old_leader);
@@ -107,10 +108,15 @@ impl Pager {
     where
         F: Future<Output = Result<ScanResult, PageError>>,
     {
-        let (start, is_backwards, is_tail) = (self.start, self.start.is_backwards(), self.is_tail);
+        let start = self.start;
+        let is_backwards = self.start.is_backwards();
+        let is_tail = self.is_tail;
         let share = (2 * RECORDS_PER_PAGE / self.partitions.len().max(1)).max(MIN_RECORDS_PER_SCAN);
-        let (mut records, began, mut bytes_read) = (Vec::new(), Instant::now(), 0usize);
-        let (mut has_read, mut is_stopped) = (false, false);
+        let mut records = Vec::new();
+        let began = Instant::now();
+        let mut bytes_read = 0usize;
+        let mut has_read = false;
+        let mut is_stopped = false;
         while records.len() < RECORDS_PER_PAGE {
             let counts = |cursor: &&mut PartitionCursor| match cursor.state {
                 _ if !cursor.records.is_empty() => true,
@@ -137,7 +143,8 @@ impl Pager {
             let mut round: Vec<_> = self.partitions.iter_mut().filter(|cursor| cursor.needs_scan()).collect();
             round.sort_by_key(|cursor| cursor.rank(is_backwards));
             round.truncate(CONCURRENT_PARTITIONS);
-            let (wanted, mut scans) = (RECORDS_PER_PAGE - records.len(), Vec::new());
+            let wanted = RECORDS_PER_PAGE - records.len();
+            let mut scans = Vec::new();
             for cursor in &round {
                 let at = if is_backwards { ScanStart::Before } else { ScanStart::From };
                 let limit = if cursor.state == State::Unread { share.min(wanted) } else { wanted };
@@ -147,7 +154,8 @@ impl Pager {
             for (cursor, answer) in round.into_iter().zip(answers) {
                 match answer {
                     Ok(result) => {
-                        (has_read, bytes_read) = (true, bytes_read.saturating_add(result.bytes_read));
+                        has_read = true;
+                        bytes_read = bytes_read.saturating_add(result.bytes_read);
                         cursor.take(result, is_backwards);
                     }
                     Err(error) => cursor.state = State::Failed(error.message),
@@ -217,7 +225,8 @@ mod tests {
 
     /// Scans a partition with these timestamps, of which the even ones match. It examines at most `budget` records.
     fn scan(times: &[i64], partition: i32, start: ScanStart, limit: usize, budget: usize) -> ScanResult {
-        let (is_backwards, length) = (start.is_backwards(), times.len() as i64);
+        let is_backwards = start.is_backwards();
+        let length = times.len() as i64;
         let mut left = match start {
             ScanStart::Before(offset) => 0..offset.min(length),
             ScanStart::From(offset) => offset.min(length)..length,
@@ -248,9 +257,11 @@ mod tests {
             let mut topic = vec![Vec::new(); [1, 3, 100][seed as usize % 3]];
             (-20..1_180).for_each(|time| topic.choose_mut(&mut random).expect("a partition").push(time));
             let start = if seed % 2 == 0 { ScanStart::Before(i64::MAX) } else { ScanStart::From(0) };
-            let (fails_first, is_old) = (seed % 5 == 0, seed % 5 == 1);
-            let (mut pager, mut found, random) =
-                (first_page(topic.len(), start, false), Vec::new(), RefCell::new(random));
+            let fails_first = seed % 5 == 0;
+            let is_old = seed % 5 == 1;
+            let mut pager = first_page(topic.len(), start, false);
+            let mut found = Vec::new();
+            let random = RefCell::new(random);
             let mut passed = 0;
             loop {
                 let answer = |index: i32, at: ScanStart, limit: usize| {
@@ -297,7 +308,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_tail_shows_each_new_record_once() {
-        let (mut topic, mut pager) = (vec![vec![0]; 40], first_page(40, ScanStart::From(i64::MAX), true));
+        let mut topic = vec![vec![0]; 40];
+        let mut pager = first_page(40, ScanStart::From(i64::MAX), true);
         let mut found = Vec::new();
         for poll in 0..30 {
             if poll == 10 {

@@ -56,8 +56,11 @@ impl ProduceForm<'_> {
 }
 
 pub(in crate::pages) async fn produce(context: &PageContext) -> Page {
-    let (topic, request) = (context.topic(Operation::Write)?, &context.request);
-    let (name, mut problem, mut has_warning) = (topic.name.as_str(), None, false);
+    let topic = context.topic(Operation::Write)?;
+    let request = &context.request;
+    let name = topic.name.as_str();
+    let mut problem = None;
+    let mut has_warning = false;
     if request.is_post {
         let sent = match typed_record(context).await {
             Ok((_, Some(warning))) if request.field("despite_warning").is_empty() => {
@@ -135,8 +138,11 @@ async fn encoded(
 }
 
 pub(in crate::pages) async fn resend(context: &PageContext) -> Page {
-    let (source, request) = (Source::of(context)?, &context.request);
-    let (stored, name, mut problem) = (source.whole(context).await?, source.topic.name.as_str(), None);
+    let source = Source::of(context)?;
+    let request = &context.request;
+    let stored = source.whole(context).await?;
+    let name = source.topic.name.as_str();
+    let mut problem = None;
     let own = (name, Some(source.partition));
     let origin = origin(&stored.record.view()).unwrap_or(own);
     let target = if request.is_post { request.field("to").trim() } else { origin.0 }.to_owned();
@@ -173,8 +179,12 @@ fn origin<'a>(letter: &RecordView<'a>) -> Option<(&'a str, Option<i32>)> {
 
 /// Sends a tombstone with the bytes of a record's key to that record's partition.
 pub(in crate::pages) async fn delete_key(context: &PageContext) -> Page {
-    let (source, topic, request) = (Source::of(context)?, context.topic(Operation::Write)?, &context.request);
-    let (stored, name, mut problem) = (source.whole(context).await?, topic.name.as_str(), None);
+    let source = Source::of(context)?;
+    let topic = context.topic(Operation::Write)?;
+    let request = &context.request;
+    let stored = source.whole(context).await?;
+    let name = topic.name.as_str();
+    let mut problem = None;
     let view = stored.record.view();
     let key = view.key.ok_or_else(|| PageError::invalid("The record has no key."))?;
     if request.is_post {
@@ -229,8 +239,8 @@ async fn send(
             "The record has more than {limit} MiB. Send it with lockgate produce."
         )));
     }
-    let (name, partition) =
-        (topic.name.as_str(), choose_partition(context, topic, record.view().key, former_partition).await?);
+    let name = topic.name.as_str();
+    let partition = choose_partition(context, topic, record.view().key, former_partition).await?;
     let query = Query::Produce(Produce { topic: name.to_owned(), partition, record });
     let result = match context.ask(leader(context, topic, partition)?, &query).await {
         Ok(result) => result,

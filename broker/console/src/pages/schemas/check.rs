@@ -90,7 +90,9 @@ pub(in crate::pages) async fn check(context: &PageContext) -> Page {
         false => optional(context.admin.schema_registry().version(&form.subject, None).await).map_err(refusal)?,
     };
     let head = latest.as_ref().map(|latest| SubjectHead::new(context, &latest.subject));
-    let (mut verdict, mut differences, mut problem) = (None, None, None);
+    let mut verdict = None;
+    let mut differences = None;
+    let mut problem = None;
     if context.request.is_post {
         match judge(context, &form, latest.is_some()).await {
             Ok((found, schema)) => {
@@ -116,8 +118,10 @@ async fn judge(
     form: &Form,
     has_versions: bool,
 ) -> Result<(Verdict, SchemaDefinition), PageError> {
-    let (registry, subject) = (context.admin.schema_registry(), form.subject.as_str());
-    let (schema, level) = (form.definition()?, form.level()?);
+    let registry = context.admin.schema_registry();
+    let subject = form.subject.as_str();
+    let schema = form.definition()?;
+    let level = form.level()?;
     // As in a registration, a stored version is found without a comparison.
     if let Some(known) = registry.look_up(subject, &schema).await.map_err(refusal)? {
         let warning = registry.older_version_warning(&known.subject, known.version).await.map_err(refusal)?;

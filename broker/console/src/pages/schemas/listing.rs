@@ -119,7 +119,8 @@ fn changed_lines(old: &str, new: &str) -> Vec<Line> {
         [&old, &new].map(|lines| lines.iter().map(|line| line.trim_end_matches(',')).collect::<Vec<_>>());
     let operations =
         capture_diff_slices_deadline(Algorithm::Myers, &old_keys, &new_keys, Some(Instant::now() + DIFF_TIME));
-    let (mut lines, mut next) = (Vec::new(), 0);
+    let mut lines = Vec::new();
+    let mut next = 0;
     let omitted =
         |count: usize| (count > 0).then(|| Line::new(Mark::Omitted, None, None, &format!("Unchanged lines: {count}")));
     for operation in group_diff_ops(operations, CONTEXT_LINES).into_iter().flatten() {
@@ -193,7 +194,8 @@ mod tests {
             }
             let lines = changed_lines(&old.join("\n"), &new.join("\n"));
             assert_eq!(lines.is_empty(), old == new);
-            let (mut rest, mut patched) = (old.iter().cloned(), Vec::new());
+            let mut rest = old.iter().cloned();
+            let mut patched = Vec::new();
             for line in &lines {
                 match line.mark {
                     Mark::Same => patched.extend(rest.next().filter(|text| *text == line.rest)),

@@ -152,7 +152,8 @@ fn version_before(versions: &[i32], version: i32) -> Option<i32> {
 
 /// The version that the fields `subject` and `version` name, by default the latest one; or that with the field `id`.
 async fn requested_version(context: &PageContext) -> Result<RegisteredSchema, PageError> {
-    let (registry, subject) = (context.admin.schema_registry(), context.request.field("subject"));
+    let registry = context.admin.schema_registry();
+    let subject = context.request.field("subject");
     let found = match context.request.number("id")? {
         Some(id) => registry.by_id(SchemaId::Id(id), subject).await,
         None => registry.version(subject, context.request.number("version")?).await,
@@ -186,7 +187,8 @@ pub(super) async fn version(context: &PageContext) -> Page {
         return Ok(page);
     }
     let schema = requested_version(context).await?;
-    let (subject, facts) = (schema.subject.clone(), Facts::of(context, &schema).await?);
+    let subject = schema.subject.clone();
+    let facts = Facts::of(context, &schema).await?;
     let mut versions = Vec::new();
     if may_describe(context, &subject) {
         // An id also finds the schema of a deleted subject.
@@ -229,7 +231,8 @@ pub(super) async fn differences(context: &PageContext) -> Page {
     if let Some(page) = page_without_registry(context) {
         return Ok(page);
     }
-    let (registry, subject) = (context.admin.schema_registry(), context.request.field("subject"));
+    let registry = context.admin.schema_registry();
+    let subject = context.request.field("subject");
     let versions = registry.versions(subject, false).await.map_err(refusal)?;
     let new = registry.version(subject, context.request.number("to")?).await.map_err(refusal)?;
     let from = context.request.number("from")?.or(version_before(&versions, new.version));

@@ -51,10 +51,12 @@ fn readable(token: &str) -> Cow<'_, str> {
 
 /// The tokens with a line break and an indentation for each member.
 pub(super) fn indented(json: &str) -> impl Iterator<Item = Cow<'_, str>> {
-    let (mut depth, mut previous) = (0usize, b' ');
+    let mut depth = 0usize;
+    let mut previous = b' ';
     tokens(json).flat_map(move |token| {
         let first = token.as_bytes()[0];
-        let (is_opened, closes) = (matches!(previous, b'{' | b'['), matches!(first, b'}' | b']'));
+        let is_opened = matches!(previous, b'{' | b'[');
+        let closes = matches!(first, b'}' | b']');
         depth = (depth + usize::from(is_opened)).saturating_sub(usize::from(closes));
         let space = match is_opened != closes || previous == b',' {
             true => Cow::Owned(format!("\n{}", "  ".repeat(depth))),
@@ -87,8 +89,11 @@ pub(crate) struct TreeLine {
 
 /// The lines with up to `limit` bytes of text, and whether the rest is cut off. Every `Open` has its `Close`.
 pub(crate) fn tree(json: &str, mut limit: usize) -> (Vec<TreeLine>, bool) {
-    let (mut lines, mut tokens) = (Vec::<TreeLine>::new(), tokens(json).peekable());
-    let (mut key, mut depth, mut is_cut) = (String::new(), 0, false);
+    let mut lines = Vec::<TreeLine>::new();
+    let mut tokens = tokens(json).peekable();
+    let mut key = String::new();
+    let mut depth = 0;
+    let mut is_cut = false;
     while !is_cut && let Some(token) = tokens.next() {
         let (mut text, is_shortened) = shortened([&token], limit);
         limit -= text.len();

@@ -10,12 +10,15 @@ use super::reader::StoredRecord;
 pub(super) fn json_line(topic: &str, partition: i32, stored: &StoredRecord, max_bytes: usize) -> Option<String> {
     let StoredRecord { offset, timestamp, record, .. } = stored;
     let record = Some(record).filter(|record| record.as_bytes().len() <= max_bytes)?.view();
-    let (topic, key, value) = (json!(topic), member("key", record.key), member("value", record.value));
+    let topic = json!(topic);
+    let key = member("key", record.key);
+    let value = member("value", record.value);
     let mut line = format!(
         r#"{{"topic":{topic},"partition":{partition},"offset":{offset},"timestamp":{timestamp},{key},{value},"headers":["#
     );
     for (index, (name, value)) in record.each_header().enumerate() {
-        let (comma, name) = (if index == 0 { "" } else { "," }, json!(String::from_utf8_lossy(name)));
+        let comma = if index == 0 { "" } else { "," };
+        let name = json!(String::from_utf8_lossy(name));
         line += &format!(r#"{comma}{{"key":{name},{}}}"#, member("value", value));
         if line.len() > max_bytes {
             return None;

@@ -32,7 +32,8 @@ impl Lookup {
         services: &Services,
         access: &Access,
     ) -> Result<LookupResult, PageError> {
-        let (topic, offset) = (queries::topic(access, Operation::Read, &self.topic)?, self.offset);
+        let topic = queries::topic(access, Operation::Read, &self.topic)?;
+        let offset = self.offset;
         let partition = services.cluster.partition(&topic, self.partition).map_err(PageError::unavailable)?;
         let read = async move |_| -> Result<LookupResult, LogError> {
             if !partition.bounds().readable().contains(&offset) {

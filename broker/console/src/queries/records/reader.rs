@@ -160,14 +160,17 @@ impl RecordReader {
     /// The next records of a batch that are left, and whether these are all.
     fn records_of(&mut self, batch: &Batch) -> Result<(VecDeque<StoredRecord>, bool), RecordError> {
         let Batch { header, bytes, transaction } = batch;
-        let (mut records, mut memory, mut is_whole) = (VecDeque::new(), 0, true);
+        let mut records = VecDeque::new();
+        let mut memory = 0;
+        let mut is_whole = true;
         for record in read_batch(header, bytes)? {
             let record = record?;
             if header.attributes.codec() != Some(Codec::None) {
                 self.bytes_read += record.as_bytes().len();
             }
             let view = record.view();
-            let (offset, timestamp) = (header.offset(view.offset_delta), header.timestamp(view.timestamp_delta));
+            let offset = header.offset(view.offset_delta);
+            let timestamp = header.timestamp(view.timestamp_delta);
             if offset >= self.left.end {
                 break;
             } else if offset < self.left.start {
@@ -179,7 +182,8 @@ impl RecordReader {
                 while memory > STEP_BYTES
                     && let Some(oldest) = records.pop_back()
                 {
-                    (memory, is_whole) = (memory - StoredRecord::memory(&oldest), false);
+                    memory = memory - StoredRecord::memory(&oldest);
+                    is_whole = false;
                 }
                 records.push_front(stored);
             } else if memory > STEP_BYTES && !records.is_empty() {

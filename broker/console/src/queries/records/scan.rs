@@ -118,7 +118,8 @@ pub(crate) struct ScanResult {
 impl Scan {
     /// For the lines of all records.
     pub(crate) fn new(topic: &Topic, partition: i32, start: ScanStart) -> Self {
-        let (topic, (key, text, options)) = (topic.name.to_string(), Default::default());
+        let topic = topic.name.to_string();
+        let (key, text, options) = Default::default();
         Self {
             topic,
             partition,
@@ -139,9 +140,11 @@ impl Scan {
         services: &Services,
         access: &Access,
     ) -> Result<ScanResult, PageError> {
-        let (topic, index) = (queries::topic(access, Operation::Read, &self.topic)?, self.partition);
+        let topic = queries::topic(access, Operation::Read, &self.topic)?;
+        let index = self.partition;
         let partition = services.cluster.partition(&topic, index).map_err(PageError::unavailable)?;
-        let (end, deadline) = (self.readable(&partition).end, Instant::now() + PAGE_TIME);
+        let end = self.readable(&partition).end;
+        let deadline = Instant::now() + PAGE_TIME;
         let scanned = match self.start {
             // Most scans of a live tail find nothing, and need not wait for a thread.
             ScanStart::From(offset) if offset >= end => {
@@ -180,12 +183,15 @@ impl Scan {
         mut schemas: Schemas,
         deadline: Instant,
     ) -> Result<ScanResult, LogError> {
-        let (offsets, is_backwards) = (self.offsets(&partition).await?, self.start.is_backwards());
+        let offsets = self.offsets(&partition).await?;
+        let is_backwards = self.start.is_backwards();
         let mut reader = RecordReader::new(partition, offsets.clone(), is_backwards, self.read_committed);
         let filter = Filter::new(&self.key, &self.text, self.options.ignores_case);
         let most = if self.options.is_export { EXPORT_RECORDS } else { RECORDS_PER_PAGE };
-        let (limit, mut line_bytes) = (self.limit.unwrap_or(most).min(most), 0);
-        let (mut result, mut left) = (ScanResult { offsets: Some(offsets.clone()), ..Default::default() }, offsets);
+        let limit = self.limit.unwrap_or(most).min(most);
+        let mut line_bytes = 0;
+        let mut result = ScanResult { offsets: Some(offsets.clone()), ..Default::default() };
+        let mut left = offsets;
         'steps: while !left.is_empty() {
             for stored in reader.step().await? {
                 if let Some(shown) = self.show_if_wanted(&stored, &filter, &mut schemas).await {
@@ -213,7 +219,8 @@ impl Scan {
         filter: &Filter<'_>,
         schemas: &mut Schemas,
     ) -> Option<ShownRecord> {
-        let (record, ScanOptions { decoders, is_export, .. }) = (stored.record.view(), self.options);
+        let record = stored.record.view();
+        let ScanOptions { decoders, is_export, .. } = self.options;
         let key =
             Some(schemas.decode(&self.topic, Side::Key, decoders, &record).await).filter(|key| filter.has_key(key))?;
         let value = schemas.decode(&self.topic, Side::Value, decoders, &record).await;

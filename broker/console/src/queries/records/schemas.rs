@@ -105,11 +105,13 @@ impl Schemas {
         let mut part = decoder.apply(side, stored);
         let may_have_schema = matches!(decoder, Decoder::Auto | Decoder::Schema);
         let Some(data) = stored.filter(|data| may_have_schema && data.len() <= MAX_DECODED_BYTES) else { return part };
-        let (header, subject) = (record.header(header), side.subject(topic));
+        let header = record.header(header);
+        let subject = side.subject(topic);
         let Some((id, bytes)) = framing::unframe(data, header) else { return part };
         let Some(schema) = self.get(id, &subject).await else { return part };
         let number = if let SchemaId::Id(id) = id { format!(" {id}") } else { String::new() };
-        let (name, decoded) = (format!("{} schema{number}", schema.kind().name()), schema.decode_readable(&bytes));
+        let name = format!("{} schema{number}", schema.kind().name());
+        let decoded = schema.decode_readable(&bytes);
         let is_number = decoder == Decoder::Auto
             && numbers::framed_lookalike(data, header).is_some()
             && !self.parsed.belongs_to(id, &subject);

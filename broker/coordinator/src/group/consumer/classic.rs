@@ -64,7 +64,8 @@ impl ConsumerGroup {
         let deadlines = self.deadlines_of(&id);
         deadlines.session = Some(now.at + join.session_timeout);
         deadlines.sync = Some(now.at + join.rebalance_timeout);
-        (deadlines.join, deadlines.revocation) = (None, None);
+        deadlines.join = None;
+        deadlines.revocation = None;
         Ok(JoinResponse {
             generation,
             protocol_type: Some(CONSUMER_PROTOCOL_TYPE.into()),
@@ -122,7 +123,8 @@ impl ConsumerGroup {
         let assignment = classic_assignment(member, image);
         let session = now.at + member.session_timeout(self.consumer_settings().session_timeout);
         let deadlines = self.deadlines_of(&id);
-        (deadlines.session, deadlines.sync) = (Some(session), None);
+        deadlines.session = Some(session);
+        deadlines.sync = None;
         Ok(SyncResponse { protocol_type: sync.protocol_type.clone(), protocol: sync.protocol.clone(), assignment })
     }
 

@@ -43,7 +43,8 @@ impl ConsumerGroup {
             let taken: Vec<_> =
                 assigned.partitions().filter(|partition| consumer.owners.contains_key(partition)).collect();
             taken.into_iter().for_each(|(topic, partition)| assigned.remove(topic, partition));
-            let (epoch, state) = (group.generation, MemberState::Stable);
+            let epoch = group.generation;
+            let state = MemberState::Stable;
             let current = CurrentAssignment {
                 epoch,
                 previous_epoch: epoch,

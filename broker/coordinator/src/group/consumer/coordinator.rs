@@ -26,7 +26,8 @@ impl GroupCoordinator {
             0 => self.find_or_create(&request.group)?,
             _ => self.runtime.partitions.find(&request.group)?.ok_or_else(|| not_found(&request.group))?,
         };
-        let (image, zones) = (self.catalog.image(), self.shard_zones());
+        let image = self.catalog.image();
+        let zones = self.shard_zones();
         let context = RequestContext { image: &image, shard_zones: zones.as_ref(), may_describe };
         let (response, durability) = self.handle_heartbeat(&entry, &request, &context)?;
         durability.wait().await?;
@@ -157,7 +158,8 @@ impl GroupCoordinator {
         join: &JoinRequest,
     ) -> Option<Result<(JoinResponse, DurabilityWait), JoinError>> {
         let now = self.now();
-        let (image, zones) = (self.catalog.image(), self.shard_zones());
+        let image = self.catalog.image();
+        let zones = self.shard_zones();
         let context = RequestContext { image: &image, shard_zones: zones.as_ref(), may_describe: &|_| true };
         let mut group = entry.lock();
         let refused = |code| JoinError { code, member: Arc::clone(&join.member) };

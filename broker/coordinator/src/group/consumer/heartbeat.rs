@@ -174,7 +174,8 @@ impl ConsumerGroup {
         request: &ConsumerHeartbeatRequest,
         context: &RequestContext,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
-        let (member, epoch) = (Arc::clone(&request.member), request.epoch);
+        let member = Arc::clone(&request.member);
+        let epoch = request.epoch;
         self.leave_member(&member, request.instance.as_ref(), epoch, context.image)?;
         Ok(ConsumerHeartbeatResponse { member, epoch, heartbeat_interval: None, assignment: None })
     }

@@ -62,7 +62,8 @@ impl ConsumerGroup {
         }
         let spec = self.spec(context);
         let assigned = super::assignor::assign(self.preferred_assignor(), &spec);
-        let (before, after) = (spec.local_partitions(&self.target_assignments), spec.local_partitions(&assigned));
+        let before = spec.local_partitions(&self.target_assignments);
+        let after = spec.local_partitions(&assigned);
         if after > before {
             // The change stays unchecked, since the append of the new assignment may fail.
             tracing::info!(group = %self.id, before, after, "group can have more partitions in its members' zones");

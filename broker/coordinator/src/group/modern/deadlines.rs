@@ -45,7 +45,9 @@ impl<P: Protocol> ModernGroup<P> {
     pub(in crate::group) fn postpone_fencing(&mut self, members: &[Arc<str>], now: CurrentTime) {
         for id in members {
             let deadlines = self.deadlines_of(id);
-            (deadlines.revocation, deadlines.join, deadlines.sync) = (None, None, None);
+            deadlines.revocation = None;
+            deadlines.join = None;
+            deadlines.sync = None;
             deadlines.session = Some(now.at + FENCE_RETRY);
         }
     }

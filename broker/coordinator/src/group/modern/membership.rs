@@ -94,7 +94,8 @@ impl<P: Protocol> ModernGroup<P> {
     pub(in crate::group) fn replace(&mut self, old: &Arc<str>, new: &Arc<str>) -> Option<MemberOf<P>> {
         let mut member = self.members.get(old)?.clone();
         let target = self.target_assignments.get(old).cloned().unwrap_or_default();
-        (member.current.epoch, member.current.previous_epoch) = (0, 0);
+        member.current.epoch = 0;
+        member.current.previous_epoch = 0;
         self.remove(old);
         self.put(GroupRecord::MemberMetadata(Arc::clone(new), Some(member.metadata.clone())));
         self.put(GroupRecord::TargetAssignment(Arc::clone(new), Some(target)));
@@ -115,12 +116,14 @@ impl<P: Protocol> ModernGroup<P> {
         self.reconcile(id, owned)?;
         let has_changed = self.pending.len() > records;
         let member = self.members.get(id).ok_or(ResponseError::UnknownMemberId)?;
-        let (current, timeout) = (member.current.clone(), member.metadata.rebalance_timeout());
+        let current = member.current.clone();
+        let timeout = member.metadata.rebalance_timeout();
         let session = now.at + P::times(self, image).session_timeout;
         let deadlines = self.deadlines_of(id);
         deadlines.session = Some(session);
         // The member may have used the classic protocol before.
-        (deadlines.join, deadlines.sync) = (None, None);
+        deadlines.join = None;
+        deadlines.sync = None;
         if has_changed {
             deadlines.revocation = (!current.revoking.is_empty()).then_some((current.epoch, now.at + timeout));
         }

@@ -345,7 +345,8 @@ impl<P: Protocol> ModernGroup<P> {
             }
         }
         self.put(GroupRecord::TargetAssignmentEpoch(Some(self.epoch.epoch)));
-        let (epoch, members) = (self.epoch.epoch, self.members.len());
+        let epoch = self.epoch.epoch;
+        let members = self.members.len();
         tracing::info!(group = %self.id, epoch, members, "group target assignment updated");
     }
 }

@@ -56,7 +56,8 @@ impl<P: Protocol> ModernGroup<P> {
         let current = &member.current;
         let none = Partitions::default();
         let target = self.target_assignments.get(id).unwrap_or(&none);
-        let (mut assigned, mut revoking) = (Partitions::default(), Partitions::default());
+        let mut assigned = Partitions::default();
+        let mut revoking = Partitions::default();
         for (topic, partition) in current.assigned.partitions() {
             let stays = target.contains(topic.clone(), partition);
             if stays { &mut assigned } else { &mut revoking }.insert(topic, partition);
@@ -73,7 +74,8 @@ impl<P: Protocol> ModernGroup<P> {
             missing.partition(|(topic, partition)| P::claims(&member.metadata, topic.clone(), *partition).all(is_free));
         assigned.extend(free);
         let state = if unreleased.is_empty() { MemberState::Stable } else { MemberState::UnreleasedPartitions };
-        let (epoch, revoking) = (self.target_assignment_epoch, Partitions::default());
+        let epoch = self.target_assignment_epoch;
+        let revoking = Partitions::default();
         CurrentAssignment { epoch, previous_epoch: current.epoch, state, assigned, revoking }
     }
 }

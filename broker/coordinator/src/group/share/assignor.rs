@@ -43,7 +43,8 @@ pub(super) fn assign(members: &[MemberSpec], partitions: &BTreeMap<Uuid, i32>) -
 fn balance(previous: &[&Assignment], pool: &[(Uuid, i32)]) -> Vec<Vec<usize>> {
     let sharing = previous.len().div_ceil(pool.len());
     let seats = sharing * pool.len();
-    let (share, remainder) = (seats / previous.len(), seats % previous.len());
+    let share = seats / previous.len();
+    let remainder = seats % previous.len();
     let positions: HashMap<_, _> = pool.iter().copied().zip(0..).collect();
     let mut free = vec![sharing; pool.len()];
     let mut held = vec![Vec::new(); previous.len()];
@@ -131,8 +132,10 @@ mod tests {
 
     #[test]
     fn members_get_only_their_topics() {
-        let (topics, none) = (topics(&[1, 4]), Assignment::default());
-        let (small, large) = (Uuid::from_u128(1), Uuid::from_u128(2));
+        let topics = topics(&[1, 4]);
+        let none = Assignment::default();
+        let small = Uuid::from_u128(1);
+        let large = Uuid::from_u128(2);
         let members = [vec![small], vec![small, large], vec![large], Vec::new()];
         let assignments = assign(&members.map(|topics| MemberSpec { topics, previous: &none }), &topics);
         assert_eq!(assignments.iter().map(Assignment::len).collect::<Vec<_>>(), [1, 3, 2, 0]);

@@ -80,7 +80,8 @@ impl GroupCoordinator {
             );
             Ok(records)
         })?;
-        let (config, share) = (self.settings.share.of(&entry.id, image), group.as_share()?);
+        let config = self.settings.share.of(&entry.id, image);
+        let share = group.as_share()?;
         share.checked_image_version = Some(image.version);
         share.set_deadline(&request.member, now.at + config.session_timeout);
         let current = &share.members.get(&request.member).ok_or(ResponseError::UnknownMemberId)?.current;

@@ -66,7 +66,8 @@ impl GroupCoordinator {
                     continue;
                 };
                 if snapshot.is_some() && sequence > stored.sequence {
-                    let (leader_epoch, changed_ms) = (stored.leader_epoch, now.wall_ms);
+                    let leader_epoch = stored.leader_epoch;
+                    let changed_ms = now.wall_ms;
                     latest.insert(key, StoredState { state_epoch, sequence, leader_epoch, changed_ms, snapshot });
                 }
                 results.push(Ok(()));

@@ -82,7 +82,8 @@ impl ShareGroup {
         image: &CatalogImage,
         max_size: usize,
     ) -> Result<Vec<ShareRecord>, GroupError> {
-        let (id, new_member) = (&request.member, ShareMember::default());
+        let id = &request.member;
+        let new_member = ShareMember::default();
         let known = self.check_member(request, max_size)?;
         let member = known.unwrap_or(&new_member);
         let metadata = request.updated_metadata(&member.metadata);
@@ -92,7 +93,8 @@ impl ShareGroup {
         }
         let has_new_names = metadata.names != member.metadata.names;
         let mut records = Vec::new();
-        let (mut epoch, mut target) = (self.target_epoch, None);
+        let mut epoch = self.target_epoch;
+        let mut target = None;
         if has_new_names || self.checked_image_version != Some(image.version) || self.epoch.epoch > self.target_epoch {
             let mut subscribers = self.subscribers(|other| other != id);
             let position = subscribers.partition_point(|other| other.id < id);
@@ -140,7 +142,8 @@ impl ShareGroup {
             }
             return if request.is_joining() { Ok(None) } else { Err(unknown_member(&request.member, &request.group)) };
         };
-        let (sent, MemberAssignment { epoch, previous_epoch, .. }) = (request.epoch, &member.current);
+        let sent = request.epoch;
+        let MemberAssignment { epoch, previous_epoch, .. } = &member.current;
         if [JOIN_EPOCH, *epoch, *previous_epoch].contains(&sent) {
             return Ok(Some(member));
         }
@@ -158,7 +161,8 @@ impl ShareGroup {
     /// The records that remove members. The next heartbeat assigns their partitions.
     pub(super) fn plan_removal(&self, leaving: &[Arc<str>], image: &CatalogImage) -> Vec<ShareRecord> {
         let staying = self.subscribers(|id| !leaving.contains(id));
-        let (epoch, metadata_hash) = (self.epoch.epoch + 1, metadata_hash(&existing_topics(&staying, image)));
+        let epoch = self.epoch.epoch + 1;
+        let metadata_hash = metadata_hash(&existing_topics(&staying, image));
         let mut records = vec![ShareRecord::GroupEpoch(Some(GroupEpoch { epoch, metadata_hash }))];
         for id in leaving {
             let id = || Arc::clone(id);

@@ -122,7 +122,8 @@ impl ShareGroup {
 
     /// By how many states and bytes these records would increase the group at most.
     fn growth(&self, records: &[ShareRecord]) -> (usize, usize) {
-        let (mut states, mut bytes) = (0, 0);
+        let mut states = 0;
+        let mut bytes = 0;
         for record in records {
             match record {
                 ShareRecord::Member(id, Some(metadata)) => {

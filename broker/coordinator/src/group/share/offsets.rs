@@ -166,7 +166,8 @@ impl GroupCoordinator {
             if share.is_used_since(mirror_created_ms) {
                 return Err(ResponseError::NonEmptyGroup.into());
             }
-            let (image, mut records) = (self.catalog.image(), Vec::new());
+            let image = self.catalog.image();
+            let mut records = Vec::new();
             for MirroredOffset { topic, partition, offset, .. } in offsets {
                 // The topic may have become writable while the offsets were on their way.
                 let origin = image.topic_by_id(topic).ok_or(ResponseError::UnknownTopicOrPartition)?.active_mirror();

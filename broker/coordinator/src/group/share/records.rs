@@ -176,7 +176,9 @@ fn read_group_epoch(reader: &mut RecordReader) -> Result<GroupEpoch, RecordError
 }
 
 fn read_current(reader: &mut RecordReader) -> Result<MemberAssignment, RecordError> {
-    let (epoch, previous_epoch, _state) = (reader.read_i32()?, reader.read_i32()?, reader.read_i8()?);
+    let epoch = reader.read_i32()?;
+    let previous_epoch = reader.read_i32()?;
+    let _state = reader.read_i8()?;
     Ok(MemberAssignment { epoch, previous_epoch, partitions: read_assignment(reader)? })
 }
 
@@ -222,8 +224,8 @@ mod tests {
     use super::*;
 
     fn random_records(random: &mut StdRng) -> [ShareRecord; 6] {
-        let (id, topic): (Arc<str>, _) =
-            ("m".repeat(random.random_range(1..36)).into(), Uuid::from_u128(random.random()));
+        let id: Arc<str> = "m".repeat(random.random_range(1..36)).into();
+        let topic = Uuid::from_u128(random.random());
         let partitions: Assignment = (0..random.random_range(0..5)).map(|index| (topic, index)).collect();
         let metadata = MemberMetadata {
             rack: random.random_bool(0.5).then(|| "rack".into()),

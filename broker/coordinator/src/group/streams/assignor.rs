@@ -170,7 +170,9 @@ struct Loads<'a> {
 
 impl<'a> Loads<'a> {
     fn new(members: &'a [MemberSpec<'a>]) -> Self {
-        let (mut indexes, mut processes, mut process_of) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut indexes = BTreeMap::new();
+        let mut processes = Vec::new();
+        let mut process_of = Vec::new();
         let mut racks: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for (index, member) in members.iter().enumerate() {
             let process = *indexes.entry(member.process).or_insert_with(|| {
@@ -185,7 +187,8 @@ impl<'a> Loads<'a> {
     }
 
     fn add(&mut self, task: &mut Task, member: usize) {
-        let (index, load) = (self.process_of[member], self.of_members[member]);
+        let index = self.process_of[member];
+        let load = self.of_members[member];
         let process = &mut self.processes[index];
         let rack = self.racks.entry(process.rack).or_default();
         rack.remove(&(process.load(), index));

@@ -80,7 +80,8 @@ impl<'a> StreamsHeartbeat<'a> {
 
     /// The member's metadata after this heartbeat. One that joins says everything.
     fn updated_metadata(&self, before: Option<&MemberMetadata>) -> MemberMetadata {
-        let (request, mut metadata) = (self.request, self.reported.clone());
+        let request = self.request;
+        let mut metadata = self.reported.clone();
         let Some(before) = before.filter(|_| !self.is_joining()).cloned() else { return metadata };
         metadata.instance = before.instance;
         metadata.topology_epoch = before.topology_epoch;
@@ -102,7 +103,8 @@ impl<'a> StreamsHeartbeat<'a> {
 /// Order and messages are Kafka's.
 fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), &'static str> {
     let is_empty = |text: &Option<StrBytes>| text.as_ref().is_some_and(|text| text.is_empty());
-    let (epoch, tasks) = (request.member_epoch, [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks]);
+    let epoch = request.member_epoch;
+    let tasks = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     let [no_active, no_standby, no_warmup] = tasks.map(|tasks| tasks.as_ref().is_some_and(Vec::is_empty));
     let faults = [
         (request.member_id.is_empty(), "MemberId can't be empty."),
@@ -158,7 +160,8 @@ impl StreamsGroup {
         image: &CatalogImage,
         now: CurrentTime,
     ) -> Result<StreamsHeartbeatResult, GroupError> {
-        let (request, owned) = (heartbeat.request, heartbeat.owned.as_ref());
+        let request = heartbeat.request;
+        let owned = heartbeat.owned.as_ref();
         let config = StreamsConfig::of(&self.id, image);
         let instance = heartbeat.reported.instance.as_ref();
         // A static member takes the place of its previous one.
@@ -219,7 +222,8 @@ impl StreamsGroup {
         match &self.protocol.topology {
             Some(current) if current.encoded == topology.encoded => Ok(()),
             Some(current) if !self.is_empty() && current.epoch() > topology.epoch() => {
-                let (own, epoch) = (topology.epoch(), current.epoch());
+                let own = topology.epoch();
+                let epoch = current.epoch();
                 let message =
                     format!("The member's topology epoch {own} is behind the group's topology epoch {epoch}.");
                 Err(GroupError::new(ResponseError::StreamsTopologyFenced, message))

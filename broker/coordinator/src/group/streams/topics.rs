@@ -63,7 +63,8 @@ impl ConfiguredTopics {
             let tasks = subtopology.inputs().filter_map(|name| counts.get(name.as_str())).max().map_or(0, |max| *max);
             for topic in internal_topics(subtopology) {
                 // A changelog has a partition for each task, unless it is a source topic.
-                let (name, partitions) = (&topic.name, *counts.entry(&topic.name).or_insert(tasks));
+                let name = &topic.name;
+                let partitions = *counts.entry(&topic.name).or_insert(tasks);
                 match existing(name) {
                     None => drop(missing.insert(name.as_str(), TopicInfo { partitions, ..topic.clone() })),
                     Some(found) if found == partitions => {}
@@ -97,7 +98,9 @@ pub(super) fn repartition_counts<'a>(
     of_source: impl Fn(&str) -> i32,
 ) -> Counts<'a> {
     let subtopologies = subtopologies.as_slice();
-    let (mut counts, mut readers, mut inputs) = (Counts::new(), HashMap::new(), BinaryHeap::new());
+    let mut counts = Counts::new();
+    let mut readers = HashMap::new();
+    let mut inputs = BinaryHeap::new();
     for (index, subtopology) in subtopologies.iter().enumerate() {
         inputs.extend(subtopology.source_topics.iter().map(|name| (of_source(name), index)));
         for topic in &subtopology.repartition_source_topics {

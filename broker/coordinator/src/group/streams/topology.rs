@@ -55,7 +55,8 @@ impl StoredTopology {
         let mut rest = encoded.clone();
         let topology = Topology::decode(&mut rest, VERSION).ok().filter(|_| rest.is_empty());
         let topology = topology.ok_or(RecordError::InvalidTopology)?;
-        let (mut readers, mut items) = (HashMap::new(), 0);
+        let mut readers = HashMap::new();
+        let mut items = 0;
         for subtopology in &topology.subtopologies {
             let id: Arc<str> = subtopology.subtopology_id.as_str().into();
             readers.extend(subtopology.inputs().map(|topic| (topic.as_str().into(), Arc::clone(&id))));
@@ -85,7 +86,8 @@ pub(super) fn internal_topics(subtopology: &Subtopology) -> impl Iterator<Item =
 }
 
 fn check(topology: &Topology) -> Result<(), GroupError> {
-    let (mut ids, mut inputs) = (HashSet::new(), HashSet::new());
+    let mut ids = HashSet::new();
+    let mut inputs = HashSet::new();
     for subtopology in &topology.subtopologies {
         let id = subtopology.subtopology_id.as_str();
         if id.len() > MAX_SUBTOPOLOGY_ID_BYTES {

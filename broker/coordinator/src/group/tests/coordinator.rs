@@ -127,7 +127,8 @@ fn identity(member: &str, generation: i32) -> MemberIdentity {
 
 #[tokio::test]
 async fn coordinator_is_loading_before_its_topic_is_open() {
-    let (settings, clock) = (GroupCoordinatorSettings::default(), Arc::new(ManualClock::at(1_000_000)));
+    let settings = GroupCoordinatorSettings::default();
+    let clock = Arc::new(ManualClock::at(1_000_000));
     let coordinator = GroupCoordinator::new(settings, clock, MemoryLog::new(), catalog().await, None);
     let running = Arc::clone(&coordinator).run(PartitionOwnership::All, CancellationToken::new());
     assert!(coordinator.is_loading(), "its task has not run yet");
@@ -366,7 +367,9 @@ async fn series_have_whole_groups_with_members_first() {
         let offset = |group: &GroupSeries| (group.group.to_string(), group.members, group.offsets[0].offset);
         (groups.iter().map(offset).collect::<Vec<_>>(), omitted)
     };
-    let (g, a, b) = (("g".to_owned(), 1, 5), ("a".to_owned(), 0, 7), ("b".to_owned(), 0, 8));
+    let g = ("g".to_owned(), 1, 5);
+    let a = ("a".to_owned(), 0, 7);
+    let b = ("b".to_owned(), 0, 8);
     assert_eq!(series(9), (vec![g.clone(), a.clone(), b], 0));
     assert_eq!(series(8), (vec![g.clone(), a], 3));
     assert_eq!(series(5), (vec![g], 6));
@@ -443,7 +446,8 @@ fn topics(names: &[&str]) -> CatalogImage {
 
 #[test]
 fn offsets_belong_to_topic_id_of_commit() {
-    let (image, id) = (topics(&["t"]), |image: &CatalogImage| image.topic("t").map(|topic| topic.id));
+    let id = |image: &CatalogImage| image.topic("t").map(|topic| topic.id);
+    let image = topics(&["t"]);
     let offset = |topic_id| OffsetCommitValue {
         offset: 1,
         leader_epoch: -1,

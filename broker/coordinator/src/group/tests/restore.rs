@@ -25,7 +25,8 @@ struct Fixture {
 }
 
 fn topic(id: u128, name: &str) -> Topic {
-    let (id, name) = (Uuid::from_u128(id), TopicName::parse(name).expect("a name"));
+    let id = Uuid::from_u128(id);
+    let name = TopicName::parse(name).expect("a name");
     Topic {
         id,
         name,
@@ -61,7 +62,8 @@ async fn new_catalog(data_shards: u32) -> Arc<Catalog> {
 
 impl Fixture {
     async fn start(log: &Arc<MemoryLog>, catalog: &Arc<Catalog>) -> Self {
-        let (clock, stop) = (Arc::new(ManualClock::at(1_000_000)), CancellationToken::new());
+        let clock = Arc::new(ManualClock::at(1_000_000));
+        let stop = CancellationToken::new();
         let settings = GroupCoordinatorSettings::default();
         let groups = GroupCoordinator::new(settings, clock.clone(), log.clone(), catalog.clone(), None);
         let task = tokio::spawn(Arc::clone(&groups).run(PartitionOwnership::All, stop.clone()));
@@ -104,10 +106,13 @@ impl Fixture {
 async fn offsets_follow_their_topic_through_random_deletions_restores_and_restarts() {
     for seed in 0..40 {
         let mut random = lockgate_seed::rng(seed);
-        let (log, catalog) = (MemoryLog::new(), new_catalog(seed as u32 % 2).await);
-        let (mut running, mut expected) = (Some(Fixture::start(&log, &catalog).await), BTreeMap::new());
+        let log = MemoryLog::new();
+        let catalog = new_catalog(seed as u32 % 2).await;
+        let mut running = Some(Fixture::start(&log, &catalog).await);
+        let mut expected = BTreeMap::new();
         for step in 1..100 {
-            let (image, name) = (catalog.image(), ["a", "b"][random.random_range(0..2)]);
+            let image = catalog.image();
+            let name = ["a", "b"][random.random_range(0..2)];
             let live = image.topic(name).map(|topic| topic.id.as_u128());
             let retained = image.retained.keys().nth(random.random_range(0..3)).map(Uuid::as_u128);
             match (random.random_range(0..8), live, retained) {
@@ -140,7 +145,8 @@ async fn offsets_follow_their_topic_through_random_deletions_restores_and_restar
 
 #[tokio::test(start_paused = true)]
 async fn offsets_do_not_expire_during_the_grace_period_and_end_with_it() {
-    let (log, catalog) = (MemoryLog::new(), new_catalog(0).await);
+    let log = MemoryLog::new();
+    let catalog = new_catalog(0).await;
     let fixture = Fixture::start(&log, &catalog).await;
     for (id, name) in [(1, "restored"), (2, "purged")] {
         change(&catalog, exists(id, name)).await;
@@ -162,7 +168,9 @@ async fn offsets_do_not_expire_during_the_grace_period_and_end_with_it() {
 
 #[tokio::test(start_paused = true)]
 async fn coordinator_with_an_outdated_catalog_loses_no_offset() {
-    let (log, current, outdated) = (MemoryLog::new(), new_catalog(1).await, new_catalog(1).await);
+    let log = MemoryLog::new();
+    let current = new_catalog(1).await;
+    let outdated = new_catalog(1).await;
     let fixture = Fixture::start(&log, &current).await;
     change(&outdated, exists(1, "t")).await;
     change(&current, exists(1, "t")).await;

@@ -238,7 +238,8 @@ fn new_members_join_again_with_their_id() {
 fn new_member_rebalances_group() {
     let mut fixture = ClassicGroupFixture::new();
     let joined = fixture.stable(2);
-    let (leader, follower) = (&joined[0], &joined[1]);
+    let leader = &joined[0];
+    let follower = &joined[1];
     let mut third = fixture.join(member(""));
     assert_eq!(fixture.classic().state, GroupState::PreparingRebalance);
     for member in [leader, follower] {
@@ -249,7 +250,8 @@ fn new_member_rebalances_group() {
     let again = fixture.join(member(&follower.member));
     assert!(ready(&mut third).is_none());
     let leading = answered(fixture.join(member(&leader.member)));
-    let (again, third) = (answered(again), answered(third));
+    let again = answered(again);
+    let third = answered(third);
     assert_eq!((leading.generation, again.generation, third.generation), (2, 2, 2));
     assert_eq!(leading.members.len(), 3);
     assert_eq!(fixture.heartbeat(&third.member, 2), Ok(()));
@@ -409,9 +411,11 @@ fn full_group_refuses_members() {
 /// A stable group with two static members. The first one is the leader.
 fn static_member_fixture() -> (ClassicGroupFixture, JoinResponse, JoinResponse) {
     let mut fixture = ClassicGroupFixture::new();
-    let (first, second) = (fixture.join(static_member("one")), fixture.join(static_member("two")));
+    let first = fixture.join(static_member("one"));
+    let second = fixture.join(static_member("two"));
     fixture.complete_join_phase();
-    let (first, second) = (answered(first), answered(second));
+    let first = answered(first);
+    let second = answered(second);
     fixture.sync_all(&[first.clone(), second.clone()]);
     (fixture, first, second)
 }
@@ -590,7 +594,8 @@ fn offsets_expire_after_group_is_empty() {
 #[test]
 fn offsets_without_group_expire_after_commit() {
     let mut fixture = ClassicGroupFixture::new();
-    let (now_ms, week) = (fixture.now.wall_ms, fixture.group.settings.offsets_retention_ms);
+    let now_ms = fixture.now.wall_ms;
+    let week = fixture.group.settings.offsets_retention_ms;
     let offsets =
         [("a", committed(now_ms - 10, None)), ("b", committed(now_ms, None)), ("c", committed(0, Some(now_ms + 5)))];
     fixture.group.offsets.apply(offsets.map(|(topic, value)| ((topic.into(), 0), value)).into());
@@ -606,7 +611,8 @@ fn offsets_without_group_expire_after_commit() {
 #[test]
 fn offsets_expire_after_clock_is_set_back() {
     let mut fixture = ClassicGroupFixture::new();
-    let (year, week) = (365 * 86_400_000, fixture.group.settings.offsets_retention_ms);
+    let year = 365 * 86_400_000;
+    let week = fixture.group.settings.offsets_retention_ms;
     fixture.classic_mut().state_since_ms += year;
     fixture.group.offsets.apply(vec![(("t".into(), 0), committed(fixture.now.wall_ms + year, None))]);
     fixture.group.clamp_future_timestamps(fixture.now);
@@ -621,7 +627,8 @@ fn offsets_of_stable_group_expire_without_subscription() {
     let waiting = fixture.join(subscribed);
     fixture.complete_join_phase();
     let joined = answered(waiting);
-    let (now_ms, week) = (fixture.now.wall_ms, fixture.group.settings.offsets_retention_ms);
+    let now_ms = fixture.now.wall_ms;
+    let week = fixture.group.settings.offsets_retention_ms;
     let offsets =
         [("t", committed(now_ms, None)), ("old", committed(now_ms, None)), ("own", committed(now_ms, Some(now_ms)))];
     fixture.group.offsets.apply(offsets.map(|(topic, value)| ((topic.into(), 0), value)).into());
@@ -645,7 +652,8 @@ fn offsets_expire_after_commit_if_group_has_no_timestamp() {
     fixture.group =
         Group::from_record("g".into(), stored.clone(), Arc::new(GroupCoordinatorSettings::default()), fixture.now);
     assert_eq!(fixture.classic().to_record(None), stored);
-    let (now_ms, week) = (fixture.now.wall_ms, fixture.group.settings.offsets_retention_ms);
+    let now_ms = fixture.now.wall_ms;
+    let week = fixture.group.settings.offsets_retention_ms;
     fixture.group.offsets.apply(vec![(("t".into(), 0), committed(now_ms - 10, None))]);
     assert!(expired(&fixture, week - 11).is_empty());
     assert_eq!(expired(&fixture, week - 10), ["t"]);

@@ -52,7 +52,8 @@ impl Fixture {
     }
 
     async fn start(log: Arc<MemoryLog>, catalog: Arc<Catalog>) -> Self {
-        let (clock, stop) = (Arc::new(ManualClock::at(NOW_MS)), CancellationToken::new());
+        let clock = Arc::new(ManualClock::at(NOW_MS));
+        let stop = CancellationToken::new();
         let groups = GroupCoordinator::new(Default::default(), clock, log.clone(), catalog.clone(), None);
         tokio::spawn(Arc::clone(&groups).run(PartitionOwnership::All, stop.clone()));
         while groups.list().1.is_some() {

@@ -31,7 +31,8 @@ impl Fixture {
     async fn new(stop_at_ms: Option<i64>) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let catalog = Catalog::load(Box::new(MemoryCatalogLog::default())).await.expect("a catalog");
-        let (clock, membership) = (Arc::new(ManualClock::at(NOW_MS)), Membership::single_broker(1));
+        let clock = Arc::new(ManualClock::at(NOW_MS));
+        let membership = Membership::single_broker(1);
         let services =
             Arc::new(testing::services(<_>::default(), folder.path(), clock, catalog, membership, None).await);
         let mock = MockSource::start(1).await;
@@ -74,7 +75,8 @@ impl Fixture {
 
     /// Returns the topic's state afterwards.
     async fn step(&mut self) -> TopicMirrorState {
-        let (mirror, source) = (self.mirror(), self.mock.source());
+        let mirror = self.mirror();
+        let source = self.mock.source();
         let _ = self.promotion.step(&self.control, &mirror, &source, &mut Follower::default()).await;
         let image = self.control.services.cluster.catalog.image();
         image.topic("t").and_then(|topic| topic.mirror.clone()).expect("a mirrored topic").state

@@ -29,7 +29,9 @@ impl Fetcher {
         for cursor in self.finished.extract_if(.., |cursor| cursor.replica.is_released() || has_lost_records(cursor)) {
             self.mirror.fail(cursor.replica, &LogError::NotLeader.into());
         }
-        let (mut ended, mut stopped, mut stalled) = (Vec::new(), Vec::new(), Vec::new());
+        let mut ended = Vec::new();
+        let mut stopped = Vec::new();
+        let mut stalled = Vec::new();
         for (key, cursor) in &mut self.cursors {
             if cursor.replica.is_released() || has_lost_records(cursor) {
                 ended.push(key.clone());
@@ -57,7 +59,8 @@ impl Fetcher {
 
     pub(super) fn check_leaders(&mut self, metadata: &SourceMetadata) {
         let check = |cursor: &Cursor| {
-            let (epoch, server) = (leader_epoch(metadata, &cursor.replica), leader_of(metadata, &cursor.replica)?);
+            let epoch = leader_epoch(metadata, &cursor.replica);
+            let server = leader_of(metadata, &cursor.replica)?;
             let is_outdated = epoch < cursor.leader_epoch;
             match is_outdated || epoch == cursor.leader_epoch && server == self.connection.server() {
                 true => Ok(()),

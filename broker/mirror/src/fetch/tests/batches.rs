@@ -17,10 +17,14 @@ fn committed(bytes: &[u8], aborted: &[AbortedTransaction], from: i64, until: i64
 /// Interleaved transactions of three producers: the batches, the committed offsets, and the aborted transactions with
 /// the offsets of their markers.
 fn random_log(random: &mut StdRng) -> (Vec<Bytes>, Vec<i64>, Vec<(AbortedTransaction, i64)>) {
-    let (mut batches, mut visible, mut aborts) = (Vec::new(), Vec::new(), Vec::new());
+    let mut batches = Vec::new();
+    let mut visible = Vec::new();
+    let mut aborts = Vec::new();
     let mut open: [Vec<i64>; 3] = Default::default();
     while batches.len() < 30 || open.iter().any(|offsets| !offsets.is_empty()) {
-        let (offset, producer, commit) = (batches.len() as i64, random.random_range(0..3), random.random::<bool>());
+        let offset = batches.len() as i64;
+        let producer = random.random_range(0..3);
+        let commit = random.random::<bool>();
         let offsets = &mut open[producer as usize];
         batches.push(match random.random_range(0..4) {
             0 => {
@@ -47,7 +51,9 @@ fn exactly_the_committed_batches_are_found_wherever_responses_are_cut() {
     for seed in 0..100 {
         let mut random = lockgate_seed::rng(seed);
         let (batches, visible, aborts) = random_log(&mut random);
-        let (mut position, mut found, end) = (0, Vec::new(), batches.len() as i64);
+        let mut position = 0;
+        let mut found = Vec::new();
+        let end = batches.len() as i64;
         while position < end {
             let bytes = batches[position as usize..].concat();
             let bytes = &bytes[..random.random_range(0..600).min(bytes.len())];
@@ -96,14 +102,16 @@ fn batches_that_would_skip_or_repeat_offsets_are_refused() {
 fn old_message(format: u8, offset: i64, attributes: i16, timestamp: i64, value: &[u8]) -> Vec<u8> {
     let timestamp = &timestamp.to_be_bytes()[..8 * usize::from(format)];
     let lengths = [-1, value.len() as i32].map(i32::to_be_bytes).concat();
-    let (fields, mut crc) = ([&[format, attributes as u8], timestamp, &lengths, value].concat(), flate2::Crc::new());
+    let fields = [&[format, attributes as u8], timestamp, &lengths, value].concat();
+    let mut crc = flate2::Crc::new();
     crc.update(&fields);
     [&offset.to_be_bytes()[..], &(fields.len() as i32 + 4).to_be_bytes(), &crc.sum().to_be_bytes(), &fields].concat()
 }
 
 /// Compressed messages at the offsets 10 and 12, and a plain one at 13.
 fn old_messages(format: u8, attributes: Attributes) -> Vec<u8> {
-    let (first, codec) = (if format == 0 { 10 } else { 3 }, attributes.codec().expect("a codec"));
+    let first = if format == 0 { 10 } else { 3 };
+    let codec = attributes.codec().expect("a codec");
     let inner = [old_message(format, first, 0, 7, b"a"), old_message(format, first + 2, 0, 5, b"b")].concat();
     let mut compressed = compress(codec, &inner).expect("compressed");
     if (format, codec) == (0, Codec::Lz4) {
@@ -137,7 +145,8 @@ fn messages_of_old_formats_become_batches_with_the_same_records() {
 fn damaged_message_of_an_old_format_is_refused() {
     let mut random = lockgate_seed::rng(1);
     for _ in 0..500 {
-        let (format, mut value) = (random.random_range(0..2), old_message(1, 0, 0, 7, b"value"));
+        let format = random.random_range(0..2);
+        let mut value = old_message(1, 0, 0, 7, b"value");
         let at = random.random_range(8..value.len());
         value[at] ^= random.random_range(1..=u8::MAX);
         let wrapped =

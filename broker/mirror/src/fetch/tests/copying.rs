@@ -17,7 +17,8 @@ async fn only_committed_records_are_copied_and_the_end_follows_the_last_stable_o
     target.append([transactional(4, 2, "b"), batch(5, "c")]);
     target.source.change(|state| {
         let partition = state.partition(TOPIC, 0);
-        (partition.aborted, partition.last_stable) = (vec![(2, 1, 2)], Some(4));
+        partition.aborted = vec![(2, 1, 2)];
+        partition.last_stable = Some(4);
     });
     target.start().await;
     assert_eq!(target.reaches(0, 4).await.source_end, Some(6));
@@ -34,12 +35,14 @@ async fn only_committed_records_are_copied_and_the_end_follows_the_last_stable_o
 
 #[tokio::test]
 async fn partition_begins_at_the_sources_log_start_and_goes_on_behind_huge_gaps_after_a_restart() {
-    let (mut target, far) = (Target::new(2).await, 1 << 61);
+    let mut target = Target::new(2).await;
+    let far = 1 << 61;
     target.append([timed_batch(100, &[(NOW, "deleted"), (NOW, "a")], |_| {}), batch(200, "b"), marker(far, 1, true)]);
     target.source.change(|state| {
         state.partition(TOPIC, 0).log_start = 101;
         let empty = state.partition(TOPIC, 1);
-        (empty.log_start, empty.high_watermark) = (50, 50);
+        empty.log_start = 50;
+        empty.high_watermark = 50;
     });
     target.start().await;
     assert_eq!(target.reaches(0, far + 1).await.lost_offsets + target.reaches(1, 50).await.lost_offsets, 0);
@@ -122,7 +125,8 @@ async fn empty_end_of_a_compacted_log_is_passed_but_not_records_that_the_source_
     target.stop().await;
     target.append([timed_batch(5, &[(NOW + 1, "b")], |_| {})]);
     let is_loading = Arc::new(AtomicBool::new(true));
-    let (withholds, id) = (Arc::clone(&is_loading), target.topic.mirror.as_ref().and_then(|origin| origin.source_id));
+    let withholds = Arc::clone(&is_loading);
+    let id = target.topic.mirror.as_ref().and_then(|origin| origin.source_id);
     target.source.intercept(move |request| {
         let data = PartitionData::default().with_high_watermark(6).with_last_stable_offset(6).with_log_start_offset(0);
         let topic = FetchableTopicResponse::default().with_topic_id(id?).with_partitions(vec![data]);

@@ -32,7 +32,8 @@ async fn each_record_arrives_once_while_leaders_change_and_connections_and_sessi
                 return state.sessions.clear();
             }
             let partition = state.partition(TOPIC, 0);
-            (partition.leader, partition.leader_epoch) = (1 - partition.leader, partition.leader_epoch + 1);
+            partition.leader = 1 - partition.leader;
+            partition.leader_epoch += 1;
         });
         target.until(0, |progress| progress.end == round + 1).await;
     }
@@ -91,8 +92,10 @@ async fn cursor_that_is_ahead_of_its_log_writes_no_gap() {
     target.start().await;
     let broker = Arc::clone(&target.running.as_ref().expect("running fetchers").0.broker);
     target.stop().await;
-    let (usage, waiting) = (Arc::new(MirrorUsage::new()), unbounded_channel().0);
-    let (id, name) = (target.mirror.id, target.mirror.name.clone());
+    let usage = Arc::new(MirrorUsage::new());
+    let waiting = unbounded_channel().0;
+    let id = target.mirror.id;
+    let name = target.mirror.name.clone();
     let mirror = Arc::new(MirrorContext { broker, id, name, mirror: Arc::new(target.mirror.clone()), usage, waiting });
     let status = Arc::new(Mutex::new(PartitionStatus::new(tokio::time::Instant::now())));
     let replica =
@@ -101,7 +104,8 @@ async fn cursor_that_is_ahead_of_its_log_writes_no_gap() {
     let metadata = source.metadata(None).await.expect("metadata");
     let mut cursor = open_cursors(&mirror, &source, &metadata, vec![replica]).await.pop().expect("a cursor");
 
-    (cursor.position, cursor.end) = (5, 5);
+    cursor.position = 5;
+    cursor.end = 5;
     let data = PartitionData::default().with_high_watermark(6).with_records(Some(batch(5, "a")));
     assert!(matches!(cursor.copy(&mirror, &data, &mut Appends::new()).await, Err(Failure::Log(_))));
     assert_eq!(target.log(0).bounds().log_end, 0);

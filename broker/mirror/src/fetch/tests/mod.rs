@@ -47,7 +47,8 @@ fn timed_batch(offset: i64, records: &[(i64, &str)], change: impl FnOnce(&mut Ba
         NewRecord { key: value.clone(), value, timestamp }
     };
     let (mut header, body) = build_batch(&records.iter().map(record).collect::<Vec<_>>());
-    (header.base_offset, header.leader_epoch) = (offset, 0);
+    header.base_offset = offset;
+    header.leader_epoch = 0;
     change(&mut header);
     header.seal(&body);
     [&header.encode()[..], &body].concat().into()
@@ -59,13 +60,15 @@ fn batch(offset: i64, value: &str) -> Bytes {
 
 fn transactional(offset: i64, producer: i64, value: &str) -> Bytes {
     timed_batch(offset, &[(NOW, value)], |header| {
-        (header.producer_id, header.attributes) = (producer, header.attributes.with_transactional());
+        header.producer_id = producer;
+        header.attributes = header.attributes.with_transactional();
     })
 }
 
 fn marker(offset: i64, producer: i64, commit: bool) -> Bytes {
     timed_batch(offset, &[(NOW, if commit { "\0\0\0\x01" } else { "\0\0\0\0" })], |header| {
-        (header.producer_id, header.attributes) = (producer, Attributes::control_batch());
+        header.producer_id = producer;
+        header.attributes = Attributes::control_batch();
     })
 }
 
@@ -96,7 +99,8 @@ struct Target {
 impl Target {
     /// A single broker, and a source with two brokers.
     async fn new(partitions: i32) -> Self {
-        let (folder, clock) = (tempfile::tempdir().expect("a folder"), Arc::new(ManualClock::at(NOW)));
+        let folder = tempfile::tempdir().expect("a folder");
+        let clock = Arc::new(ManualClock::at(NOW));
         let settings =
             LocalSettings { path: folder.path().to_owned(), durability: Durability::Fsync, reserve_bytes: 0 };
         let store = LocalStore::open(settings, Arc::new(RealFs), clock.clone()).expect("an open store");
@@ -147,8 +151,8 @@ impl Target {
     async fn store(&self) {
         let defaults = TopicDefaults { file: &BTreeMap::new(), dynamic: &BTreeMap::new() };
         for index in 0..self.topic.partitions {
-            let (id, config) =
-                (PartitionId { topic: self.topic.id, index }, Arc::new(self.topic.log_config(&defaults)));
+            let id = PartitionId { topic: self.topic.id, index };
+            let config = Arc::new(self.topic.log_config(&defaults));
             self.cluster.logs.open(id, config, true).await.expect("an open partition");
         }
         let records = vec![self.mirror.clone().into_record(), CatalogRecord::Topic(self.topic.clone())];
@@ -236,7 +240,8 @@ impl Target {
 
     /// The records of a partition as `offset=value`.
     async fn records(&self, index: i32) -> String {
-        let (log, mut records) = (self.log(index), Vec::new());
+        let log = self.log(index);
+        let mut records = Vec::new();
         let mut from = log.bounds().log_start;
         while from < log.bounds().log_end {
             let slice = log.read_to_log_end(from, 1 << 20).await.expect("a read");

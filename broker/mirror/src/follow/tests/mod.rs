@@ -39,7 +39,8 @@ impl Fixture {
     async fn new(topics: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let catalog = Catalog::load(Box::new(MemoryCatalogLog::default())).await.expect("a catalog");
-        let (clock, membership) = (Arc::new(ManualClock::at(NOW_MS)), Membership::single_broker(1));
+        let clock = Arc::new(ManualClock::at(NOW_MS));
+        let membership = Membership::single_broker(1);
         let services = testing::services(Default::default(), folder.path(), clock, catalog, membership, None).await;
         let mock = MockSource::start(1).await;
         let topics = topics.iter().map(|name| (*name).to_owned()).collect();

@@ -65,7 +65,8 @@ fn has_news(data: &PartitionData) -> bool {
 impl MockState {
     /// The session with the request's changes, and its id; 0 if the request wants none.
     fn open_session(&mut self, fetch: &FetchRequest, version: i16) -> Result<(i32, MockSession), ResponseError> {
-        let (mut id, mut session) = (fetch.session_id, MockSession::default());
+        let mut id = fetch.session_id;
+        let mut session = MockSession::default();
         if fetch.session_epoch > 0 {
             session = self.sessions.get(&id).cloned().ok_or(ResponseError::FetchSessionIdNotFound)?;
             if session.next_epoch != fetch.session_epoch {

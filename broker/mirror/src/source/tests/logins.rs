@@ -50,7 +50,8 @@ fn acceptor((certificate, key): &(String, String), client: Option<&str>) -> TlsA
         roots.add_parsable_certificates(pem::certificates(client).expect("PEM"));
         WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build().expect("a verifier")
     });
-    let (chain, key) = (pem::certificates(certificate).expect("PEM"), pem::private_key(key).expect("PEM"));
+    let chain = pem::certificates(certificate).expect("PEM");
+    let key = pem::private_key(key).expect("PEM");
     let config = builder.expect("versions").with_client_cert_verifier(verifier).with_single_cert(chain, key);
     TlsAcceptor::from(Arc::new(config.expect("a config")))
 }
@@ -70,7 +71,8 @@ impl MockIssuer {
             token_endpoint_ca_certificate: Some(identity.0.clone()),
             ..sasl("OAUTHBEARER")
         };
-        let (acceptor, requests) = (acceptor(&identity, None), Arc::new(Mutex::new(Vec::new())));
+        let acceptor = acceptor(&identity, None);
+        let requests = Arc::new(Mutex::new(Vec::new()));
         let received = requests.clone();
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
@@ -156,7 +158,9 @@ async fn files_of_a_named_credential_are_read_for_each_connection() {
 
 #[tokio::test]
 async fn tls_verifies_the_source_and_shows_the_client_certificate() {
-    let (server, client, mock) = (certificate("server"), certificate("client"), MockSource::start(1).await);
+    let server = certificate("server");
+    let client = certificate("client");
+    let mock = MockSource::start(1).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let bootstrap_servers = vec![listener.local_addr().expect("an address").to_string()];
     let acceptor = acceptor(&server, Some(&client.0));

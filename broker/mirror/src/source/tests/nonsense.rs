@@ -107,7 +107,8 @@ async fn partition_without_an_answer_is_an_error() {
 #[tokio::test]
 async fn cancelled_request_does_not_leave_its_response_to_the_next() {
     let mock = MockSource::start(1).await;
-    let (source, (arrived, mut arrivals)) = (mock.source(), tokio::sync::mpsc::unbounded_channel());
+    let source = mock.source();
+    let (arrived, mut arrivals) = tokio::sync::mpsc::unbounded_channel();
     mock.intercept(move |request| {
         (request.key == ApiKey::DescribeConfigs && arrived.send(()).is_ok()).then_some(Reply::Silence)
     });

@@ -16,7 +16,8 @@ fn with_sasl(sasl: MirrorSasl) -> MirrorSource {
 
 #[test]
 fn invalid_settings_are_refused_without_showing_a_secret() {
-    let ((pem, key), (_, other_key)) = (certificate("a"), certificate("b"));
+    let (pem, key) = certificate("a");
+    let (_, other_key) = certificate("b");
     let tls = |ca: &str, client: Option<&str>| {
         let tls = MirrorTls { ca_certificate: Some(ca.to_owned()), client_certificate: client.map(str::to_owned) };
         MirrorSource { tls: Some(tls), ..at("127.0.0.1:1") }

@@ -10,7 +10,8 @@ use crate::logs::object::{LogSource, ObjectName, decode, encode_line};
 
 #[tokio::test]
 async fn entry_has_its_source_and_the_fields_of_its_spans() {
-    let ((bucket, _), broker) = (bucket(), TestBroker::new(2, UNLIMITED));
+    let (bucket, _) = bucket();
+    let broker = TestBroker::new(2, UNLIMITED);
     broker.log(|| {
         let span = tracing::info_span!("connection", peer = "10.0.0.7", topic = "other", user = tracing::field::Empty);
         span.record("user", "alice");
@@ -27,7 +28,8 @@ async fn entry_has_its_source_and_the_fields_of_its_spans() {
 
 #[tokio::test]
 async fn long_values_are_cut_at_a_character() {
-    let ((bucket, _), broker) = (bucket(), TestBroker::new(1, UNLIMITED));
+    let (bucket, _) = bucket();
+    let broker = TestBroker::new(1, UNLIMITED);
     let long = "€".repeat(100_000);
     broker.log(|| tracing::info!(a = "short", b = long, c = ?long, d = long, "{long}"));
     broker.upload(&bucket).await;

@@ -66,7 +66,8 @@ impl TestBroker {
 
 /// The entries of each page.
 async fn pages(bucket: &Bucket, mut query: LogQuery) -> Vec<Vec<LogEntry>> {
-    let (reader, mut pages) = (LogReader::new(bucket.clone(), true), Vec::new());
+    let reader = LogReader::new(bucket.clone(), true);
+    let mut pages = Vec::new();
     loop {
         let page = reader.page(&query).await.expect("a page");
         pages.push(page.entries);

@@ -12,7 +12,8 @@ use crate::logs::retention::delete_before;
 #[tokio::test]
 async fn pages_have_each_entry_of_all_brokers_once_and_in_order() {
     for seed in 0..3 {
-        let (mut random, (bucket, _)) = (lockgate_seed::rng(seed), bucket());
+        let mut random = lockgate_seed::rng(seed);
+        let (bucket, _) = bucket();
         let brokers = [1, 2, 3].map(|id| TestBroker::new(id, UNLIMITED));
         let mut written = Vec::new();
         for number in 0..600 {
@@ -30,7 +31,8 @@ async fn pages_have_each_entry_of_all_brokers_once_and_in_order() {
             broker.upload(&bucket).await;
         }
         written.sort_unstable();
-        let (from_ms, until_ms) = (written[50].0, written[550].0);
+        let from_ms = written[50].0;
+        let until_ms = written[550].0;
         written.retain(|(time_ms, _)| (from_ms..until_ms).contains(time_ms));
         let query = LogQuery { from: LogPosition::at(from_ms), until_ms: Some(until_ms), ..LogQuery::default() };
         let pages = pages(&bucket, query).await;
@@ -46,7 +48,8 @@ async fn pages_have_each_entry_of_all_brokers_once_and_in_order() {
 
 #[tokio::test]
 async fn entries_of_one_millisecond_keep_their_order_across_pages() {
-    let ((bucket, _), broker) = (bucket(), TestBroker::new(1, UNLIMITED));
+    let (bucket, _) = bucket();
+    let broker = TestBroker::new(1, UNLIMITED);
     let written: Vec<_> = (0..40).map(|number| format!("{number:<30000}")).collect();
     written.iter().for_each(|message| broker.add(LogLevel::Info, "a", message));
     broker.upload(&bucket).await;
@@ -56,7 +59,8 @@ async fn entries_of_one_millisecond_keep_their_order_across_pages() {
 #[tokio::test]
 async fn search_for_a_rare_entry_is_divided_into_pages() {
     for (objects, step_ms) in [(2 * LOG_PAGE_OBJECTS, 1), (2 * LOG_PAGE_HOURS, HOUR_MS)] {
-        let ((bucket, _), broker) = (bucket(), TestBroker::new(1, UNLIMITED));
+        let (bucket, _) = bucket();
+        let broker = TestBroker::new(1, UNLIMITED);
         for number in 0..objects {
             broker.add(LogLevel::Info, "a", if number == objects - 1 { "rare" } else { "usual" });
             broker.upload(&bucket).await;
@@ -69,7 +73,8 @@ async fn search_for_a_rare_entry_is_divided_into_pages() {
 
 #[tokio::test]
 async fn filters_select_entries() {
-    let ((bucket, _), [one, two]) = (bucket(), [1, 2].map(|id| TestBroker::new(id, UNLIMITED)));
+    let (bucket, _) = bucket();
+    let [one, two] = [1, 2].map(|id| TestBroker::new(id, UNLIMITED));
     one.log(|| {
         tracing::info!(topic = "Orders", "created");
         tracing::warn!(target: "lockgate::audit", principal = "alice", "authentication failed");
@@ -81,7 +86,8 @@ async fn filters_select_entries() {
     two.log(|| tracing::error!(target: "slatedb", "failed"));
     one.upload(&bucket).await;
     two.upload(&bucket).await;
-    let (log, audit) = (LogQuery::default, || LogQuery { stream: LogStream::Audit, ..LogQuery::default() });
+    let log = LogQuery::default;
+    let audit = || LogQuery { stream: LogStream::Audit, ..LogQuery::default() };
     let text = |text: &str| Some(text.to_owned());
     let of_alice = &["authentication failed", "quota changed", "changed"][..];
     for (query, expected) in [
@@ -104,12 +110,14 @@ async fn filters_select_entries() {
 
 #[tokio::test]
 async fn damaged_object_is_named_and_a_failing_bucket_is_an_error() {
-    let ((bucket, store), broker) = (bucket(), TestBroker::new(1, UNLIMITED));
+    let (bucket, store) = bucket();
+    let broker = TestBroker::new(1, UNLIMITED);
     for message in ["lost", "kept"] {
         broker.add(LogLevel::Info, "a", message);
         broker.upload(&bucket).await;
     }
-    let (name, reader) = (object_names(&bucket).await.remove(0), LogReader::new(bucket.clone(), true));
+    let name = object_names(&bucket).await.remove(0);
+    let reader = LogReader::new(bucket.clone(), true);
     for content in [b"{".to_vec(), ("{\"host\": \"a\"}".to_owned() + &" ".repeat(1 << 20)).into_bytes()] {
         bucket.store.put(&name.as_str().into(), content.into()).await.expect("written");
         let page = reader.page(&LogQuery::default()).await.expect("a page");

@@ -31,7 +31,8 @@ async fn stored_and_dropped(bucket: &Bucket, stream: LogStream) -> (i64, i64) {
 
 #[tokio::test]
 async fn flood_is_dropped_and_counted_and_leaves_room_for_changes() {
-    let ((bucket, _), broker) = (bucket(), TestBroker::new(1, LIMIT));
+    let (bucket, _) = bucket();
+    let broker = TestBroker::new(1, LIMIT);
     flood(&broker, 1_000, "flood");
     (0..100).for_each(|_| broker.add(LogLevel::Info, AUDIT_TARGET, "changed"));
     assert!(broker.buffer.observe().pending_bytes <= LIMIT);
@@ -63,7 +64,8 @@ fn changes_may_use_the_whole_limit_and_no_more() {
 
 #[tokio::test]
 async fn failing_bucket_bounds_memory_and_gets_each_kept_entry_once() {
-    let ((bucket, store), broker) = (bucket(), TestBroker::new(1, UNLIMITED));
+    let (bucket, store) = bucket();
+    let broker = TestBroker::new(1, UNLIMITED);
     let mut task = UploadTask::new(broker.context.clone(), async || Ok(bucket.clone()));
     store.fail(true);
     for _ in 0..10 {
@@ -93,7 +95,8 @@ fn start_uploader(broker: &TestBroker, bucket: &Bucket) -> LogUploader {
 
 #[tokio::test]
 async fn stop_uploads_the_rest_under_the_last_id() {
-    let ((bucket, _), broker) = (bucket(), TestBroker::new(1, UNLIMITED));
+    let (bucket, _) = bucket();
+    let broker = TestBroker::new(1, UNLIMITED);
     let uploader = start_uploader(&broker, &bucket);
     let id = Arc::new(parking_lot::Mutex::new(Some(3)));
     let source = id.clone();
@@ -107,7 +110,8 @@ async fn stop_uploads_the_rest_under_the_last_id() {
 
 #[test]
 fn silent_bucket_delays_neither_entries_nor_the_end_of_a_stop() {
-    let ((bucket, store), broker) = (bucket(), TestBroker::new(1, LIMIT));
+    let (bucket, store) = bucket();
+    let broker = TestBroker::new(1, LIMIT);
     store.hold(true);
     let uploader = start_uploader(&broker, &bucket);
     flood(&broker, 1, "before");
@@ -119,7 +123,8 @@ fn silent_bucket_delays_neither_entries_nor_the_end_of_a_stop() {
 
 #[tokio::test]
 async fn panic_is_logged_and_uploaded_before_the_interval_ends() {
-    let ((bucket, _), broker) = (bucket(), TestBroker::new(1, UNLIMITED));
+    let (bucket, _) = bucket();
+    let broker = TestBroker::new(1, UNLIMITED);
     let uploader = start_uploader(&broker, &bucket);
     uploader.capture_panics();
     let worker = std::thread::Builder::new().name("worker".to_owned()).spawn(|| panic!("an invariant is broken"));

@@ -33,7 +33,8 @@ impl RegistryState {
     /// A schema is of no use without its references, so the right to read it includes them. That ends at the
     /// border of a namespace, whose owners could otherwise share what is not theirs.
     pub(super) fn is_readable(&self, entry: Entry<'_>, permissions: &dyn Permissions) -> bool {
-        let (mut pending, mut seen) = (vec![entry], HashSet::new());
+        let mut pending = vec![entry];
+        let mut seen = HashSet::new();
         while let Some(entry) = pending.pop() {
             if permissions.allows(Action::Read, entry.subject) {
                 return true;

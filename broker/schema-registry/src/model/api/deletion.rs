@@ -25,7 +25,8 @@ impl Handler<'_> {
 
     pub(super) fn delete_version(&self, subject: &str, version: &str) -> Answer {
         self.authorize_deletion(subject)?;
-        let (version, permanent) = (parse_version(version)?, self.request.flag("permanent"));
+        let version = parse_version(version)?;
+        let permanent = self.request.flag("permanent");
         let entry = self.find_version(subject, version, permanent || version.is_some())?;
         let version = entry.version;
         check_order(&format!("Subject '{subject}' Version {version}"), 40406, entry.value.deleted, permanent)?;
@@ -41,7 +42,8 @@ impl Handler<'_> {
 
     pub(super) fn delete_subject(&self, subject: &str) -> Answer {
         self.authorize_deletion(subject)?;
-        let (latest, permanent) = (self.find_version(subject, None, true)?.version, self.request.flag("permanent"));
+        let latest = self.find_version(subject, None, true)?.version;
+        let permanent = self.request.flag("permanent");
         check_order(
             &format!("Subject '{subject}'"),
             40404,
@@ -77,7 +79,9 @@ impl Handler<'_> {
 
     fn check_unused(&self, entry: Entry<'_>, counts: impl Fn(&Entry<'_>) -> bool) -> Result<(), ApiError> {
         let Some(other) = self.state.referrers(entry).find(counts) else { return Ok(()) };
-        let (subject, version, id) = (entry.subject, entry.version, other.value.id);
+        let subject = entry.subject;
+        let version = entry.version;
+        let id = other.value.id;
         let message = format!(
             "One or more references exist to version {version} of subject '{subject}'; delete the schema with id {id} first."
         );

@@ -74,7 +74,8 @@ impl Handler<'_> {
         let kind = body.schema_type.filter(|kind| !kind.is_empty()).map(|kind| kind.parse()).transpose();
         let kind = kind.map_err(ApiError::invalid_schema)?.unwrap_or_default();
         let references = self.checked_references(subject, body.references.unwrap_or_default())?;
-        let (given, id) = (annotations(body.metadata, body.rule_set), body.id.filter(|id| *id > 0));
+        let given = annotations(body.metadata, body.rule_set);
+        let id = body.id.filter(|id| *id > 0);
         let has_annotations = !given.is_empty();
         let latest = self.state.versions(subject, false).next_back().filter(|_| id.is_none());
         let all = latest.into_iter().flat_map(|latest| latest.value.schema.annotations.clone()).chain(given).collect();
@@ -117,7 +118,8 @@ impl Handler<'_> {
                 "it may refer to {MAX_REFERENCES} schemas with {MAX_REFERENCED_BYTES} bytes"
             )));
         }
-        let (mut stored_text, mut references): (fn(&Schema) -> &str, _) = (Schema::text, sent.references.to_vec());
+        let mut stored_text: fn(&Schema) -> &str = Schema::text;
+        let mut references = sent.references.to_vec();
         if self.normalizes(subject) {
             stored_text = Schema::normalized;
             references.sort();

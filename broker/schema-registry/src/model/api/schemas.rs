@@ -54,8 +54,9 @@ impl RegistryState {
 
 impl Handler<'_> {
     pub(super) fn list_schemas(&self) -> Answer {
-        let (prefix, deleted, latest) =
-            (self.request.subject_prefix(), self.request.flag("deleted"), self.request.flag("latestOnly"));
+        let prefix = self.request.subject_prefix();
+        let deleted = self.request.flag("deleted");
+        let latest = self.request.flag("latestOnly");
         let subjects = self.state.subjects().filter(|name| subject::has_prefix(name, &prefix) && self.may_list(name));
         let entries = subjects.flat_map(|name| {
             let earlier = if latest { self.state.versions(name, deleted).count().saturating_sub(1) } else { 0 };

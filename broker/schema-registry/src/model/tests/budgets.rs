@@ -26,7 +26,8 @@ fn version_beyond_the_budget_can_evolve_but_not_raise_the_budget() {
     let text = with_fields(100)["schema"].as_str().expect("a text").to_owned();
     work::parse(SchemaType::Avro, &text, &[], &measured).expect("valid");
     // The stored version takes two and a half budgets.
-    let (steps, bytes) = (measured.cost().steps * 2 / 5, measured.cost().memory_bytes * 2 / 5);
+    let steps = measured.cost().steps * 2 / 5;
+    let bytes = measured.cost().memory_bytes * 2 / 5;
     for (steps, bytes) in [(steps, usize::MAX), (usize::MAX, bytes)] {
         let mut registry = Registry::default();
         registry.store("large", 1, 1, &with_fields(100));
@@ -72,7 +73,8 @@ fn work_that_ends_early_leaves_no_wrong_result() {
 
 #[test]
 fn checks_are_repeated_only_after_changes_that_concern_them() {
-    let (line, mut registry) = ("POST /subjects/a/versions", Registry::default());
+    let line = "POST /subjects/a/versions";
+    let mut registry = Registry::default();
     registry.expect(json!([[line, avro("int"), {"id": 1}]]));
     let checked = registry.answer(line, &avro("long"), &Work::large(), None).expect("compatible").checked;
     registry.expect(json!([["POST /subjects/b/versions", avro("string"), {"id": 2}]]));

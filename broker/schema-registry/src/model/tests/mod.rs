@@ -415,9 +415,11 @@ fn record_format_never_changes() {
 #[test]
 fn compacted_topic_gives_the_same_state_after_random_requests() {
     for seed in 0..30 {
-        let (mut random, mut registry) = (lockgate_seed::rng(seed), Registry::default());
+        let mut random = lockgate_seed::rng(seed);
+        let mut registry = Registry::default();
         for _ in 0..150 {
-            let (subject, version) = (["a", "b", ":.c:a"][random.random_range(0..3)], random.random_range(1..4));
+            let subject = ["a", "b", ":.c:a"][random.random_range(0..3)];
+            let version = random.random_range(1..4);
             let (line, body) = match random.random_range(0..8) {
                 0 => (format!("DELETE /subjects/{subject}?permanent={}", random.random::<bool>()), Value::Null),
                 1 | 2 => (

@@ -30,7 +30,8 @@ pub(super) struct Letters {
 /// into a batch gets a letter without a copy.
 pub(super) fn build(settings: &BatchSettings, mut due: VecDeque<DeadLetterRange>, source: &[u8], end: i64) -> Letters {
     let mut originals = originals(source).peekable();
-    let (mut body, mut count) = (Vec::new(), 0);
+    let mut body = Vec::new();
+    let mut count = 0;
     while let Some(range) = due.front_mut().filter(|range| range.offsets.start < end) {
         let offset = range.offsets.start;
         while originals.next_if(|(at, _)| *at < offset).is_some() {}
@@ -52,7 +53,8 @@ pub(super) fn build(settings: &BatchSettings, mut due: VecDeque<DeadLetterRange>
         }
     }
     let (mut header, _) = records::build_batch(&[NewRecord { key: None, value: None, timestamp: settings.timestamp }]);
-    (header.count, header.last_offset_delta) = (count, count - 1);
+    header.count = count;
+    header.last_offset_delta = count - 1;
     header.seal(&body);
     Letters { batch: [&header.encode()[..], &body].concat().into(), count: count as u64, rest: due }
 }
@@ -76,8 +78,9 @@ fn letter(settings: &BatchSettings, range: &DeadLetterRange, original: Option<Re
         DeadLetterCause::Rejected => "Offset rejected by client.",
         DeadLetterCause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
     };
-    let (partition, offset, deliveries) =
-        (settings.partition.to_string(), range.offsets.start.to_string(), range.delivery_count.to_string());
+    let partition = settings.partition.to_string();
+    let offset = range.offsets.start.to_string();
+    let deliveries = range.delivery_count.to_string();
     let headers = [
         ("__dlq.errors.topic", settings.topic.as_str()),
         ("__dlq.errors.partition", partition.as_str()),
@@ -106,7 +109,8 @@ mod tests {
         let settings =
             BatchSettings { group: "g".into(), topic: "t".into(), partition: 3, timestamp: 1, max_bytes: 1_000 };
         let config = LogConfig { max_message_bytes: settings.max_bytes, ..LogConfig::default() };
-        let (mut due, mut found) = (VecDeque::from([range(0..1), range(2..5)]), Vec::new());
+        let mut due = VecDeque::from([range(0..1), range(2..5)]);
+        let mut found = Vec::new();
         while !due.is_empty() {
             let letters = build(&settings, due, &source, i64::MAX);
             validate(&letters.batch, &config, 1).expect("a valid batch");

@@ -44,7 +44,8 @@ impl PointStore {
         point: &RestorePoint,
         copied: &watch::Sender<CopiedObjects>,
     ) -> Result<(), StoreError> {
-        let (source, target) = (from.data(point), self.data(point));
+        let source = from.data(point);
+        let target = self.data(point);
         let copying = async {
             for (&number, &manifest) in &point.manifests {
                 let mut shard = retry(|| PinnedShard::read(&source, number, manifest)).await?;
@@ -129,8 +130,10 @@ pub(super) async fn copy_objects(
     target: &Bucket,
     copied: &watch::Sender<CopiedObjects>,
 ) -> Result<(), StoreError> {
-    let (source, folder) = (&shard.snapshot, shard_path(target, shard.snapshot.number));
-    let (present, mut missing) = (retry(|| list(&*target.store, &folder)).await?, Vec::new());
+    let source = &shard.snapshot;
+    let folder = shard_path(target, shard.snapshot.number);
+    let present = retry(|| list(&*target.store, &folder)).await?;
+    let mut missing = Vec::new();
     for (path, &size) in &shard.objects {
         let to = path.prefix_match(&source.path).into_iter().flatten().fold(folder.clone(), Path::join);
         match present.get(&to) {
@@ -154,7 +157,8 @@ pub(super) async fn copy_objects(
 async fn copy_object(source: &Bucket, from: &Path, target: &Bucket, to: &Path) -> Result<(), StoreError> {
     let mut writer = BufWriter::new(target.store.clone(), to.clone()).with_max_concurrency(2);
     let copying = async {
-        let (mut pieces, mut crc) = (read(source, from).await?, 0);
+        let mut pieces = read(source, from).await?;
+        let mut crc = 0;
         while let Some(piece) = pieces.try_next().await? {
             crc = crc32c::crc32c_append(crc, &piece);
             writer.put(piece).await.map_err(|error| failed("writing", to, &error))?;

@@ -59,9 +59,11 @@ impl Shard {
         let (sender, stored) = oneshot::channel();
         let registry = self.context.registry.clone();
         registry.write().pending_checkpoints += 1;
-        let (point, last_object) = (point.to_owned(), ObjectId::from_bits(0));
+        let point = point.to_owned();
+        let last_object = ObjectId::from_bits(0);
         let checkpoint = PendingCheckpoint { point, registry, stored: Some(sender), last_object };
-        let ((began, has_begun), (release, released)) = (oneshot::channel(), oneshot::channel());
+        let (began, has_begun) = oneshot::channel();
+        let (release, released) = oneshot::channel();
         _ = self.holds.send(HoldRequest { checkpoint, pause: Pause { began, released } });
         has_begun.await.map_err(|_| self.context.dropped_write_error())?;
         Ok(ShardHold { number, release, stored })
@@ -71,7 +73,8 @@ impl Shard {
 impl ShardHold {
     /// Releases the writer at once. The future returns the manifest of the checkpoint, unless the hold had ended before.
     pub fn release(self) -> impl Future<Output = Result<(u32, u64), StoreError>> + Send {
-        let (Self { number, release, stored }, (confirm, confirmed)) = (self, oneshot::channel());
+        let Self { number, release, stored } = self;
+        let (confirm, confirmed) = oneshot::channel();
         _ = release.send(confirm);
         async move {
             confirmed
@@ -139,7 +142,8 @@ pub(super) async fn remove_unrecorded(shard: &ShardContext) -> Result<(), StoreE
         return Ok(());
     }
     let bucket = &shard.moves.bucket;
-    let (ids, path) = (PointStore::of_cluster(bucket.clone()).ids().await?, shard_path(bucket, shard.moves.number));
+    let ids = PointStore::of_cluster(bucket.clone()).ids().await?;
+    let path = shard_path(bucket, shard.moves.number);
     let admin = Admin::builder(path.clone(), Arc::new(DatabaseStore::new(bucket, &path))).build();
     for checkpoint in checkpoints.into_iter().filter(|one| !ids.contains(&one.point)) {
         admin.delete_checkpoint(checkpoint.id).await.map_err(unknown)?;

@@ -62,8 +62,8 @@ impl RestorePoint {
     /// Ids are sorted by time.
     pub fn id_at(time_ms: i64) -> String {
         let time = DateTime::from_timestamp_millis(time_ms).unwrap_or_default();
-        let (day, clock) =
-            (time.month() * 100 + time.day(), time.hour() * 10_000 + time.minute() * 100 + time.second());
+        let day = time.month() * 100 + time.day();
+        let clock = time.hour() * 10_000 + time.minute() * 100 + time.second();
         format!("{}{day:04}-{clock:06}-{:03}", time.year(), time.timestamp_subsec_millis())
     }
 

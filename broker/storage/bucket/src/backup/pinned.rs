@@ -66,8 +66,8 @@ impl PinnedShard {
     pub(super) async fn read(bucket: &Bucket, number: u32, manifest: u64) -> Result<Self, StoreError> {
         let snapshot = Snapshot::of_manifest(bucket, number, manifest).await?;
         let files = snapshot.files.values().flatten();
-        let (mut objects, mut missing) =
-            (BTreeMap::from_iter(files.map(|file| (file.meta.location.clone(), file.meta.size))), Vec::new());
+        let mut objects = BTreeMap::from_iter(files.map(|file| (file.meta.location.clone(), file.meta.size)));
+        let mut missing = Vec::new();
         let folder = snapshot.folder("records");
         let sizes = list_objects(bucket, &folder).await?;
         for &prefix in snapshot.files.keys() {
@@ -96,7 +96,8 @@ pub(super) fn damage(path: &Path) -> StoreError {
 
 /// `names`: all of one prefix.
 async fn object_rows(shard: &Snapshot, names: RangeInclusive<ObjectName>) -> Result<BTreeSet<ObjectName>, StoreError> {
-    let (prefix, mut found) = (names.start().prefix, BTreeSet::new());
+    let prefix = names.start().prefix;
+    let mut found = BTreeSet::new();
     let keys = keys::object(*names.start())..[&keys::object(*names.end())[..], &[0]].concat().into();
     let mut rows = Cursor::new(shard, prefix, keys.start.clone());
     while let Some((key, _)) = rows.next(&keys).await? {

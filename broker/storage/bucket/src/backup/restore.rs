@@ -73,7 +73,8 @@ impl Restore {
         let Some(first) = first.map_err(|error| failed("listing", &target.prefix, &error))? else { return Ok(()) };
         let is_unfinished = get(target, &target.path(MARKER)).await?.is_some_and(|marker| marker == self.marker())
             && !has_objects(target, &target.path("shards/0/manifest")).await?;
-        let (url, first) = (target.object_url(""), first.location);
+        let url = target.object_url("");
+        let first = first.location;
         match is_unfinished {
             true => Ok(()),
             false => Err(rejected(format_args!("{url} is not empty: it has {first}; restore to a new URL"))),

@@ -43,7 +43,9 @@ struct Rig {
 
 impl Rig {
     async fn new() -> Self {
-        let (bucket, id, clock) = (empty_bucket(), new_id(), Arc::new(ManualClock::at(SystemClock.now_ms())));
+        let bucket = empty_bucket();
+        let id = new_id();
+        let clock = Arc::new(ManualClock::at(SystemClock.now_ms()));
         let garbage_age = Duration::from_millis(100);
         let settings = BucketSettings { garbage_age, garbage_interval: garbage_age, ..settings() };
         let shard =
@@ -158,7 +160,8 @@ async fn sweep_keeps_the_objects_of_each_point_until_it_is_deleted() {
 
 #[tokio::test]
 async fn backup_gets_only_new_objects_and_keeps_those_of_its_points() {
-    let (rig, bucket) = (Rig::new().await, empty_bucket());
+    let rig = Rig::new().await;
+    let bucket = empty_bucket();
     let backup = PointStore::for_backup(bucket.clone()).await.expect("empty");
     let copy = async |point: &RestorePoint| -> CopiedObjects {
         let copied = watch::Sender::default();
@@ -202,9 +205,11 @@ async fn point_that_lacks_an_object_is_not_copied() {
 
 #[tokio::test]
 async fn restore_takes_only_an_empty_target_or_its_own_unfinished_one() {
-    let (rig, target) = (Rig::new().await, empty_bucket());
+    let rig = Rig::new().await;
+    let target = empty_bucket();
     rig.write(0..2).await;
-    let (first, second) = (rig.create("a").await, rig.create("b").await);
+    let first = rig.create("a").await;
+    let second = rig.create("b").await;
     assert!(restore(&rig.points, &first, &rig.bucket).await.is_err(), "in place");
     put(&target, &target.path("shards/0/restoring"), "a 00000001").await.expect("written");
     assert!(restore(&rig.points, &second, &target).await.is_err(), "another point has begun");
@@ -217,7 +222,8 @@ async fn restore_takes_only_an_empty_target_or_its_own_unfinished_one() {
 async fn repair_keeps_the_points() {
     let rig = Rig::new().await;
     rig.write(0..2).await;
-    let (point, pinned) = (rig.create("a").await, data_objects(&rig.bucket).await);
+    let point = rig.create("a").await;
+    let pinned = data_objects(&rig.bucket).await;
     rig.write(2..4).await;
     rig.shard.abort();
     let later = data_objects(&rig.bucket).await.into_iter().find(|path| !pinned.contains(path));

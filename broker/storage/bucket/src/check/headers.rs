@@ -43,7 +43,8 @@ pub(crate) type MovedRows = Vec<(SegmentHome, StoredPartition)>;
 
 impl Headers {
     pub(super) async fn read(shard: &Snapshot) -> Result<Self, StoreError> {
-        let (mut headers, keys) = (Self::default(), key_range(SegmentPrefix::META));
+        let mut headers = Self::default();
+        let keys = key_range(SegmentPrefix::META);
         let mut rows = Cursor::new(shard, SegmentPrefix::META, Bytes::new());
         while let Some((key, value)) = rows.next(&keys).await? {
             let later =
@@ -84,7 +85,8 @@ impl Headers {
         for (place, StoredPartition { row, segments }) in moved.iter().filter(|(_, other)| other.is_served()) {
             for segment in segments.iter().filter(|segment| segment.row.end > row.log_start) {
                 let Some(home) = segment.row.home.filter(|home| home.shard == shard) else { continue };
-                let (lender, from) = (self.partition(home.number), segment.start.max(row.log_start));
+                let lender = self.partition(home.number);
+                let from = segment.start.max(row.log_start);
                 let lent = BucketSegment { start: segment.start, row: SegmentRow { home: None, ..segment.row } };
                 let is_sealed = lender.row.id == row.id && lender.row.moves.seal.is_some();
                 let has_segment = lender.covers(lent.row.prefix, lent.row.end - 1);
@@ -145,7 +147,8 @@ impl ShardScan {
         self.headers.partitions.values_mut().for_each(|partition| partition.add_segments([]));
         self.offline.extend(self.headers.add_loans(self.shard.number, moved));
         if self.lacks_headers {
-            let (shard, imports) = (self.shard.number, self.headers.lost_imports(self.shard.number, moved));
+            let shard = self.shard.number;
+            let imports = self.headers.lost_imports(self.shard.number, moved);
             // A partition that has returned borrows from its own shard.
             let own = self.headers.partitions.values().chain(&imports).filter(|one| one.row.moves.made_by > 0);
             let own = own.map(|one| (SegmentHome { shard, number: 0 }, one.clone())).collect();
@@ -175,7 +178,9 @@ impl ShardScan {
 
     /// Adds segments for the batches that are in none.
     async fn add_batches(&mut self, prefix: SegmentPrefix) -> Result<(), StoreError> {
-        let (mut rows, keys, mut added) = (Cursor::new(&self.shard, prefix, Bytes::new()), key_range(prefix), 0);
+        let mut rows = Cursor::new(&self.shard, prefix, Bytes::new());
+        let keys = key_range(prefix);
+        let mut added = 0;
         while let Some((key, value)) = rows.next(&keys).await? {
             let Some(ShardKey::Batch(_, number, last)) = ShardKey::parse(&key) else { continue };
             let StoredPartition { row, segments } = self.headers.partition(number);
@@ -233,7 +238,8 @@ impl StoredPartition {
     fn close_holes(&mut self) {
         let log_start = self.row.log_start;
         self.segments.retain(|segment| segment.row.end > log_start || segment.start == log_start);
-        let (mut end, mut closed) = (log_start, Vec::new());
+        let mut end = log_start;
+        let mut closed = Vec::new();
         for mut segment in std::mem::take(&mut self.segments) {
             if segment.start > end && segment.row.bytes == UNKNOWN_BYTES {
                 segment.start = end;

@@ -91,7 +91,8 @@ impl ShardHealth {
     }
 
     pub(crate) fn read_succeeded(&self, partition: PartitionNumber, from: Offset, rows: &[(Offset, Bytes)]) {
-        let (mut unreadable, end) = (self.unreadable.lock(), rows.last().map_or(from, |(last, _)| last + 1));
+        let mut unreadable = self.unreadable.lock();
+        let end = rows.last().map_or(from, |(last, _)| last + 1);
         if unreadable.get(&partition).is_some_and(|(at, _)| (from..end).contains(at)) {
             unreadable.remove(&partition);
         }
@@ -115,7 +116,8 @@ impl Shard {
     /// Searches for missing objects at intervals. Never returns.
     pub fn search_regularly(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let (shard, mut rounds) = (self.number(), 1);
+            let shard = self.number();
+            let mut rounds = 1;
             loop {
                 tokio::time::sleep(self.context.settings.garbage_interval * rounds).await;
                 rounds = 1;
@@ -138,7 +140,8 @@ impl Shard {
 
     /// Compares listings with the manifest and with the rows of data objects.
     pub(crate) async fn find_missing_objects(&self) -> Result<BTreeSet<String>, StoreError> {
-        let (bucket, mut missing) = (&self.context.moves.bucket, self.unlisted_objects().await?);
+        let bucket = &self.context.moves.bucket;
+        let mut missing = self.unlisted_objects().await?;
         if !missing.is_empty() {
             // They may have become garbage meanwhile, or a later owner has deleted them.
             self.prove_ownership().await?;
@@ -150,9 +153,11 @@ impl Shard {
     }
 
     async fn unlisted_objects(&self) -> Result<BTreeSet<Path>, StoreError> {
-        let (shard, bucket) = (&self.context, &self.context.moves.bucket);
-        let (manifest, last, path) =
-            (shard.db.manifest(), shard.objects.last_durable(), shard_path(bucket, self.number()));
+        let shard = &self.context;
+        let bucket = &self.context.moves.bucket;
+        let manifest = shard.db.manifest();
+        let last = shard.objects.last_durable();
+        let path = shard_path(bucket, self.number());
         let files = list(&*bucket.store, &path.clone().join("compacted")).await?;
         let named = manifest.all_sst_views().map(|view| file_path(&path, view.sst.id));
         let mut missing: BTreeSet<_> =

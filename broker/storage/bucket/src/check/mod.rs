@@ -97,7 +97,8 @@ impl ShardReport {
 /// A report for each shard, by number. `checksums`: also reads the data objects.
 pub fn check(bucket: &Bucket, checksums: bool) -> BoxFuture<'_, Result<Vec<ShardReport>, StoreError>> {
     Box::pin(async move {
-        let (moved, shards) = (read_moved_rows(bucket).await?, list_shards(bucket).await?);
+        let moved = read_moved_rows(bucket).await?;
+        let shards = list_shards(bucket).await?;
         let checks = stream::iter(shards).map(|number| check_shard(bucket, number, &moved, checksums, None));
         let mut reports: Vec<_> = checks.buffered(PARALLEL_SHARDS).try_collect().await?;
         if reports.iter().any(ShardReport::is_damaged) {
@@ -124,10 +125,12 @@ pub(super) async fn check_shard(
     checksums: bool,
     only: Option<&BTreeSet<SegmentPrefix>>,
 ) -> Result<ShardReport, StoreError> {
-    let (mut report, mut position, mut failures) =
-        (ShardReport { shard: number, ..Default::default() }, Bytes::new(), 0);
+    let mut report = ShardReport { shard: number, ..Default::default() };
+    let mut position = Bytes::new();
+    let mut failures = 0;
     loop {
-        let (scan, before) = (retry(|| ShardScan::new(bucket, number, moved, checksums)).await?, position.clone());
+        let scan = retry(|| ShardScan::new(bucket, number, moved, checksums)).await?;
+        let before = position.clone();
         let Err(error) = scan.examine(only, &mut position, &mut report).await else { return Ok(report) };
         failures = if position == before { failures + 1 } else { 0 };
         if failures == MAX_ATTEMPTS {
@@ -168,7 +171,8 @@ pub(super) async fn read_moved_rows(bucket: &Bucket) -> Result<MovedRows, StoreE
 /// The batches of the catalog that can be read, in order.
 pub fn read_catalog_batches(bucket: &Bucket) -> BoxFuture<'_, Result<Vec<Bytes>, StoreError>> {
     Box::pin(retry(move || async move {
-        let (scan, mut batches) = (ShardScan::new(bucket, 0, &Vec::new(), false).await?, BTreeMap::new());
+        let scan = ShardScan::new(bucket, 0, &Vec::new(), false).await?;
+        let mut batches = BTreeMap::new();
         for prefix in scan.prefixes() {
             let mut rows = Cursor::new(&scan.shard, prefix, Bytes::new());
             for (number, segment) in scan.segments(prefix) {

@@ -91,7 +91,8 @@ impl ShardScan {
             rows.clone().filter(|one| !one.row.aside).map(|one| (one.row.id, one.offsets().offsets.end)).collect();
         let unnamed = rows.filter(|one| self.lacks_headers && one.row.id.topic.is_nil());
         report.unnamed = unnamed.map(StoredPartition::offsets).filter(|one| !one.offsets.is_empty()).collect();
-        (report.offline, report.lacks_writes) = (self.offline.clone(), self.lacks_headers);
+        report.offline = self.offline.clone();
+        report.lacks_writes = self.lacks_headers;
         examined
     }
 
@@ -136,8 +137,11 @@ impl ShardScan {
         number: PartitionNumber,
         BucketSegment { start, row: segment }: BucketSegment,
     ) -> Result<SegmentContent, StoreError> {
-        let (prefix, from) = (segment.prefix, start.max(self.headers.partitions[&number].row.log_start));
-        let (keys, mut rows, mut bytes) = (keys::batch_range(prefix, number, start..segment.end), Vec::new(), 0);
+        let prefix = segment.prefix;
+        let from = start.max(self.headers.partitions[&number].row.log_start);
+        let keys = keys::batch_range(prefix, number, start..segment.end);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         while let Some((key, value)) = cursor.next(&keys).await? {
             let Some(ShardKey::Batch(_, _, last)) = ShardKey::parse(&key) else { continue };
             bytes += batch_len(&value);
@@ -154,7 +158,8 @@ impl ShardScan {
         let batches: Vec<Readable> = stream::iter(reads).buffered(PARALLEL_READS).try_concat().await?;
         // A lost tombstone can bring back as many bytes as the lost batches had.
         let is_incomplete = is_incomplete || (self.shard.lacks_rows(prefix) && segment.compacted != Compacted::Never);
-        let (mut content, mut next) = (SegmentContent::default(), from);
+        let mut content = SegmentContent::default();
+        let mut next = from;
         for ((last, value), batch) in rows.into_iter().zip(batches) {
             match batch {
                 None => content.add_gap(next..last + 1),
@@ -183,7 +188,8 @@ impl ShardScan {
             return Ok(run.iter().map(|(last, batch)| first_offset(batch, *last).map(Some)).collect());
         };
         let name = ObjectName { prefix, id: first.object };
-        let (path, size) = (name.path(&self.shard.folder("records")), self.objects.get(&name).copied());
+        let path = name.path(&self.shard.folder("records"));
+        let size = self.objects.get(&name).copied();
         let range = first.range().start..last.range().end.min(size.unwrap_or(0));
         let bytes = match reads_object && !range.is_empty() {
             true => self.shard.bucket.store.get_range(&path, range.clone()).await.map_err(unknown)?,
@@ -227,7 +233,8 @@ pub(crate) fn batch_len(value: &[u8]) -> u64 {
 }
 
 pub(crate) async fn list_objects(bucket: &Bucket, folder: &Path) -> Result<BTreeMap<ObjectName, u64>, StoreError> {
-    let (mut listing, mut objects) = (bucket.store.list(Some(folder)), BTreeMap::new());
+    let mut listing = bucket.store.list(Some(folder));
+    let mut objects = BTreeMap::new();
     while let Some(object) = listing.try_next().await.map_err(unknown)? {
         objects.extend(ObjectName::parse(folder, &object.location).map(|name| (name, object.size)));
     }

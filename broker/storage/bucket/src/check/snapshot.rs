@@ -271,11 +271,13 @@ impl Snapshot {
 
     /// A damaged object counts as lost as a whole, because its writes are atomic.
     async fn add_wal(&mut self, objects: BTreeMap<u64, ObjectMeta>, is_replaced: bool) -> Result<(), StoreError> {
-        let (store, path) = (self.bucket.store.clone(), self.path.clone());
+        let store = self.bucket.store.clone();
+        let path = self.path.clone();
         let read = move |(id, meta): (u64, ObjectMeta)| {
             let file = WalReader::new(path.clone(), WindowStore::new(&store, &meta)).get(id);
             let rows = async move {
-                let (mut entries, mut rows) = (file.iterator().await?, Vec::new());
+                let mut entries = file.iterator().await?;
+                let mut rows = Vec::new();
                 while let Some(row) = entries.next().await? {
                     rows.push(row);
                 }

@@ -75,7 +75,8 @@ impl ObjectStore for WindowStore {
             None => 0..self.meta.size,
         };
         let bytes = if options.head { Bytes::new() } else { self.read(range.clone()).await?.ok_or_else(outside)? };
-        let (payload, meta) = (GetResultPayload::Stream(stream::iter([Ok(bytes)]).boxed()), self.meta.clone());
+        let payload = GetResultPayload::Stream(stream::iter([Ok(bytes)]).boxed());
+        let meta = self.meta.clone();
         Ok(GetResult { range, payload, meta, attributes: Default::default(), extensions: Default::default() })
     }
 

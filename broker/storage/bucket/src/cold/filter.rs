@@ -171,7 +171,8 @@ mod tests {
     }
 
     fn encoded(keys: impl IntoIterator<Item = Bytes>) -> Vec<u8> {
-        let (mut builder, mut encoded) = (OffsetFilterPolicy.builder(), Vec::new());
+        let mut builder = OffsetFilterPolicy.builder();
+        let mut encoded = Vec::new();
         for key in keys {
             let value = ValueDeletable::Tombstone;
             builder.add_entry(&RowEntry { key, value, seq: 1, create_ts: None, expire_ts: None });
@@ -199,7 +200,8 @@ mod tests {
             let mut bytes = encoded(rows.iter().map(|(number, offset)| key(*number, *offset)));
             let filter = OffsetFilterPolicy.decode(&bytes);
             for _ in 0..30 {
-                let (number, from) = (random.random_range(0..5), random.random_range(0..20));
+                let number = random.random_range(0..5);
+                let from = random.random_range(0..20);
                 let until = from + random.random_range(1..5);
                 let offsets = || rows.iter().filter(|row| row.0 == number).map(|row| row.1);
                 let expected = offsets().any(|offset| offset < until) && offsets().any(|offset| offset >= from);

@@ -79,7 +79,8 @@ impl RangeQueue {
         drop(self.limits.requests.acquire().await);
         let queued = std::mem::take(&mut *self.queued.lock());
         for request in merge(queued) {
-            let (permit, store) = (self.limits.requests.clone().acquire_owned().await, self.store.clone());
+            let permit = self.limits.requests.clone().acquire_owned().await;
+            let store = self.store.clone();
             tokio::spawn(async move {
                 request.send(&*store).await;
                 drop(permit);

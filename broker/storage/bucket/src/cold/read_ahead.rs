@@ -122,14 +122,19 @@ impl LoadedChunk {
 
     /// Adds batches to a slice. `None` if it got all from `from` on.
     fn read(&mut self, from: Offset, read: &ReadRange, slice: &mut BatchSlice) -> Option<ReadEnd> {
-        let ((first, start), len) = (self.seek(from), slice.len());
-        let (mut end, mut count, mut reason) = (start, 0, None);
+        let (first, start) = self.seek(from);
+        let len = slice.len();
+        let mut end = start;
+        let mut count = 0;
+        let mut reason = None;
         for &(last_offset, batch_end) in &self.batches[first..] {
             if last_offset >= read.until || !read.fits(len + end - start, batch_end - end) {
                 reason = Some(if last_offset >= read.until { ReadEnd::Until } else { ReadEnd::Full });
                 break;
             }
-            (end, count, slice.next_offset) = (batch_end, count + 1, last_offset + 1);
+            end = batch_end;
+            count = count + 1;
+            slice.next_offset = last_offset + 1;
         }
         match &self.bytes {
             ChunkBytes::Joined(_) if count == 0 => {}
@@ -280,7 +285,8 @@ impl BucketPartitionHandle {
         let mut slice = BatchSlice { pieces: Vec::new(), next_offset: read.from };
         let log = self.partition.log.lock();
         log.check_usable(self.generation)?;
-        let (mut from, tail_start) = (read.from.max(log.log_start), log.tail.start());
+        let mut from = read.from.max(log.log_start);
+        let tail_start = log.tail.start();
         if from >= tail_start {
             log.tail.read(from, &read, &mut slice);
             return Ok(BufferedRead { slice, cold: None });
@@ -306,7 +312,8 @@ impl BucketPartitionHandle {
         let bytes = previous.map_or(FIRST_READ_AHEAD_BYTES, |previous| previous.next_bytes(max_bytes));
         let bytes = bytes.min(MAX_READ_AHEAD_BYTES).min(self.shard.reads.broker.memory_bytes() / 4).max(1);
         chunks.last_id += 1;
-        let (id, consumed) = (chunks.last_id, Arc::new(Notify::new()));
+        let id = chunks.last_id;
+        let consumed = Arc::new(Notify::new());
         let task = run_chunk(self.clone(), Load { id, from, bytes, previous }, consumed.clone());
         let chunk = Chunk {
             id,
@@ -364,7 +371,8 @@ impl BucketPartitionHandle {
         memory: OwnedSemaphorePermit,
     ) -> Result<(LoadedChunk, Position), StoreError> {
         let (loaded, _) = self.load_without_gaps(read.from, &rows, rows.is_empty().then_some(read.until)).await?;
-        let (mut batches, mut len) = (Vec::with_capacity(loaded.len()), 0);
+        let mut batches = Vec::with_capacity(loaded.len());
+        let mut len = 0;
         for (last_offset, batch) in &loaded {
             len += batch.len();
             batches.push((*last_offset, len));
@@ -401,7 +409,8 @@ async fn run_chunk(handle: BucketPartitionHandle, load: Load, consumed: Arc<Noti
                 return;
             }
         };
-        (chunk.state, chunk.used) = (state, Instant::now());
+        chunk.state = state;
+        chunk.used = Instant::now();
         chunk.wake_waiters();
         if let Some(position) = position.filter(|position| position.batches > 0) {
             if chunks.positions.len() == MAX_POSITIONS {
@@ -411,7 +420,8 @@ async fn run_chunk(handle: BucketPartitionHandle, load: Load, consumed: Arc<Noti
         }
     }
     // The chunks of a closed partition are dropped with its handle.
-    let (chunks, limits) = (Arc::downgrade(&handle.read_ahead), handle.shard.reads.broker.clone());
+    let chunks = Arc::downgrade(&handle.read_ahead);
+    let limits = handle.shard.reads.broker.clone();
     drop(handle);
     expire(&chunks, &load, &limits, &consumed).await;
 }

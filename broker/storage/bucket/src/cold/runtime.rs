@@ -58,8 +58,10 @@ mod tests {
     async fn busy_load_does_not_hold_up_the_callers_runtime() {
         let runtime = Arc::new(ColdRuntime::default());
         assert!(runtime.0.get().is_none());
-        let ((started, has_started), (release, released)) = (oneshot::channel(), mpsc::channel());
-        let (owner, (finished, has_finished)) = (runtime.clone(), oneshot::channel());
+        let (started, has_started) = oneshot::channel();
+        let (release, released) = mpsc::channel();
+        let owner = runtime.clone();
+        let (finished, has_finished) = oneshot::channel();
         runtime.spawn(async move {
             _ = started.send(thread::current().name().map(str::to_owned));
             released.recv().expect("sent");

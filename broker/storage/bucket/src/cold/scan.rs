@@ -84,7 +84,8 @@ impl<'a> RowScan<'a> {
 
     /// Adds the rows of about `bytes`, or of `max_offsets` if these are fewer.
     pub(crate) async fn advance(&mut self, bytes: usize, max_offsets: Offset) -> Result<(), StoreError> {
-        let (from, found) = (self.read.from, self.rows.len());
+        let from = self.read.from;
+        let found = self.rows.len();
         let (ranges, until, has_unwritten_rows) = {
             let log = self.handle.partition.log.lock();
             log.check_usable(self.handle.generation)?;
@@ -113,7 +114,9 @@ impl<'a> RowScan<'a> {
     }
 
     async fn scan(&mut self, range: &ScanRange) -> Result<(), StoreError> {
-        let (shard, number, offsets) = (&self.handle.shard, self.handle.partition.number, range.from..range.until);
+        let shard = &self.handle.shard;
+        let number = self.handle.partition.number;
+        let offsets = range.from..range.until;
         let mut rows = StoredRows::scan(shard, range.prefix, number, offsets, self.bytes_left()).await?;
         while !self.is_full
             && let Some((last_offset, value)) = rows.next().await?
@@ -150,7 +153,8 @@ impl<'a> RowScan<'a> {
 
 /// The offset that `bytes` reach, if the records of each segment have the same size.
 fn reach(segments: &[BucketSegment], from: Offset, bytes: usize) -> Offset {
-    let (mut reached, mut left) = (from, bytes as f64);
+    let mut reached = from;
+    let mut left = bytes as f64;
     for segment in &segments[segments.partition_point(|segment| segment.row.end <= from)..] {
         let start = segment.start.max(from);
         let offset_bytes = segment.row.bytes as f64 / (segment.row.end - segment.start).max(1) as f64;
@@ -158,7 +162,8 @@ fn reach(segments: &[BucketSegment], from: Offset, bytes: usize) -> Offset {
         if segment_bytes > left {
             return start.saturating_add((left / offset_bytes).ceil() as Offset);
         }
-        (reached, left) = (segment.row.end, left - segment_bytes);
+        reached = segment.row.end;
+        left = left - segment_bytes;
     }
     reached
 }
@@ -168,11 +173,13 @@ pub(crate) fn scan_ranges(segments: &[BucketSegment], from: Offset, until: Offse
     let mut ranges: Vec<ScanRange> = Vec::new();
     let first = segments.partition_point(|segment| segment.row.end <= from);
     for segment in segments[first..].iter().take_while(|segment| segment.start < until) {
-        let (from, until) = (segment.start.max(from), segment.row.end.min(until));
+        let from = segment.start.max(from);
+        let until = segment.row.end.min(until);
         if from >= until || segment.row.bytes == 0 {
             continue;
         }
-        let (home, prefix) = (segment.row.home, segment.row.prefix);
+        let home = segment.row.home;
+        let prefix = segment.row.prefix;
         match ranges.last_mut() {
             // A loan still has the batches of a segment that compaction has emptied.
             Some(last) if (last.home, last.prefix) == (home, prefix) && (home.is_none() || last.until == from) => {

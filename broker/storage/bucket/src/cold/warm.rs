@@ -31,7 +31,8 @@ struct Warming {
 impl WarmedPrefixes {
     pub(super) async fn warm(&self, db: &Db, prefix: SegmentPrefix) {
         let done = {
-            let (mut prefixes, now) = (self.0.lock(), Instant::now());
+            let mut prefixes = self.0.lock();
+            let now = Instant::now();
             prefixes.retain(|_, warming| now < warming.started + WARM_INTERVAL);
             prefixes.entry(prefix).or_insert_with(|| Warming { started: now, done: Arc::default() }).done.clone()
         };
@@ -46,10 +47,12 @@ pub(crate) async fn warm_headers(db: &Db) {
 
 /// Errors are ignored: the scan that needs the file reports them.
 async fn warm_prefix(db: &Db, prefix: SegmentPrefix) {
-    let (manifest, mut loads) = (db.manifest(), Vec::new());
+    let manifest = db.manifest();
+    let mut loads = Vec::new();
     let segment = manifest.segments().iter().find(|segment| SegmentPrefix::parse(segment.prefix()) == Some(prefix));
     for file in segment.into_iter().flat_map(files) {
-        let (id, info) = (file.sst.id, &file.sst.info);
+        let id = file.sst.id;
+        let info = &file.sst.info;
         let filter = (info.filter_len > 0).then_some(CacheTarget::Filters);
         let index = (info.index_len <= SMALL_INDEX_BYTES).then_some(CacheTarget::Index);
         for target in filter.into_iter().chain(index) {

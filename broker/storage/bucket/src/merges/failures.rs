@@ -36,7 +36,9 @@ impl FailingMerges {
         start_time: Duration,
     ) -> Vec<&'a Compaction> {
         let mut progress = self.progress.lock();
-        let (before, mut working, mut prefixes) = (std::mem::take(&mut *progress), Vec::new(), Vec::new());
+        let before = std::mem::take(&mut *progress);
+        let mut working = Vec::new();
+        let mut prefixes = Vec::new();
         for merge in active {
             let id = merge.id().into();
             let now = match (before.get(&id).copied(), merge.status()) {

@@ -47,9 +47,13 @@ fn finish(files: &mut PrefixFiles, merge: &Merge, new_run: u32) -> u64 {
 
 /// A shard that gets 10 MiB/s. The planner runs after each `files_per_step` L0 files.
 fn simulate(class: RetentionClass, days: i64, files_per_step: i64) -> Outcome {
-    let (mut planner, slots) = (MergePlanner::new(32 * MIB), MergeSlots::new(2).for_shard(Default::default()));
-    let (mut prefixes, mut running) = (Vec::<PrefixFiles>::new(), Vec::<(i64, Merge)>::new());
-    let (mut outcome, mut flushed, mut merged) = (Outcome::default(), 0, 0);
+    let mut planner = MergePlanner::new(32 * MIB);
+    let slots = MergeSlots::new(2).for_shard(Default::default());
+    let mut prefixes = Vec::<PrefixFiles>::new();
+    let mut running = Vec::<(i64, Merge)>::new();
+    let mut outcome = Outcome::default();
+    let mut flushed = 0;
+    let mut merged = 0;
     let mut ids = 0..;
     for now_ms in (0..days * DAY_MS).step_by((files_per_step * L0_FILE_MS) as usize) {
         let prefix = SegmentPrefix { class, time_span: class.time_span(now_ms) };

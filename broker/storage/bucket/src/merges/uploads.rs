@@ -67,7 +67,8 @@ impl MultipartUpload for FileUpload {
     fn put_part(&mut self, data: PutPayload) -> UploadPart {
         let bytes = data.content_length();
         self.uploads.bytes.fetch_add(bytes, Ordering::AcqRel);
-        let (pending, part) = (PendingPart { uploads: self.uploads.clone(), bytes }, self.upload.put_part(data));
+        let pending = PendingPart { uploads: self.uploads.clone(), bytes };
+        let part = self.upload.put_part(data);
         part.inspect(move |_| drop(pending)).boxed()
     }
 

@@ -27,7 +27,8 @@ impl Shard {
     pub fn import<'a>(&'a self, moves: &'a [PartitionMove]) -> BoxFuture<'a, Vec<Result<(), StoreError>>> {
         Box::pin(async move {
             let mut fetched = self.fetch_missing(moves).await;
-            let (mut ops, mut rows) = (Vec::new(), Vec::new());
+            let mut ops = Vec::new();
+            let mut rows = Vec::new();
             let (results, sent) = {
                 let mut partitions = self.context.registry.write();
                 let import = |(index, wanted)| {

@@ -75,7 +75,8 @@ impl LoanAnswers {
         for due in due.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
             results.extend(join_all(due.iter().map(|due| shard.shrink_loan(&due.partition, due.needed_from))).await);
         }
-        let (mut questions, mut obsolete) = (BTreeMap::<u32, Vec<_>>::new(), Vec::new());
+        let mut questions = BTreeMap::<u32, Vec<_>>::new();
+        let mut obsolete = Vec::new();
         let Some(store) = shard.moves.store() else { return Ok(()) };
         for partition in shard.sealed_rows().into_iter().filter(|partition| partition.check_undamaged().is_ok()) {
             let (moves, is_empty) = {

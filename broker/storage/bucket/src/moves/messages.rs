@@ -426,14 +426,16 @@ mod tests {
     fn messages_round_trip_and_damaged_ones_are_refused() {
         let mut any = Any(lockgate_seed::rng(1));
         for _ in 0..2_000 {
-            let (request, response) = (any.request(), any.response());
+            let request = any.request();
+            let response = any.response();
             let encoded = [request.encode(), response.encode()];
             assert_eq!(Request::decode(encoded[0].clone()), Some(request));
             assert_eq!(Response::decode(encoded[1].clone()), Some(response));
             let mut cut = |message: &Bytes| message.slice(..any.0.random_range(0..message.len()));
             assert_eq!((Request::decode(cut(&encoded[0])), Response::decode(cut(&encoded[1]))), (None, None));
             for message in encoded {
-                let (mut changed, at) = (message.to_vec(), any.0.random_range(0..message.len()));
+                let mut changed = message.to_vec();
+                let at = any.0.random_range(0..message.len());
                 changed[at] ^= 1 << any.0.random_range(0..8);
                 fuzz_shard_messages(&changed);
                 fuzz_shard_messages(&[&message[..], b"x"].concat());

@@ -56,7 +56,9 @@ impl ShardContext {
         let max_bytes = read.max_bytes as usize;
         let scanned_bytes = max_bytes.min(MAX_SHARD_RESPONSE_BYTES);
         let mut stored = StoredRows::scan(self, read.prefix, read.number, read.offsets.clone(), scanned_bytes).await?;
-        let (mut lent, mut batch_bytes, mut response_bytes) = (LentRows { rows: Vec::new(), next_len: 0 }, 0, 0);
+        let mut lent = LentRows { rows: Vec::new(), next_len: 0 };
+        let mut batch_bytes = 0;
+        let mut response_bytes = 0;
         while let Some((last_offset, value)) = stored.next().await? {
             let len = BatchRow::decode(None, read.prefix, last_offset, value.clone())?.len();
             batch_bytes += len;
@@ -76,7 +78,8 @@ impl ShardContext {
         let partition = self.registry.read().sealed.get(&(read.id, read.number)).cloned();
         let partition = partition.ok_or_else(|| rejected("it has no loan of the partition"))?;
         partition.check_undamaged()?;
-        let (log, offsets) = (partition.log.lock(), &read.offsets);
+        let log = partition.log.lock();
+        let offsets = &read.offsets;
         let mut segments = log.segments_in(offsets.clone()).iter();
         let is_lent = log.log_start <= offsets.start
             && offsets.start < offsets.end

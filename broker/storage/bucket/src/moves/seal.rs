@@ -20,7 +20,8 @@ impl Shard {
         moves: &[PartitionMove],
         release: impl Fn(&PartitionMove),
     ) -> Vec<Result<(), StoreError>> {
-        let (mut ops, mut rows) = (Vec::new(), Vec::new());
+        let mut ops = Vec::new();
+        let mut rows = Vec::new();
         let (results, sent) = {
             let mut partitions = self.context.registry.write();
             let seal = |wanted| self.seal_in_memory(&mut partitions, wanted, &mut ops).map(|row| rows.extend(row));

@@ -57,8 +57,10 @@ impl ObjectName {
     /// `None` unless [`path`](Self::path) returns exactly this path.
     pub(crate) fn parse(folder: &Path, path: &Path) -> Option<Self> {
         let mut parts = path.prefix_match(folder)?;
-        let (prefix, id) = (parts.next()?, parts.next()?);
-        let ((class, time_span), (epoch, counter)) = (prefix.as_ref().split_once('-')?, id.as_ref().split_once('-')?);
+        let prefix = parts.next()?;
+        let id = parts.next()?;
+        let (class, time_span) = prefix.as_ref().split_once('-')?;
+        let (epoch, counter) = id.as_ref().split_once('-')?;
         let class = RetentionClass::from_byte(class.parse().ok()?)?;
         let name = Self {
             prefix: SegmentPrefix { class, time_span: time_span.parse().ok()? },
@@ -157,7 +159,8 @@ pub fn fuzz_object_layout(input: &[u8]) {
     if let Some(row) = ObjectRow::decode(input) {
         assert_eq!(row.encode(), input);
     }
-    let (folder, text) = (Path::from("records"), format!("records/{}", String::from_utf8_lossy(input)));
+    let folder = Path::from("records");
+    let text = format!("records/{}", String::from_utf8_lossy(input));
     if let Ok(path) = Path::parse(text)
         && let Some(name) = ObjectName::parse(&folder, &path)
     {
@@ -200,9 +203,11 @@ mod tests {
 
     #[test]
     fn object_layout_round_trip_and_damaged_rows_are_refused() {
-        let (mut random, folder) = (lockgate_seed::rng(1), Path::from("shards/1/records"));
+        let mut random = lockgate_seed::rng(1);
+        let folder = Path::from("shards/1/records");
         for _ in 0..2_000 {
-            let (one, other) = (name(random.random(), random.random()), name(random.random(), random.random()));
+            let one = name(random.random(), random.random());
+            let other = name(random.random(), random.random());
             assert_eq!(ObjectName::parse(&folder, &one.path(&folder)), Some(one));
             assert_eq!(one.id.cmp(&other.id), one.path(&folder).cmp(&other.path(&folder)));
             let pointer = BatchPointer { object: one.id, position: random.random(), len: random.random() };

@@ -56,7 +56,8 @@ pub(crate) fn move_into_objects(ops: &mut Vec<WriteOp>, candidates: &[usize], la
 }
 
 fn new_object(ops: &mut Vec<WriteOp>, name: ObjectName, runs: &[&[Candidate]]) -> NewObject {
-    let (mut batches, mut position) = (Vec::new(), 0);
+    let mut batches = Vec::new();
+    let mut position = 0;
     for batch in runs.iter().copied().flatten() {
         if let WriteOp::Put(_, value) = &mut ops[batch.index] {
             let pointer = BatchPointer { object: name.id, position, len: batch.len as u32 };
@@ -65,7 +66,8 @@ fn new_object(ops: &mut Vec<WriteOp>, name: ObjectName, runs: &[&[Candidate]]) -
         }
     }
     let describe = |run: &&[Candidate]| {
-        let (first_offset, last) = (run.first()?.last_offset, run.last()?);
+        let first_offset = run.first()?.last_offset;
+        let last = run.last()?;
         Some(ObjectRun {
             partition: last.partition,
             first_offset,
@@ -99,7 +101,8 @@ mod tests {
                 ops.push(WriteOp::Put(keys::batch(prefix, *partition, offset), batch.into()));
             }
         }
-        let (before, all): (_, Vec<_>) = (ops.clone(), (0..ops.len()).collect());
+        let before = ops.clone();
+        let all: Vec<_> = (0..ops.len()).collect();
         let objects = move_into_objects(&mut ops, &all, &mut ObjectId { epoch: 2, counter: 0 });
         for (before, after) in before.iter().zip(&ops).filter(|(before, after)| before != after) {
             let (WriteOp::Put(_, batch), WriteOp::Put(_, pointer)) = (before, after) else { panic!("not a put") };
@@ -126,7 +129,10 @@ mod tests {
 
     #[test]
     fn only_large_runs_of_large_batches_go_into_objects() {
-        let (large, smallest, short, small_batches) = ((1, 9, 14, 64), (1, 3, 32, 4), (1, 4, 1, 127), (1, 5, 500, 3));
+        let large = (1, 9, 14, 64);
+        let smallest = (1, 3, 32, 4);
+        let short = (1, 4, 1, 127);
+        let small_batches = (1, 5, 500, 3);
         assert_eq!(objects(&[large, smallest, short, small_batches]), [(1, vec![(3, 31, 128), (9, 13, 896)])]);
         assert_eq!(objects(&[(1, 9, 7, 64), short, small_batches]), [], "448 KiB would not pay for their request");
         assert_eq!(objects(&[(1, 9, 1, 880)]), [(1, vec![(9, 0, 880)])], "librdkafka's batch of 900 KB does");

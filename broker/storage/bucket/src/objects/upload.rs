@@ -27,7 +27,8 @@ impl Upload {
 
 /// Needs no condition: only this owner uses the name, and always for the same bytes.
 async fn upload(shard: &ShardContext, object: NewObject) -> Result<(), String> {
-    let (path, payload) = (shard.objects.path(object.name), PutPayload::from_iter(object.batches));
+    let path = shard.objects.path(object.name);
+    let payload = PutPayload::from_iter(object.batches);
     let mut backoff = Backoff::default();
     loop {
         match shard.objects.store.put(&path, payload.clone()).await {

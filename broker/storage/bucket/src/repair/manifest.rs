@@ -101,7 +101,8 @@ fn ulid(bits: u128) -> Value {
 }
 
 fn checkpoint(Checkpoint { id, manifest_id, create_time, name, .. }: &Checkpoint) -> Value {
-    let (created, name) = (U32(create_time.timestamp() as u32), Text(name.clone().unwrap_or_default()));
+    let created = U32(create_time.timestamp() as u32);
+    let name = Text(name.clone().unwrap_or_default());
     Table(vec![(0, ulid(id.as_u128())), (1, U64(*manifest_id)), (3, created), (6, name)])
 }
 

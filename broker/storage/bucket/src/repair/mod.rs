@@ -59,7 +59,8 @@ pub fn repair<'a>(
     checksums: bool,
 ) -> BoxFuture<'a, Result<Option<RepairedShard>, StoreError>> {
     Box::pin(async move {
-        let (number, only) = (found.shard, Some(&found.prefixes));
+        let number = found.shard;
+        let only = Some(&found.prefixes);
         let moved = read_moved_rows(bucket).await?;
         let before = check_shard(bucket, number, &moved, checksums, only).await?;
         if !before.is_damaged() {
@@ -68,7 +69,8 @@ pub fn repair<'a>(
         let (mut manifest, lock) = retry(|| fence(bucket, number)).await?;
         let moved = read_moved_rows(bucket).await?;
         let scan = retry(|| ShardScan::new(bucket, number, &moved, checksums)).await?;
-        let (shard, mut report) = (&scan.shard, ShardReport { shard: number, ..ShardReport::default() });
+        let mut report = ShardReport { shard: number, ..ShardReport::default() };
+        let shard = &scan.shard;
         if shard.last_manifest != lock {
             return Err(rejected(format_args!("shard {number} was changed meanwhile; repeat the repair")));
         }
@@ -89,7 +91,8 @@ pub fn repair<'a>(
         let copies: Vec<_> = kept.into_iter().map(|path| copy(shard, path, bucket.path(&set_aside))).collect();
         stream::iter(copies).buffer_unordered(PARALLEL_COPIES).try_collect::<()>().await.map_err(unknown)?;
 
-        (manifest.replay_after, manifest.last_wal) = (shard.last_wal, shard.last_wal);
+        manifest.replay_after = shard.last_wal;
+        manifest.last_wal = shard.last_wal;
         write_floor(bucket, number, Floor { epoch: manifest.writer_epoch, wal_id: shard.last_wal }).await?;
         if !create(bucket, &shard.numbered("manifest", lock + 1), manifest.encode(SegmentPrefixExtractor.name()))
             .await?
@@ -105,7 +108,8 @@ pub fn repair<'a>(
 /// Returns the manifest that keeps brokers out, and its number.
 async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreError> {
     let mut shard = Snapshot::read(bucket, number).await?;
-    let (mut epoch, is_lost) = (shard.floor.epoch, shard.is_manifest_lost);
+    let mut epoch = shard.floor.epoch;
+    let is_lost = shard.is_manifest_lost;
     let manifests = shard.folder("manifest");
     let is_epoch_lost = is_lost || shard.damaged.get_mut().keys().any(|path| path.prefix_matches(&manifests));
     if is_epoch_lost && number == 0 {

@@ -77,7 +77,8 @@ impl Rewrite<'_> {
     /// The rows of the data objects that exist. Those without one are orphans.
     async fn object_rows(&mut self, prefix: SegmentPrefix) -> Result<BTreeMap<ObjectName, ObjectRow>, StoreError> {
         let first = ObjectName { prefix, id: ObjectId::from_bits(0) };
-        let (keys, mut found) = (keys::object(first)..key_range(prefix).end, BTreeMap::new());
+        let keys = keys::object(first)..key_range(prefix).end;
+        let mut found = BTreeMap::new();
         let mut rows = Cursor::new(&self.scan.shard, prefix, keys.start.clone());
         while let Some((key, value)) = rows.next(&keys).await? {
             let Some(ShardKey::Object(name)) = ShardKey::parse(&key) else { continue };
@@ -92,7 +93,8 @@ impl Rewrite<'_> {
 
     async fn write_records(&mut self, prefix: SegmentPrefix) -> Result<(), StoreError> {
         let mut cursor = Cursor::new(&self.scan.shard, prefix, Bytes::new());
-        let (mut runs, mut gap_ends) = (BTreeMap::<_, Vec<ObjectRun>>::new(), BTreeMap::new());
+        let mut runs = BTreeMap::<_, Vec<ObjectRun>>::new();
+        let mut gap_ends = BTreeMap::new();
         for (number, segment) in self.scan.segments(prefix) {
             let SegmentContent { mut rows, gaps } = self.scan.read_segment(&mut cursor, number, segment).await?;
             let aborted = if gaps.is_empty() { BTreeMap::new() } else { aborted_producers(self.state(number)) };
@@ -106,7 +108,10 @@ impl Rewrite<'_> {
                 if let Some(BatchPointer { object, len, .. }) = BatchPointer::decode(&value) {
                     let runs = runs.entry(ObjectName { prefix, id: object }).or_default();
                     match runs.last_mut().filter(|run| run.partition == number) {
-                        Some(run) => (run.last_offset, run.bytes) = (last, run.bytes + len),
+                        Some(run) => {
+                            run.last_offset = last;
+                            run.bytes = run.bytes + len;
+                        }
                         None => runs.push(ObjectRun {
                             partition: number,
                             first_offset: last,

@@ -140,7 +140,8 @@ mod tests {
 
     #[test]
     fn only_prefixes_with_time_spans_are_drained() {
-        let (none, live) = (HashMap::new(), HashMap::from([(prefix(7), 0)]));
+        let none = HashMap::new();
+        let live = HashMap::from([(prefix(7), 0)]);
         assert!(can_be_drained(prefix(7), Some(&none)));
         assert!(!can_be_drained(prefix(7), Some(&live)) && !can_be_drained(prefix(7), None));
         for class in [RetentionClass::META, RetentionClass::COMPACTED] {

@@ -42,7 +42,8 @@ pub(super) struct Client {
 impl Client {
     /// The bucket acknowledges partition 0, and the journal the others.
     pub(super) async fn create(cluster: &Cluster, index: i32, seed: u64) -> Self {
-        let (id, shard) = (PartitionId { topic: Uuid::from_u128(7), index }, SHARDS[index as usize % 2]);
+        let id = PartitionId { topic: Uuid::from_u128(7), index };
+        let shard = SHARDS[index as usize % 2];
         let options = PartitionOptions { journaled: index > 0, retention_ms: 3_600_000, ..options(4_000) };
         cluster.catalog.lock().insert(id, (shard, PartitionPlacement::default()));
         cluster.shard(shard).create(id, &options).await.expect("created");
@@ -52,7 +53,8 @@ impl Client {
 
     /// Keeps its handle until that fails, also if the shard has another owner by then.
     pub(super) async fn run(&mut self, cluster: &Cluster, time: Duration) {
-        let (end, mut handle) = (Instant::now() + time, None);
+        let end = Instant::now() + time;
+        let mut handle = None;
         while Instant::now() < end {
             handle = timeout(REQUEST_TIMEOUT, self.step(cluster, handle)).await.ok().and_then(Result::ok);
             sleep(Duration::from_millis(self.random.random_range(0..2_000))).await;
@@ -76,7 +78,8 @@ impl Client {
             1 => self.compact(&*handle).await?,
             2 => {
                 let (source, placement) = cluster.catalog.lock()[&self.id];
-                let (number, target) = (placement.last_move + 1, SHARDS[usize::from(source == SHARDS[0])]);
+                let number = placement.last_move + 1;
+                let target = SHARDS[usize::from(source == SHARDS[0])];
                 self.running_move = Some(PartitionMove { id: self.id, number, source, target });
                 return self.reopen(cluster).await;
             }
@@ -112,7 +115,8 @@ impl Client {
     async fn write(&mut self, handle: &dyn PartitionStore, size: usize) -> Result<(), StoreError> {
         let bytes = batch(self.sent.len() as Offset, 1, self.random.random_range(0..i64::MAX), size);
         self.sent.push(Sent { bytes: bytes.clone(), is_obsolete: false });
-        let (offset, mut durable) = (append(handle, &bytes, FlushTiming::Now)?, handle.durable_end());
+        let offset = append(handle, &bytes, FlushTiming::Now)?;
+        let mut durable = handle.durable_end();
         let durable =
             durable.wait_for(|durable| durable.end > offset || durable.failed.is_some()).await.map_err(unknown)?;
         self.acknowledged = Some(durable.end).filter(|end| *end > offset).ok_or_else(|| unknown("not acknowledged"))?;
@@ -156,7 +160,8 @@ impl Client {
     }
 
     async fn missing_in(&self, handle: &dyn PartitionStore) -> Result<Vec<Offset>, StoreError> {
-        let (mut from, until) = (self.log_start, self.acknowledged);
+        let mut from = self.log_start;
+        let until = self.acknowledged;
         let mut missing: Vec<_> = (from..until).filter(|offset| !self.sent[*offset as usize].is_obsolete).collect();
         loop {
             let slice = handle.read(ReadRange { from, until, max_bytes: 4 << 20, at_least_one: true }).await?;

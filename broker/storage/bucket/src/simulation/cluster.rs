@@ -96,7 +96,8 @@ impl Cluster {
 
     /// Gives a shard new owners at random times. The former one has crashed, is paused, or keeps running.
     pub(super) async fn replace_owners(self: &Arc<Self>, number: u32, seed: u64, time: Duration) {
-        let (mut random, end) = (StdRng::seed_from_u64(seed), Instant::now() + time);
+        let mut random = StdRng::seed_from_u64(seed);
+        let end = Instant::now() + time;
         while Instant::now() < end {
             let former = self.owners.lock()[&number].clone();
             let lifetime = random.random_range(Duration::ZERO..2 * GARBAGE_AGE).min(end - Instant::now());

@@ -32,7 +32,9 @@ pub(super) fn bucket_of(objects: &Arc<Objects>) -> Bucket {
 
 /// Each damage of each object. Left out are objects that only wait for the garbage collector, and what cannot be noticed.
 pub(super) async fn cases(objects: &Arc<Objects>) -> Vec<(Path, Damage)> {
-    let (bucket, paths, mut cases) = (bucket_of(objects), objects.paths(), Vec::new());
+    let bucket = bucket_of(objects);
+    let paths = objects.paths();
+    let mut cases = Vec::new();
     for shard in SHARDS {
         let replayed = read_manifest(&bucket, shard).await.expect("read").expect("a manifest").replay_after_wal_id();
         let floor = read_floor(&bucket, shard).await.expect("read").expect("a floor");
@@ -103,7 +105,8 @@ pub(super) async fn check(
     clients: &[Client],
     random: &mut StdRng,
 ) {
-    let (bucket, cluster) = (bucket_of(&objects), Cluster::new(objects.clone()));
+    let bucket = bucket_of(&objects);
+    let cluster = Cluster::new(objects.clone());
     cluster.catalog.lock().clone_from(&original.catalog.lock());
     apply(&bucket, &path, damage, random).await.expect("damaged");
     eprintln!("{path} {damage:?}");

@@ -45,7 +45,8 @@ pub(super) fn run_seeds<F: Future<Output = u64> + 'static>(
         run_here(seed.parse().expect("a number"), simulate);
         return None;
     }
-    let (test, mut failed) = (std::thread::current().name().expect("the test's name").to_owned(), Vec::new());
+    let test = std::thread::current().name().expect("the test's name").to_owned();
+    let mut failed = Vec::new();
     let traces = seeds.into_iter().filter_map(|seed| {
         let mut child = Command::new(std::env::current_exe().expect("the test program"));
         let output =

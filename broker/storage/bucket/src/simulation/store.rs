@@ -163,7 +163,8 @@ impl ObjectStore for Connection {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (this, prefix) = (self.clone(), prefix.cloned().unwrap_or_default());
+        let this = self.clone();
+        let prefix = prefix.cloned().unwrap_or_default();
         let listing = async move {
             let all = || this.objects.content.list(Some(&prefix)).map_ok(|object| this.objects.dated(object));
             this.request(&prefix, async { Ok(all().collect::<Vec<_>>().await) }).await

@@ -90,7 +90,8 @@ impl Rig {
     }
 
     async fn create(&self, journaled: bool) -> (PartitionId, Arc<dyn PartitionStore>) {
-        let (id, store) = (new_id(), store_of(self.shard.clone()));
+        let id = new_id();
+        let store = store_of(self.shard.clone());
         store.create(id, with_journal(journaled)).await.expect("created");
         (id, store.open(id, with_journal(journaled)).await.unwrap_or_else(|error| panic!("{error}")).0)
     }
@@ -103,7 +104,8 @@ impl Rig {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_bucket_acknowledges_a_bucket_partition() {
     let rig = Rig::new().await;
-    let ((_, large), (small_id, small)) = (rig.create(false).await, rig.create(true).await);
+    let (_, large) = rig.create(false).await;
+    let (small_id, small) = rig.create(true).await;
     // No journaled write would cause this flush.
     append(&*large, &batch(0, 1, 0, 100_000), FlushTiming::Now).expect("appended");
     wait_durable(&*large, 1).await;

@@ -16,7 +16,8 @@ use super::{environment, in_memory, open_with, settings, store_of};
 
 /// Flips a bit in the middle of the blocks of the newest L0 file of headers, or of records. A second call undoes it.
 fn bit_flip(shard: &Shard, of_headers: bool) -> impl AsyncFn() + use<> {
-    let (bucket, manifest) = (shard.context.moves.bucket.clone(), shard.context.db.manifest());
+    let bucket = shard.context.moves.bucket.clone();
+    let manifest = shard.context.db.manifest();
     let mut prefixes = manifest.segments().iter();
     let files =
         prefixes.find(|files| (*files.prefix() == SegmentPrefix::META.to_bytes()) == of_headers).expect("files");
@@ -40,9 +41,11 @@ async fn open_shard() -> Arc<Shard> {
 #[tokio::test(flavor = "multi_thread")]
 async fn failing_merge_does_not_throttle_producers_and_ends_when_its_file_is_restored() {
     for compacted in [false, true] {
-        let (shard, options) = (open_shard().await, PartitionOptions { compacted, ..options(1 << 20) });
+        let shard = open_shard().await;
+        let options = PartitionOptions { compacted, ..options(1 << 20) };
         let store = store_of(shard.clone());
-        let (damaged, other) = (create(&store, options.clone()).await, create(&store, options).await);
+        let damaged = create(&store, options.clone()).await;
+        let other = create(&store, options).await;
         let first = flush_batch(&shard, &*damaged, 0).await;
         let flip = bit_flip(&shard, false);
         flip().await;

@@ -23,7 +23,8 @@ fn small_settings() -> BucketSettings {
 }
 
 async fn created(shard: &Arc<Shard>, options: PartitionOptions) -> Arc<dyn PartitionStore> {
-    let (store, id) = (store_of(shard.clone()), new_id());
+    let store = store_of(shard.clone());
+    let id = new_id();
     store.create(id, options.clone()).await.expect("created");
     store.open(id, options).await.unwrap_or_else(|error| panic!("{error}")).0
 }
@@ -75,7 +76,9 @@ async fn slow_store_accepts_more_data_than_memory() {
     let settings = BucketSettings { garbage_age: Duration::from_secs(60), ..small_settings() };
     let shard = open_with(&bucket, environment(settings.clone())).await;
     let handle = created(&shard, options(1 << 20)).await;
-    let (mut next, mut all, began) = (0, Vec::new(), Instant::now());
+    let mut next = 0;
+    let mut all = Vec::new();
+    let began = Instant::now();
     while next < 600 && began.elapsed() < Duration::from_secs(60) {
         let one = batch(next, 1, 0, 10_000);
         if let Some(throttled) = handle.throttle(one.len()) {
@@ -105,7 +108,8 @@ async fn appends_within_an_interval_share_a_flush() {
     let every = BucketSettings { flush_interval: Duration::from_millis(100), ..settings() };
     let shard = open_with(&bucket_on(test_store.clone()), environment(every)).await;
     let handle = created(&shard, options(1 << 20)).await;
-    let (before, began) = (test_store.puts.load(Ordering::SeqCst), Instant::now());
+    let before = test_store.puts.load(Ordering::SeqCst);
+    let began = Instant::now();
     for offset in 0..200 {
         append(&*handle, &batch(offset, 1, 0, 10), FlushTiming::Now).expect("appended");
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -195,7 +199,8 @@ async fn read_ends_at_its_timeout() {
 
 #[tokio::test(start_paused = true)]
 async fn opening_on_a_slow_bucket_outlasts_its_timeout() {
-    let (latency, open_timeout) = (Duration::from_secs(2), Duration::from_secs(15));
+    let latency = Duration::from_secs(2);
+    let open_timeout = Duration::from_secs(15);
     let bucket: Bucket = bucket_on(TestStore::slow(latency));
     let open = || Shard::open(&bucket, 0, None, environment(BucketSettings { open_timeout, ..settings() }));
     let first = open().await.expect("created");

@@ -126,7 +126,9 @@ async fn partition_of_a_closed_shard_returns_not_owner() {
 
 /// Appends until the handle fails, and returns the acknowledged records.
 async fn write_until_failed(handle: Arc<dyn PartitionStore>, from: Offset, writer: u8) -> BTreeMap<Offset, Bytes> {
-    let (mut durable, mut next, mut written) = (handle.durable_end(), from, BTreeMap::new());
+    let mut durable = handle.durable_end();
+    let mut next = from;
+    let mut written = BTreeMap::new();
     loop {
         for _ in 0..5 {
             if append(&*handle, &record(next, writer), FlushTiming::Soon).is_ok() {

@@ -64,7 +64,8 @@ async fn records_in_the_journal_are_acknowledged_and_recovered() {
     let journal = Arc::new(TestJournal { shard: Arc::downgrade(&shard), writes: Mutex::default() });
     shard.attach_journal(journal.clone());
     shard.name_journal_members(Some(Bytes::from_static(b"the members"))).expect("written");
-    let (id, store) = (new_id(), store_of(shard.clone()));
+    let id = new_id();
+    let store = store_of(shard.clone());
     // Returns when the bucket has the partition, and so also the members.
     store.create(id, options(1 << 20)).await.expect("created");
     let (handle, _) = store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
@@ -119,7 +120,8 @@ async fn journal_acknowledges_neither_a_seal_nor_an_import() {
     let bucket = bucket_on(test_store.clone());
     let source = open_with(&bucket, environment(settings.clone())).await;
     let target = Shard::open(&bucket, 1, None, environment(settings)).await.expect("opened");
-    let (id, store) = (new_id(), store_of(source.clone()));
+    let id = new_id();
+    let store = store_of(source.clone());
     store.insert(target.clone());
     store.create(id, options(1 << 20)).await.expect("created");
     let moves = [PartitionMove { id, number: 1, source: 0, target: 1 }];
@@ -149,7 +151,8 @@ async fn members_get_nothing_while_the_bucket_lacks_too_much() {
     let shard = open_with(&bucket_on(test_store.clone()), environment(settings)).await;
     let journal = Arc::new(TestJournal { shard: Arc::downgrade(&shard), writes: Mutex::default() });
     shard.attach_journal(journal.clone());
-    let (id, store) = (new_id(), store_of(shard.clone()));
+    let id = new_id();
+    let store = store_of(shard.clone());
     store.create(id, options(1 << 20)).await.expect("created");
     let (handle, _) = store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
     journal.writes.lock().clear();

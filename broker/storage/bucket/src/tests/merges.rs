@@ -73,7 +73,8 @@ async fn shards_merge_on_two_levels_without_waiting_for_polls() {
         garbage_age: Duration::from_secs(1),
         ..settings()
     };
-    let (bucket, environment) = (in_memory(), environment(settings));
+    let bucket = in_memory();
+    let environment = environment(settings);
     // More shards than slots. Not shard 0, which counts as lost if shard 1 exists first.
     let fill = async |number| {
         let shard = Shard::open(&bucket, number, None, environment.clone()).await.expect("opened");
@@ -158,7 +159,8 @@ async fn shard_on_s3_lists_from_an_offset_and_keeps_its_fences() {
         let listing = bucket.store.list(Some(&bucket.path(&format!("shards/0/{folder}"))));
         listing.map_ok(|object| object.size).try_collect().await.expect("listed")
     };
-    let (id, mut all) = (new_id(), Vec::new());
+    let id = new_id();
+    let mut all = Vec::new();
     for owner in 0..2 {
         let shard = open(&bucket).await;
         let store = store_of(shard.clone());

@@ -57,7 +57,8 @@ async fn preloaded_state_is_complete_and_needs_no_request() {
     objects.fail(false);
     shard.abort();
 
-    let (shard, id) = (open(&bucket).await, partitions[0].0);
+    let shard = open(&bucket).await;
+    let id = partitions[0].0;
     shard.preload_state().await;
     store_state(&shard, id, &[7]).await;
     assert_state(&shard, id, &[7]).await;

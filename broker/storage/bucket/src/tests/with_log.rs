@@ -40,7 +40,8 @@ fn nth_move(number: u32) -> PartitionMove {
 
 impl Broker {
     async fn new(config: LogConfig) -> (Self, Arc<Partition>) {
-        let (store, clock) = (BucketStore::new(Arc::new(|_| None)), Arc::new(ManualClock::at(NOW)));
+        let store = BucketStore::new(Arc::new(|_| None));
+        let clock = Arc::new(ManualClock::at(NOW));
         let bucket = Bucket { store: Arc::new(InMemory::new()), prefix: "a".into(), url: String::new(), local: false };
         let logs = LogManager::new(store.clone(), clock.clone());
         let mut broker = Self { bucket, store, shards: Vec::new(), clock, logs, config: Arc::new(config) };
@@ -79,7 +80,8 @@ async fn producers_transactions_and_leader_epochs_move_with_the_partition() {
     write(&source, 1, 0, 0).unwrap();
     source.append_marker(marker(1, 0, false)).unwrap();
     write(&source, 2, 0, 0).unwrap();
-    let (first_epoch, guard) = (source.leader_epoch(), source.begin_verification(4, 0).unwrap());
+    let first_epoch = source.leader_epoch();
+    let guard = source.begin_verification(4, 0).unwrap();
     let mut in_flight = source.append(produced(3, 0, 0, 2), Acks::All).unwrap();
     let target = broker.run_move(1).await;
     in_flight.wait_until_durable().await.unwrap();

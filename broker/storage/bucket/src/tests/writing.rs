@@ -17,7 +17,8 @@ use super::{bucket_on, environment, in_memory, open, open_with, settings, store_
 const MIB: usize = 1 << 20;
 
 async fn created(shard: &Arc<Shard>, options: PartitionOptions) -> (PartitionId, Arc<dyn PartitionStore>) {
-    let (store, id) = (store_of(shard.clone()), new_id());
+    let store = store_of(shard.clone());
+    let id = new_id();
     store.create(id, options.clone()).await.expect("created");
     (id, store.open(id, options).await.unwrap_or_else(|error| panic!("{error}")).0)
 }

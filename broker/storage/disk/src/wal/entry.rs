@@ -174,7 +174,8 @@ mod tests {
                 .map(|_| {
                     let bytes: Vec<u8> = (0..random.random_range(0..3000)).map(|_| random.random()).collect();
                     let id = PartitionId { topic: Uuid::from_u128(random.random()), index: random.random() };
-                    let (base, position) = (random.random(), random.random());
+                    let base = random.random();
+                    let position = random.random();
                     (ExtentPlace { id, base, position, len: bytes.len() }, bytes)
                 })
                 .collect();
@@ -187,7 +188,8 @@ mod tests {
                 };
                 writer.add(place, copy).expect("copied");
             }
-            let (log_id, sequence) = (random.random(), random.random());
+            let log_id = random.random();
+            let sequence = random.random();
             let entry = writer.finish(log_id, sequence);
             assert_eq!((entry.len(), entry.as_ptr().align_offset(BLOCK)), (len, 0));
             let header = EntryHeader::parse(entry).expect("a header");

@@ -233,9 +233,11 @@ impl WriteAheadLog {
             let handle = Arc::downgrade(&flush.partition);
             let logged = state.logged.entry(flush.partition.id);
             let logged = logged.or_insert(LoggedPartition { first: sequence, last: sequence, handle: Weak::new() });
-            (logged.last, logged.handle) = (sequence, handle);
+            logged.last = sequence;
+            logged.handle = handle;
         }
-        let (active, position) = (state.active, state.position);
+        let active = state.active;
+        let position = state.position;
         state.position += len as u64;
         state.unflushed_bytes += len as u64;
         let segment = &mut state.segments[active];
@@ -279,7 +281,8 @@ impl WriteAheadLog {
             }
             return false;
         };
-        (state.active, state.position) = (next, 0);
+        state.active = next;
+        state.position = 0;
         state.segments[next].entries = None;
         len <= segment_bytes
     }
@@ -293,7 +296,8 @@ impl WriteAheadLog {
     /// Lets the partitions with entries in the active segment be flushed in the background.
     fn request_flush(&self, state: &mut WalState) {
         let last = state.segments[state.active].entries.map(|(_, last)| last);
-        (state.unflushed_bytes, state.is_flushing) = (0, last.is_some());
+        state.unflushed_bytes = 0;
+        state.is_flushing = last.is_some();
         if std::mem::replace(&mut state.flush_up_to, last).is_none() {
             self.wake.notify_one();
         }
@@ -373,7 +377,8 @@ impl WriteAheadLog {
     /// Creates a segment, or takes one of the last log. Its blocks are written once, so that later writes change no metadata of the
     /// file system.
     fn allocate(&self, shared: &StoreContext, number: usize) -> io::Result<Arc<dyn DataFile>> {
-        let (fs, bytes) = (&*shared.fs, self.settings.segment_bytes);
+        let fs = &*shared.fs;
+        let bytes = self.settings.segment_bytes;
         shared.reserve.check_free(&*shared.volume, bytes * 2)?;
         fs.create_dir(&self.folder)?;
         let names = fs.read_dir(&self.folder)?;
@@ -381,7 +386,8 @@ impl WriteAheadLog {
         let path = free.unwrap_or_else(|| self.folder.join(format!("{number}{FREE_EXTENSION}")));
         let is_complete = fs.open(&path).and_then(|file| file.size()).is_ok_and(|size| size == bytes);
         if !is_complete {
-            let (file, zeros) = (fs.create(&path)?, vec![0; FILL_BYTES]);
+            let file = fs.create(&path)?;
+            let zeros = vec![0; FILL_BYTES];
             let mut position = 0;
             while position < bytes {
                 let part = (bytes - position).min(FILL_BYTES as u64);

@@ -45,14 +45,17 @@ pub(in super::super) fn replay(fs: &dyn FileSystem, data: &Path, only: Option<Pa
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         names => names.map_err(failed)?,
     };
-    let (mut files, mut entries) = (Vec::new(), Vec::new());
+    let mut files = Vec::new();
+    let mut entries = Vec::new();
     for (name, log_id) in names.iter().filter_map(|name| Some((name, log_id_of(name)?))) {
         let file = fs.open(&folder.join(name)).map_err(failed)?;
         find_entries(&*file, log_id, files.len(), &mut entries).map_err(failed)?;
         files.push(file);
     }
     entries.sort_unstable_by_key(|entry| entry.sequence);
-    let (mut targets, mut buffer, mut bytes) = (HashMap::new(), Vec::new(), 0);
+    let mut targets = HashMap::new();
+    let mut buffer = Vec::new();
+    let mut bytes = 0;
     for entry in &entries {
         buffer.resize(entry.len, 0);
         read_exact_at(&*files[entry.file], entry.position, &mut buffer).map_err(failed)?;
@@ -80,7 +83,9 @@ pub(in super::super) fn replay(fs: &dyn FileSystem, data: &Path, only: Option<Pa
 
 /// Finds all complete entries, also old ones behind the newest.
 fn find_entries(file: &dyn DataFile, log_id: u64, index: usize, entries: &mut Vec<FoundEntry>) -> io::Result<()> {
-    let (size, mut position, mut buffer) = (file.size()?, 0, vec![0; BLOCK]);
+    let size = file.size()?;
+    let mut position = 0;
+    let mut buffer = vec![0; BLOCK];
     while position + BLOCK as u64 <= size {
         buffer.resize(BLOCK, 0);
         read_exact_at(file, position, &mut buffer)?;

@@ -16,7 +16,8 @@ fn cut_keeps_exactly_the_wanted_records() {
         [|plain| plain, Attributes::with_log_append_time, Attributes::with_delete_horizon];
     for (codec, kind) in CODECS.into_iter().flat_map(|codec| kinds.map(|kind| (codec, kind))) {
         let batch = source_batch(10, &[1, 2, 5], codec, |header| {
-            (header.attributes, header.last_offset_delta) = (kind(header.attributes), 7);
+            header.attributes = kind(header.attributes);
+            header.last_offset_delta = 7;
         });
         for (from, until) in [(0, 99), (12, 99), (0, 15), (12, 13), (13, 15), (16, 99), (0, 5), (18, 99)] {
             let prepared = prepare(&batch, from..until, false).unwrap();
@@ -82,7 +83,8 @@ async fn invalid_batches_are_refused_with_the_reason_and_leave_no_gap() {
         (changed(|header| header.attributes = Attributes(7)), "codec"),
         (
             changed(|header| {
-                (header.attributes, header.base_timestamp) = (header.attributes.with_delete_horizon(), -9)
+                header.attributes = header.attributes.with_delete_horizon();
+                header.base_timestamp = -9;
             }),
             "horizon",
         ),
@@ -99,7 +101,8 @@ async fn invalid_batches_are_refused_with_the_reason_and_leave_no_gap() {
 
 #[test]
 fn changed_bytes_are_refused_or_give_readable_records_within_the_wanted_offsets() {
-    let (mut random, mut accepted) = (lockgate_seed::rng(46), 0);
+    let mut random = lockgate_seed::rng(46);
+    let mut accepted = 0;
     let samples = CODECS.map(|codec| source_batch(10, &[0, 2, 3, 7], codec, |_| {}));
     for _ in 0..3_000 {
         let mut batch = samples[random.random_range(0..samples.len())].to_vec();

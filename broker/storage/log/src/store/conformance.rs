@@ -62,7 +62,9 @@ fn put_varint(out: &mut Vec<u8>, value: i64) {
 /// Appends a batch of [`batch`], flushes like a waiting producer for [`FlushTiming::Now`], and returns the last offset.
 pub fn append(handle: &dyn PartitionStore, bytes: &Bytes, flush: FlushTiming) -> Result<Offset, StoreError> {
     let number = |range: Range<usize>| bytes[range].iter().fold(0, |number, byte| number << 8 | i64::from(*byte));
-    let (base_offset, delta, max_timestamp) = (number(0..8), number(23..27), number(35..43));
+    let base_offset = number(0..8);
+    let delta = number(23..27);
+    let max_timestamp = number(35..43);
     let parts = [&bytes[..30], &bytes[30..]];
     let delta_of_state = || vec![];
     let last_offset = base_offset + delta;
@@ -100,7 +102,8 @@ pub fn bytes_of(slice: &BatchSlice) -> Vec<u8> {
 
 /// All bytes between two offsets, read in portions of `max_bytes`.
 pub async fn read_all(handle: &dyn PartitionStore, from: Offset, until: Offset, max_bytes: usize) -> Vec<u8> {
-    let (mut from, mut all) = (from, Vec::new());
+    let mut from = from;
+    let mut all = Vec::new();
     loop {
         let slice = handle.read(ReadRange { from, until, max_bytes, at_least_one: true }).await.expect("reading works");
         if slice.is_empty() {
@@ -495,7 +498,8 @@ async fn restart_keeps_records(fixture: &dyn StoreFixture) {
 }
 
 async fn epochs_increase(fixture: &dyn StoreFixture) {
-    let (mut last, mut before) = (-1, -1);
+    let mut last = -1;
+    let mut before = -1;
     let id = new_id();
     for start in 0..3 {
         let store = fixture.open().await;

@@ -37,8 +37,8 @@ impl StoredBatchHeader {
         if base_offset < 0 || last_delta < 0 || size < HEADER_LEN {
             return None;
         }
-        let (count, base_timestamp) =
-            (i32::from_be_bytes(be_bytes(bytes, 57)), i64::from_be_bytes(be_bytes(bytes, 27)));
+        let count = i32::from_be_bytes(be_bytes(bytes, 57));
+        let base_timestamp = i64::from_be_bytes(be_bytes(bytes, 27));
         let skipped = skipped_offsets(count, bytes[22] & DELETE_HORIZON_BIT != 0, base_timestamp);
         Some(Self {
             base_offset: Some(base_offset - skipped).filter(|first| *first >= 0)?,

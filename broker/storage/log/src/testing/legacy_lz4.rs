@@ -27,14 +27,17 @@ pub fn lz4_batch(records: &[NewRecord], compress: impl Fn(&[u8]) -> Vec<u8>) -> 
     let (mut header, body) = build_batch(records);
     let body = compress(&body);
     header.attributes = header.attributes.with_codec(Codec::Lz4);
-    (header.producer_id, header.producer_epoch, header.base_sequence) = (7, 1, 40);
+    header.producer_id = 7;
+    header.producer_epoch = 1;
+    header.base_sequence = 40;
     header.seal(&body);
     Bytes::from([&header.encode()[..], &body].concat())
 }
 
 /// A partition that had these batches when it was opened. Today they would be refused.
 pub async fn opened_with(store: Arc<dyn Store>, batches: &[Bytes]) -> Arc<Partition> {
-    let (id, config) = (PartitionId { topic: Uuid::from_u128(1), index: 0 }, Arc::new(LogConfig::default()));
+    let id = PartitionId { topic: Uuid::from_u128(1), index: 0 };
+    let config = Arc::new(LogConfig::default());
     store.create(id, partition_options(id, &config)).await.unwrap();
     let (bytes, _) = store.open(id, partition_options(id, &config)).await.unwrap();
     let mut next = 0;
@@ -67,8 +70,10 @@ pub async fn check(store: Arc<dyn Store>) {
         let (header, batch) = batch.unwrap();
         codec::check(Codec::Lz4, &batch[HEADER_LEN..]).unwrap();
         let before = BatchHeader::parse(&batches[index]).unwrap();
-        let (base_offset, leader_epoch) = (index as Offset * 3, before.leader_epoch);
-        let (crc, batch_length) = (crc_of(batch), (batch.len() - 12) as i32);
+        let base_offset = index as Offset * 3;
+        let leader_epoch = before.leader_epoch;
+        let crc = crc_of(batch);
+        let batch_length = (batch.len() - 12) as i32;
         assert_eq!(header, BatchHeader { base_offset, leader_epoch, crc, batch_length, ..before });
     }
     let read = read_records(bytes).unwrap();

@@ -29,7 +29,8 @@ pub fn source_batch(base_offset: Offset, deltas: &[i32], codec: Codec, change: i
     let mut body = Vec::new();
     for &offset_delta in deltas {
         let value = format!("{base_offset}+{offset_delta}");
-        let (key, value) = (Some(&[offset_delta.rem_euclid(3) as u8][..]), Some(value.as_bytes()));
+        let key = Some(&[offset_delta.rem_euclid(3) as u8][..]);
+        let value = Some(value.as_bytes());
         let timestamp_delta = offset_delta.into();
         records::encode(&mut body, &RecordView { timestamp_delta, offset_delta, key, value, headers: HEADERS });
     }
@@ -57,14 +58,17 @@ pub fn with_body(mut header: BatchHeader, body: &[u8]) -> Bytes {
 }
 
 pub fn records_of(batches: &[u8]) -> Vec<WholeRecord> {
-    let (mut all, mut buffer) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut buffer = Vec::new();
     for batch in RecordBatches::new(batches) {
         let (header, batch) = batch.unwrap();
         assert_eq!(header::crc_of(batch), header.crc);
         for view in records::views(records::plain(&header, batch, &mut buffer).unwrap(), header.count) {
             let view = view.unwrap();
-            let (offset, timestamp) = (header.offset(view.offset_delta), header.timestamp(view.timestamp_delta));
-            let (key, value) = (view.key.unwrap_or_default().to_vec(), view.value.map(<[u8]>::to_vec));
+            let offset = header.offset(view.offset_delta);
+            let timestamp = header.timestamp(view.timestamp_delta);
+            let key = view.key.unwrap_or_default().to_vec();
+            let value = view.value.map(<[u8]>::to_vec);
             all.push((offset, timestamp, key, value, view.headers.to_vec()));
         }
     }
@@ -73,7 +77,8 @@ pub fn records_of(batches: &[u8]) -> Vec<WholeRecord> {
 
 /// Fetches like a client, which continues after the last batch that it got, until it reaches the high watermark.
 pub async fn consume(partition: &Partition) -> Vec<u8> {
-    let (mut from, mut all) = (partition.bounds().log_start, Vec::new());
+    let mut from = partition.bounds().log_start;
+    let mut all = Vec::new();
     while from < partition.bounds().high_watermark {
         let fetched = partition.fetch(from, 500, true, IsolationLevel::ReadCommitted).await.unwrap();
         let bytes = read_slice(fetched.slice).await.unwrap();
@@ -128,7 +133,9 @@ fn last_values(records: &[WholeRecord]) -> BTreeMap<&[u8], &WholeRecord> {
 /// `rng` makes a generator from the number of a run.
 pub async fn run(rng: fn(u64) -> StdRng, open_store: impl AsyncFn() -> Arc<dyn Store>) {
     for (seed, start) in [(0, 7), (1, 1 << 31), (2, 1 << 61)] {
-        let (mut random, id, mut expected) = (rng(seed), new_id(), Vec::new());
+        let mut random = rng(seed);
+        let id = new_id();
+        let mut expected = Vec::new();
         let config = LogConfig { segment_bytes: 600, min_cleanable_dirty_ratio: 0.0, ..mirrored() };
         let open = async |config: LogConfig| {
             let logs = LogManager::new(open_store().await, Arc::new(ManualClock::at(NOW)));

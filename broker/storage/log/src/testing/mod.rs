@@ -40,14 +40,18 @@ pub fn plain_batch(count: usize) -> Bytes {
 pub fn produced(producer: i64, epoch: i16, sequence: i32, count: usize) -> Bytes {
     let records: Vec<_> = (0..count).map(|index| record("key", &format!("value {index}"), NOW)).collect();
     batch_of(&records, Codec::None, |header| {
-        (header.producer_id, header.producer_epoch, header.base_sequence) = (producer, epoch, sequence);
+        header.producer_id = producer;
+        header.producer_epoch = epoch;
+        header.base_sequence = sequence;
     })
 }
 
 pub fn transactional(producer: i64, epoch: i16, sequence: i32, records: &[(&str, &str)]) -> bytes::Bytes {
     let records: Vec<_> = records.iter().map(|(key, value)| record(key, value, NOW)).collect();
     batch_of(&records, Codec::None, |header| {
-        (header.producer_id, header.producer_epoch, header.base_sequence) = (producer, epoch, sequence);
+        header.producer_id = producer;
+        header.producer_epoch = epoch;
+        header.base_sequence = sequence;
         header.attributes = header.attributes.with_transactional();
     })
 }

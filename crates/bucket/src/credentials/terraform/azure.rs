@@ -29,9 +29,11 @@ pub(crate) fn is_configured(variables: &Variables) -> bool {
 }
 
 pub(crate) async fn credentials(variables: &Variables) -> Result<AzureCredentialProvider> {
-    let (client, variables) = (TokenClient::new()?, variables.clone());
+    let client = TokenClient::new()?;
+    let variables = variables.clone();
     let fetch = move || {
-        let (client, variables) = (client.clone(), variables.clone());
+        let client = client.clone();
+        let variables = variables.clone();
         async move { fetch_token(&client, &variables).await }.boxed()
     };
     let provider = RenewingProvider::start(Box::new(fetch)).await;

@@ -101,7 +101,8 @@ fn from_json<'a>(
             "impersonated_service_account" => {
                 let account: ImpersonatedAccount = parse_json(json).map_err(invalid)?;
                 let source = from_json(client, &account.source_credentials.to_string(), None).await?;
-                let (url, delegates) = (account.service_account_impersonation_url, account.delegates);
+                let url = account.service_account_impersonation_url;
+                let delegates = account.delegates;
                 return renewing(client, Grant::Impersonation { source, url, delegates }).await;
             }
             "external_account" => {
@@ -206,9 +207,11 @@ enum Grant {
 }
 
 async fn renewing(client: &TokenClient, grant: Grant) -> Result<GcpCredentialProvider> {
-    let (client, grant) = (client.clone(), Arc::new(grant));
+    let client = client.clone();
+    let grant = Arc::new(grant);
     let fetch = move || {
-        let (client, grant) = (client.clone(), grant.clone());
+        let client = client.clone();
+        let grant = grant.clone();
         async move {
             let token = match &*grant {
                 Grant::User(user) => refresh(&client, user).await,
@@ -223,7 +226,8 @@ async fn renewing(client: &TokenClient, grant: Grant) -> Result<GcpCredentialPro
 }
 
 async fn refresh(client: &TokenClient, user: &AuthorizedUser) -> Result<NewCredential<String>> {
-    let (secret, token) = (user.client_secret.expose(), user.refresh_token.expose());
+    let secret = user.client_secret.expose();
+    let token = user.refresh_token.expose();
     let fields = [
         ("grant_type", "refresh_token"),
         ("client_id", &*user.client_id),

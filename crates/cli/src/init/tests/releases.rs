@@ -110,7 +110,8 @@ fn new_folder_names_all_platforms_without_their_files() {
 
 #[test]
 fn new_folder_refuses_incomplete_or_damaged_download() {
-    let (other, folder) = (download(), tempfile::tempdir().expect("a folder"));
+    let other = download();
+    let folder = tempfile::tempdir().expect("a folder");
     let refuses = |damage: &dyn Fn(&TempDir) -> std::io::Result<()>, expected: &str| {
         let download = download();
         damage(&download).expect("damaged");
@@ -126,8 +127,10 @@ fn new_folder_refuses_incomplete_or_damaged_download() {
 
 #[test]
 fn restore_gives_the_same_files_from_a_release_or_a_colleague() {
-    let (download, other) = (download(), download());
-    let (folder, colleague) = (new_folder(&download), new_folder(&download));
+    let other = download();
+    let download = download();
+    let folder = new_folder(&download);
+    let colleague = new_folder(&download);
     let before = contents(folder.path());
     for source in [&download, &colleague] {
         remove_binaries(&folder);
@@ -141,7 +144,8 @@ fn restore_gives_the_same_files_from_a_release_or_a_colleague() {
 
 #[test]
 fn restore_needs_only_the_program_of_a_build_from_source() {
-    let (build, folder) = (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
+    let build = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a folder");
     let source = format!("int puts(const char *); int main(void) {{ return puts(\"lockgate {VERSION}\") < 0; }}");
     fs::write(build.path().join("main.c"), source).expect("written");
     let linked = std::process::Command::new("cc").current_dir(build.path()).arg("main.c").status();
@@ -157,7 +161,8 @@ fn restore_needs_only_the_program_of_a_build_from_source() {
 
 #[test]
 fn clone_refuses_other_files_and_stays_unchanged() {
-    let (download, other) = (download(), download());
+    let other = download();
+    let download = download();
     let folder = new_folder(&download);
     remove_binaries(&folder);
     let before = contents(folder.path());
@@ -187,7 +192,8 @@ fn update_with_the_same_release_changes_nothing() {
 
 #[test]
 fn update_with_the_same_package_adds_own_build() {
-    let (download, own) = (download(), download());
+    let own = download();
+    let download = download();
     let folder = new_folder(&download);
     let before = named(&folder);
     remove_binaries(&folder);
@@ -200,7 +206,8 @@ fn update_with_the_same_package_adds_own_build() {
 
 #[test]
 fn update_takes_the_package_for_the_folders_machines() {
-    let (download, next) = (download(), download());
+    let next = download();
+    let download = download();
     let folder = tempfile::tempdir().expect("a folder");
     let arm = InitArgs { package: Some(deb(&download, "arm64")), ..args(Cloud::Aws, folder.path()) };
     run(&program(&download), arm).expect("written");
@@ -210,7 +217,8 @@ fn update_takes_the_package_for_the_folders_machines() {
 
 #[test]
 fn update_warns_of_older_version_and_other_processor() {
-    let (download, old) = (download(), tempfile::tempdir().expect("a folder"));
+    let download = download();
+    let old = tempfile::tempdir().expect("a folder");
     let package = package_of(old.path(), "0.0.1", "arm64");
     for names_release in [true, false] {
         let folder = new_folder(&download);

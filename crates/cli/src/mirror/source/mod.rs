@@ -149,7 +149,8 @@ impl SourceFlags {
         };
         // The password of --from belongs to its user.
         if let Some(username) = self.source_sasl_username.as_ref().filter(|name| **name != sasl.username) {
-            (sasl.username, secrets.password) = (username.clone(), None);
+            sasl.username = username.clone();
+            secrets.password = None;
         }
         self.apply_mechanism(sasl)?;
         if self.source_sasl_password_file.is_some() {
@@ -193,7 +194,8 @@ fn read_properties(path: &Path) -> CliResult<Source> {
     let unusable = |reason| CliError::Text(format!("The properties file {} cannot be used: {reason}.", path.display()));
     let settings = properties::parse(&text).map_err(unusable)?.settings;
     let bootstrap_servers = settings.bootstrap_servers.unwrap_or_default();
-    let (mut source, mut secrets) = (MirrorSource { bootstrap_servers, ..<_>::default() }, MirrorSecrets::default());
+    let mut source = MirrorSource { bootstrap_servers, ..<_>::default() };
+    let mut secrets = MirrorSecrets::default();
     if let Some(tls) = &settings.tls {
         apply_tls(tls, source.tls.get_or_insert_default(), &mut secrets)?;
     }
@@ -219,9 +221,11 @@ fn read_properties(path: &Path) -> CliResult<Source> {
 /// Replaces what the settings have. Certificates and key are separated, since one file may hold both.
 fn apply_tls(settings: &TlsSettings, tls: &mut MirrorTls, secrets: &mut MirrorSecrets) -> CliResult {
     let ca = read_pem("source's CA", settings.ca_pem.as_deref(), settings.ca_file.as_deref(), pem::certificate_bundle)?;
-    let (text, file) = (settings.client_cert_pem.as_deref(), settings.client_cert_file.as_deref());
+    let text = settings.client_cert_pem.as_deref();
+    let file = settings.client_cert_file.as_deref();
     let certificate = read_pem("client certificate", text, file, pem::certificate_bundle)?;
-    let (text, file) = (settings.client_key_pem.as_ref().map(Secret::expose), settings.client_key_file.as_deref());
+    let text = settings.client_key_pem.as_ref().map(Secret::expose);
+    let file = settings.client_key_file.as_deref();
     let key = read_pem("client key", text, file, |text| pem::private_key(text).map(|key| pem::private_key_text(&key)))?;
     tls.ca_certificate = ca.or(tls.ca_certificate.take());
     tls.client_certificate = certificate.or(tls.client_certificate.take());

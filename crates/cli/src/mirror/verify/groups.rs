@@ -47,7 +47,8 @@ pub(super) async fn compare(
             pending.extend((!wanted.is_empty()).then_some((listed.group, kind, wanted)));
         }
     }
-    let (count, began) = (pending.len(), Instant::now());
+    let count = pending.len();
+    let began = Instant::now();
     while !pending.is_empty() {
         let is_last = began.elapsed() >= COPY_TIMEOUT;
         for (group, kind, mut wanted) in std::mem::take(&mut pending) {

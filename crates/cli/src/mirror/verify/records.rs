@@ -104,7 +104,8 @@ impl<L: Log> Comparison<L> {
     }
 
     pub(super) async fn run(&self) -> CliResult<Outcome> {
-        let (mut outcome, mut shares) = (Outcome::default(), vec![KeyShare { mask: 0, bits: 0 }]);
+        let mut outcome = Outcome::default();
+        let mut shares = vec![KeyShare { mask: 0, bits: 0 }];
         while let Some(share) = shares.pop() {
             let Some((found, mut suspects)) = self.compare_offsets(share).await? else {
                 let mask = share.mask << 1 | 1;
@@ -134,10 +135,12 @@ impl<L: Log> Comparison<L> {
 
     /// `None` if there are too many suspects.
     async fn compare_offsets(&self, share: KeyShare) -> CliResult<Option<(Outcome, Suspects)>> {
-        let (mut outcome, mut suspects) = (Outcome::default(), Suspects::new());
+        let mut outcome = Outcome::default();
+        let mut suspects = Suspects::new();
         let mut copy = self.logs[0].read(self.start(0), Some(self.end)).await?;
         let mut source = self.logs[1].read(self.start(1), Some(self.end.min(self.logs[1].bounds().end))).await?;
-        let (mut here, mut there) = (copy.next().await?, source.next().await?);
+        let mut here = copy.next().await?;
+        let mut there = source.next().await?;
         while let Some(first) = here.into_iter().chain(there).min_by_key(|record| record.offset) {
             let pair = [here, there].map(|record| record.filter(|record| record.offset == first.offset));
             let offset = first.offset;
@@ -209,7 +212,8 @@ impl<'a> Log for Side<'a> {
     }
 
     async fn read(&self, from: i64, until: Option<i64>) -> CliResult<Reader<'a>> {
-        let (admin, partition) = (self.admin, self.partition.clone());
+        let admin = self.admin;
+        let partition = self.partition.clone();
         let until = match until {
             Some(until) => until,
             None => offset(admin, &partition, OffsetSpec::LastStable).await?,

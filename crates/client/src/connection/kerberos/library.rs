@@ -207,7 +207,8 @@ unsafe impl Send for Context {}
 impl Context {
     /// `service` is `name@host`. Without `client`, the principal is that of the ticket cache, or the first of the keytab.
     pub(super) fn new(service: &str, client: Option<&str>, keytab: Option<&Keytab>) -> Result<Self, GssError> {
-        let (library, none) = (Library::get()?, null_mut());
+        let library = Library::get()?;
+        let none = null_mut();
         let mut this =
             Self { library, client: none, service: none, credential: none, context: none, is_established: false };
         this.service = this.import_name(service, SERVICE_NAME)?;
@@ -219,7 +220,8 @@ impl Context {
     }
 
     fn import_name(&self, text: &str, kind: &'static [u8]) -> Result<Handle, GssError> {
-        let (mut minor, mut name) = (0, null_mut());
+        let mut minor = 0;
+        let mut name = null_mut();
         // SAFETY: all pointers are to values that outlive the call.
         let major =
             unsafe { (self.library.import_name)(&mut minor, &Buffer::of(text.as_bytes()), &Oid::of(kind), &mut name) };
@@ -227,9 +229,11 @@ impl Context {
     }
 
     fn acquire_credential(&mut self, keytab: Option<&Keytab>) -> Result<(), GssError> {
-        let (mut minor, mechanism) = (0, Oid::of(KERBEROS));
+        let mut minor = 0;
+        let mechanism = Oid::of(KERBEROS);
         let mechanisms = OidSet { count: 1, elements: &mechanism };
-        let (client, out) = (self.client, &raw mut self.credential);
+        let client = self.client;
+        let out = &raw mut self.credential;
         let major = match keytab {
             // SAFETY: all pointers are to values that outlive the call, or null where that is allowed.
             None => unsafe {
@@ -252,7 +256,8 @@ impl Context {
 
     /// The answer to the server's token. The first call has none, and may wait for the KDC.
     pub(super) fn step(&mut self, token: &[u8]) -> Result<Vec<u8>, GssError> {
-        let (mut minor, mut output) = (0, Buffer::EMPTY);
+        let mut minor = 0;
+        let mut output = Buffer::EMPTY;
         // SAFETY: the handles are valid, and all pointers are to values that outlive the call, or null where that is allowed.
         let major = unsafe {
             (self.library.init_sec_context)(
@@ -278,7 +283,9 @@ impl Context {
 
     /// Signs a message, without encryption.
     pub(super) fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
-        let (mut minor, input, mut output) = (0, Buffer::of(message), Buffer::EMPTY);
+        let mut minor = 0;
+        let input = Buffer::of(message);
+        let mut output = Buffer::EMPTY;
         // SAFETY: as in `step`.
         let major = unsafe { (self.library.wrap)(&mut minor, self.context, 0, 0, &input, null_mut(), &mut output) };
         let output = self.library.take(output);
@@ -287,7 +294,8 @@ impl Context {
 
     /// Verifies a token, and returns its message. Some libraries change the token while they do.
     pub(super) fn unwrap(&mut self, mut token: Vec<u8>) -> Result<Vec<u8>, GssError> {
-        let (mut minor, mut output) = (0, Buffer::EMPTY);
+        let mut minor = 0;
+        let mut output = Buffer::EMPTY;
         let input = Buffer { length: token.len(), value: token.as_mut_ptr() };
         // SAFETY: as in `step`.
         let major =

@@ -69,7 +69,8 @@ impl KerberosLogin {
     /// Gets a ticket for the broker on `host`. Returns the first message, too.
     pub(super) async fn start(&self, host: &str) -> Result<(KerberosExchange, Vec<u8>)> {
         let service = format!("{}@{host}", self.service_name);
-        let (principal, path) = (self.principal.clone(), self.keytab.clone());
+        let principal = self.principal.clone();
+        let path = self.keytab.clone();
         let kdc = self.kdc.clone().lock_owned().await;
         let started = tokio::task::spawn_blocking(move || {
             let _kdc = kdc;

@@ -159,7 +159,8 @@ impl<'a> Search<'a> {
         for (index, item) in array.as_array().into_iter().flatten().enumerate() {
             kinds[usize::from(self.validator.accepts(contained, item)?)].push(index);
         }
-        let (count, wanted) = (kinds[1].len(), wanted(kinds[1].len()));
+        let count = kinds[1].len();
+        let wanted = wanted(kinds[1].len());
         let others = &mut kinds[usize::from(wanted < count)];
         self.shuffle(others);
         for _ in 0..count.abs_diff(wanted).min(MAX_ADDED_MEMBERS) {

@@ -89,7 +89,8 @@ pub(super) fn by_changes<'a>(
     }
     let routes: Vec<_> = problems.iter().map(|problem| route(&problem.path)).collect();
     for attempt in (1..=MAX_COUNTEREXAMPLE_ATTEMPTS).take_while(|_| budget.cost().steps < end) {
-        (search.remaining, search.violated) = (SHORTEST_ATTEMPT << attempt.trailing_zeros(), None);
+        search.remaining = SHORTEST_ATTEMPT << attempt.trailing_zeros();
+        search.violated = None;
         search.validator.assumes_match = search.below(4) > 0;
         let route = &routes[search.below(routes.len())];
         let length = if search.below(4) > 0 { route.len() } else { search.below(route.len() + 1) };
@@ -183,7 +184,8 @@ fn route(path: &str) -> Vec<Step> {
     let is_keyword = |segment: &&str| {
         scalars::assertions().chain(APPLICATORS).chain(REFERENCE_KEYWORDS).any(|keyword| keyword == *segment)
     };
-    let (mut segments, mut steps) = (path.split('/').peekable(), Vec::new());
+    let mut segments = path.split('/').peekable();
+    let mut steps = Vec::new();
     while let Some(keyword) = segments.next() {
         let has_name = ["properties", "patternProperties"].contains(&keyword) || DEPENDENCIES.contains(&keyword);
         let mut argument = Vec::from_iter(segments.next_if(|_| has_name));

@@ -189,7 +189,8 @@ impl<'a> Validator<'a> {
     }
 
     fn accepts_members(&mut self, schema: Node<'a>, value: &Value, marks: &mut [bool]) -> Result<bool, SchemaError> {
-        let (contained, mut count) = (schema.child("contains").filter(|_| value.is_array()), 0);
+        let contained = schema.child("contains").filter(|_| value.is_array());
+        let mut count = 0;
         for ((key, member), is_evaluated) in members(value).zip(marks) {
             if any(contained, |contained| self.accepts(contained, member))? {
                 count += 1;

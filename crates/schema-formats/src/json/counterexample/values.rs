@@ -39,7 +39,8 @@ impl<'a> Search<'a> {
 
     /// Replaces a value by one that the keywords without subschemas accept or refuse, if one is found.
     pub(super) fn replace(&mut self, schema: Node<'a>, value: &mut Value, is_valid: bool) -> Result<(), SchemaError> {
-        let (mut simple, mut has_one) = (simple_values(), false);
+        let mut simple = simple_values();
+        let mut has_one = false;
         simple.extend(self.near_limits(schema, value)?);
         let listed = listed_values(schema).filter(|_| is_valid).unwrap_or_default();
         let first = self.below(listed.len().saturating_sub(MAX_LISTED) + 1);
@@ -69,7 +70,8 @@ impl<'a> Search<'a> {
         let is_wanted = |value: &Value| only.has(Types::of_value(value));
         let mut found: IndexSet<_> = simple_values().into_iter().filter(is_wanted).collect();
         for schema in schemas {
-            let (listed, near) = (listed_values(*schema).unwrap_or_default(), self.near_limits(*schema, &Value::Null)?);
+            let listed = listed_values(*schema).unwrap_or_default();
+            let near = self.near_limits(*schema, &Value::Null)?;
             self.validator.budget.spend(listed.len() / 8 + 2 * near.len())?;
             for value in listed.iter().filter(|value| is_wanted(value)).take(MAX_LISTED) {
                 found.insert(self.copy(value)?);
@@ -96,7 +98,8 @@ impl<'a> Search<'a> {
             self.validator.budget.spend(1 + pattern.len())?;
             words.extend(words_of(pattern).map(str::to_owned));
         }
-        let (base, mut found) = (words.len(), IndexSet::new());
+        let base = words.len();
+        let mut found = IndexSet::new();
         for number in 0..base.saturating_pow(3).min(MAX_TRIED_NAMES) {
             let digits = [number, number / base, number / base / base];
             let name = digits.map(|digit| words[digit % base].as_str()).concat();
@@ -115,7 +118,8 @@ impl<'a> Search<'a> {
     /// Numbers and texts on both sides of the schema's limits, and near the current value.
     fn near_limits(&mut self, schema: Node<'a>, current: &Value) -> Result<Vec<Value>, SchemaError> {
         let bounds = ["minimum", "exclusiveMinimum", "maximum", "exclusiveMaximum"].map(|name| schema.keyword(name));
-        let (mut found, factor) = (Vec::new(), schema.keyword("multipleOf").as_f64());
+        let mut found = Vec::new();
+        let factor = schema.keyword("multipleOf").as_f64();
         for limit in bounds.into_iter().chain([current, schema.keyword("multipleOf")]) {
             let Some(float) = limit.as_f64() else { continue };
             found.extend([-1.0, -0.5, -0.001, 0.0, 0.001, 0.5, 1.0].map(|change| number(float + change)));
@@ -181,7 +185,8 @@ impl<'a> Search<'a> {
     pub(super) fn any_name(&mut self) -> Result<String, SchemaError> {
         let mut name = String::new();
         for _ in 0..[1, 1, 2, 3][self.below(4)] {
-            let (any, recent) = (self.below(self.words.len()), self.below(2 * RECENT_WORDS));
+            let any = self.below(self.words.len());
+            let recent = self.below(2 * RECENT_WORDS);
             let index = self.recent_words.get(recent).copied().unwrap_or(any);
             name.push_str(&self.words[index]);
         }

@@ -31,7 +31,8 @@ pub(in crate::json) fn counterexample(reader: Node<'_>, writer: Node<'_>, budget
     }
     let own = budget.without_limits();
     own.set_limits(Cost { steps: MAX_CONSTRUCTION_STEPS, memory_bytes });
-    let (search, values) = (Search::new(reader, writer, &own), counterexample::Search::new(&own));
+    let search = Search::new(reader, writer, &own);
+    let values = counterexample::Search::new(&own);
     let built = Builder { search, values, known: IndexMap::new(), levels: 0 }.value(Query::only_for_writer());
     budget.spend(own.cost().steps.min(MAX_CONSTRUCTION_STEPS))?;
     Ok(built.ok().flatten())
@@ -90,7 +91,9 @@ impl<'a> Builder<'a> {
 
     fn container(&mut self, only: Types, query: &Query, goal: Term, translation: &Translation<'a>) -> Built<Value> {
         let budget = self.search.comparison.budget;
-        let (mut found, mut solutions, mut known_names) = (None, 0, HashMap::new());
+        let mut found = None;
+        let mut solutions = 0;
+        let mut known_names = HashMap::new();
         translation.formulas.is_satisfiable(goal, budget, |values, is_complete| {
             budget.spend(values.len())?;
             let mut groups = BTreeMap::<_, Vec<_>>::new();
@@ -106,7 +109,8 @@ impl<'a> Builder<'a> {
                     _ => {}
                 }
             }
-            let (mut names, mut members) = (Vec::new(), Vec::new());
+            let mut names = Vec::new();
+            let mut members = Vec::new();
             for (group, statements) in groups.into_iter().filter(|(_, all)| all.iter().any(|(_, _, value)| *value)) {
                 let Some(built) = self.members(group, &statements)? else { return Ok(false) };
                 if only == Types::OBJECT {
@@ -128,7 +132,8 @@ impl<'a> Builder<'a> {
                     Types::OBJECT => names.into_iter().zip(members).collect(),
                     _ => Value::Array(members),
                 };
-                (found, solutions) = (self.repaired(value, query)?, solutions + 1);
+                found = self.repaired(value, query)?;
+                solutions = solutions + 1;
             }
             Ok(!is_complete || found.is_some() || solutions == MAX_SOLUTIONS)
         })?;

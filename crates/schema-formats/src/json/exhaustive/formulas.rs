@@ -132,11 +132,16 @@ impl Formulas {
             let before = values.iter().flatten().count();
             for index in (0..self.gates.len()).rev().chain(0..self.gates.len()) {
                 let Gate::All(inputs) = &self.gates[index] else { continue };
-                let (mut has_false, mut open, mut last_open) = (false, 0, Term::TRUE);
+                let mut has_false = false;
+                let mut open = 0;
+                let mut last_open = Term::TRUE;
                 for input in inputs {
                     match input.value(values) {
                         Some(value) => has_false |= !value,
-                        None => (open, last_open) = (open + 1, *input),
+                        None => {
+                            open = open + 1;
+                            last_open = *input;
+                        }
                     }
                 }
                 match (values[index], has_false || open == 0) {

@@ -89,7 +89,8 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     fn new(reader: Node<'a>, writer: Node<'a>, budget: &'a Budget) -> Self {
-        let (comparison, schemas) = (Comparison::new(budget), vec![writer, reader]);
+        let comparison = Comparison::new(budget);
+        let schemas = vec![writer, reader];
         Self { comparison, schemas, numbers: HashMap::new(), by_text: HashMap::new(), open: Vec::new() }
     }
 
@@ -147,7 +148,8 @@ impl<'a> Search<'a> {
         let mut known = HashMap::new();
         formulas.is_satisfiable(goal, budget, |values, _| {
             budget.spend(values.len())?;
-            let (mut keywords, mut groups) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+            let mut keywords = Vec::new();
+            let mut groups = BTreeMap::<_, Vec<_>>::new();
             for (atom, value) in values {
                 match &atoms[*atom] {
                     Atom::Keywords(index) => keywords.push((own[*index], *value)),

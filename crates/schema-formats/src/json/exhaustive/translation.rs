@@ -174,7 +174,8 @@ impl<'a> Translator<'_, 'a> {
         let implications = match self.only {
             Types::ARRAY => present.windows(2).map(|pair| [pair[1], pair[0]]).collect(),
             _ => {
-                let (has_names, has_properties) = (self.members(Group::Names, &[], 1)?, self.any(present));
+                let has_names = self.members(Group::Names, &[], 1)?;
+                let has_properties = self.any(present);
                 vec![[has_names, has_properties], [has_properties, has_names]]
             }
         };
@@ -322,7 +323,8 @@ impl<'a> Translator<'_, 'a> {
             terms.push(self.has_property(name)?);
         }
         for (name, needed) in DEPENDENCIES.into_iter().flat_map(|keyword| schema.entries(keyword)) {
-            let (is_present, needed) = (self.has_property(name)?, self.schema(needed)?);
+            let is_present = self.has_property(name)?;
+            let needed = self.schema(needed)?;
             terms.push(self.any([!is_present, needed]));
         }
         if let Some(needed) = schema.child("propertyNames") {
@@ -392,7 +394,8 @@ impl<'a> Translator<'_, 'a> {
 
     /// All properties or items satisfy their subschemas, or else that of the keyword `unevaluated`.
     fn each_member(&mut self, schema: Node<'a>, unevaluated: &str) -> Result<Vec<Term>, SchemaError> {
-        let (mut terms, rest) = (Vec::new(), schema.child(unevaluated));
+        let mut terms = Vec::new();
+        let rest = schema.child(unevaluated);
         let evaluators = if rest.is_some() { self.evaluators(schema)? } else { Vec::new() };
         for group in self.groups.clone() {
             for (applies, subschema) in self.applying(schema, group)? {
@@ -401,7 +404,8 @@ impl<'a> Translator<'_, 'a> {
             }
             let Some(rest) = rest else { continue };
             // Each case has what members fail in it, and the terms of which one makes that harmless.
-            let (mut evaluated, mut cases) = (Vec::new(), vec![(vec![(rest, false)], Vec::new())]);
+            let mut evaluated = Vec::new();
+            let mut cases = vec![(vec![(rest, false)], Vec::new())];
             for (index, (guard, evaluator)) in evaluators.iter().enumerate() {
                 let is_closed = Term::constant(index > 0 && evaluator.get(unevaluated).is_some());
                 let applying = self.applying(*evaluator, group)?.into_iter().map(|(applies, _)| applies);
@@ -426,7 +430,8 @@ impl<'a> Translator<'_, 'a> {
 
     /// The schema, then those for the same value whose evaluated members count for it, and when they do.
     fn evaluators(&mut self, schema: Node<'a>) -> Result<Vec<(Term, Node<'a>)>, SchemaError> {
-        let (mut found, mut pending) = (Vec::new(), vec![(Term::TRUE, schema)]);
+        let mut found = Vec::new();
+        let mut pending = vec![(Term::TRUE, schema)];
         while let Some((guard, schema)) = pending.pop() {
             found.push((guard, schema));
             let mut inner = self.consequences(schema)?;

@@ -21,7 +21,8 @@ pub(super) fn searched_documents(writer: &Value, reader: &Value) -> [Option<Valu
 
 #[test]
 fn patterns_overlap_only_if_a_name_matches_both() {
-    let (text, number) = (of_type("string"), of_type("integer"));
+    let text = of_type("string");
+    let number = of_type("integer");
     let closed = |patterns: Value| json!({"patternProperties": patterns, "additionalProperties": false});
     let writer = closed(json!({"(?<=a)b$": text}));
     passes(DRAFT_7, writer.clone(), closed(json!({"(?<=a)b$": text, "^b$": number})));

@@ -48,7 +48,8 @@ impl Generator {
         for index in 0..=self.pick(&mut place, 3) as u64 {
             let mut place = place ^ ((index + 1) << 8);
             let kind = self.pick(&mut place, if depth == 0 { 7 } else { 16 });
-            let (for_arrays, draft) = (self.for_arrays, self.draft);
+            let for_arrays = self.for_arrays;
+            let draft = self.draft;
             let mut part = |number: u64| self.schema(place ^ (number << 16), depth - 1, may_refer);
             let keywords = match kind {
                 0..7 if for_arrays => self.array_keyword(kind, place),
@@ -172,14 +173,17 @@ fn validator(text: &Value) -> jsonschema::Validator {
 
 /// One that only the schema with the index `writer` accepts.
 fn refused_document(texts: &[Value; 2], writer: usize, documents: &[Value]) -> Option<Value> {
-    let (writes, reads) = (validator(&texts[writer]), validator(&texts[1 - writer]));
+    let writes = validator(&texts[writer]);
+    let reads = validator(&texts[1 - writer]);
     let refused = documents.iter().find(|one| writes.is_valid(one) && !reads.is_valid(one)).cloned();
     refused.or_else(|| counterexample(texts, &writes, &reads, &documents[0], SEARCHED_DOCUMENTS))
 }
 
 #[test]
 fn validator_accepts_the_writers_documents_if_the_reader_is_compatible() {
-    let (pairs, documents, mut verdicts) = (pairs(), [documents(false), documents(true)], [0, 0]);
+    let pairs = pairs();
+    let documents = [documents(false), documents(true)];
+    let mut verdicts = [0, 0];
     for (texts, for_arrays) in seeds(pairs).map(pair).filter(|([first, second], _)| first != second) {
         let schemas = texts.each_ref().map(|text| parse(text, &[]));
         for (reader, writer) in [(0, 1), (1, 0)] {
@@ -197,7 +201,9 @@ fn validator_accepts_the_writers_documents_if_the_reader_is_compatible() {
 
 #[test]
 fn validator_confirms_the_counterexamples_of_the_search() {
-    let (pairs, documents, mut confirmed) = (pairs() / 3, [documents(false), documents(true)], 0);
+    let pairs = pairs() / 3;
+    let documents = [documents(false), documents(true)];
+    let mut confirmed = 0;
     for (texts, for_arrays) in seeds(pairs).map(pair) {
         let Some(known) = refused_document(&texts, 0, &documents[usize::from(for_arrays)]) else { continue };
         let [writer, reader] = &texts;

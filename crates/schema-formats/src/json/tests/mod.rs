@@ -56,7 +56,8 @@ fn unevaluated_properties_see_through_references() {
         json!({"type": "object", "allOf": [{"$ref": "#/$defs/base"}], "unevaluatedProperties": false,
                "$defs": {"base": {"properties": properties}}})
     };
-    let (text, number) = (json!({"id": of_type("string")}), json!({"id": of_type("integer")}));
+    let text = json!({"id": of_type("string")});
+    let number = json!({"id": of_type("integer")});
     for draft in ["", DRAFT_2019, DRAFT_2020] {
         breaks(draft, closed(text.clone()), closed(number.clone()), json!({"id": "a"}), "#/properties/id");
         breaks(draft, closed(number.clone()), closed(text.clone()), json!({"id": 1}), "#/properties/id");
@@ -73,7 +74,8 @@ fn unevaluated_properties_see_through_references() {
 fn unevaluated_properties_follow_the_branch() {
     let branch = |kind: &str, field: &str| json!({"properties": {"kind": {"const": kind}, field: of_type("string")}, "required": ["kind"]});
     let closed = |branches: &[&Value]| json!({"type": "object", "oneOf": branches, "unevaluatedProperties": false});
-    let (first, second) = (branch("a", "x"), branch("b", "y"));
+    let first = branch("a", "x");
+    let second = branch("b", "y");
     passes(DRAFT_2020, closed(&[&first]), closed(&[&first, &second]));
     let swapped = closed(&[&branch("a", "y"), &branch("b", "x")]);
     breaks(DRAFT_2020, closed(&[&first, &second]), swapped, json!({"kind": "a", "x": ""}), "#/properties/x");
@@ -84,7 +86,8 @@ fn unevaluated_properties_follow_the_branch() {
 #[test]
 fn unevaluated_items_see_through_references() {
     let closed = |items: Value| json!({"allOf": [{"prefixItems": items}], "unevaluatedItems": false});
-    let (text, number) = (of_type("string"), of_type("integer"));
+    let text = of_type("string");
+    let number = of_type("integer");
     breaks(DRAFT_2020, closed(json!([text])), closed(json!([number])), json!(["a"]), "#/items/0");
     breaks(DRAFT_2020, closed(json!([text, text])), closed(json!([text])), json!(["a", "b"]), "#/unevaluatedItems");
     passes(DRAFT_2020, closed(json!([text])), closed(json!([text, number])));
@@ -93,7 +96,8 @@ fn unevaluated_items_see_through_references() {
 #[test]
 fn patterns_of_properties_are_evaluated_or_assumed_to_match() {
     let closed = |properties: Value, patterns: Value| json!({"properties": properties, "patternProperties": patterns, "additionalProperties": false});
-    let (text, number) = (of_type("string"), of_type("integer"));
+    let text = of_type("string");
+    let number = of_type("integer");
     for pattern in ["^(?!x-)", "(?<!-)id$", r"^(i)\1*d"] {
         let writer = closed(json!({}), json!({pattern: text}));
         breaks(

@@ -18,7 +18,8 @@ struct Words {
 
 impl Words {
     fn of(schemas: &[Value]) -> Self {
-        let (mut names, mut pieces) = (BTreeSet::new(), BTreeSet::from(["", "c"]));
+        let mut names = BTreeSet::new();
+        let mut pieces = BTreeSet::from(["", "c"]);
         let mut values = json!([null, true, 0, 1, 2, 0.5, 1.5, "", "a", [], {}]).as_array().expect("a list").clone();
         let mut pending: Vec<_> = schemas.iter().collect();
         while let Some(value) = pending.pop() {
@@ -89,11 +90,14 @@ pub(super) fn counterexample(
     empty: &Value,
     attempts: usize,
 ) -> Option<Value> {
-    let (words, mut random) = (Words::of(schemas), lockgate_seed::rng(0));
-    let (mut current, mut is_written) = (Value::Null, false);
+    let words = Words::of(schemas);
+    let mut random = lockgate_seed::rng(0);
+    let mut current = Value::Null;
+    let mut is_written = false;
     for attempt in 0..attempts {
         if attempt % WALK_LENGTH == 0 {
-            (current, is_written) = (empty.clone(), false);
+            current = empty.clone();
+            is_written = false;
         }
         let mut next = current.clone();
         words.change(&mut next, &mut random);
@@ -102,7 +106,8 @@ pub(super) fn counterexample(
             return Some(next);
         }
         if is_accepted || random.random_ratio(1, if is_written { 8 } else { 2 }) {
-            (current, is_written) = (next, is_accepted);
+            current = next;
+            is_written = is_accepted;
         }
     }
     None

@@ -83,10 +83,12 @@ impl Parser<'_> {
     fn extension_ranges(&mut self, list: &mut Vec<ExtensionRange>) -> Parsed<()> {
         self.lexer.advance()?;
         let ranges = self.separated(|parser| parser.range(1, MAX_MESSAGE_SET_NUMBER))?;
-        let (count, start) = (self.lexer.count, self.lexer.start);
+        let count = self.lexer.count;
+        let start = self.lexer.start;
         let options = Some(self.option_list()?).filter(|options| !options.is_empty());
         let options = options.map(|uninterpreted_option| ExtensionRangeOptions { uninterpreted_option });
-        let (tokens, bytes) = (self.lexer.count - count, self.lexer.start - start);
+        let tokens = self.lexer.count - count;
+        let bytes = self.lexer.start - start;
         for (first, last) in ranges {
             self.lexer.charge(tokens, bytes)?;
             self.option_tokens += tokens + bytes / 32;
@@ -96,7 +98,8 @@ impl Parser<'_> {
     }
 
     fn oneof(&mut self, message: &mut DescriptorProto) -> Parsed<()> {
-        let (start, fields_before) = (self.lexer.start, message.field.len());
+        let start = self.lexer.start;
+        let fields_before = message.field.len();
         let oneof_index = Some(message.oneof_decl.len() as i32);
         let mut oneof = OneofDescriptorProto { name: self.declared_name()?, options: None };
         self.block(|parser| {
@@ -170,7 +173,8 @@ impl Parser<'_> {
         }
         let name = self.word()?;
         self.expect("=")?;
-        (field.name, field.number) = (Some(name.to_owned()), Some(self.integer(1, MAX_FIELD_NUMBER)?));
+        field.name = Some(name.to_owned());
+        field.number = Some(self.integer(1, MAX_FIELD_NUMBER)?);
         field.set_label(if entry.is_some() { Label::Repeated } else { label.unwrap_or(Label::Optional) });
         field.proto3_optional = (self.is_proto3 && label == Some(Label::Optional)).then_some(true);
         self.field_options(&mut field)?;
@@ -178,7 +182,8 @@ impl Parser<'_> {
             if !name.starts_with(|first: char| first.is_ascii_uppercase()) {
                 return Err(self.lexer.error_at(start, "the name of a group must start with a capital letter"));
             }
-            (field.name, field.type_name) = (Some(name.to_ascii_lowercase()), Some(name.to_owned()));
+            field.name = Some(name.to_ascii_lowercase());
+            field.type_name = Some(name.to_owned());
             field.set_type(Type::Group);
             // The group is not inside its field, but beside it.
             let own = self.path.split_off(self.path.len() - 2);
@@ -248,7 +253,8 @@ impl Parser<'_> {
 
     /// What follows `map<`.
     fn map_entry(&mut self) -> Parsed<DescriptorProto> {
-        let (start, key) = (self.lexer.start, self.field_type()?);
+        let start = self.lexer.start;
+        let key = self.field_type()?;
         if key.r#type.is_none() || matches!(key.r#type(), Type::Float | Type::Double | Type::Bytes) {
             return Err(self.lexer.error_at(start, "the keys of a map must be integers, bool or string"));
         }

@@ -120,7 +120,8 @@ impl<'a> Parser<'a> {
             return Ok(None);
         }
         self.expect("=")?;
-        let (start, syntax) = (self.lexer.start, self.text()?);
+        let start = self.lexer.start;
+        let syntax = self.text()?;
         self.is_proto3 = match syntax.as_str() {
             "proto2" => false,
             "proto3" => true,
@@ -214,7 +215,9 @@ impl<'a> Parser<'a> {
 
     /// Adds the names of a `reserved` statement to `names`, and returns its ranges.
     fn reserved(&mut self, names: &mut Vec<String>, min: i32, max: i32) -> Parsed<Vec<(i32, i32)>> {
-        let (start, names_before, mut ranges) = (self.lexer.start, names.len(), Vec::new());
+        let start = self.lexer.start;
+        let names_before = names.len();
+        let mut ranges = Vec::new();
         self.lexer.advance()?;
         self.separated(|parser| match parser.lexer.token {
             Token::Quoted(_) => parser.text().map(|name| names.push(name)),
@@ -299,7 +302,8 @@ impl<'a> Parser<'a> {
     }
 
     fn rest_of_name(&mut self, first: &str) -> Parsed<String> {
-        let (mut name, mut dots) = (first.to_owned(), 0);
+        let mut name = first.to_owned();
+        let mut dots = 0;
         while self.take(".")? {
             dots += 1;
             self.check_depth(dots)?;

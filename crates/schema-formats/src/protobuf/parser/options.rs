@@ -100,7 +100,8 @@ impl Parser<'_> {
                 value.aggregate_value = Some(format!("[{}]", self.text_format("[", "]")?));
             }
             (Token::Word, word) => {
-                (value.identifier_value, value.double_value) = (Some(word.to_owned()), special_float(word));
+                value.identifier_value = Some(word.to_owned());
+                value.double_value = special_float(word);
                 self.lexer.advance()?;
             }
             _ => return self.number(),
@@ -110,7 +111,8 @@ impl Parser<'_> {
 
     fn number(&mut self) -> Parsed<UninterpretedOption> {
         let mut value = UninterpretedOption::default();
-        let (is_negative, spelling) = (self.take("-")?, self.lexer.spelling());
+        let is_negative = self.take("-")?;
+        let spelling = self.lexer.spelling();
         match integer_of(spelling) {
             Some(integer) if !is_negative => value.positive_int_value = Some(integer),
             Some(integer) if integer <= 1 << 63 => value.negative_int_value = Some((integer as i64).wrapping_neg()),
@@ -127,7 +129,9 @@ impl Parser<'_> {
 
     /// What is between two brackets, without comments. The parser of the text format has no limit of depth.
     fn text_format(&mut self, open: &str, close: &str) -> Parsed<String> {
-        let (mut text, mut unclosed, mut depth) = (String::new(), 0, 0usize);
+        let mut text = String::new();
+        let mut unclosed = 0;
+        let mut depth = 0usize;
         self.lexer.in_text_format = true;
         self.lexer.advance()?;
         while unclosed > 0 || self.lexer.spelling() != close {

@@ -33,10 +33,11 @@ fn nested_message_after_a_map_is_found_with_both_numberings() {
     let text =
         proto3("message M { map<string, string> labels = 1; message A { string a = 1; } message B { int32 b = 1; } }");
     let schema = accept(&text, &[]).expect("valid");
-    let (a, b) = (json!({"a": "x"}), json!({"b": 7}));
+    let a = json!({"a": "x"});
+    let b = json!({"b": 7});
     // As Java counts, then as Python and Go do.
-    let (java, python) =
-        ([vec![4, 0, 0, 10, 1, b'x'], vec![4, 0, 2, 8, 7]], [vec![4, 0, 2, 10, 1, b'x'], vec![4, 0, 4, 8, 7]]);
+    let java = [vec![4, 0, 0, 10, 1, b'x'], vec![4, 0, 2, 8, 7]];
+    let python = [vec![4, 0, 2, 10, 1, b'x'], vec![4, 0, 4, 8, 7]];
     let from_descriptor = accept(&serialized(&schema), &[]).expect("valid");
     let with_entry = proto3(
         "message M { repeated LabelsEntry labels = 1; message LabelsEntry { option map_entry = true; string key = 1; string value = 2; }

@@ -21,10 +21,12 @@ const FILES: [&str; 2] = [
 
 #[test]
 fn parser_accepts_what_protox_accepts_with_the_same_result() {
-    let (mut random, mut accepted) = (lockgate_seed::rng(4), 0);
+    let mut random = lockgate_seed::rng(4);
+    let mut accepted = 0;
     for round in 0..3_000 {
         let mut tokens: Vec<_> = FILES[round % 2].split(' ').filter(|token| !token.is_empty()).collect();
-        let (from, to) = (random.random_range(0..tokens.len()), random.random_range(0..tokens.len()));
+        let from = random.random_range(0..tokens.len());
+        let to = random.random_range(0..tokens.len());
         if round >= FILES.len() {
             tokens[to] = if random.random_ratio(1, 4) { "" } else { tokens[from] };
         }

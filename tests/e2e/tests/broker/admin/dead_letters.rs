@@ -229,8 +229,8 @@ fn changes_that_make_dead_letters_wait_succeed_with_a_warning() -> Result<()> {
 
 #[test]
 fn broker_configs_of_dead_letters_change_without_a_restart() -> Result<()> {
-    let (prefix, create) =
-        ("errors.deadletterqueue.topic.name.prefix", "errors.deadletterqueue.auto.create.topics.enable");
+    let prefix = "errors.deadletterqueue.topic.name.prefix";
+    let create = "errors.deadletterqueue.auto.create.topics.enable";
     let fixture = Fixture::start()?;
     fixture.refuses(&format!("config set --all-brokers {create}=perhaps"), create)?;
     fixture.run(&format!("config set --all-brokers {prefix}= {create}=true"))?;

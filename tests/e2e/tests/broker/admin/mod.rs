@@ -165,7 +165,8 @@ fn describe_log_dirs_needs_describe_on_cluster() -> Result<()> {
 #[test]
 fn elect_leaders_is_not_needed_and_config_resources_are_listed() -> Result<()> {
     let fixture = Fixture::start()?;
-    let (mut admin, mut guest) = (fixture.admin()?, fixture.guest()?);
+    let mut admin = fixture.admin()?;
+    let mut guest = fixture.guest()?;
     for version in 0..=2 {
         let topic = TopicPartitions::default().with_topic(topic_name("open-a")).with_partitions(vec![0, 9]);
         let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic])).with_timeout_ms(1000);
@@ -205,7 +206,8 @@ fn elect_leaders_is_not_needed_and_config_resources_are_listed() -> Result<()> {
 #[test]
 fn denied_resources_are_hidden() -> Result<()> {
     let fixture = Fixture::start()?;
-    let (mut admin, mut guest) = (fixture.admin()?, fixture.guest()?);
+    let mut admin = fixture.admin()?;
+    let mut guest = fixture.guest()?;
     let made = |connection: &mut Connection, name| -> Result<_> {
         let topic = CreatableTopic::default().with_name(topic_name(name)).with_num_partitions(2);
         let request = CreateTopicsRequest::default().with_topics(vec![topic.with_replication_factor(1)]);

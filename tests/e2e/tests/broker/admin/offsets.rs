@@ -158,7 +158,8 @@ fn delete_records_moves_the_start_that_describe_shows() -> Result<()> {
     let denied = start(as_guest(&fixture.broker, &words("topic delete-records orders --all"))?, b"")?;
     fails(denied, &["orders-0: TOPIC_AUTHORIZATION_FAILED"])?;
 
-    let (page, mut printed) = (Guide::read("docs/cli-records.md")?, String::new());
+    let page = Guide::read("docs/cli-records.md")?;
+    let mut printed = String::new();
     for heading in ["## Read a part of a topic", "## Offsets and sizes", "## Delete records"] {
         printed += &fixture.follow(&page.section(heading)?)?;
     }

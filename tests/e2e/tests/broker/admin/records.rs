@@ -232,7 +232,8 @@ fn failed_login_names_the_mistake_in_its_file() -> Result<()> {
     let (_, warnings) = succeeds(as_admin(&fixture.broker, &["user", "create", "new", "--password-file", path])?, b"")?;
     ensure!(warnings.contains("ends with whitespace") && !warnings.contains(PASSWORD), "{warnings}");
 
-    let (servers, ca) = (fixture.broker.bootstrap(), fixture.broker.ca_path());
+    let servers = fixture.broker.bootstrap();
+    let ca = fixture.broker.ca_path();
     let head = format!("bootstrap.servers={servers}\nsecurity.protocol=SASL_SSL\nssl.ca.location={}\n", ca.display());
     let list = || -> Result<Command> {
         let mut command = Command::new(binary("lockgate")?);

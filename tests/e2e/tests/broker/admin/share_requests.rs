@@ -112,8 +112,10 @@ impl Client {
 fn requests_need_permissions_on_the_group_and_its_topics() -> Result<()> {
     let fixture = Fixture::start()?;
     let allow = |resource, name, operation| fixture.operator.allow("guest", resource, name, &[operation]);
-    let (mut admin, mut guest) = (Client::new(fixture.admin()?, "jobs"), Client::new(fixture.guest()?, "jobs"));
-    let (both, denied) = (["secret", "open-b"], TopicAuthorizationFailed);
+    let mut admin = Client::new(fixture.admin()?, "jobs");
+    let mut guest = Client::new(fixture.guest()?, "jobs");
+    let both = ["secret", "open-b"];
+    let denied = TopicAuthorizationFailed;
     assert_eq!(admin.alter(&both, 1)?, topics(&[("secret", Ok(())), ("open-b", Ok(()))]));
     assert_eq!(guest.describe()?, Err(GroupAuthorizationFailed));
     assert_eq!(guest.offsets(&both)?, Err(GroupAuthorizationFailed));
@@ -146,7 +148,8 @@ fn requests_need_permissions_on_the_group_and_its_topics() -> Result<()> {
 fn refused_requests_change_nothing() -> Result<()> {
     let tables = vec!["[share_groups]".to_owned(), "max_size = 2".to_owned()];
     let fixture = Fixture::with_options(&Options { tables, ..Options::default() })?;
-    let (mut jobs, mut classic) = (Client::new(fixture.admin()?, "jobs"), Client::new(fixture.admin()?, "classic"));
+    let mut jobs = Client::new(fixture.admin()?, "jobs");
+    let mut classic = Client::new(fixture.admin()?, "classic");
     let has_format_8 = || fixture.broker.log_text().contains("switched format");
     commit(&mut classic.0, "classic", "open-b", 7)?;
     assert_eq!(classic.heartbeat("a", Some("open-b"))?, Err(GroupIdNotFound));
@@ -173,7 +176,9 @@ fn refused_requests_change_nothing() -> Result<()> {
 #[test]
 fn other_protocols_do_not_take_over_a_share_group() -> Result<()> {
     let fixture = Fixture::start()?;
-    let (mut jobs, mut other, id) = (Client::new(fixture.admin()?, "jobs"), fixture.admin()?, GroupId("jobs".into()));
+    let mut jobs = Client::new(fixture.admin()?, "jobs");
+    let mut other = fixture.admin()?;
+    let id = GroupId("jobs".into());
     let delete = DeleteGroupsRequest::default().with_groups_names(vec![id.clone()]);
     jobs.alter(&["open-b"], 1)??;
     for (topic, members) in [(Some("open-b"), 1), (None, 0)] {

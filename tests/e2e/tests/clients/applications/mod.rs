@@ -85,7 +85,8 @@ impl Site {
         write: impl Fn(&Self, Range<u32>) -> Result<()>,
         read: impl Fn(&Self) -> Result<Vec<u32>>,
     ) -> Result<usize> {
-        let (mut written, brokers) = (0, self.cluster.brokers.len());
+        let mut written = 0;
+        let brokers = self.cluster.brokers.len();
         let mut write_more = |site: &Self| {
             written += RECORDS_PER_STEP;
             write(site, written - RECORDS_PER_STEP..written).map(|()| written)

@@ -88,7 +88,8 @@ fn producers_continue_within_20_s_after_all_processes_are_killed() -> Result<()>
     let killed = Instant::now();
     // As `RestartSec` of the unit.
     thread::sleep(Duration::from_secs(2));
-    let (kept, pause) = (restart(&mut cluster)?, killed.elapsed());
+    let kept = restart(&mut cluster)?;
+    let pause = killed.elapsed();
     println!("{kept} of {sent} records are left, and the next one is acknowledged after {pause:?}");
     ensure!(kept == sent && pause < Duration::from_secs(20), "{}", cluster.log_tails());
     Ok(())
@@ -99,7 +100,8 @@ fn bucket_that_is_restored_at_its_url_does_not_use_the_files() -> Result<()> {
     let mut cluster = Cluster::start(2, &options())?;
     let (owner, _) = use_journal(&cluster)?;
     kill_all(&mut cluster, owner)?;
-    let (bucket, original) = (cluster.bucket(), cluster.bucket().with_extension("original"));
+    let bucket = cluster.bucket();
+    let original = cluster.bucket().with_extension("original");
     fs::rename(&bucket, &original)?;
     ensure!(Command::new("cp").arg("--archive").args([original, bucket]).status()?.success());
     restart(&mut cluster)?;

@@ -74,7 +74,8 @@ fn shard_returns_after_the_wait_when_all_brokers_are_replaced() -> Result<()> {
 
     let members = awaited(&cluster.brokers[3], 2)?;
     let left = members.iter().filter(|member| member.state == "silent").filter_map(|member| member.lost_in_ms).max();
-    let (seen, left) = (Instant::now(), Duration::from_millis(left.with_context(|| format!("{members:?}"))?));
+    let seen = Instant::now();
+    let left = Duration::from_millis(left.with_context(|| format!("{members:?}"))?);
     ensure!(left <= WAIT, "{members:?}");
     let stored = until(TIMEOUT, "the partition can be read", || cluster.batches(TOPIC, 0).ok())?;
     ensure!(seen.elapsed() >= left, "the shard was opened early, after {:?}", seen.elapsed());
@@ -121,7 +122,8 @@ fn stopping_member_waits_until_the_bucket_has_its_writes() -> Result<()> {
     let controller = cluster.controller()?;
     let member = (0..3).find(|index| ![owner, controller].contains(index)).context("a third broker")?;
     let mut connection = Connection::plain(cluster.brokers[owner].plaintext_address())?;
-    let (proxy, broker) = (&cluster.proxies[owner], &mut cluster.brokers[member]);
+    let proxy = &cluster.proxies[owner];
+    let broker = &mut cluster.brokers[member];
     proxy.set(Faults { cut: Some(StoreOutage::Refuse), ..Faults::default() });
     produce(&mut connection, TOPIC, 0, record(sent))?;
     let has_waited = thread::scope(|scope| {

@@ -132,7 +132,8 @@ impl CloudMachines {
 
     /// Terraform's machine reaches brokers through the jump host, and nothing else.
     pub(super) fn pass_jump_host(&self, variables: &str) -> Result<()> {
-        let (jump, broker) = (self.lab.machine("jump").address, self.lab.machine("b1").address);
+        let jump = self.lab.machine("jump").address;
+        let broker = self.lab.machine("b1").address;
         self.lab.machine("ops").send(&self.lab.key(), "/root/ssh_key")?;
         let listed = self.ops(&format!(
             "{variables} LOCKGATE_SSH_PRIVATE_KEY_FILE=/root/ssh_key lockgate --ssh jump@{jump} topic describe orders"

@@ -16,7 +16,9 @@ const INSTALLED: &str = "/etc/lockgate/secrets/broker.keytab";
 #[ignore = "make lab"]
 fn both_tools_install_and_replace_a_keytab() -> Result<()> {
     let Some(lab) = Lab::boot(&["kafka-1"])? else { return Ok(()) };
-    let (machine, folder, kdc) = (lab.machine("kafka-1"), tempfile::tempdir()?, Kdc::start()?);
+    let machine = lab.machine("kafka-1");
+    let folder = tempfile::tempdir()?;
+    let kdc = Kdc::start()?;
     let service = format!("kafka/{}", machine.address);
     let keytab = kdc.add_principal(&service)?;
     kdc.add_principal("alice")?;
@@ -26,7 +28,8 @@ fn both_tools_install_and_replace_a_keytab() -> Result<()> {
     lab.play("site", &[])?;
     let start = started(machine)?;
 
-    let (ca, config) = (folder.path().join("ca.pem"), folder.path().join("kcat.conf"));
+    let ca = folder.path().join("ca.pem");
+    let config = folder.path().join("kcat.conf");
     std::fs::write(&ca, machine.run("cat /var/lib/lockgate/public/ca.pem")?)?;
     std::fs::write(&config, Kdc::kcat_config(&format!("{}:9093", machine.address), &ca))?;
     let logs_in = || -> Result<()> {

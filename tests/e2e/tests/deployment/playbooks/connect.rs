@@ -27,8 +27,11 @@ const DATABASE: &str = r#"set -e
 #[ignore = "minutes: make lab"]
 fn rows_reach_their_topic_while_a_worker_is_killed() -> Result<()> {
     let Some(cluster) = LabCluster::boot(&["b1", "c1", "c2", "watch"])? else { return Ok(()) };
-    let (lab, folder, page) = (&cluster.lab, cluster.folder.path(), Guide::read("docs/kafka-connect.md")?);
-    let (workers, watch) = (["c1", "c2"].map(|name| lab.machine(name)), lab.machine("watch"));
+    let lab = &cluster.lab;
+    let folder = cluster.folder.path();
+    let page = Guide::read("docs/kafka-connect.md")?;
+    let workers = ["c1", "c2"].map(|name| lab.machine(name));
+    let watch = lab.machine("watch");
     let vars = json!({
         "broker_package": packages::deb(folder, None)?,
         "broker_cluster_url": cluster.url(),

@@ -31,7 +31,8 @@ fn accepts(machine: &Machine, port: u16) -> bool {
 fn site_leaves_used_machine_reachable_and_working() -> Result<()> {
     let Some(lab) = Lab::boot(&["used", "left"])? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
-    let (used, left) = (lab.machine("used"), lab.machine("left"));
+    let used = lab.machine("used");
+    let left = lab.machine("left");
     // Only the configuration of ssh knows the port.
     used.move_ssh(SSH)?;
     let config = folder.path().join("ssh_config");
@@ -115,7 +116,8 @@ fn mistakes_leave_firewall_unchanged(lab: &Lab) -> Result<()> {
 fn changes_take_effect_at_restart() -> Result<()> {
     let Some(lab) = Lab::boot(&["broker", "watch"])? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
-    let (broker, watch) = (lab.machine("broker"), lab.machine("watch"));
+    let broker = lab.machine("broker");
+    let watch = lab.machine("watch");
     let mut vars = json!({"broker_package": packages::deb(folder.path(), None)?, "broker_ready_timeout": 60});
     let mut site = |monitoring: &[&str], changes: Value| {
         for (name, value) in changes.as_object().into_iter().flatten() {

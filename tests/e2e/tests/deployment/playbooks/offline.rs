@@ -14,7 +14,8 @@ const VALUE: &str = "größe 🔑\n\"a\\nb\" $HOME `c` 100%\\";
 #[ignore = "minutes: make lab"]
 fn site_works_from_local_files_and_keeps_running_brokers_in() -> Result<()> {
     let Some(cluster) = LabCluster::boot(&["b1", "b2", "watch"])? else { return Ok(()) };
-    let (lab, [b1, b2, watch]) = (&cluster.lab, ["b1", "b2", "watch"].map(|name| cluster.lab.machine(name)));
+    let lab = &cluster.lab;
+    let [b1, b2, watch] = ["b1", "b2", "watch"].map(|name| cluster.lab.machine(name));
     // The files that apt would download for the monitoring machine.
     let wanted = "prometheus prometheus-alertmanager prometheus-node-exporter";
     let names = watch

@@ -10,8 +10,8 @@ use regex::Regex;
 /// All names that an inventory or a command line may use.
 pub(crate) fn collection(top: &Path) -> Result<Vec<String>> {
     let mut found = Vec::new();
-    let (hosts, tags) =
-        (Regex::new(r"(?m)^  hosts: (lockgate_(?:brokers|monitoring))$")?, Regex::new(r"tags: \[(\w+)\]")?);
+    let hosts = Regex::new(r"(?m)^  hosts: (lockgate_(?:brokers|monitoring))$")?;
+    let tags = Regex::new(r"tags: \[(\w+)\]")?;
     let named = Regex::new(r"\b(?:broker|hardening|monitoring)_\w+")?;
     let page = std::fs::read_to_string(workspace().join("docs/ansible.md"))?;
     let documented: Vec<&str> = named.find_iter(&page).map(|name| name.as_str()).collect();
@@ -51,7 +51,8 @@ fn files(folder: &Path) -> Result<Vec<std::path::PathBuf>> {
 
 /// The options of a role's entry points, by their indentation: `argument_specs:`, entry point, `options:`, option, its facts.
 fn options(role: &str, specs: &str, found: &mut Vec<String>) {
-    let (mut owner, mut option) = (String::new(), String::new());
+    let mut owner = String::new();
+    let mut option = String::new();
     for line in specs.lines() {
         let indent = line.len() - line.trim_start().len();
         let Some((key, value)) = line.trim().split_once(':') else { continue };

@@ -110,7 +110,8 @@ impl CommandContext<'_> {
 pub(crate) fn entries() -> Result<(Vec<String>, Vec<String>)> {
     let folder = tempfile::tempdir()?;
     std::fs::write(folder.path().join("password"), "a password")?;
-    let (mut json, mut running) = (Vec::new(), Vec::new());
+    let mut json = Vec::new();
+    let mut running = Vec::new();
     one_broker(folder.path(), &mut json, &mut running)?;
     collect_from_cluster(folder.path(), &mut json, &mut running)?;
     Ok((json, running))

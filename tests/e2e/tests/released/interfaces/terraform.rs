@@ -39,7 +39,8 @@ pub(crate) fn folder(owner: &str, path: &Path) -> Result<Vec<String>> {
     for file in files {
         let text = std::fs::read_to_string(&file)?;
         for captures in block.captures_iter(&text) {
-            let (kind, body) = (&captures[1], &captures[3]);
+            let kind = &captures[1];
+            let body = &captures[3];
             let labels = captures.get(2).map_or("", |labels| labels.as_str()).trim();
             let name = labels.replace("\" \"", ".").replace('"', "");
             match kind {

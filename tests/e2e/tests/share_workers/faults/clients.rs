@@ -81,18 +81,21 @@ impl Clients {
 
     /// Reads all partitions of this partition's leader, and never closes its session.
     fn run_worker(&self, partition: i32, rng: &mut StdRng) -> Result<()> {
-        let (leader, member) = (self.leader(partition, rng)?, ShareMember::new(GROUP, TOPIC, self.topic_id));
+        let leader = self.leader(partition, rng)?;
+        let member = ShareMember::new(GROUP, TOPIC, self.topic_id);
         let mut connection = Connection::plain(leader)?;
         member.join(&mut connect_to_coordinator(&mut connection, GROUP)?)?;
         let mut metadata = ClusterMetadata::of(&mut connection)?;
         let led = leaders(leader, TOPIC)?.into_iter().filter(|(_, port)| *port == leader.port());
         let mut session = member.session(connection, led.map(|(index, _)| index));
-        let (acquire_mode, max_records) = (rng.random_range(0..=1), rng.random_range(5..60));
+        let acquire_mode = rng.random_range(0..=1);
+        let max_records = rng.random_range(5..60);
         let mut piggybacked = Vec::new();
         for _ in (0..FETCHES_PER_WORKER).take_while(|_| self.is_working.load(Ordering::Relaxed)) {
             let request = session.next_fetch(&piggybacked, FETCH_WAIT_MS);
             let request = request.with_share_acquire_mode(acquire_mode).with_max_records(max_records);
-            let (requested, response) = (Instant::now(), session.connection.call(&request, VERSION));
+            let requested = Instant::now();
+            let response = session.connection.call(&request, VERSION);
             let received = Instant::now();
             let codes = response.iter().filter(|response| response.error_code == 0).flat_map(partitions_of);
             let codes: Vec<_> = codes.map(|data| (data.partition_index, data.acknowledge_error_code)).collect();
@@ -160,7 +163,8 @@ impl Clients {
 
     /// `codes`: of the partitions in the response.
     fn note_acknowledged(&self, acknowledgements: &[(Delivery, AcknowledgeType)], codes: &[(i32, i16)]) {
-        let (now, mut history) = (Instant::now(), self.history());
+        let now = Instant::now();
+        let mut history = self.history();
         for (Delivery { partition, offset, .. }, _) in acknowledgements.iter().filter(|(_, kind)| *kind == Accept) {
             if !codes.contains(&(*partition, ResponseError::InvalidRecordState.code())) {
                 history.accepted.insert((*partition, *offset));

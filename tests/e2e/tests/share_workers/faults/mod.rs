@@ -155,7 +155,8 @@ fn inject(fault: Fault, cluster: &mut Cluster, clients: &Clients, rng: &mut StdR
 
 fn await_progress(clients: &Clients) -> Result<()> {
     let confirmed = || (0..PARTITIONS).map(|partition| clients.history().confirmed_in(partition)).collect::<Vec<_>>();
-    let (before, killed) = (confirmed(), clients.history().killed_workers);
+    let before = confirmed();
+    let killed = clients.history().killed_workers;
     until(TIMEOUT, "each partition confirms records, and a worker is killed", || {
         let has_progress = confirmed().iter().zip(&before).all(|(now, before)| *now >= before + PROGRESS);
         (has_progress && clients.history().killed_workers > killed).then_some(())

@@ -75,7 +75,8 @@ pub(super) fn print_with_many_partitions() -> Result<()> {
     print_header("with 10,000 partitions, s");
     for failure in &FAILURES[..2] {
         let (_store, mut cluster) = start_cluster(Vec::new())?;
-        let (operator, mut topics) = (Operator::of(&cluster.brokers[0])?, vec![TOPIC.to_owned()]);
+        let operator = Operator::of(&cluster.brokers[0])?;
+        let mut topics = vec![TOPIC.to_owned()];
         for topic in (0..LARGE_TOPICS).map(|index| format!("{TOPIC}-{index}")) {
             operator.topic(&topic, LARGE_PARTITIONS, &[])?;
             let all = (topic.clone(), (0..LARGE_PARTITIONS).collect());
@@ -144,7 +145,8 @@ impl Failure {
     pub(super) fn apply(self, cluster: &mut Cluster, topics: &[String]) -> Result<Takeover> {
         let index = (cluster.controller()? + usize::from(!self.is_controller)) % cluster.brokers.len();
         let mut others = addresses(cluster);
-        let (failed, broker) = (others.remove(index), &mut cluster.brokers[index]);
+        let failed = others.remove(index);
+        let broker = &mut cluster.brokers[index];
         measure(failed, &others, topics, || if self.vanishes { broker.pause() } else { broker.kill() })
     }
 }
@@ -161,7 +163,8 @@ fn measure(
     };
     let moved: Vec<Partitions> = topics.iter().map(led).collect::<Result<_>>()?;
     ensure!(moved.iter().any(|(_, partitions)| !partitions.is_empty()), "the broker leads no partition");
-    let (failed_at, mut refused) = (Instant::now(), 0);
+    let failed_at = Instant::now();
+    let mut refused = 0;
     fail()?;
     moved.iter().try_for_each(|partitions| produce_to_all(others, partitions, &mut refused))?;
     Ok(Takeover { failed_at, took: failed_at.elapsed(), moved, refused })
@@ -170,7 +173,8 @@ fn measure(
 /// Returns when `brokers` have accepted a record for each partition. Every attempt uses new connections, and counts those
 /// that fail in `refused`.
 fn produce_to_all(brokers: &[SocketAddr], (topic, partitions): &Partitions, refused: &mut usize) -> Result<()> {
-    let (mut pending, began) = (partitions.clone(), Instant::now());
+    let mut pending = partitions.clone();
+    let began = Instant::now();
     for asked in brokers.iter().cycle() {
         let mut by_leader: BTreeMap<u16, Vec<i32>> = BTreeMap::new();
         let known = leaders(*asked, topic).inspect_err(|_| *refused += 1).unwrap_or_default();

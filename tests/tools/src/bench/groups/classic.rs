@@ -80,7 +80,9 @@ impl Protocol for Classic {
 impl Classic {
     /// The error codes of the members' heartbeats.
     fn heartbeats(&mut self) -> Result<Vec<i16>> {
-        let (ids, sharing, generation) = (&self.ids, self.sharing, self.generation);
+        let ids = &self.ids;
+        let sharing = self.sharing;
+        let generation = self.generation;
         let answers = ask_all(&mut self.connections, HEARTBEAT, |place| {
             HeartbeatRequest::default()
                 .with_group_id(sharing.group(place))
@@ -96,7 +98,8 @@ impl Classic {
         self.generation = joined.first().context("no member")?.generation_id;
         let same = joined.iter().all(|answer| answer.generation_id == self.generation);
         ensure!(same, "the members are not in the same generation");
-        let (topic, sharing) = (&self.topic, self.sharing);
+        let topic = &self.topic;
+        let sharing = self.sharing;
         let answers = ask_all(&mut self.connections, SYNC, |place| {
             let joined = &joined[place];
             SyncGroupRequest::default()

@@ -97,11 +97,14 @@ impl Protocol for Consumer {
 impl Consumer {
     /// Sends a heartbeat of every member and waits for the interval. Returns whether anything has changed.
     fn round(&mut self) -> Result<bool> {
-        let (members, topic, sharing) = (&self.members, &self.topic, self.sharing);
+        let members = &self.members;
+        let topic = &self.topic;
+        let sharing = self.sharing;
         let answers = ask_all(&mut self.connections, HEARTBEAT, |place| {
             members[place].request(topic).with_group_id(sharing.group(place))
         })?;
-        let (mut changed, mut pause) = (false, Self::INTERVAL);
+        let mut changed = false;
+        let mut pause = Self::INTERVAL;
         for (member, answer) in self.members.iter_mut().zip(answers) {
             pause = pause.min(Duration::from_millis(answer.heartbeat_interval_ms.try_into()?));
             changed |= member.take(answer)?;

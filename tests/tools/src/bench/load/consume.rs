@@ -99,7 +99,8 @@ fn consume_from(leader: SocketAddr, topic: &Topic, partitions: &[i32], until: Un
         began: Instant::now(),
         consumed: Consumed::default(),
     };
-    let (name, mut last_offsets) = (&topic.name, None);
+    let name = &topic.name;
+    let mut last_offsets = None;
     loop {
         if let Until::StoppedFrom(_, stop) = until
             && last_offsets.is_none()
@@ -178,9 +179,11 @@ impl Consumer<'_> {
         let response = FetchResponse::decode(&mut frame, FETCH)?;
         check(response.error_code, "Fetch")?;
         let opening = [ResponseError::NotLeaderOrFollower, ResponseError::LeaderNotAvailable].map(|error| error.code());
-        let (mut ends, mut must_retry) = (Vec::new(), false);
+        let mut ends = Vec::new();
+        let mut must_retry = false;
         for partition in response.responses.into_iter().flat_map(|topic| topic.partitions) {
-            let (topic, index) = (self.topic, partition.partition_index);
+            let topic = self.topic;
+            let index = partition.partition_index;
             if opening.contains(&partition.error_code) {
                 must_retry = true;
                 continue;
@@ -199,7 +202,8 @@ impl Consumer<'_> {
 
     fn verify(&mut self, partition: i32, records: Bytes) -> Result<()> {
         let place = self.positions.iter().position(|(index, _)| *index == partition).context("was not requested")?;
-        let ((_, mut next), now) = (self.positions.remove(place), now_ms());
+        let (_, mut next) = self.positions.remove(place);
+        let now = now_ms();
         let (batches, len) = parse(records);
         for batch in batches {
             ensure!(batch.base_offset == next, "got offset {} instead of {next}", batch.base_offset);

@@ -59,13 +59,16 @@ impl Following {
         work: impl FnOnce(&Self) -> Result<T>,
     ) -> Result<(T, Vec<Produced>)> {
         let producer = until(TIMEOUT, "a producer id is assigned", || init_producer_id(&mut connect(seed).ok()?).ok())?;
-        let (began, mut partitions) = (Instant::now(), BTreeMap::new());
+        let began = Instant::now();
+        let mut partitions = BTreeMap::new();
         for (topic, mib_per_second) in topics {
             let records_per_second = mib_per_second * f64::from(1 << 20) / (RECORD_BYTES * topic.partitions) as f64;
             let progress = |index| ((topic.name.clone(), index), Progress::new(records_per_second, began));
             partitions.extend((0..topic.partitions as i32).map(progress));
         }
-        let (partitions, templates, is_stopped) = (Mutex::new(partitions), Mutex::default(), AtomicBool::new(false));
+        let partitions = Mutex::new(partitions);
+        let templates = Mutex::default();
+        let is_stopped = AtomicBool::new(false);
         let load = Self { seed, interval, producer, began, partitions, templates, is_stopped };
         let done = thread::scope(|scope| {
             let router = scope.spawn(|| load.route());
@@ -117,8 +120,10 @@ impl Following {
     fn route(&self) -> Result<()> {
         let has_ended = AtomicBool::new(false);
         thread::scope(|scope| {
-            let (mut ports, mut senders) = (BTreeSet::new(), Vec::new());
-            let (mut connection, mut last_running) = (None, Instant::now());
+            let mut ports = BTreeSet::new();
+            let mut senders = Vec::new();
+            let mut connection = None;
+            let mut last_running = Instant::now();
             // A sender ends early only with an error.
             while last_running.elapsed() < TIMEOUT && !senders.iter().any(thread::ScopedJoinHandle::is_finished) {
                 if !self.is_stopped.load(Ordering::Acquire) {
@@ -159,7 +164,8 @@ impl Following {
 
     /// Has one request in flight. Only this thread takes a partition away from this broker.
     fn send_to(&self, port: u16, has_ended: &AtomicBool) -> Result<()> {
-        let (address, mut connection) = ((Ipv4Addr::LOCALHOST, port).into(), None);
+        let address = (Ipv4Addr::LOCALHOST, port).into();
+        let mut connection = None;
         while !has_ended.load(Ordering::Acquire) {
             let next = Instant::now() + self.interval;
             if let Some(request) = self.next_request(port) {
@@ -223,7 +229,8 @@ impl Following {
 
 impl Progress {
     fn new(records_per_second: f64, began: Instant) -> Self {
-        let (last_acknowledged, longest_wait) = (began, Duration::ZERO);
+        let last_acknowledged = began;
+        let longest_wait = Duration::ZERO;
         Self { records_per_second, leader: None, batch: None, records: 0, bytes: 0, last_acknowledged, longest_wait }
     }
 }

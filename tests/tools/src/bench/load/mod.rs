@@ -66,7 +66,8 @@ impl Topic {
     /// Fails unless each partition has exactly the records that were acknowledged.
     pub(super) fn check_ends(&self, produced: &Produced) -> Result<()> {
         for (index, end) in (0..).zip(self.end_offsets()?) {
-            let (name, acknowledged) = (&self.name, produced.records.get(&index).copied().unwrap_or(0));
+            let name = &self.name;
+            let acknowledged = produced.records.get(&index).copied().unwrap_or(0);
             ensure!(end == acknowledged, "{name}-{index} ends at {end}, but {acknowledged} records were acknowledged");
         }
         Ok(())

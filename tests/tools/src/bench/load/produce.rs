@@ -215,8 +215,8 @@ impl Accumulator<'_> {
         }
         let timestamp = (now_ms() - oldest.elapsed().as_millis() as i64).to_be_bytes();
         let batches = counts.into_iter().map(|(partition, records)| {
-            let (mut batch, sequence) =
-                (self.templates.batch(partition, records), self.sequences.entry(partition).or_default());
+            let mut batch = self.templates.batch(partition, records);
+            let sequence = self.sequences.entry(partition).or_default();
             // The first and the largest timestamp.
             batch[27..35].copy_from_slice(&timestamp);
             batch[35..43].copy_from_slice(&timestamp);
@@ -242,7 +242,8 @@ fn pipeline(
     mut next: impl FnMut() -> Result<Option<(Arc<Request>, Instant)>>,
 ) -> Result<Produced> {
     let mut socket = connection.socket().try_clone()?;
-    let ((release, free), (sent, in_flight)) = (mpsc::channel(), mpsc::channel());
+    let (release, free) = mpsc::channel();
+    let (sent, in_flight) = mpsc::channel();
     (0..window).try_for_each(|_| release.send(()))?;
     thread::scope(|scope| {
         let receiver = scope.spawn(move || {
@@ -271,7 +272,8 @@ fn receive(
     release: &Sender<()>,
     on_refusal: OnRefusal,
 ) -> Result<Produced> {
-    let (mut produced, began) = (Produced::default(), Instant::now());
+    let mut produced = Produced::default();
+    let began = Instant::now();
     for (request, created) in in_flight {
         let response = connection.answer::<ProduceRequest>(PRODUCE, 1)?;
         let elapsed = began.elapsed();

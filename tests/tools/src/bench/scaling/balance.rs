@@ -34,7 +34,8 @@ impl Spread {
         let mut loads = BTreeMap::<i32, (f64, f64)>::new();
         for (partition, rate) in rates {
             let (sum, largest) = loads.entry(metadata.leaders.get(partition)?.broker).or_default();
-            (*sum, *largest) = (*sum + rate, largest.max(*rate));
+            *sum = *sum + rate;
+            *largest = largest.max(*rate);
         }
         let mean = rates.values().sum::<f64>() / brokers as f64;
         // With a margin for rounding: equal partitions meet the second bound exactly.
@@ -75,11 +76,15 @@ impl LeaderWatch {
 
     /// Waits until the load on this many brokers is even, and no leader has changed for `quiet`.
     pub(super) fn settle(&mut self, began: Instant, brokers: usize, quiet: Duration) -> Result<Settled> {
-        let (mut spreads, mut even_after, mut changes, mut last_change) = (None, None, 0, Instant::now());
+        let mut spreads = None;
+        let mut even_after = None;
+        let mut changes = 0;
+        let mut last_change = Instant::now();
         while began.elapsed() < SETTLE_TIMEOUT && (even_after.is_none() || last_change.elapsed() < quiet) {
             let Some((metadata, changed)) = self.poll() else { continue };
             if changed > 0 {
-                (changes, last_change) = (changes + changed, Instant::now());
+                changes = changes + changed;
+                last_change = Instant::now();
             }
             let Some(spread) = Spread::of(&metadata, &self.rates, brokers) else { continue };
             spreads.get_or_insert((spread, spread)).1 = spread;
@@ -91,7 +96,8 @@ impl LeaderWatch {
     }
 
     pub(super) fn count_changes(&mut self, duration: Duration) -> usize {
-        let (began, mut changes) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut changes = 0;
         while began.elapsed() < duration {
             changes += self.poll().map_or(0, |(_, changed)| changed);
         }

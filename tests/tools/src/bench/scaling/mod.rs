@@ -61,8 +61,10 @@ pub(super) fn run(args: &[String]) -> Result<()> {
 fn grow(size: &Size) -> Result<()> {
     let setup = Setup { brokers: FEW_BROKERS, ..Setup::default() };
     let mut cluster = MeteredCluster::start(setup)?;
-    let (seed, topic) = (cluster.brokers[0].plaintext_address(), cluster.create_topic(TOPIC, PARTITIONS)?);
-    let (offered, quiet) = ([(&topic, mib(size.bytes(MIB_PER_SECOND)))], size.duration(QUIET));
+    let seed = cluster.brokers[0].plaintext_address();
+    let topic = cluster.create_topic(TOPIC, PARTITIONS)?;
+    let offered = [(&topic, mib(size.bytes(MIB_PER_SECOND)))];
+    let quiet = size.duration(QUIET);
     let ((), produced) = Following::run(seed, &offered, REQUEST_INTERVAL, |load| {
         let mut watch = LeaderWatch::new(seed, load.rates());
         watch.settle(Instant::now(), FEW_BROKERS, quiet)?;
@@ -89,10 +91,12 @@ fn skew(size: &Size) -> Result<()> {
     let cluster = MeteredCluster::start(Setup { brokers: SKEW_BROKERS, ..Setup::default() })?;
     let busy = cluster.create_topic(TOPIC, BUSY_PARTITIONS)?;
     let other = cluster.create_topic(&format!("{TOPIC}-other"), PARTITIONS - BUSY_PARTITIONS)?;
-    let (seed, rate) = (cluster.brokers[0].plaintext_address(), mib(size.bytes(MIB_PER_SECOND)));
+    let seed = cluster.brokers[0].plaintext_address();
+    let rate = mib(size.bytes(MIB_PER_SECOND));
     let offered = [(&busy, rate * BUSY_SHARE), (&other, rate * (1.0 - BUSY_SHARE))];
     let ((), produced) = Following::run(seed, &offered, REQUEST_INTERVAL, |load| {
-        let (mut watch, duration) = (LeaderWatch::new(seed, load.rates()), size.duration(SKEW_DURATION));
+        let mut watch = LeaderWatch::new(seed, load.rates());
+        let duration = size.duration(SKEW_DURATION);
         watch.settle(Instant::now(), SKEW_BROKERS, QUIET.min(duration))?.print();
         let name = format!("changes of leaders in the next {} s", duration.as_secs());
         print_goal(&name, watch.count_changes(duration) as f64, AtMost(0.0));
@@ -111,7 +115,8 @@ fn move_partition(size: &Size) -> Result<()> {
     let flood = Flood { bytes: size.bytes(STORED_MIB), batch_records: 256 };
     size.fill_page_cache(flood.bytes)?;
     let cluster = MeteredCluster::start(Setup { brokers: FEW_BROKERS, ..Setup::default() })?;
-    let (seed, topic) = (cluster.brokers[0].plaintext_address(), cluster.create_topic(TOPIC, 1)?);
+    let seed = cluster.brokers[0].plaintext_address();
+    let topic = cluster.create_topic(TOPIC, 1)?;
     let (stored, _) = cluster.count(|| flood.run(&topic))?;
     cluster.wait_for_merges(MERGES_QUIET)?;
     let ((pause, counts), probed) = Following::run(seed, &[(&topic, PROBE_MIB_PER_SECOND)], PROBE_INTERVAL, |load| {

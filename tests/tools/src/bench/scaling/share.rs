@@ -36,7 +36,8 @@ fn lockgate(flood: Flood) -> Result<()> {
     // With three zones, a fourth broker would get half of its zone's third.
     let setup = Setup { brokers: FEW_BROKERS, zones: 1, ..Setup::default() };
     let mut cluster = MeteredCluster::start(setup)?;
-    let (seed, topic) = (cluster.brokers[0].plaintext_address(), cluster.create_topic(TOPIC, PARTITIONS)?);
+    let seed = cluster.brokers[0].plaintext_address();
+    let topic = cluster.create_topic(TOPIC, PARTITIONS)?;
     let (stored, _) = cluster.count(|| flood.run(&topic))?;
     cluster.wait_for_merges(MERGES_QUIET)?;
     print_figure("MiB in the topic", mib(stored.bytes));
@@ -63,7 +64,8 @@ fn kafka(size: &Size, flood: Flood) -> Result<()> {
         load.take_longest_wait()?;
         let began = Instant::now();
         nodes.push(settings.start(BROKERS)?);
-        let (started, mut connection) = (began.elapsed(), Connection::plain(seed)?);
+        let started = began.elapsed();
+        let mut connection = Connection::plain(seed)?;
         let plan = reassignment(&ClusterMetadata::of(&mut connection)?)?;
         until(TIMEOUT, "Kafka accepts the reassignment", || {
             reassign(&mut connection, &plan).ok()?.is_empty().then_some(())
@@ -77,7 +79,8 @@ fn kafka(size: &Size, flood: Flood) -> Result<()> {
 
 /// The new broker gets a quarter of all replicas: it replaces the leader of every fourth partition, and a follower of two others.
 fn reassignment(metadata: &ClusterMetadata) -> Result<Vec<(Partition, Vec<i32>)>> {
-    let (new, mut plan) = (BROKERS as i32, Vec::new());
+    let mut plan = Vec::new();
+    let new = BROKERS as i32;
     for index in 0..PARTITIONS as i32 {
         let partition = (TOPIC.to_owned(), index);
         let leader = metadata.leaders.get(&partition).context("a partition has no leader")?.broker;

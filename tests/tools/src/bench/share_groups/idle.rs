@@ -49,7 +49,8 @@ pub(super) fn measure(broker: &Broker, groups: usize, duration: Duration) -> Res
             let mut session = member.session(connect()?, 0..PARTITIONS);
             until(TIMEOUT, "the member joins", || member.join(&mut session.connection).ok())?;
             // A fetch while the coordinator loads gets no start offsets, and a later one would skip the records.
-            let (began, admin) = (Instant::now(), operator.admin());
+            let began = Instant::now();
+            let admin = operator.admin();
             loop {
                 ensure!(session.poll(0)?.is_empty(), "a new group got earlier records");
                 if operator.wait(admin.share_group_offsets(&member.group))?.len() == PARTITIONS as usize {
@@ -77,7 +78,8 @@ pub(super) fn measure(broker: &Broker, groups: usize, duration: Duration) -> Res
 }
 
 fn accept_one_of_each(session: &mut ShareSession) -> Result<()> {
-    let (began, mut deliveries) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut deliveries = Vec::new();
     while deliveries.len() < PARTITIONS as usize {
         ensure!(began.elapsed() < TIMEOUT, "timed out after {} of {PARTITIONS} records", deliveries.len());
         deliveries.extend(session.poll(FETCH_WAIT_MS)?);

@@ -52,7 +52,8 @@ pub(super) fn on_one_broker(size: &Size) -> Result<()> {
             ..Options::default()
         })
     };
-    let (cached, flushed) = (start("page-cache")?, start("fsync")?);
+    let cached = start("page-cache")?;
+    let flushed = start("fsync")?;
     let sides = [
         Side {
             name: "Apache Kafka",
@@ -102,7 +103,8 @@ fn compare(size: &Size, sides: &[Side]) -> Result<()> {
         Ok(produced.records.values().sum())
     };
     let records: Vec<i64> = sides.iter().map(fill).collect::<Result<_>>()?;
-    let (mut workers, mut rounds) = (JavaWorkers::start()?, vec![Vec::new(); sides.len()]);
+    let mut workers = JavaWorkers::start()?;
+    let mut rounds = vec![Vec::new(); sides.len()];
     for round in 0..WARM_UP_ROUNDS + ROUNDS {
         for ((side, records), rounds) in sides.iter().zip(&records).zip(&mut rounds) {
             rounds.push(workers.run(side, &format!("workers-{round}"), *records).context(side.name.to_owned())?);
@@ -147,8 +149,10 @@ impl JavaWorkers {
         writeln!(input, "{} {group} {TOPIC} {WORKERS} {records}", side.address)?;
         let pid = self.process.0.id();
         let usage = || anyhow::Ok((Instant::now(), (side.cpu_seconds)()?, usage_of(pid)?.cpu_seconds));
-        let (early, before) = (self.next_count()?, usage()?);
-        let (received, after) = (self.next_count()?, usage()?);
+        let early = self.next_count()?;
+        let before = usage()?;
+        let received = self.next_count()?;
+        let after = usage()?;
         let confirmed = self.next_count()?;
         ensure!([received, confirmed] == [records; 2], "{records} records: {received} received, {confirmed} accepted");
         let measured = (records - early) as f64;

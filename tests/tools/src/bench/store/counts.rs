@@ -93,7 +93,9 @@ impl Display for Counts {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         for kind in ObjectKind::ALL.into_iter().filter(|kind| self[*kind] != Traffic::default()) {
             let Traffic { puts, written_bytes, gets, read_bytes, lists, deleted_objects } = self[kind];
-            let (name, written, read) = (kind.name(), mib(written_bytes), mib(read_bytes));
+            let name = kind.name();
+            let written = mib(written_bytes);
+            let read = mib(read_bytes);
             write!(f, "    {name:<10} {puts:>7} PUT {written:>9.1} MiB {gets:>7} GET {read:>9.1} MiB ")?;
             writeln!(f, "{lists:>6} LIST {deleted_objects:>6} deleted")?;
         }

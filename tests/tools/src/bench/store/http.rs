@@ -36,7 +36,8 @@ impl Request {
     pub(super) fn read(reader: &mut impl BufRead, delays: Delays) -> Result<Option<Self>> {
         let mut lines = reader.lines();
         let Some(first) = lines.next().transpose()? else { return Ok(None) };
-        let (received, mut words) = (Instant::now(), first.split(' '));
+        let received = Instant::now();
+        let mut words = first.split(' ');
         let (method, target) = words.next().zip(words.next()).with_context(|| format!("invalid request {first:?}"))?;
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let key = percent_decode_str(path.splitn(3, '/').nth(2).unwrap_or_default()).decode_utf8()?.into_owned();

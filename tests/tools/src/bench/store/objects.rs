@@ -75,7 +75,8 @@ impl Object {
     pub(super) fn write_range(&self, range: Range<u64>, writer: &mut impl Write) -> Result<()> {
         let mut position = 0;
         for part in &self.parts {
-            let (start, end) = (range.start.saturating_sub(position), range.end.saturating_sub(position).min(part.len));
+            let start = range.start.saturating_sub(position);
+            let end = range.end.saturating_sub(position).min(part.len);
             position += part.len;
             match &part.content {
                 _ if start >= end => {}
@@ -114,7 +115,8 @@ impl Objects {
 
     /// Returns the ETag.
     pub(super) fn insert(&mut self, key: &str, parts: Vec<Body>, metadata: Metadata) -> String {
-        let (etag, len) = (format!("\"{}\"", self.new_id()), parts.iter().map(|part| part.len).sum());
+        let etag = format!("\"{}\"", self.new_id());
+        let len = parts.iter().map(|part| part.len).sum();
         let object = Object { parts, len, etag: etag.clone(), modified_ms: now_ms(), metadata };
         self.by_key.insert(key.to_owned(), Arc::new(object));
         etag

@@ -162,8 +162,12 @@ fn list(state: &State, request: &Request) -> Result<Response> {
     let prefix = request.parameter("prefix").unwrap_or_default();
     state.counts.lock()[ObjectKind::of(prefix)].lists += 1;
     let after = request.parameter("continuation-token").or(request.parameter("start-after")).unwrap_or_default();
-    let (mut contents, mut folders, mut next) = (String::new(), String::new(), String::new());
-    let (mut entries, mut last_key, mut last_folder) = (0, "", None);
+    let mut contents = String::new();
+    let mut folders = String::new();
+    let mut next = String::new();
+    let mut entries = 0;
+    let mut last_key = "";
+    let mut last_folder = None;
     let objects = state.objects.lock();
     for (key, object) in objects.with_prefix(prefix, after) {
         let delimiter = request.parameter("delimiter").and_then(|delimiter| key[prefix.len()..].find(delimiter));
@@ -179,13 +183,16 @@ fn list(state: &State, request: &Request) -> Result<Response> {
                 None => contents += &describe(key, object)?,
             }
         }
-        (last_key, last_folder) = (key, folder);
+        last_key = key;
+        last_folder = folder;
     }
     Ok(Response::text(200, format!("<ListBucketResult>{contents}{folders}{next}</ListBucketResult>")))
 }
 
 fn describe(key: &str, object: &Object) -> Result<String> {
-    let (len, etag, modified) = (object.len, &object.etag, modified(object)?.format(&Rfc3339)?);
+    let len = object.len;
+    let etag = &object.etag;
+    let modified = modified(object)?.format(&Rfc3339)?;
     Ok(format!(
         "<Contents><Key>{key}</Key><Size>{len}</Size><ETag>{etag}</ETag><LastModified>{modified}</LastModified></Contents>"
     ))

@@ -27,7 +27,8 @@ fn elements(text: &str, name: &str) -> Vec<String> {
 
 #[test]
 fn store_joins_parts_and_counts_ranges_by_kind() {
-    let (store, large) = (start(), "a".repeat(100_000));
+    let store = start();
+    let large = "a".repeat(100_000);
     let id = &elements(&call(&store, "POST /c/compacted/1?uploads", "", b"").1, "UploadId")[0];
     for (number, part) in [(2, "bcd"), (1, &*large)] {
         call(&store, &format!("PUT /c/compacted/1?partNumber={number}&uploadId={id}"), "", part.as_bytes());
@@ -69,7 +70,8 @@ fn store_lists_pages_folders_and_from_an_offset() {
 #[test]
 fn store_delays_requests_and_honours_conditions() {
     let store = MeteredStore::start(Delays::S3, DataObjects::Keep).expect("a store");
-    let (body, began) = (vec![b'a'; BANDWIDTH as usize / 50], Instant::now());
+    let body = vec![b'a'; BANDWIDTH as usize / 50];
+    let began = Instant::now();
     assert_eq!(call(&store, "PUT /c/wal/1", "If-None-Match: *", &body).0, 200);
     assert_eq!(call(&store, "GET /c/wal/1", "", b"").1.len(), body.len());
     assert!(began.elapsed() >= Delays::S3.write + Delays::S3.read + 2 * Duration::from_millis(19));

@@ -23,7 +23,8 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
     let has_journal = options.contains(&"--journal".to_owned());
     let plan = |seed| if has_journal { FaultPlan::of(seed).with_journal() } else { FaultPlan::of(seed) };
     let tally = options.contains(&"--write".to_owned()).then(Tally::read).transpose()?.map(Mutex::new);
-    let (wrong, moves) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let wrong = AtomicUsize::new(0);
+    let moves = AtomicUsize::new(0);
     faults::run(seeds, jobs, plan, |seed, outcome| {
         moves.fetch_add(outcome.as_ref().map_or(0, |outcome| outcome.moves), Ordering::Relaxed);
         let (clean, finding) = match outcome {

@@ -123,7 +123,8 @@ impl AccessFixture<'_> {
     }
 
     fn groups(&mut self) -> Result<()> {
-        let (topic, group) = (self.topic.clone(), self.group.clone());
+        let topic = self.topic.clone();
+        let group = self.group.clone();
         let keys = |kind: i8| FindCoordinatorRequest::default().with_key_type(kind);
         self.ask("find coordinator", &keys(0).with_coordinator_keys(vec![text(&group)]), 4)?;
         self.ask("find coordinator", &keys(0).with_key(text(&group)), 3)?;
@@ -157,7 +158,9 @@ impl AccessFixture<'_> {
     }
 
     fn transactions(&mut self) -> Result<()> {
-        let (topic, group, name) = (self.topic.clone(), self.group.clone(), self.name.clone());
+        let topic = self.topic.clone();
+        let group = self.group.clone();
+        let name = self.name.clone();
         let producer = Producer { id: 4_000_000, epoch: 3 };
         self.ask("init producer", &InitProducerIdRequest::default().with_transactional_id(None), 4)?;
         self.ask("init transactions", &init(&name, Some(producer)), 4)?;
@@ -225,7 +228,9 @@ pub(super) fn make_user(peer: &mut Peer, name: &str) -> Result<Login> {
 
 pub(super) fn rights(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (topic, group, name) = (peer.own("t"), peer.own("g"), peer.own("x"));
+    let topic = peer.own("t");
+    let group = peer.own("g");
+    let name = peer.own("x");
     make(&mut admin, &topic, 1, &[topics::FOREVER])?;
     let (member, _) = alone(&mut admin, &group)?;
     check(admin.call(&init(&name, None), 4)?.error_code, "InitProducerId")?;

@@ -75,7 +75,8 @@ pub(super) fn delete(filters: &[Filter]) -> DeleteAclsRequest {
 pub(super) fn filters(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let [user, other, third] = ["u", "o", "x"].map(|name| format!("User:{}", peer.own(name)));
-    let (name, longer) = (peer.own("t"), peer.own("t-longer"));
+    let name = peer.own("t");
+    let longer = peer.own("t-longer");
     let good: [Binding; 6] = [
         (TOPIC, &name, LITERAL, &user, "*", READ, ALLOW),
         (TOPIC, &name, PREFIXED, &user, "10.0.0.1", READ, ALLOW),

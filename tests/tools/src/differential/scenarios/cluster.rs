@@ -99,7 +99,8 @@ pub(super) fn described(peer: &mut Peer) -> Result<()> {
 
 pub(super) fn partitions(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (topic, other) = (peer.own("a"), peer.own("b"));
+    let topic = peer.own("a");
+    let other = peer.own("b");
     make(&mut admin, &topic, 3, &[])?;
     make(&mut admin, &other, 2, &[])?;
     let ask = |names: &[&str], limit: i32, cursor: Option<(&str, i32)>| {
@@ -258,7 +259,8 @@ pub(super) fn versions(peer: &mut Peer) -> Result<()> {
 /// ApiVersions 5 with the right broker, wrong ones, and incomplete ones.
 fn expected_brokers(peer: &mut Peer) -> Result<()> {
     let cluster = peer.call(&mut peer.admin()?, &DescribeClusterRequest::default(), 0)?;
-    let (id, node) = (Some(&*cluster.cluster_id), cluster.controller_id.0);
+    let id = Some(&*cluster.cluster_id);
+    let node = cluster.controller_id.0;
     peer.count(ApiKey::ApiVersions as i16, 5);
     for (step, id, node) in [
         ("no broker", None, -1),

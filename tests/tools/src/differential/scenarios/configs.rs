@@ -176,7 +176,8 @@ pub(super) fn of_brokers(peer: &mut Peer) -> Result<()> {
 pub(super) fn of_groups(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let group = peer.own("g");
-    let (session, interval) = ("consumer.session.timeout.ms", "consumer.heartbeat.interval.ms");
+    let session = "consumer.session.timeout.ms";
+    let interval = "consumer.heartbeat.interval.ms";
     let cases: [(&str, Edits); 8] = [
         ("set", &[(session, SET, Some("50000"))]),
         ("set the other", &[(interval, SET, Some("6000"))]),

@@ -105,7 +105,8 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
 /// Refused heartbeats, and groups of the other protocol.
 pub(super) fn refused(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (group, topic) = (peer.own("g"), peer.own("t"));
+    let group = peer.own("g");
+    let topic = peer.own("t");
     let id = make(&mut admin, &topic, 2, &[])?;
     peer.settle()?;
     let good = enter(&group, MEMBER, &[&topic]);
@@ -147,7 +148,8 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
 /// Static members, and two members that share partitions.
 pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (group, topic) = (peer.own("g"), peer.own("t"));
+    let group = peer.own("g");
+    let topic = peer.own("t");
     make(&mut admin, &topic, 2, &[])?;
     peer.settle()?;
     let other = "BBBBBBBBBBBBBBBBBBBBBB";

@@ -96,9 +96,12 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
         let mut generation = joined.generation_id;
         if version >= 4 {
             let again = peer.ask(&mut member, "joined with the id", &join(&group, &id, version), version)?;
-            (id, generation) = (again.member_id.to_string(), again.generation_id);
+            id = again.member_id.to_string();
+            generation = again.generation_id;
         }
-        let (sync_version, beat_version, leave_version) = (version.min(5), version.min(4), version.min(5));
+        let sync_version = version.min(5);
+        let beat_version = version.min(4);
+        let leave_version = version.min(5);
         let before = heartbeat(&group, &id, generation);
         peer.ask(&mut member, "heartbeat before the assignment", &before, beat_version)?;
         let early = named(sync(&group, &id, generation + 1, &[]), sync_version);
@@ -179,12 +182,14 @@ pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
     let mut member = peer.admin()?;
     let group = peer.own("g");
     let joined = peer.ask(&mut member, "joined", &of_instance(join(&group, "", 5), "one"), 5)?;
-    let (old, generation) = (joined.member_id.to_string(), joined.generation_id);
+    let old = joined.member_id.to_string();
+    let generation = joined.generation_id;
     let instance = Some(text("one"));
     let assigned = sync(&group, &old, generation, &[&old]).with_group_instance_id(instance.clone());
     peer.ask(&mut member, "synchronized", &assigned, 3)?;
     let replaced = peer.ask(&mut member, "came back", &of_instance(join(&group, "", 9), "one"), 9)?;
-    let (new, generation) = (replaced.member_id.to_string(), replaced.generation_id);
+    let new = replaced.member_id.to_string();
+    let generation = replaced.generation_id;
     let beat = |id: &str| heartbeat(&group, id, generation).with_group_instance_id(instance.clone());
     peer.ask(&mut member, "heartbeat of the old", &beat(&old), 4)?;
     peer.ask(&mut member, "heartbeat of the new", &beat(&new), 4)?;
@@ -208,7 +213,8 @@ pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
 /// Omits groups of other scenarios.
 pub(super) fn listed(peer: &mut Peer) -> Result<()> {
     let mut member = peer.admin()?;
-    let (busy, empty) = (peer.own("busy"), peer.own("empty"));
+    let busy = peer.own("busy");
+    let empty = peer.own("empty");
     let (id, _) = alone(&mut member, &busy)?;
     let (gone, _) = alone(&mut member, &empty)?;
     member.call(&leave(&empty, &gone, 3), 3).context("leaving")?;

@@ -46,7 +46,8 @@ pub(super) fn fetch(group: &str, topics: Option<&[(&str, &[i32])]>, version: i16
 
 pub(super) fn committed(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (group, topic) = (peer.own("g"), peer.own("t"));
+    let group = peer.own("g");
+    let topic = peer.own("t");
     make(&mut admin, &topic, 3, &[])?;
     let long = "n".repeat(5000);
     for version in 2..=9 {
@@ -97,7 +98,8 @@ pub(super) fn committed(peer: &mut Peer) -> Result<()> {
 /// In a group with a member, only the member may commit, and offsets of its topics cannot be deleted.
 pub(super) fn of_members(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (group, topic) = (peer.own("g"), peer.own("t"));
+    let group = peer.own("g");
+    let topic = peer.own("t");
     make(&mut admin, &topic, 2, &[])?;
     let (id, generation) = alone(&mut admin, &group)?;
     for version in [2, 7, 9] {

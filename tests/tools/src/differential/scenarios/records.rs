@@ -220,7 +220,8 @@ pub(super) fn found(peer: &mut Peer) -> Result<()> {
 
 pub(super) fn deleted(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (topic, compacted) = (peer.own("t"), peer.own("compacted"));
+    let topic = peer.own("t");
+    let compacted = peer.own("compacted");
     make(&mut admin, &topic, 2, &[FOREVER])?;
     make(&mut admin, &compacted, 1, &[("cleanup.policy", "compact")])?;
     for value in ["a", "b", "c", "d", "e", "f"] {

@@ -37,7 +37,8 @@ fn produce_by_id(topic: Uuid) -> ProduceRequest {
 
 pub(super) fn ids(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (topic, group) = (peer.own("t"), peer.own("g"));
+    let topic = peer.own("t");
+    let group = peer.own("g");
     let old = make(&mut admin, &topic, 2, &[FOREVER])?;
     let first = Batch { timestamp: 1_700_000_000_000, ..Batch::of(["old"]) };
     produce(&mut admin, &topic, 0, first.encode().freeze())?;
@@ -72,7 +73,9 @@ pub(super) fn ids(peer: &mut Peer) -> Result<()> {
 /// Offsets that name their topic by id.
 pub(super) fn offsets(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (topic, group, name) = (peer.own("t"), peer.own("g"), peer.own("x"));
+    let topic = peer.own("t");
+    let group = peer.own("g");
+    let name = peer.own("x");
     let old = make(&mut admin, &topic, 2, &[FOREVER])?;
     let mut by_id = |peer: &mut Peer, step: &str, id: Uuid| {
         peer.settle()?;

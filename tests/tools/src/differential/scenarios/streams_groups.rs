@@ -44,9 +44,11 @@ impl Member {
         let response = connection.call(&self.request, 0)?;
         check(response.error_code, "StreamsGroupHeartbeat")?;
         let request = &mut self.request;
-        (request.member_epoch, request.topology) = (response.member_epoch, None);
+        request.member_epoch = response.member_epoch;
+        request.topology = None;
         if response.active_tasks.is_some() {
-            (request.active_tasks, request.standby_tasks) = (response.active_tasks, response.standby_tasks);
+            request.active_tasks = response.active_tasks;
+            request.standby_tasks = response.standby_tasks;
         }
         Ok(())
     }
@@ -91,7 +93,8 @@ fn configure(peer: &mut Peer, group: &str, standbys: &str) -> Result<()> {
 pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     for version in 0..=1 {
-        let (group, topic) = (peer.own(&format!("g{version}")), peer.own(&format!("t{version}")));
+        let group = peer.own(&format!("g{version}"));
+        let topic = peer.own(&format!("t{version}"));
         make(&mut admin, &topic, 2, &[])?;
         configure(peer, &group, "0")?;
         admin.call(&commit(&group, &topic, 0, 5), 8)?;
@@ -145,7 +148,9 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
 
 /// Refused heartbeats, and topics that do not fit.
 pub(super) fn refused(peer: &mut Peer) -> Result<()> {
-    let (group, topic, other) = (peer.own("g"), peer.own("t"), peer.own("other"));
+    let group = peer.own("g");
+    let topic = peer.own("t");
+    let other = peer.own("other");
     make(&mut peer.admin()?, &topic, 2, &[])?;
     make(&mut peer.admin()?, &other, 3, &[])?;
     configure(peer, &group, "0")?;
@@ -192,7 +197,8 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
 /// Members come and go. Which member gets which task is arbitrary, so numbers are compared.
 pub(super) fn settled(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (group, topic) = (peer.own("g"), peer.own("t"));
+    let group = peer.own("g");
+    let topic = peer.own("t");
     make(&mut admin, &topic, 6, &[])?;
     configure(peer, &group, "1")?;
     let mut members: Vec<Member> = Vec::new();
@@ -206,7 +212,9 @@ pub(super) fn settled(peer: &mut Peer) -> Result<()> {
         }
         let before: Vec<_> = members.iter().map(Member::tasks).collect();
         settle(&mut admin, &mut members)?;
-        let (mut loads, mut revoked, mut processes) = (Vec::new(), 0, BTreeMap::<_, Vec<_>>::new());
+        let mut loads = Vec::new();
+        let mut revoked = 0;
+        let mut processes = BTreeMap::<_, Vec<_>>::new();
         for (member, [had, _]) in members.iter().zip(before) {
             let [active, standby] = member.tasks();
             loads.push(active.len());
@@ -229,8 +237,10 @@ pub(super) fn settled(peer: &mut Peer) -> Result<()> {
 /// A user gets one right after the other.
 pub(super) fn rights(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (group, topic) = (peer.own("g"), peer.own("t"));
-    let (repartition, changelog) = (format!("{topic}-repartition"), format!("{topic}-changelog"));
+    let group = peer.own("g");
+    let topic = peer.own("t");
+    let repartition = format!("{topic}-repartition");
+    let changelog = format!("{topic}-changelog");
     make(&mut admin, &topic, 2, &[])?;
     configure(peer, &group, "0")?;
     let login = make_user(peer, &peer.own("user"))?;

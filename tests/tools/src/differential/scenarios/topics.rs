@@ -170,7 +170,8 @@ pub(super) fn deletion_of(states: &[(Option<&str>, uuid::Uuid)]) -> DeleteTopics
 
 pub(super) fn delete(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (nil, unknown) = (uuid::Uuid::nil(), uuid::Uuid::from_u128(7));
+    let nil = uuid::Uuid::nil();
+    let unknown = uuid::Uuid::from_u128(7);
     let name = peer.own("t");
     for version in 1..=5 {
         peer.ask(&mut admin, "made", &request(vec![topic(&name, 1, 1)]), 7)?;

@@ -154,7 +154,8 @@ pub(super) fn settle(peer: &mut Peer, admin: &mut Connection, name: &str) -> Res
 /// A transaction in every version of its requests.
 pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (topic, group) = (peer.own("t"), peer.own("g"));
+    let topic = peer.own("t");
+    let group = peer.own("g");
     make(&mut admin, &topic, 2, &[super::topics::FOREVER])?;
     for version in 0..=5 {
         let name = peer.own(&format!("x{version}"));
@@ -184,7 +185,9 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
 /// Requests of fenced and unknown producers, and requests in the wrong state.
 pub(super) fn refused(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (topic, group, name) = (peer.own("t"), peer.own("g"), peer.own("x"));
+    let topic = peer.own("t");
+    let group = peer.own("g");
+    let name = peer.own("x");
     make(&mut admin, &topic, 2, &[super::topics::FOREVER])?;
     for version in [1, 4] {
         peer.ask_once("begun: empty id", &init("", None), version)?;
@@ -236,7 +239,9 @@ pub(super) fn refused_with_epochs(peer: &mut Peer) -> Result<()> {
     /// First version of Produce that adds partitions.
     const ADDING: i16 = 12;
     let mut admin = peer.admin()?;
-    let (topic, group, name) = (peer.own("t"), peer.own("g"), peer.own("x"));
+    let topic = peer.own("t");
+    let group = peer.own("g");
+    let name = peer.own("x");
     make(&mut admin, &topic, 1, &[super::topics::FOREVER])?;
     let others = |peer: &mut Peer, admin: &mut Connection, when: &str, producer: Producer| {
         for (step, who) in [("older", producer.older()), ("newer", producer.newer()), ("stranger", producer.stranger())]
@@ -267,7 +272,8 @@ pub(super) fn refused_with_epochs(peer: &mut Peer) -> Result<()> {
 /// Descriptions of transactions and producers, with an open transaction and after fencing.
 pub(super) fn descriptions(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (topic, name) = (peer.own("t"), peer.own("x"));
+    let topic = peer.own("t");
+    let name = peer.own("x");
     make(&mut admin, &topic, 2, &[super::topics::FOREVER])?;
     let producer = begin(peer, &mut admin, &name, 4)?;
     peer.ask(&mut admin, "partition added", &add(&name, producer, &topic, &[0], 3), 3)?;
@@ -332,7 +338,8 @@ pub(super) fn descriptions(peer: &mut Peer) -> Result<()> {
 /// The records that a reader of committed records gets, and a reader of all records.
 pub(super) fn read(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
-    let (topic, name) = (peer.own("t"), peer.own("x"));
+    let topic = peer.own("t");
+    let name = peer.own("x");
     make(&mut admin, &topic, 1, &[super::topics::FOREVER])?;
     let producer = begin(peer, &mut admin, &name, 4)?;
     // From the transaction's own records on: the markers before it have the current time.
@@ -363,7 +370,8 @@ pub(super) fn read(peer: &mut Peer) -> Result<()> {
         }
     }
     // The amount of records in a response is up to the broker.
-    let (mut offset, mut aborted) = (0, BTreeSet::new());
+    let mut offset = 0;
+    let mut aborted = BTreeSet::new();
     while offset < 4 {
         let decided = fetch_request(&topic, 0, offset, 1000, 1 << 20).with_isolation_level(1);
         let answer = admin.call(&decided, 12)?;
@@ -378,7 +386,8 @@ pub(super) fn read(peer: &mut Peer) -> Result<()> {
 
 /// The offset after the last complete batch.
 fn end_of(records: &[u8]) -> Option<i64> {
-    let (mut at, mut end) = (0, None);
+    let mut at = 0;
+    let mut end = None;
     while let Some(head) = records.get(at..at + 27) {
         let number = |from: usize| i32::from_be_bytes([head[from], head[from + 1], head[from + 2], head[from + 3]]);
         let base = i64::from(number(0)) << 32 | i64::from(number(4) as u32);

@@ -46,7 +46,8 @@ pub(super) fn described(names: Option<&[&str]>) -> DescribeUserScramCredentialsR
 }
 
 pub(super) fn credentials(peer: &mut Peer) -> Result<()> {
-    let (user, other) = (peer.own("u"), peer.own("o"));
+    let user = peer.own("u");
+    let other = peer.own("o");
     let cases = [
         ("made", change(vec![], vec![upsert(&user, 1, 4096), upsert(&user, 2, 8192)])),
         ("two users", change(vec![], vec![upsert(&other, 1, 4096), upsert(&user, 1, 5000)])),
@@ -111,8 +112,10 @@ const DEFAULT: i8 = 1;
 const SPECIFIED: i8 = 2;
 
 pub(super) fn rates(peer: &mut Peer) -> Result<()> {
-    let (user, client) = (peer.own("u"), peer.own("c"));
-    let (user, client) = (Some(user.as_str()), Some(client.as_str()));
+    let user = peer.own("u");
+    let client = peer.own("c");
+    let user = Some(user.as_str());
+    let client = Some(client.as_str());
     let rate: Values = &[("producer_byte_rate", Some(1024.0)), ("request_percentage", Some(50.0))];
     let cases: [(&str, Entity, Values); 21] = [
         ("user", &[("user", user)], rate),

@@ -57,7 +57,8 @@ pub(super) struct JournalLoss<'a> {
 impl<'a> JournalLoss<'a> {
     /// `kept`: all records at the end.
     pub(super) fn of(history: &'a [Entry], kept: &Log) -> Self {
-        let (mut loss, mut next) = (Self::default(), Outage::default());
+        let mut loss = Self::default();
+        let mut next = Outage::default();
         for Entry { at: now, event } in history {
             let (place, offset, value) = match event {
                 Event::Acknowledged { place, offset, value } => (place, *offset, value),

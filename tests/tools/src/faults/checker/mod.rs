@@ -73,7 +73,8 @@ pub fn check(history: &[Entry]) -> Vec<Violation> {
 pub fn removed_records(history: &[Entry]) -> (usize, usize) {
     let mut checker = Checker::default();
     checker.gather(history);
-    let (mut compacted, mut expired) = (0, 0);
+    let mut compacted = 0;
+    let mut expired = 0;
     for event in events(history) {
         match event {
             Event::Acknowledged { place, offset: Some(offset), value } if checker.replaced.contains(value) => {
@@ -264,7 +265,8 @@ impl Checker {
     }
 
     fn transactions(&mut self, history: &[Entry], loss: &JournalLoss) {
-        let (mut sent, mut ended) = (BTreeMap::<&str, Vec<&str>>::new(), HashMap::new());
+        let mut sent = BTreeMap::<&str, Vec<&str>>::new();
+        let mut ended = HashMap::new();
         for event in events(history) {
             match event {
                 // The transaction's other records still have to agree with its outcome.
@@ -282,7 +284,8 @@ impl Checker {
             }
         }
         let values = |log: &Log| log.values().flat_map(|log| log.values().cloned()).collect::<HashSet<_>>();
-        let (all, committed) = (values(&self.all), values(&self.committed));
+        let all = values(&self.all);
+        let committed = values(&self.committed);
         // Uncommitted records are checked too.
         if !self.whole {
             return;
@@ -326,11 +329,13 @@ impl Checker {
     /// Members begin at the committed offset, and do not go back.
     fn positions(&mut self, history: &[Entry], loss: &JournalLoss) {
         // The highest committed offsets: all, and those that no lost journal can take back.
-        let (mut committed, mut durable) = (HashMap::<&Place, i64>::new(), HashMap::<&Place, i64>::new());
+        let mut committed = HashMap::<&Place, i64>::new();
+        let mut durable = HashMap::<&Place, i64>::new();
         let mut next: HashMap<(&str, &Place), (i64, Kind)> = HashMap::new();
         // How often a member may still go back to the end of a truncated partition.
         let mut steps_back: HashMap<(&str, &Place), usize> = HashMap::new();
-        let (mut outages, mut last_outage) = (0, i64::MIN);
+        let mut outages = 0;
+        let mut last_outage = i64::MIN;
         for Entry { at, event } in history {
             match event {
                 Event::Assigned { member, place } => {
@@ -349,7 +354,8 @@ impl Checker {
                     }
                 }
                 Event::AllKilled => {
-                    (outages, last_outage) = (outages + 1, *at);
+                    outages = outages + 1;
+                    last_outage = *at;
                     committed.clone_from(&durable);
                     for ((_, place), (floor, _)) in next.iter_mut().filter(|(_, (_, kind))| *kind == Kind::CommitLost) {
                         *floor = durable.get(place).copied().unwrap_or(0).min(*floor);

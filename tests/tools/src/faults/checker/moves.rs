@@ -13,7 +13,8 @@ pub fn check_moves(events: &[(Duration, MoveEvent)]) -> Vec<Violation> {
     let mut report = |kind, (topic, index): &Partition, what: String| {
         found.push(Violation { kind, what: format!("{topic}-{index} {what}") });
     };
-    let (mut shown, mut highest) = (HashMap::new(), HashMap::<_, i32>::new());
+    let mut shown = HashMap::new();
+    let mut highest = HashMap::<_, i32>::new();
     for (at, event) in events {
         match event {
             MoveEvent::Seen { connection, partition, leader } => {

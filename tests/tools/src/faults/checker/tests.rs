@@ -3,7 +3,8 @@ use super::*;
 
 /// A line with only a number sets the time of the lines after it (ms).
 fn kinds(lines: &[String]) -> Vec<Kind> {
-    let (mut now, mut text) = (0, String::new());
+    let mut now = 0;
+    let mut text = String::new();
     for line in lines {
         match line.strip_prefix('{') {
             Some(fields) => text += &format!("{{\"at\":{now},{fields}\n"),
@@ -131,9 +132,11 @@ fn checker_finds_readers_that_repeat_or_skip_records() {
 fn checker_finds_partial_transactions() {
     let load = [sent("x.1-0"), sent("x.1-1")];
     let ended = |how: &str| [format!("{{\"event\":\"{how}\",\"transaction\":\"x.1\"}}")];
-    let (both, one) = ([(0, "x.1-0"), (1, "x.1-1")], [(0, "x.1-0")]);
+    let both = [(0, "x.1-0"), (1, "x.1-1")];
+    let one = [(0, "x.1-0")];
     let all = found_as("t", "read_uncommitted", &both);
-    let (seen, half) = (found_as("t", "read_committed", &both), found_as("t", "read_committed", &one));
+    let seen = found_as("t", "read_committed", &both);
+    let half = found_as("t", "read_committed", &one);
     assert_eq!(judged(&[&load, &all, &half]), [Kind::Torn]);
     assert_eq!(judged(&[&load, &ended("committed"), &all, &half]), [Kind::Torn]);
     assert_eq!(judged(&[&load, &ended("aborted"), &all, &seen]), [Kind::Torn]);
@@ -194,7 +197,8 @@ fn checker_finds_stored_leader_epochs_that_decrease() {
 fn only_deleted_records_may_be_missing_and_they_must_be() {
     let load = [written(0, 0), written(0, 1), vec![of_member("assigned", ""), read(0, "w-0")]].concat();
     let [deleting, deleted] = ["deleting", "deleted"].map(|event| [line(event, "p", 0, r#""offset":1"#)]);
-    let (both, last) = (found("p", &[(0, "w-0"), (1, "w-1")]), found("p", &[(1, "w-1")]));
+    let both = found("p", &[(0, "w-0"), (1, "w-1")]);
+    let last = found("p", &[(1, "w-1")]);
     assert_eq!(judged(&[&load, &deleting, &deleted, &last]), []);
     assert_eq!(judged(&[&load, &deleting, &both]), [], "the request may have failed");
     assert_eq!(judged(&[&load, &deleting, &deleted, &both]), [Kind::NotDeleted]);
@@ -203,8 +207,10 @@ fn only_deleted_records_may_be_missing_and_they_must_be() {
 
 #[test]
 fn only_journal_topics_lose_records_and_only_when_all_brokers_are_killed() {
-    let (journal, killed) = ([acknowledges("p", "journal")], [time(2_000), all_killed()]);
-    let (load, first) = ([written(100, 0), written(1_000, 1)].concat(), found("p", &[(0, "w-0")]));
+    let journal = [acknowledges("p", "journal")];
+    let killed = [time(2_000), all_killed()];
+    let load = [written(100, 0), written(1_000, 1)].concat();
+    let first = found("p", &[(0, "w-0")]);
     assert_eq!(judged(&[&journal, &load, &killed, &first]), []);
     assert_eq!(judged(&[&journal, &load, &killed, &found("p", &[(0, "w-0"), (1, "v-0")])]), []);
     assert_eq!(judged(&[&journal, &load, &first]), [Kind::Lost]);
@@ -214,7 +220,8 @@ fn only_journal_topics_lose_records_and_only_when_all_brokers_are_killed() {
 
 #[test]
 fn journal_loses_only_the_end_of_a_partition_and_at_most_5_s() {
-    let (journal, killed) = ([acknowledges("p", "journal")], [time(20_000), all_killed()]);
+    let journal = [acknowledges("p", "journal")];
+    let killed = [time(20_000), all_killed()];
     let load = |last_ms| [written(1_000, 0), written(last_ms, 1)].concat();
     assert_eq!(judged(&[&journal, &load(6_000), &killed]), []);
     assert_eq!(judged(&[&journal, &load(6_001), &killed]), [Kind::Lost]);
@@ -224,7 +231,8 @@ fn journal_loses_only_the_end_of_a_partition_and_at_most_5_s() {
 #[test]
 fn record_keeps_the_promise_of_the_config_that_its_topic_had() {
     let change = |ms, by| [time(ms), acknowledges("p", by)];
-    let (killed, record) = ([time(900), all_killed()], written(500, 0));
+    let killed = [time(900), all_killed()];
+    let record = written(500, 0);
     assert_eq!(judged(&[&change(0, "journal"), &record, &change(600, "bucket"), &killed]), []);
     assert_eq!(judged(&[&change(0, "journal"), &change(400, "bucket"), &record, &killed]), [Kind::Lost]);
     assert_eq!(judged(&[&record, &change(600, "journal"), &killed]), [Kind::Lost]);
@@ -245,7 +253,8 @@ fn writer_may_fail_only_after_it_lost_a_record() {
 fn reader_goes_back_once_and_only_in_a_truncated_partition() {
     let journal = [acknowledges("p", "journal"), of_member("assigned", "")];
     let load = [written(100, 0), written(200, 1), vec![read(0, "w-0"), read(1, "w-1"), all_killed()]].concat();
-    let (again, first) = ([read(0, "w-0")], found("p", &[(0, "w-0")]));
+    let again = [read(0, "w-0")];
+    let first = found("p", &[(0, "w-0")]);
     assert_eq!(judged(&[&journal, &load, &again, &first]), []);
     assert_eq!(judged(&[&journal, &load, &again, &again, &first]), [Kind::ReadBackwards]);
     assert_eq!(judged(&[&journal, &load, &again, &found("p", &[(0, "w-0"), (1, "w-1")])]), [Kind::ReadBackwards]);
@@ -256,7 +265,8 @@ fn reader_goes_back_once_and_only_in_a_truncated_partition() {
 
 #[test]
 fn commit_may_be_lost_only_in_the_last_5_s_of_a_journal() {
-    let (journal, end) = ([acknowledges("__consumer_offsets", "journal")], found("p", &[(0, "w-0")]));
+    let journal = [acknowledges("__consumer_offsets", "journal")];
+    let end = found("p", &[(0, "w-0")]);
     let load = |last_ms| {
         let before = [of_member("assigned", ""), read(0, "w-0"), commit(1, 0), time(last_ms), commit(1, last_ms)];
         [&before[..], &[all_killed(), of_member("assigned", ""), read(0, "w-0")]].concat()
@@ -274,8 +284,10 @@ fn transaction_keeps_its_promise_in_bucket_topics_when_a_journal_is_lost() {
     let write = |topic, offset, value| ["sent", "acknowledged"].map(|event| record(event, topic, offset, value));
     let committed = [r#"{"event":"committed","transaction":"x.1"}"#.to_owned()];
     let load = [&[acknowledges("j", "journal")][..], &write("b", 0, "x.1-0"), &write("j", 0, "x.1-1"), &committed];
-    let (load, killed) = (load.concat(), [all_killed()]);
-    let (kept, aborted) = (found("b", &[(0, "x.1-0")]), found_as("b", "read_uncommitted", &[(0, "x.1-0")]));
+    let load = load.concat();
+    let killed = [all_killed()];
+    let kept = found("b", &[(0, "x.1-0")]);
+    let aborted = found_as("b", "read_uncommitted", &[(0, "x.1-0")]);
     assert_eq!(judged(&[&load, &killed, &kept]), []);
     assert_eq!(judged(&[&load, &killed, &aborted]), [Kind::Torn]);
     // The marker is older than the next transaction.

@@ -76,7 +76,8 @@ struct Member {
 impl Member {
     /// Joins, and acknowledges its assignment.
     fn enter(mut connection: Connection, group: &str, topic: &str) -> Result<Self> {
-        let (group, topic) = (group.to_owned(), topic.to_owned());
+        let group = group.to_owned();
+        let topic = topic.to_owned();
         let beat = move |epoch: i32| {
             ConsumerGroupHeartbeatRequest::default()
                 .with_group_id(GroupId(text(&group)))
@@ -134,7 +135,8 @@ fn prepare(fixture: &mut ToolFixture<'_>, group: &str) -> Result<Connection> {
 pub(super) fn described(fixture: &mut ToolFixture<'_>) -> Result<()> {
     let mut admin = prepare(fixture, "empty")?;
     let topic = fixture.own("t");
-    let (classic, consumer) = (fixture.own("classic"), fixture.own("consumer"));
+    let classic = fixture.own("classic");
+    let consumer = fixture.own("consumer");
     join(&mut admin, &classic, &topic)?;
     let _member = Member::enter(fixture.admin()?, &consumer, &topic)?;
     fixture.run_unordered(&[

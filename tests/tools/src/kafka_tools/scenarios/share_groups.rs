@@ -30,7 +30,8 @@ pub(super) fn lifecycle(fixture: &mut ToolFixture<'_>) -> Result<()> {
 
 fn with_member(fixture: &mut ToolFixture<'_>) -> Result<()> {
     let mut member = fixture.admin()?;
-    let (group, topic) = (fixture.own("g"), fixture.own("t"));
+    let group = fixture.own("g");
+    let topic = fixture.own("t");
     let epoch = join(&mut member, &group, "a", &topic)?;
     let views = VIEWS.map(|view| format!("kafka-share-groups --describe --group @g{view}"));
     let others = [

@@ -14,7 +14,8 @@ pub(super) fn lifecycle(fixture: &mut ToolFixture<'_>) -> Result<()> {
     ])?;
     let mut admin = fixture.admin()?;
     // The tool takes topics for internal ones if their names begin with the group's.
-    let (group, topic) = (fixture.own("g"), fixture.own("g-t"));
+    let group = fixture.own("g");
+    let topic = fixture.own("g-t");
     write(&mut admin, &topic, 0, 10)?;
     commit(&mut admin, &group, &topic, 6)?;
     let mut members = [Member::new(&group, "a", &topic)];

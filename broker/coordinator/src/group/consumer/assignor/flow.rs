@@ -86,7 +86,9 @@ impl Network {
     /// Bellman-Ford with a queue, because reverse edges have negative costs.
     fn cheapest_path(&self) -> Option<Vec<usize>> {
         let nodes = self.outgoing.len();
-        let (mut costs, mut reached_by, mut is_queued) = (vec![None; nodes], vec![0; nodes], vec![false; nodes]);
+        let mut costs = vec![None; nodes];
+        let mut reached_by = vec![0; nodes];
+        let mut is_queued = vec![false; nodes];
         costs[SOURCE] = Some(Cost::default());
         let mut queue = VecDeque::from([SOURCE]);
         while let Some(node) = queue.pop_front() {
@@ -95,7 +97,8 @@ impl Network {
             for &edge in &self.outgoing[node] {
                 let Edge { to, room, cost } = self.edges[edge];
                 if room > 0 && costs[to].is_none_or(|known| so_far + cost < known) {
-                    (costs[to], reached_by[to]) = (Some(so_far + cost), edge);
+                    costs[to] = Some(so_far + cost);
+                    reached_by[to] = edge;
                     if to != SINK && !std::mem::replace(&mut is_queued[to], true) {
                         queue.push_back(to);
                     }

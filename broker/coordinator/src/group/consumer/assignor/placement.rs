@@ -125,10 +125,12 @@ impl Placement<'_> {
         }
         let mut edges = Vec::with_capacity(self.owned.len());
         for (&(kind, class), &owned) in &self.owned {
-            let (units, zone) = (&self.kinds.items[kind], self.members[self.classes.items[class][0]].zone);
+            let units = &self.kinds.items[kind];
+            let zone = self.members[self.classes.items[class][0]].zone;
             let remote = self.units[units[0]].zones.iter().filter(|other| Some(**other) != zone).count();
             let cost = |moves| Cost { imbalance: 0, remote_partitions: remote as i64, moves };
-            let (from, to) = (kind_nodes[kind], class_nodes[class]);
+            let from = kind_nodes[kind];
+            let to = class_nodes[class];
             edges.push([network.add_edge(from, to, owned, cost(0)), network.add_edge(from, to, units.len(), cost(1))]);
         }
         network.fill();
@@ -143,7 +145,8 @@ impl Placement<'_> {
         let quota = |(total, members): (&usize, &Vec<usize>)| (total / members.len(), total % members.len());
         // `extras`: how many members of a class still get one unit more than its quota.
         let (quotas, mut extras): (Vec<_>, Vec<_>) = totals.iter().zip(&self.classes.items).map(quota).unzip();
-        let (mut placed, mut sizes) = (vec![None; self.units.len()], vec![0; self.members.len()]);
+        let mut placed = vec![None; self.units.len()];
+        let mut sizes = vec![0; self.members.len()];
 
         for (unit, owner, link) in self.owned_units(&amounts) {
             let class = link.1;

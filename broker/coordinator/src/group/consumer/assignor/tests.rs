@@ -199,7 +199,8 @@ fn random_assignments_are_complete() {
             }
             let sizes = assigned.values().map(Assignment::len);
             if assignor == Assignor::Uniform && spec.is_homogeneous() {
-                let (least, most) = (sizes.clone().min().unwrap_or(0), sizes.max().unwrap_or(0));
+                let least = sizes.clone().min().unwrap_or(0);
+                let most = sizes.max().unwrap_or(0);
                 assert!(most - least <= 1, "seed {seed}: {least} to {most}");
             }
         }

@@ -83,7 +83,8 @@ impl<'a> UniformAssignmentBuilder<'a> {
         let mut topics: Vec<Uuid> = self.subscribers.keys().copied().collect();
         topics.sort_by(|one, other| {
             let measure = |topic: &Uuid| (self.spec.partitions(*topic) as u64, self.subscribers[topic].len());
-            let ((partitions, members), (other_partitions, other_members)) = (measure(one), measure(other));
+            let (partitions, members) = measure(one);
+            let (other_partitions, other_members) = measure(other);
             let by_ratio = (other_partitions * members as u64).cmp(&(partitions * other_members as u64));
             by_ratio.then(members.cmp(&other_members)).then(one.cmp(other))
         });
@@ -152,7 +153,8 @@ impl SubscriberLoads {
         members.sort_by_key(|member| (sizes[*member], *member));
         let count = members.len();
         let load = |at: usize| sizes[members[at]] as i64;
-        let (least_count, most_count) = (load(0) - 1, load(count - 1) + 1);
+        let least_count = load(0) - 1;
+        let most_count = load(count - 1) + 1;
         Self {
             members,
             least_end: 0,

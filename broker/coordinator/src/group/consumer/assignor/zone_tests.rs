@@ -82,9 +82,11 @@ fn squares(sizes: impl Iterator<Item = usize>) -> usize {
 
 /// The squares of the most balanced assignments, and the most local partitions of any of them.
 fn optimum(spec: &GroupSpec) -> (usize, usize) {
-    let (partitions, members) = (subscribed_partitions(spec), spec.members.values().collect::<Vec<_>>());
+    let partitions = subscribed_partitions(spec);
+    let members = spec.members.values().collect::<Vec<_>>();
     let evaluate = |mut choices: usize| {
-        let (mut sizes, mut local) = ([0; 4], 0);
+        let mut sizes = [0; 4];
+        let mut local = 0;
         for (topic, index) in &partitions {
             let number = choices % members.len();
             choices /= members.len();

@@ -19,7 +19,8 @@ pub(super) fn uniform(
     let group = NumberedGroup::new(spec);
     let member = |(number, assignment): (usize, &Assignment)| group.member(number, assignment.len());
     let members: Vec<_> = balanced.values().enumerate().map(member).collect();
-    let (mut partitions, mut units) = (Vec::new(), Vec::new());
+    let mut partitions = Vec::new();
+    let mut units = Vec::new();
     for &(topic, audience) in &group.topics {
         for index in 0..spec.partitions(topic) {
             partitions.push((topic, index));

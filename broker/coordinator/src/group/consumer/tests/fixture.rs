@@ -140,7 +140,8 @@ impl ConsumerGroupFixture {
         request: &ConsumerHeartbeatRequest,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         request.check(&self.group.settings.consumer)?;
-        let (image, hidden) = (self.image.clone(), self.hidden.clone());
+        let image = self.image.clone();
+        let hidden = self.hidden.clone();
         let may_describe = &|topic: &str| !hidden.iter().any(|name| name == topic);
         let context = RequestContext { image: &image, shard_zones: Some(&self.zones), may_describe };
         let response = match request.is_leaving() {
@@ -280,7 +281,9 @@ impl Client {
 
     /// Resets the client after it was fenced.
     pub(super) fn reset(&mut self) {
-        (self.epoch, self.owned, self.assigned) = (0, Assignment::default(), Assignment::default());
+        self.epoch = 0;
+        self.owned = Assignment::default();
+        self.assigned = Assignment::default();
     }
 }
 

@@ -75,7 +75,8 @@ fn assignments_of_many_joining_members_are_combined() {
     let mut clients: Vec<_> = (0..MEMBERS).map(|index| Client::new(&format!("m{index}"), &["t"])).collect();
     let image = fixture.image.clone();
     let context = RequestContext { image: &image, shard_zones: None, may_describe: &|_| true };
-    let (mut assignments, mut round) = (0, 0);
+    let mut assignments = 0;
+    let mut round = 0;
     while sizes(&clients) != [2; MEMBERS] {
         round += 1;
         assert!(round < 10, "{round} rounds of heartbeats");
@@ -97,7 +98,8 @@ fn assignments_of_many_joining_members_are_combined() {
 #[test]
 fn partitions_move_after_revocation() {
     let mut fixture = ConsumerGroupFixture::new(&[("t", 4)]);
-    let (mut a, mut b) = (Client::new("a", &["t"]), Client::new("b", &["t"]));
+    let mut a = Client::new("a", &["t"]);
+    let mut b = Client::new("b", &["t"]);
     a.heartbeat(&mut fixture).expect("joined");
     b.heartbeat(&mut fixture).expect("joined");
     assert_eq!((b.epoch, b.owned.len()), (2, 0));
@@ -122,7 +124,8 @@ fn partitions_move_after_revocation() {
 #[test]
 fn member_that_does_not_revoke_is_removed() {
     let mut fixture = ConsumerGroupFixture::new(&[("t", 4)]);
-    let (mut a, mut b) = (Client::new("a", &["t"]), Client::new("b", &["t"]));
+    let mut a = Client::new("a", &["t"]);
+    let mut b = Client::new("b", &["t"]);
     a.heartbeat(&mut fixture).expect("joined");
     b.heartbeat(&mut fixture).expect("joined");
     let unchanged = a.request();
@@ -157,7 +160,8 @@ fn heartbeats_extend_sessions() {
 #[test]
 fn wrong_epochs_are_fenced_except_after_lost_response() {
     let mut fixture = ConsumerGroupFixture::new(&[("t", 4)]);
-    let (mut a, mut b) = (Client::new("a", &["t"]), Client::new("b", &["t"]));
+    let mut a = Client::new("a", &["t"]);
+    let mut b = Client::new("b", &["t"]);
     // The response to the join is lost, so the client repeats the request.
     fixture.heartbeat(&a.request()).expect("joined");
     a.heartbeat(&mut fixture).expect("joined again");

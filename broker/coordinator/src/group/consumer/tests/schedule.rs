@@ -137,7 +137,8 @@ impl RandomSchedule {
     }
 
     fn check(&mut self) {
-        let (seed, group) = (self.seed, &self.fixture.group);
+        let seed = self.seed;
+        let group = &self.fixture.group;
         self.fixture.check_log();
         if std::mem::replace(&mut self.compacted_records, self.fixture.log.len()) != self.fixture.log.len() {
             assert_eq!(stored_state(&self.fixture.compacted()), stored_state(group), "seed {seed}");

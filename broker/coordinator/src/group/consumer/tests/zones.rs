@@ -39,7 +39,8 @@ impl ZonedGroup {
 
     /// Sends heartbeats for this time. Returns the number of new epochs.
     fn run(&mut self, time: Duration) -> i32 {
-        let (end, epoch) = (self.fixture.now.at + time, self.fixture.group.epoch.epoch);
+        let end = self.fixture.now.at + time;
+        let epoch = self.fixture.group.epoch.epoch;
         settle(&mut self.fixture, &mut self.clients);
         while self.fixture.now.at < end {
             self.fixture.advance(HEARTBEAT_INTERVAL);
@@ -104,7 +105,8 @@ fn lost_zone_causes_no_rebalance_that_gains_nothing() {
 #[test]
 fn zones_that_keep_changing_delay_the_assignment_for_a_limited_time() {
     let mut group = ZonedGroup::in_three_zones("uniform");
-    let (step, mut epochs) = (ZONE_SETTLE_TIME / 2, 0);
+    let step = ZONE_SETTLE_TIME / 2;
+    let mut epochs = 0;
     for zones in
         [ROTATED, ["c", "a", "b"]].into_iter().cycle().take(MAX_ZONE_SETTLE_TIME.div_duration_f64(step) as usize)
     {
@@ -144,7 +146,8 @@ fn static_members_that_restart_in_other_zones_get_their_partitions() {
     for (client, rack) in group.clients.iter_mut().zip(ROTATED) {
         group.fixture.heartbeat(&client.leaving(LEAVE_GROUP_STATIC_MEMBER_EPOCH)).expect("left");
         client.reset();
-        (client.id, client.rack) = (format!("{}-again", client.id).into(), Some(rack.into()));
+        client.id = format!("{}-again", client.id).into();
+        client.rack = Some(rack.into());
     }
     assert_eq!(group.run(2 * ZONE_SETTLE_TIME), 1);
     assert_eq!(group.owned(), [[1, 4], [2, 5], [0, 3]]);

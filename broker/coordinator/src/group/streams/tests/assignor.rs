@@ -29,7 +29,8 @@ fn spec(id: &str, tasks: i32, standbys: usize) -> SubtopologySpec {
 #[test]
 fn random_groups_are_complete_balanced_sticky_and_spread() {
     for seed in 0..200 {
-        let (mut random, has_zones) = (lockgate_seed::rng(seed), seed % 2 == 0);
+        let mut random = lockgate_seed::rng(seed);
+        let has_zones = seed % 2 == 0;
         let subtopologies = ["0", "1", "2"].map(|id| spec(id, random.random_range(1..12), random.random_range(0..3)));
         let mut members = Vec::new();
         for _ in 0..12 {
@@ -44,7 +45,8 @@ fn random_groups_are_complete_balanced_sticky_and_spread() {
             let loads: BTreeSet<_> = members.iter().map(|(_, tasks)| active(tasks).len()).collect();
             assert!(loads.last().zip(loads.first()).is_some_and(|(max, min)| max - min <= 1), "seed {seed}");
             for ((_, before), (_, after)) in before.iter().zip(&members) {
-                let (before, after) = (active(before), active(after));
+                let before = active(before);
+                let after = active(after);
                 assert!(before.is_subset(&after) || after.is_subset(&before), "seed {seed}");
             }
             let mut copies: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -54,12 +56,12 @@ fn random_groups_are_complete_balanced_sticky_and_spread() {
                 });
             }
             let distinct = |values: &mut dyn Iterator<Item = usize>| BTreeSet::from_iter(values).len();
-            let (processes, zones) =
-                (distinct(&mut members.iter().map(|it| it.0)), distinct(&mut members.iter().map(|it| it.0 / 2)));
+            let processes = distinct(&mut members.iter().map(|it| it.0));
+            let zones = distinct(&mut members.iter().map(|it| it.0 / 2));
             for (subtopology, index) in subtopologies.iter().flat_map(|it| (0..it.tasks).map(move |index| (it, index)))
             {
-                let (copies, wanted) =
-                    (&copies[&(subtopology.id.clone(), index)], processes.min(1 + subtopology.standbys));
+                let copies = &copies[&(subtopology.id.clone(), index)];
+                let wanted = processes.min(1 + subtopology.standbys);
                 assert_eq!(copies.iter().filter(|(role, _)| *role == Role::Active).count(), 1, "seed {seed}");
                 assert_eq!(
                     (copies.len(), distinct(&mut copies.iter().map(|it| it.1))),
@@ -77,7 +79,8 @@ fn random_groups_are_complete_balanced_sticky_and_spread() {
 
 #[test]
 fn tasks_of_a_lost_member_go_to_their_standbys() {
-    let (subtopologies, mut members) = ([spec("0", 12, 1)], Vec::from_iter((0..3).map(|it| (it, Tasks::default()))));
+    let subtopologies = [spec("0", 12, 1)];
+    let mut members = Vec::from_iter((0..3).map(|it| (it, Tasks::default())));
     reassign(&mut members, &subtopologies, false);
     members.pop();
     let before = members.clone();
@@ -92,7 +95,8 @@ fn tasks_of_a_lost_member_go_to_their_standbys() {
 
 #[test]
 fn each_subtopology_is_spread_over_the_members() {
-    let (subtopologies, mut members) = ([spec("0", 6, 0), spec("1", 6, 0)], Vec::new());
+    let subtopologies = [spec("0", 6, 0), spec("1", 6, 0)];
+    let mut members = Vec::new();
     for count in 1..=2 {
         members.push((count, Tasks::default()));
         reassign(&mut members, &subtopologies, false);

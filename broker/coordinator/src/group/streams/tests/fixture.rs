@@ -41,8 +41,8 @@ pub(super) fn topology(subtopologies: Vec<Subtopology>) -> Topology {
 
 pub(super) fn set_topic(image: &mut CatalogImage, name: &str, partitions: i32) {
     let id = image.topic(name).map_or_else(Uuid::new_v4, |topic| topic.id);
-    let (name, shards) =
-        (TopicName::parse(name).expect("a name"), std::iter::repeat_n(1, partitions as usize).collect());
+    let name = TopicName::parse(name).expect("a name");
+    let shards = std::iter::repeat_n(1, partitions as usize).collect();
     let topic = Topic {
         id,
         name,
@@ -171,7 +171,8 @@ impl StreamsGroupFixture {
         }
         let Some(mut group) = group.finish_load(&Arc::default()) else { return };
         group.start(&self.image, self.now);
-        let (found, expected) = (&group, &self.group);
+        let found = &group;
+        let expected = &self.group;
         assert_eq!((found.epoch, found.target_assignment_epoch), (expected.epoch, expected.target_assignment_epoch));
         assert_eq!((&found.members, &found.target_assignments), (&expected.members, &expected.target_assignments));
         assert_eq!((&found.protocol.topology, found.bytes()), (&expected.protocol.topology, expected.bytes()));

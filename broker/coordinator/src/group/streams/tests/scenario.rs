@@ -29,7 +29,8 @@ fn settled(processes: &[u16]) -> (StreamsGroupFixture, Vec<Client>) {
 
 #[test]
 fn first_member_waits_for_internal_topics_and_the_initial_delay() {
-    let (mut fixture, mut client) = (StreamsGroupFixture::new(), Client::new("m", 1));
+    let mut fixture = StreamsGroupFixture::new();
+    let mut client = Client::new("m", 1);
     fixture.configure("streams.initial.rebalance.delay.ms", "3000");
     let response = fixture.beat(&mut client).expect("joined");
     assert!(has_status(&response, StreamsStatus::MissingInternalTopics));
@@ -143,7 +144,9 @@ fn earlier_epoch_commits_only_tasks_that_the_member_has_kept() {
 #[test]
 fn random_schedules_keep_one_active_copy_and_one_copy_per_process() {
     for seed in 0..40 {
-        let (mut random, mut fixture, mut clients) = (lockgate_seed::rng(seed), StreamsGroupFixture::new(), Vec::new());
+        let mut random = lockgate_seed::rng(seed);
+        let mut fixture = StreamsGroupFixture::new();
+        let mut clients = Vec::new();
         for step in 0..150 {
             let at = random.random_range(0..clients.len().max(1));
             match random.random_range(0..20) {
@@ -158,7 +161,8 @@ fn random_schedules_keep_one_active_copy_and_one_copy_per_process() {
                 // The response is lost.
                 5 => drop(fixture.send(&clients[at].request())),
                 _ if fixture.beat(&mut clients[at]).is_err() => {
-                    (clients[at].epoch, clients[at].tasks) = (0, Tasks::default())
+                    clients[at].epoch = 0;
+                    clients[at].tasks = Tasks::default();
                 }
                 _ => {}
             }

@@ -30,7 +30,8 @@ fn joined(mut subtopology: Subtopology) -> Subtopology {
 
 #[test]
 fn internal_topics_follow_their_largest_input() {
-    let (small, large) = (subtopology("0", &["a"], &["r1", "c0"]), subtopology("1", &["b"], &["r1"]));
+    let small = subtopology("0", &["a"], &["r1", "c0"]);
+    let large = subtopology("1", &["b"], &["r1"]);
     let in_a_loop = [subtopology("2", &["r1", "r3"], &["r2"]), subtopology("3", &["r2"], &["r3", "c3"])];
     assert_eq!(configured([[small, large], in_a_loop].concat()), "c0=2 c3=6 r1=6 r2=6 r3=6");
     let fixed = Subtopology { repartition_source_topics: vec![internal("r1", 9)], ..subtopology("1", &[], &["r2"]) };

@@ -99,7 +99,8 @@ fn number(variable: &str, otherwise: u64) -> u64 {
 /// `LOCKGATE_LONGER` multiplies the number of seeds. `LOCKGATE_SEED` is the first seed.
 #[test]
 fn random_faults_lose_no_record_and_leave_no_loan() {
-    let (first, count) = (lockgate_seed::seed(), 200 * number("LOCKGATE_LONGER", 1));
+    let first = lockgate_seed::seed();
+    let count = 200 * number("LOCKGATE_LONGER", 1);
     let outcome = |seed| run(seed, None).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
     let runs: Vec<Counts> = (first..first + count).map(outcome).collect();
     let total = |count: fn(&Counts) -> u64| runs.iter().map(count).sum::<u64>();

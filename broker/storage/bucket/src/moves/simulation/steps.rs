@@ -50,7 +50,9 @@ impl World {
         let rolls = self.random.random_bool(0.3);
         self.write_row(owner, number, |row| {
             let open = &mut row.segments.last_mut().expect("a segment is open").row;
-            (open.end, open.bytes, row.state) = (offset + 1, open.bytes + 1, state);
+            open.end = offset + 1;
+            open.bytes = open.bytes + 1;
+            row.state = state;
             row.batches.insert(offset, state);
             row.segments.extend(rolls.then(|| first_own_segment(offset + 1)));
         });
@@ -87,7 +89,8 @@ impl World {
         self.counts.brought_home += u64::from(segment.row.home.is_some());
         let writes_all = !self.has(Mutation::UnchangedBatchesSkipped);
         self.write_row(owner, number, |row| {
-            (row.segments[index].row.home, row.segments[index].row.bytes) = (None, kept.len() as u64);
+            row.segments[index].row.home = None;
+            row.segments[index].row.bytes = kept.len() as u64;
             row.batches.retain(|offset, _| !removed.contains(offset));
             row.batches.extend(kept.into_iter().filter(|_| writes_all));
             row.compacted.extend(removed);
@@ -123,8 +126,8 @@ impl World {
     pub(super) fn start_move(&mut self) {
         let Catalog { shard: source, placement, is_deleted } = self.catalog();
         if self.running.is_none() && !is_deleted {
-            let (id, target) =
-                (PartitionId { topic: Uuid::nil(), index: 0 }, (source + self.random.random_range(1..SHARDS)) % SHARDS);
+            let id = PartitionId { topic: Uuid::nil(), index: 0 };
+            let target = (source + self.random.random_range(1..SHARDS)) % SHARDS;
             self.running = Some(PartitionMove { id, number: placement.last_move + 1, source, target });
             self.started.extend(self.running);
         }
@@ -269,7 +272,8 @@ impl World {
     }
 
     pub(super) fn shrink_loans(&mut self, owner: OwnerId) {
-        let (now, age) = (self.now, if self.has(Mutation::NoGarbageAge) { 0 } else { GARBAGE_AGE });
+        let now = self.now;
+        let age = if self.has(Mutation::NoGarbageAge) { 0 } else { GARBAGE_AGE };
         let due: Vec<_> = self.owner(owner).answers.extract_if(.., |_, (_, received)| *received + age <= now).collect();
         for (number, (needed_from, _)) in due {
             if self.owner(owner).memory.rows.contains_key(&number) {

@@ -197,7 +197,8 @@ impl World {
     }
 
     pub(super) fn learn_catalog(&mut self, owner: OwnerId) {
-        let (known, newest) = (self.owner(owner).catalog, self.catalogs.len() - 1);
+        let known = self.owner(owner).catalog;
+        let newest = self.catalogs.len() - 1;
         self.owner(owner).catalog =
             if self.random.random_bool(0.8) { newest } else { self.random.random_range(known..=newest) };
     }

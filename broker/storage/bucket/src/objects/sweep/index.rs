@@ -110,7 +110,8 @@ impl ObjectIndex {
         let blocks: Vec<_> = self.blocks.iter().map(|(start, block)| (*start, has_changed(block))).collect();
         let adjacent = blocks.chunk_by(|one, two| one.0.prefix == two.0.prefix && one.1 == two.1);
         let names = |blocks: &[(ObjectName, bool)]| {
-            let ((first, has_changed), (last, _)) = (blocks.first()?, blocks.last()?);
+            let (first, has_changed) = blocks.first()?;
+            let (last, _) = blocks.last()?;
             has_changed.then(|| *first..=with_counter(*last, last.id.counter + (BLOCK_LEN - 1)))
         };
         adjacent.flat_map(|blocks| blocks.chunks(MAX_SCANNED_BLOCKS)).filter_map(names).collect()

@@ -139,8 +139,8 @@ impl Sweeper {
     }
 
     fn usage(&self) -> DataObjectUsage {
-        let (live, dead_bytes) =
-            (self.index.usage(), self.dead.values().map(|dead| u64::from(dead.bytes)).sum::<u64>());
+        let live = self.index.usage();
+        let dead_bytes = self.dead.values().map(|dead| u64::from(dead.bytes)).sum::<u64>();
         DataObjectUsage {
             objects: live.objects + self.dead.len() as u64,
             bytes: live.bytes + dead_bytes,
@@ -153,7 +153,9 @@ impl Sweeper {
         let due = self.dead.iter().filter(|(_, dead)| dead.since + self.garbage_age <= now);
         let due = shard.unpinned(due.map(|(name, _)| *name).collect()).await?;
         let deletions = stream::iter(due).map(|name| async move { (name, shard.delete(name).await) });
-        let (mut deletions, mut outcome, mut failures) = (deletions.buffered(CONCURRENT_DELETIONS), Ok(()), 0);
+        let mut deletions = deletions.buffered(CONCURRENT_DELETIONS);
+        let mut outcome = Ok(());
+        let mut failures = 0;
         while failures < MAX_FAILED_DELETIONS
             && let Some((name, deleted)) = deletions.next().await
         {
@@ -217,7 +219,8 @@ impl Sweeper {
     /// Decides about the known objects of adjacent blocks.
     async fn examine(&mut self, shard: &impl SweptShard, names: RangeInclusive<ObjectName>) -> Result<(), StoreError> {
         let mut stored = shard.rows(names.clone()).await?;
-        let (mut rows, mut dead) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut dead = Vec::new();
         for name in self.index.names(&names) {
             match stored.remove(&name) {
                 Some(row) => rows.push((name, row)),
@@ -225,7 +228,8 @@ impl Sweeper {
             }
         }
         let pointers = self.remaining_pointers(shard, names.start().prefix, &rows).await?;
-        let (mut live, mut writes) = (Vec::new(), Vec::new());
+        let mut live = Vec::new();
+        let mut writes = Vec::new();
         for (name, stored) in rows {
             let mut row = stored.clone();
             for run in row.runs.iter_mut().filter(|run| self.replaced.overlaps_run(run)) {

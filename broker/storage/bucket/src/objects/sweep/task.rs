@@ -61,7 +61,8 @@ impl Shard {
 pub(crate) async fn run_sweep(shard: Arc<ShardContext>, stop: CancellationToken) {
     let mut sweeper =
         Sweeper::new(shard.settings.garbage_age, shard.registry.read().formats.contains(&Feature::DataObjects));
-    let (swept, mut last_warning) = (OpenShard::new(shard.clone()), None::<Instant>);
+    let swept = OpenShard::new(shard.clone());
+    let mut last_warning = None::<Instant>;
     let sweeping = async {
         loop {
             tokio::time::sleep(shard.settings.garbage_interval).await;
@@ -140,7 +141,8 @@ impl SweptShard for OpenShard {
     async fn list(&self) -> Result<Vec<SizedObject>, StoreError> {
         let folder = &self.shard.objects.folder;
         let failed = |error: object_store::Error| rejected(format_args!("listing {folder} failed: {error}"));
-        let (mut listing, mut objects) = (self.shard.objects.store.list(Some(folder)), Vec::new());
+        let mut listing = self.shard.objects.store.list(Some(folder));
+        let mut objects = Vec::new();
         while let Some(object) = listing.try_next().await.map_err(failed)? {
             let bytes = u32::try_from(object.size).unwrap_or(u32::MAX);
             objects.extend(ObjectName::parse(folder, &object.location).map(|name| (name, bytes)));

@@ -64,7 +64,8 @@ impl Rig {
         let shard = open_with(&bucket, environment(settings)).await;
         let sweeper = Sweeper::new(Duration::ZERO, shard.context.objects.are_enabled());
         shard.enable_format(Feature::DataObjects).await.expect("enabled");
-        let (store, swept) = (store_of(shard.clone()), OpenShard::new(shard.context.clone()));
+        let store = store_of(shard.clone());
+        let swept = OpenShard::new(shard.context.clone());
         Self { test_store, bucket, requests, shard, store, swept, sweeper }
     }
 
@@ -161,7 +162,8 @@ async fn shard_leaves_no_data_object_of_expired_or_deleted_partitions() {
 #[tokio::test]
 async fn shared_object_stays_until_its_last_run_is_deleted() {
     let mut rig = Rig::new(manual_settings()).await;
-    let ((_, one), (_, two)) = (rig.create(options(1 << 20)).await, rig.create(options(1 << 20)).await);
+    let (_, one) = rig.create(options(1 << 20)).await;
+    let (_, two) = rig.create(options(1 << 20)).await;
     fill(&[&one, &two], 0..1).await;
     one.trim(1).await.expect("trimmed");
     rig.sweep(2).await;
@@ -256,7 +258,8 @@ async fn objects_that_compaction_has_emptied_are_deleted() {
 #[tokio::test]
 async fn damaged_partition_stops_the_sweep_and_one_set_aside_keeps_its_objects() {
     let mut rig = Rig::new(manual_settings()).await;
-    let ((aside_id, aside), (_, trimmed)) = (rig.create(options(1 << 20)).await, rig.create(options(1 << 20)).await);
+    let (aside_id, aside) = rig.create(options(1 << 20)).await;
+    let (_, trimmed) = rig.create(options(1 << 20)).await;
     fill(&[&aside], 0..1).await;
     let kept = rig.objects().await;
     fill(&[&trimmed], 0..1).await;

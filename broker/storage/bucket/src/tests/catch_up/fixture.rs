@@ -151,7 +151,8 @@ pub(super) async fn consume(
     (from, until): (Offset, Offset),
     max_bytes: usize,
 ) -> Result<Vec<Vec<u8>>, StoreError> {
-    let (loaded, mut read) = (Arc::new(Notify::new()), vec![(from, Vec::new()); partitions.len()]);
+    let loaded = Arc::new(Notify::new());
+    let mut read = vec![(from, Vec::new()); partitions.len()];
     while read.iter().any(|(from, _)| *from < until) {
         let mut has_records = false;
         for (partition, (from, bytes)) in partitions.iter().zip(&mut read).filter(|(_, (from, _))| *from < until) {
@@ -181,7 +182,8 @@ pub(super) async fn with_sorted_runs(partitions: u32, runs: i64, filters: Vec<Ar
     let store = Arc::new(InMemory::new());
     let empty = ColdShard::open(store.clone(), partitions as i32, 1 << 20).await;
     empty.shard.close().await.expect("closed");
-    let (path, poll) = (empty.bucket.path("shards/0"), Duration::from_millis(2));
+    let path = empty.bucket.path("shards/0");
+    let poll = Duration::from_millis(2);
     let worker = CompactionWorkerOptions { compactions_poll_interval: poll, ..CompactionWorkerOptions::default() };
     let compactor = CompactorBuilder::new(path.clone(), store.clone())
         .with_options(CompactorOptions {

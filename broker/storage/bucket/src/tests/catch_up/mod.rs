@@ -58,7 +58,8 @@ async fn until(condition: impl Fn() -> bool) {
 #[tokio::test]
 async fn catching_up_on_48_partitions_reads_each_byte_about_once() {
     for has_objects in [true, false] {
-        let (cold, mut logs) = (ColdShard::open(Arc::default(), 48, CACHE_BYTES).await, vec![Vec::new(); 48]);
+        let cold = ColdShard::open(Arc::default(), 48, CACHE_BYTES).await;
+        let mut logs = vec![Vec::new(); 48];
         if has_objects {
             cold.shard.enable_format(Feature::DataObjects).await.expect("enabled");
         }
@@ -121,7 +122,8 @@ async fn files_of_earlier_releases_have_no_filter_and_are_read_completely() {
 
 /// One partition: small batches, a data object, small batches, a data object.
 async fn with_mixed_rows() -> (ColdShard, Vec<Bytes>) {
-    let (cold, mut logs) = (ColdShard::open(Arc::default(), 1, CACHE_BYTES).await, [Vec::new()]);
+    let cold = ColdShard::open(Arc::default(), 1, CACHE_BYTES).await;
+    let mut logs = [Vec::new()];
     cold.shard.enable_format(Feature::DataObjects).await.expect("enabled");
     for (count, kib) in [(5, 1), (20, 64), (5, 1), (20, 64)] {
         write_group(&cold, &mut logs, count, kib).await;
@@ -204,13 +206,15 @@ async fn replaced_batches_are_read_neither_from_data_objects_nor_from_earlier_lo
 
 #[tokio::test]
 async fn loads_stay_within_their_limits_and_the_end_of_the_log_does_not_wait_for_them() {
-    let (mut cold, mut logs) = (ColdShard::open(Arc::default(), 1, CACHE_BYTES).await, [Vec::new()]);
+    let mut cold = ColdShard::open(Arc::default(), 1, CACHE_BYTES).await;
+    let mut logs = [Vec::new()];
     write_group(&cold, &mut logs, 1_500, 8).await;
     let log = &logs[0];
     // The first load of a consumer reserves 40 KiB.
     for (cache_bytes, max_requests) in [(CACHE_BYTES, COLD_REQUESTS), (800 << 10, 10)] {
         cold = cold.restart(cache_bytes).await;
-        let (partition, loaded) = (&*cold.partitions[0], Arc::new(Notify::new()));
+        let partition = &*cold.partitions[0];
+        let loaded = Arc::new(Notify::new());
         partition.read(range(14_990, 15_000, 1)).await.expect("the index is cached");
         cold.store.held.send_replace(true);
         (0..150).for_each(|consumer| assert!(partition.read_ahead(consumer * 100, 1 << 20, &loaded) > 0));
@@ -234,10 +238,12 @@ async fn loads_stay_within_their_limits_and_the_end_of_the_log_does_not_wait_for
 async fn sequential_consumer_finds_its_next_records_loaded() {
     let (cold, log) = with_mixed_rows().await;
     let cold = cold.restart(CACHE_BYTES).await;
-    let (partition, loaded) = (&*cold.partitions[0], Arc::new(Notify::new()));
+    let partition = &*cold.partitions[0];
+    let loaded = Arc::new(Notify::new());
     let read = |from| partition.read_buffered(range(from, 500, 1), &loaded).expect("a bucket").expect("read");
     assert!(read(50).cold.is_some_and(|cold| cold.is_missing && cold.bytes_ahead == 0));
-    let (mut from, mut loads) = (50, 0);
+    let mut from = 50;
+    let mut loads = 0;
     while from < 500 {
         if partition.read_ahead(from, 8 << 20, &loaded) > 0 {
             loads += 1;

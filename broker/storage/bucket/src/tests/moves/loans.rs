@@ -25,7 +25,9 @@ async fn loan_shrinks_garbage_age_after_an_answer_of_the_durable_row() {
     fill(&handle, 0..8).await;
     let state = vec![StateEntry { key: Bytes::from_static(b"k"), value: Bytes::from_static(b"v") }];
     handle.checkpoint(8, state).await.expect("stored");
-    let (moved, home, mut answers) = (cluster.move_to(id, 1).await, cluster.shard(0), LoanAnswers::default());
+    let moved = cluster.move_to(id, 1).await;
+    let home = cluster.shard(0);
+    let mut answers = LoanAnswers::default();
     assert_eq!(home.loan_usage(), LoanUsage { loans: 1, bytes: 8 * record(0).len() as u64 });
     cluster.test_store.hold(true);
     assert!(moved.trim(4).now_or_never().is_none());

@@ -127,7 +127,8 @@ impl Cluster {
     /// The former owner is not told.
     async fn take_over(&mut self, number: u32) {
         let shard = Shard::open(&self.bucket, number, None, environment(self.settings.clone())).await;
-        let (shard, catalog) = (shard.unwrap_or_else(|error| panic!("{error}")), self.catalog.clone());
+        let shard = shard.unwrap_or_else(|error| panic!("{error}"));
+        let catalog = self.catalog.clone();
         let broker = BucketStore::new(Arc::new(move |id| catalog.lock().get(&id).map(|(shard, _)| *shard)));
         broker.set_remote_shards(self.network.clone());
         broker.insert(shard.clone());
@@ -184,7 +185,8 @@ impl Cluster {
 
     /// Asks for the loans of a shard, and applies the answers as if `garbage_age` had passed.
     async fn shrink_loans(&self, shard: u32) {
-        let (shard, mut answers) = (self.shard(shard), LoanAnswers::default());
+        let shard = self.shard(shard);
+        let mut answers = LoanAnswers::default();
         for now in [Instant::now(), Instant::now() + 2 * HOUR] {
             _ = answers.round(&shard.context, now).await;
         }

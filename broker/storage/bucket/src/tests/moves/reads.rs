@@ -32,7 +32,9 @@ pub(super) fn replace<'a>(
 
 /// Reads like a consumer, up to `end` or the first error.
 async fn consume(handle: &Handle, end: Offset) -> (Vec<u8>, Option<StoreError>) {
-    let (loaded, mut next, mut bytes) = (Arc::new(Notify::new()), 0, Vec::new());
+    let loaded = Arc::new(Notify::new());
+    let mut next = 0;
+    let mut bytes = Vec::new();
     while next < end {
         match handle.read_buffered(from(next), &loaded).expect("buffered") {
             Ok(read) if read.slice.is_empty() => {
@@ -61,8 +63,8 @@ async fn lose(shard: &Shard, offset: Offset) {
 async fn home_sends_pointers_for_data_objects_and_bytes_for_the_rest() {
     let cluster = Cluster::new(2, manual_settings()).await;
     let large = |offset| batch(offset, 1, offset, MAX_SHARD_RESPONSE_BYTES / 4);
-    let ((inline_id, inline), (id, handle)) =
-        (cluster.create(options(1 << 30)).await, cluster.create(options(1 << 30)).await);
+    let (inline_id, inline) = cluster.create(options(1 << 30)).await;
+    let (id, handle) = cluster.create(options(1 << 30)).await;
     let batches: Vec<_> = (0..5).map(large).collect();
     for (partition, has_objects) in [(&inline, false), (&handle, true)] {
         if has_objects {
@@ -71,7 +73,8 @@ async fn home_sends_pointers_for_data_objects_and_bytes_for_the_rest() {
         batches.iter().for_each(|batch| _ = append(&**partition, batch, FlushTiming::Soon).expect("appended"));
         wait_durable(&**partition, 5).await;
     }
-    let (inline, moved) = (cluster.move_to(inline_id, 1).await, cluster.move_to(id, 1).await);
+    let inline = cluster.move_to(inline_id, 1).await;
+    let moved = cluster.move_to(id, 1).await;
     let responses = || std::mem::take(&mut *cluster.network.responses.lock());
     responses();
     assert!(

@@ -22,7 +22,8 @@ fn sized(offset: Offset) -> Bytes {
 /// One partition stays in shard 1, and one moves on to shard 2. Both have records in files and in the write-ahead log.
 async fn filled() -> (Cluster, [PartitionId; 2], Objects) {
     let mut cluster = Cluster::new(3, manual_settings()).await;
-    let (ids, options) = ([new_id(), new_id()], PartitionOptions { retention_ms: -1, ..options(1 << 20) });
+    let ids = [new_id(), new_id()];
+    let options = PartitionOptions { retention_ms: -1, ..options(1 << 20) };
     cluster.shard(1).enable_format(Feature::DataObjects).await.expect("enabled");
     for id in ids {
         cluster.catalog.lock().insert(id, (1, PartitionPlacement::default()));
@@ -80,7 +81,8 @@ impl Cluster {
 
     /// Returns how many records are gone. The reports have to name exactly these.
     async fn repair_and_read(&mut self, ids: [PartitionId; 2], case: &str) -> usize {
-        let (before, reports) = (self.objects().await, self.damaged().await);
+        let before = self.objects().await;
+        let reports = self.damaged().await;
         assert!(before == self.objects().await, "{case}: a check only reads");
         for report in &reports {
             let repaired = repair(&self.bucket, report, true).await.expect(case).expect(case);
@@ -167,7 +169,8 @@ async fn repair_keeps_what_is_left_without_whole_folders() {
 
 #[tokio::test(start_paused = true)]
 async fn compacted_segment_is_readable_after_the_open_one_is_lost() {
-    let (mut cluster, id) = (Cluster::new(3, manual_settings()).await, new_id());
+    let mut cluster = Cluster::new(3, manual_settings()).await;
+    let id = new_id();
     cluster.catalog.lock().insert(id, (1, PartitionPlacement::default()));
     cluster.shard(1).create(id, &small_segments()).await.expect("created");
     let handle = cluster.open(id).await;
@@ -208,7 +211,8 @@ async fn repair_fences_the_owner_and_can_be_interrupted_at_each_write() {
         cluster.replace_bucket(&without(&objects, &["/records/"])).await;
         cluster.take_over(1).await;
         assert_eq!(cluster.shard(1).find_missing_objects().await.expect("searched").len(), 2);
-        let (found, store) = (cluster.damaged().await.remove(0), cluster.test_store.clone());
+        let found = cluster.damaged().await.remove(0);
+        let store = cluster.test_store.clone();
         store.delay(Duration::from_millis(10));
         let limit = store.puts.load(Ordering::SeqCst) + writes;
         let interruption = async {

@@ -16,7 +16,8 @@ use super::{Cluster, assert_records, fill, manual_settings, record, small_segmen
 use crate::limits::{MAX_SHARD_REQUEST_PARTITIONS, MAX_SHARD_RESPONSE_BYTES};
 
 async fn rows(shard: &Shard) -> Vec<(ShardKey, Bytes)> {
-    let (mut scan, mut rows) = (shard.context.db.scan(keys::shard()..).await.expect("scanned"), Vec::new());
+    let mut scan = shard.context.db.scan(keys::shard()..).await.expect("scanned");
+    let mut rows = Vec::new();
     while let Some(row) = scan.next().await.expect("read") {
         rows.push((ShardKey::parse(&row.key).expect("a key"), row.value));
     }
@@ -26,7 +27,8 @@ async fn rows(shard: &Shard) -> Vec<(ShardKey, Bytes)> {
 #[tokio::test]
 async fn move_copies_no_batch_and_only_a_move_changes_the_format() {
     let mut cluster = Cluster::new(3, manual_settings()).await;
-    let ((id, handle), (_, staying)) = (cluster.create(small_segments()).await, cluster.create(small_segments()).await);
+    let (id, handle) = cluster.create(small_segments()).await;
+    let (_, staying) = cluster.create(small_segments()).await;
     fill(&handle, 0..8).await;
     handle.trim(1).await.expect("trimmed");
     assert!(rows(&cluster.shard(0)).await.iter().all(|(key, value)| match key {
@@ -68,7 +70,8 @@ async fn steps_survive_takeovers_and_can_be_repeated() {
         cluster.take_over(0).await;
     }
     // A new owner with an old catalog.
-    let (source, default) = (cluster.shard(0), PartitionPlacement::default());
+    let source = cluster.shard(0);
+    let default = PartitionPlacement::default();
     assert!(source.has_moved_away(id) && source.partitions().is_empty() && source.stored_partitions() == [id]);
     assert!(matches!(source.create(id, &small_segments()).await, Err(StoreError::Rejected(_))));
     assert!(matches!(source.open_partition(id, small_segments(), default).await, Err(StoreError::NotOwner(_))));
@@ -94,7 +97,8 @@ async fn steps_survive_takeovers_and_can_be_repeated() {
 async fn late_steps_do_not_touch_a_partition_that_has_moved_on_or_returned() {
     let mut cluster = Cluster::new(3, manual_settings()).await;
     let (id, mut handle) = cluster.create(small_segments()).await;
-    let (mut earlier, mut end) = (Vec::new(), 0);
+    let mut earlier = Vec::new();
+    let mut end = 0;
     for target in [1, 2, 0, 1, 0] {
         fill(&handle, end..end + 2).await;
         end += 2;
@@ -122,7 +126,8 @@ async fn seal_counts_only_when_the_bucket_has_it_and_acknowledges_earlier_append
     // The caller gives up.
     assert!(cluster.seal(wanted).now_or_never().is_none());
     assert!(append(&*handle, &record(1), FlushTiming::Soon).is_err());
-    let (mut again, mut import) = (pin!(cluster.seal(wanted)), pin!(cluster.import(wanted)));
+    let mut again = pin!(cluster.seal(wanted));
+    let mut import = pin!(cluster.import(wanted));
     for _ in 0..3 {
         assert!(again.as_mut().now_or_never().is_none() && import.as_mut().now_or_never().is_none());
         cluster.shard(0).context.wait_readable().await.expect("SlateDB has the seal");
@@ -139,7 +144,9 @@ async fn seal_counts_only_when_the_bucket_has_it_and_acknowledges_earlier_append
 async fn former_owners_neither_seal_nor_import() {
     let mut cluster = Cluster::new(2, manual_settings()).await;
     let (id, _) = cluster.create(small_segments()).await;
-    let (wanted, source, target) = (cluster.next_move(id, 1), cluster.shard(0), cluster.shard(1));
+    let wanted = cluster.next_move(id, 1);
+    let source = cluster.shard(0);
+    let target = cluster.shard(1);
     cluster.take_over(0).await;
     cluster.take_over(1).await;
     let current = cluster.shard(0);

@@ -15,7 +15,8 @@ pub fn gap(offsets: std::ops::Range<Offset>) -> Bytes {
 
 /// Appends gaps of all widths between records, and first and last. Returns each batch with its first offset, and the end.
 pub async fn fill_with_gaps(handle: &dyn PartitionStore) -> (Vec<(Offset, Bytes)>, Offset) {
-    let (mut made, mut end) = (Vec::new(), 0);
+    let mut made = Vec::new();
+    let mut end = 0;
     let mut push = |make: &dyn Fn(Offset) -> Bytes| {
         let bytes = make(end);
         made.push((end, bytes.clone()));

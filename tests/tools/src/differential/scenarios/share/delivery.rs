@@ -13,7 +13,8 @@ const RECORD_LIMIT: i8 = 1;
 
 pub(in crate::differential) fn acknowledged(peer: &mut Peer) -> Result<()> {
     let mut queue = Queue::new(peer, "g", &[5, 5, 5], &[("share.record.lock.duration.ms", "60000")])?;
-    let (mut a, mut b) = (queue.worker(peer, "a")?, queue.worker(peer, "b")?);
+    let mut a = queue.worker(peer, "a")?;
+    let mut b = queue.worker(peer, "b")?;
     a.send_fetch(peer, "whole batches", a.fetch_request(&[]).with_max_records(7))?;
     b.fetch(peer, "the rest")?;
     let cases: [(&str, &[Acknowledgement]); 15] = [
@@ -58,7 +59,8 @@ pub(in crate::differential) fn acknowledged(peer: &mut Peer) -> Result<()> {
 
 pub(in crate::differential) fn acquired(peer: &mut Peer) -> Result<()> {
     let mut queue = Queue::new(peer, "g", &[5, 5, 5], &[])?;
-    let (mut a, mut b) = (queue.worker(peer, "a")?, queue.worker(peer, "b")?);
+    let mut a = queue.worker(peer, "a")?;
+    let mut b = queue.worker(peer, "b")?;
     a.send_fetch(
         peer,
         "part of a batch",
@@ -77,7 +79,8 @@ pub(in crate::differential) fn acquired(peer: &mut Peer) -> Result<()> {
     a.send_fetch(peer, "fewer bytes than wanted", a.short_request(&[]).with_min_bytes(100_000))?;
 
     let queue = Queue::new(peer, "window", &[60, 60, 60], &[("share.partition.max.record.locks", "100")])?;
-    let (mut a, mut b) = (queue.worker(peer, "a")?, queue.worker(peer, "b")?);
+    let mut a = queue.worker(peer, "a")?;
+    let mut b = queue.worker(peer, "b")?;
     a.fetch(peer, "up to the lock limit")?;
     b.fetch_nothing(peer, "at the lock limit")?;
     a.acknowledge(peer, "all but the first accepted", &[(1, 59, &[ACCEPT])])?;
@@ -120,7 +123,8 @@ pub(in crate::differential) fn pieces(peer: &mut Peer) -> Result<()> {
 /// The first record's lock is renewed, so the second's ends before it.
 pub(in crate::differential) fn locks(peer: &mut Peer) -> Result<()> {
     let queue = Queue::new(peer, "g", &[1, 1], &[("share.record.lock.duration.ms", "15000")])?;
-    let (mut a, mut b) = (queue.worker(peer, "a")?, queue.worker(peer, "b")?);
+    let mut a = queue.worker(peer, "a")?;
+    let mut b = queue.worker(peer, "b")?;
     a.send_fetch(peer, "first", a.fetch_request(&[]).with_max_records(1))?;
     // Apache Kafka may let one long fetch wait until the first lock has ended.
     peer.note("second", a.poll()?.acquired_records);

@@ -48,7 +48,8 @@ pub(super) fn described(group: &str) -> ShareGroupDescribeRequest {
 
 pub(in crate::differential) fn lifecycle(peer: &mut Peer) -> Result<()> {
     let mut queue = Queue::new(peer, "g", &[], &[])?;
-    let (group, unknown) = (queue.name.clone(), peer.own("nothing"));
+    let group = queue.name.clone();
+    let unknown = peer.own("nothing");
     let epoch = peer.ask(&mut queue.admin, "joined again", &subscribe(&group, "a", 0, &group), 1)?.member_epoch;
     for (step, request) in [
         ("quiet", beat(&group, "a", epoch)),
@@ -108,7 +109,8 @@ pub(in crate::differential) fn other_kinds(peer: &mut Peer) -> Result<()> {
     queue.leave()?;
     as_other_kind(peer, &mut queue, "empty")?;
 
-    let (classic, topic) = (peer.own("classic"), &queue.name);
+    let classic = peer.own("classic");
+    let topic = &queue.name;
     requests::commit(&mut queue.admin, &classic, topic, 0)?;
     peer.ask_once("classic: heartbeat", &subscribe(&classic, "a", 0, topic), 1)?;
     peer.ask_once("classic: described", &described(&classic), 1)?;

@@ -45,7 +45,9 @@ pub(super) fn deleted(group: &str, topic: &str) -> DeleteShareGroupOffsetsReques
 
 pub(in crate::differential) fn changed(peer: &mut Peer) -> Result<()> {
     let mut queue = Queue::new(peer, "g", &[10], &[])?;
-    let (name, unknown, new) = (queue.name.clone(), peer.own("nothing"), peer.own("new"));
+    let name = queue.name.clone();
+    let unknown = peer.own("nothing");
+    let new = peer.own("new");
     let all = described(&name, None);
     // No unknown partition: Apache Kafka does not always answer that request.
     for version in 0..=1 {

@@ -36,7 +36,8 @@ impl Queue {
     }
 
     pub(super) fn with_topic_configs(peer: &mut Peer, name: &str, configs: &[(&str, &str)]) -> Result<Self> {
-        let (name, mut admin) = (peer.own(name), peer.admin()?);
+        let name = peer.own(name);
+        let mut admin = peer.admin()?;
         let topic_id = make(&mut admin, &name, 2, configs)?;
         let mut queue = Self { name, topic_id, admin };
         // Without an interval, Apache Kafka assigns with the next heartbeat.

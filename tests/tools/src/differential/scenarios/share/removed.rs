@@ -68,7 +68,8 @@ pub(in crate::differential) fn start(peer: &mut Peer) -> Result<()> {
 
 pub(in crate::differential) fn deleted(peer: &mut Peer) -> Result<()> {
     let mut queue = Queue::new(peer, "g", &[5, 5, 5], &[])?;
-    let (mut a, mut b) = (queue.worker(peer, "a")?, queue.worker(peer, "b")?);
+    let mut a = queue.worker(peer, "a")?;
+    let mut b = queue.worker(peer, "b")?;
     a.send_fetch(peer, "first", a.fetch_request(&[]).with_max_records(5))?;
     delete_records(&mut queue.admin, &queue.name, 10)?;
     drain(peer, &mut b, "after deleting records", 14)?;
@@ -104,7 +105,8 @@ pub(in crate::differential) fn compacted(peer: &mut Peer) -> Result<()> {
 pub(in crate::differential) fn transactions(peer: &mut Peer) -> Result<()> {
     for (level, last_stable) in [("read_committed", 12), ("read_uncommitted", 13)] {
         let mut queue = Queue::new(peer, level, &[2], &[("share.isolation.level", level)])?;
-        let (name, address) = (queue.name.clone(), queue.admin.socket().peer_addr()?);
+        let name = queue.name.clone();
+        let address = queue.admin.socket().peer_addr()?;
         for (count, commit) in [(3, false), (2, true), (2, false)] {
             Transaction::open(address, &name, &name, count)?.end(commit)?;
             transactions::settle(peer, &mut queue.admin, &name)?;

@@ -14,7 +14,8 @@ pub(in crate::differential) fn epochs(peer: &mut Peer) -> Result<()> {
         let queue = Queue::new(peer, &format!("g{version}"), &[3], &[])?;
         let mut worker = queue.worker(peer, "a")?;
         worker.version = version;
-        let (fetch, acknowledge) = (worker.short_request(&[]), worker.acknowledge_request(&[(0, 0, &[ACCEPT])]));
+        let fetch = worker.short_request(&[]);
+        let acknowledge = worker.acknowledge_request(&[(0, 0, &[ACCEPT])]);
         for (step, request) in [
             ("fetch without a session", fetch.clone().with_share_session_epoch(1)),
             ("fetch closes no session", fetch.clone().with_share_session_epoch(CLOSE)),
@@ -43,7 +44,8 @@ pub(in crate::differential) fn epochs(peer: &mut Peer) -> Result<()> {
             ("unknown partition", queue.topic_id, 7),
             ("unknown topic", Uuid::from_u128(7), 0),
         ] {
-            (worker.topic_id, worker.partition) = (topic_id, partition);
+            worker.topic_id = topic_id;
+            worker.partition = partition;
             worker.fetch_nothing(peer, step)?;
             worker.acknowledge(peer, &format!("{step} acknowledged"), &[(0, 0, &[ACCEPT])])?;
         }
@@ -56,7 +58,8 @@ pub(in crate::differential) fn epochs(peer: &mut Peer) -> Result<()> {
 /// Only the end of a session releases its records, and that delivery counts.
 pub(in crate::differential) fn closed(peer: &mut Peer) -> Result<()> {
     let mut queue = Queue::new(peer, "g", &[6], &[("share.delivery.count.limit", "10")])?;
-    let (mut a, mut b) = (queue.worker(peer, "a")?, queue.worker(peer, "b")?);
+    let mut a = queue.worker(peer, "a")?;
+    let mut b = queue.worker(peer, "b")?;
     a.fetch(peer, "first")?;
     a.epoch = 0;
     a.fetch_nothing(peer, "opened again")?;

@@ -32,10 +32,12 @@ struct Simulation<'a> {
 
 impl Simulation<'_> {
     fn take_over(&mut self) {
-        let (world, owner) = (self.world, self.world.borrow_mut().take_over());
+        let world = self.world;
+        let owner = self.world.borrow_mut().take_over();
         let garbage_age = if world.borrow().has(Mutation::NoGarbageAge) { Duration::ZERO } else { GARBAGE_AGE };
         let sweeping = async move {
-            let (shard, mut sweeper) = (SimulatedShard { world, owner }, Sweeper::new(garbage_age, owner > 0));
+            let shard = SimulatedShard { world, owner };
+            let mut sweeper = Sweeper::new(garbage_age, owner > 0);
             loop {
                 sweeper.sweep(&shard).await;
                 world.borrow_mut().owners[owner].rounds += 1;
@@ -51,7 +53,8 @@ impl Simulation<'_> {
 
     fn step(&mut self) {
         let mut world = self.world.borrow_mut();
-        let (action, newest) = (world.random.random_range(0..1_000), world.owners.len() - 1);
+        let action = world.random.random_range(0..1_000);
+        let newest = world.owners.len() - 1;
         let owner = match world.random.random_range(0..10) {
             0 => world.random.random_range(0..=newest),
             1..4 => newest.saturating_sub(1),
@@ -144,7 +147,8 @@ fn number(variable: &str, otherwise: u64) -> u64 {
 /// `LOCKGATE_LONGER` multiplies the number of seeds. `LOCKGATE_SEED` is the first seed.
 #[test]
 fn random_faults_lose_no_record_and_leave_no_dead_object() {
-    let (first, count) = (lockgate_seed::seed(), 200 * number("LOCKGATE_LONGER", 1));
+    let first = lockgate_seed::seed();
+    let count = 200 * number("LOCKGATE_LONGER", 1);
     let outcome = |seed| run(seed, None).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
     let runs: Vec<Counts> = (first..first + count).map(outcome).collect();
     let total = |count: fn(&Counts) -> u64| runs.iter().map(count).sum::<u64>();

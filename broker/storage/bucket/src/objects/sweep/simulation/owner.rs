@@ -122,7 +122,8 @@ impl SweptShard for SimulatedShard<'_> {
         if self.has(Mutation::UploadsSwept) {
             return self.owner().last_object;
         }
-        let (ignores_epochs, owner) = (self.has(Mutation::LaterOwnersSwept), self.owner());
+        let ignores_epochs = self.has(Mutation::LaterOwnersSwept);
+        let owner = self.owner();
         // With its own objects all durable, only the epoch protects anything.
         match ignores_epochs && owner.last_durable == owner.last_object {
             true => ObjectId { epoch: u32::MAX, ..owner.last_durable },
@@ -143,7 +144,8 @@ impl SweptShard for SimulatedShard<'_> {
     }
 
     fn is_deleted(&self, partition: PartitionNumber, last_offset: Offset) -> bool {
-        let (is_early, owner) = (self.has(Mutation::TrimCountsEarly), self.owner());
+        let is_early = self.has(Mutation::TrimCountsEarly);
+        let owner = self.owner();
         let log_starts = if is_early { &owner.sent.log_starts[..] } else { &owner.durable_log_starts[..] };
         last_offset < log_starts[partition as usize]
     }
@@ -185,7 +187,8 @@ impl SweptShard for SimulatedShard<'_> {
     }
 
     async fn write_rows(&self, rows: Vec<(ObjectName, Option<ObjectRow>)>) -> Result<(), StoreError> {
-        let (has_rows, is_journaled) = (!rows.is_empty(), self.has(Mutation::RowsJournaled));
+        let has_rows = !rows.is_empty();
+        let is_journaled = self.has(Mutation::RowsJournaled);
         let changes = row_ops(rows).into_iter().map(Change::Row).collect();
         self.world.borrow_mut().send(self.owner, is_journaled, changes);
         // The wait also covers trims, so they can only count early without it.

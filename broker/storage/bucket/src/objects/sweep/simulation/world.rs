@@ -204,7 +204,8 @@ impl World {
     pub(super) fn trim(&mut self, owner: usize) {
         let Some(partition) = self.any_partition(owner) else { return };
         let sent = &self.owners[owner].sent;
-        let (start, end) = (sent.log_starts[partition as usize], sent.ends[partition as usize]);
+        let start = sent.log_starts[partition as usize];
+        let end = sent.ends[partition as usize];
         let start = self.random.random_range(start..=end + 5).min(end);
         self.send(owner, partition.is_multiple_of(2), vec![Change::LogStart(partition, start)]);
     }
@@ -266,7 +267,8 @@ impl World {
             Change::Row(op) => op.clone(),
             _ => panic!("not a batch"),
         };
-        let (mut ops, all): (Vec<_>, Vec<_>) = (appended.iter().map(row).collect(), (0..appended.len()).collect());
+        let mut ops: Vec<_> = appended.iter().map(row).collect();
+        let all: Vec<_> = (0..appended.len()).collect();
         let uploads = move_into_objects(&mut ops, &all, &mut owner.last_object);
         let mut ops = ops.into_iter().map(Change::Row);
         appended.iter().zip(&mut ops).for_each(|(index, op)| changes[*index] = op);
@@ -313,7 +315,8 @@ impl World {
                 owner.has_ended = true;
                 return;
             }
-            (owner.durable_groups, owner.last_durable) = (owner.durable_groups + 1, group.last_object);
+            owner.durable_groups = owner.durable_groups + 1;
+            owner.last_durable = group.last_object;
             if !is_fenced {
                 group.changes.iter().for_each(|change| self.durable.apply(change));
                 self.journal.retain(|(group, _)| *group > owner.durable_groups);
