@@ -260,9 +260,10 @@ impl BrokerAdmin {
 
     /// A user that may not describe one topic can often describe none: only the first denial is reported in full.
     fn read_error(&self, error: Error) -> ReadError {
-        match error.is_denied() && self.is_denial_reported.swap(true, Ordering::SeqCst) {
-            true => ReadError::AlreadyReported,
-            false => ReadError::Object(error),
+        if error.is_denied() && self.is_denial_reported.swap(true, Ordering::SeqCst) {
+            ReadError::AlreadyReported
+        } else {
+            ReadError::Object(error)
         }
     }
 
@@ -372,9 +373,10 @@ impl ClusterAdmin for BrokerAdmin {
     }
 
     async fn create_topic(&self, topic: &NewTopic, validate_only: bool) -> Result<Option<TopicInfo>> {
-        match validate_only {
-            true => self.validate_topic(topic).await.map(|()| None),
-            false => self.requests.create_topics.call(topic.clone()).await,
+        if validate_only {
+            self.validate_topic(topic).await.map(|()| None)
+        } else {
+            self.requests.create_topics.call(topic.clone()).await
         }
     }
 
@@ -417,9 +419,10 @@ impl ClusterAdmin for BrokerAdmin {
     }
 
     async fn cached_acl_operations(&self, scope: &AclScope) -> Result<Vec<AclOperation>, ReadError> {
-        match self.is_lockgate {
-            true => self.cache.acl_operations(&self.client, scope).await,
-            false => Ok(self.acl_operations(scope).await?),
+        if self.is_lockgate {
+            self.cache.acl_operations(&self.client, scope).await
+        } else {
+            Ok(self.acl_operations(scope).await?)
         }
     }
 

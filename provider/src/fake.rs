@@ -88,10 +88,10 @@ impl FakeCluster {
     }
 
     fn reach(&self) -> Result<()> {
-        match self.contents().is_unreachable {
-            true => Err(Error::Unreachable { tried: vec![("b1:9093".to_owned(), "connection refused".to_owned())] }),
-            false => Ok(()),
+        if self.contents().is_unreachable {
+            return Err(Error::Unreachable { tried: vec![("b1:9093".to_owned(), "connection refused".to_owned())] });
         }
+        Ok(())
     }
 
     fn contents_for(&self, method: &'static str) -> Result<MutexGuard<'_, FakeContents>> {

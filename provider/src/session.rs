@@ -403,9 +403,10 @@ impl Session {
         } else {
             "The apply will fail for the same reason, unless it fixes the cause itself.".to_owned()
         };
-        let summary = match error.is_transient() {
-            true => format!("Cluster {cluster_name} unreachable during plan"),
-            false => format!("{} during plan", failure.summary()),
+        let summary = if error.is_transient() {
+            format!("Cluster {cluster_name} unreachable during plan")
+        } else {
+            format!("{} during plan", failure.summary())
         };
         Some(Diagnostic::warning(summary, format!("{error} {outlook}")))
     }
@@ -448,9 +449,10 @@ fn may_publish_key(error: &Error, cluster: &str) -> bool {
 impl ConfiguredCluster {
     /// How long an apply may wait, by the changes that have begun.
     fn wait_limit(&self) -> Duration {
-        match self.creates_or_updates.load(Ordering::SeqCst) {
-            true => self.timeouts.ready,
-            false => self.timeouts.ready.min(self.timeouts.deletion),
+        if self.creates_or_updates.load(Ordering::SeqCst) {
+            self.timeouts.ready
+        } else {
+            self.timeouts.ready.min(self.timeouts.deletion)
         }
     }
 

@@ -57,9 +57,12 @@ impl<T> SharedRead<T> {
     {
         let attempt = Arc::clone(&self.current.lock().expect("the lock is not poisoned"));
         let result = attempt.result.get_or_init(|| async { read().await.map(Arc::new) }).await;
-        result.clone().map_err(|error| match attempt.is_reported.swap(true, Ordering::SeqCst) {
-            false => ReadError::Shared { what: self.what, error },
-            true => ReadError::AlreadyReported,
+        result.clone().map_err(|error| {
+            if attempt.is_reported.swap(true, Ordering::SeqCst) {
+                ReadError::AlreadyReported
+            } else {
+                ReadError::Shared { what: self.what, error }
+            }
         })
     }
 

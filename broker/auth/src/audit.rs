@@ -226,9 +226,10 @@ impl AuditLog {
         }
         // If all buckets are in use, only the total rate limits new sources.
         let full = TokenBucket::full(rate, now_ms);
-        let bucket = match limits.sources.len() >= MAX_SOURCES {
-            true => limits.sources.get_mut(&source),
-            false => Some(limits.sources.entry(source).or_insert(full)),
+        let bucket = if limits.sources.len() >= MAX_SOURCES {
+            limits.sources.get_mut(&source)
+        } else {
+            Some(limits.sources.entry(source).or_insert(full))
         };
         let is_admitted = bucket.is_none_or(|bucket| bucket.take_one(rate, now_ms).is_ok());
         if is_admitted && limits.total.take_one(TOTAL_RATE, now_ms).is_ok() {

@@ -15,9 +15,10 @@ impl Access {
 
     /// The bits of the cluster in Metadata and DescribeCluster: none without Describe, as in Kafka.
     pub fn cluster_operations(&self) -> i32 {
-        match self.allows_unaudited(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME) {
-            true => self.authorized_operations(ResourceType::Cluster, CLUSTER_NAME),
-            false => 0,
+        if self.allows_unaudited(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME) {
+            self.authorized_operations(ResourceType::Cluster, CLUSTER_NAME)
+        } else {
+            0
         }
     }
 }

@@ -119,9 +119,8 @@ impl Catalog {
         let no_controller = |reason: &str| ProposeError::NoController(reason.to_owned());
         let leader = self.leader().ok_or_else(|| no_controller("this broker does not lead the catalog"))?;
         let batch = CatalogBatch::decode(proposal.records).map_err(|error| no_controller(&error.to_string()))?;
-        let decide = |image: &CatalogImage| match image.version == proposal.version {
-            true => Ok(batch),
-            false => Err(CommitError::Refused(image.version)),
+        let decide = |image: &CatalogImage| {
+            if image.version == proposal.version { Ok(batch) } else { Err(CommitError::Refused(image.version)) }
         };
         let committed = self.commit(&leader, decide).await;
         committed.map_err(|failed| match failed {

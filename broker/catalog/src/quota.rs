@@ -97,9 +97,10 @@ impl<'de> Deserialize<'de> for QuotaValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         let value = text.parse::<f64>().map_err(de::Error::custom)?;
-        match value.is_finite() && value > 0.0 {
-            true => Ok(Self(value)),
-            false => Err(de::Error::custom(format!("{text} is not a valid rate"))),
+        if value.is_finite() && value > 0.0 {
+            Ok(Self(value))
+        } else {
+            Err(de::Error::custom(format!("{text} is not a valid rate")))
         }
     }
 }

@@ -53,10 +53,8 @@ impl CatalogReplication {
     /// Returns the newest version that can be acknowledged now, if it is new. `applied`: versions of all brokers that
     /// may have a lease.
     pub(super) fn advance(&mut self, at: &Moment, applied: impl Iterator<Item = u64>) -> Option<u64> {
-        let applied_by_all = match at.active_time >= self.all_registered_at {
-            true => applied.min().unwrap_or(u64::MAX),
-            false => 0,
-        };
+        let applied_by_all =
+            if at.active_time >= self.all_registered_at { applied.min().unwrap_or(u64::MAX) } else { 0 };
         let mut newest = None;
         while let Some((version, since)) = self.committed.front().copied()
             && (version <= applied_by_all || at.active_time.since(since) >= self.max_wait_ms)

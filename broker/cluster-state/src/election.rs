@@ -311,9 +311,10 @@ impl ControllerElection {
         *request += 1;
         let controller = self.controller.as_ref().map(|known| known.address.clone());
         let is_peer = |address: &&Address| *address != own_address && Some(*address) != controller.as_ref();
-        let known_peers: Vec<&Address> = match view.brokers.is_empty() {
-            true => self.earlier_addresses.iter().collect(),
-            false => view.brokers.values().map(|broker| &broker.address).collect(),
+        let known_peers: Vec<&Address> = if view.brokers.is_empty() {
+            self.earlier_addresses.iter().collect()
+        } else {
+            view.brokers.values().map(|broker| &broker.address).collect()
         };
         let peers: BTreeMap<Address, bool> =
             known_peers.into_iter().filter(is_peer).map(|address| (address.clone(), false)).collect();

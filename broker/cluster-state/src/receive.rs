@@ -105,9 +105,10 @@ impl ClusterNode {
             self.liveness.controller_answered();
         }
         // The next controller reassigns this one's shards immediately, so these depend on short leases only.
-        let (shard_ms, catalog_ms) = match own {
-            true => (self.timing.proven_lease_ms, self.timing.proven_lease_ms),
-            false => (self.timing.shard_lease_ms, self.timing.granted_lease_ms),
+        let (shard_ms, catalog_ms) = if own {
+            (self.timing.proven_lease_ms, self.timing.proven_lease_ms)
+        } else {
+            (self.timing.shard_lease_ms, self.timing.granted_lease_ms)
         };
         self.ownership.granted(at, &answer.granted, proof, answer.lease_from(sent), shard_ms);
         if let RegistrationState::Registered(_) = answer.registration {

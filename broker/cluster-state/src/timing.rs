@@ -138,10 +138,10 @@ impl ClusterTiming {
         if self.proven_lease_ms >= self.settle_ms {
             return Err(UnsafeTiming::ProvenLease);
         }
-        match self.longest_gap_ms.saturating_mul(4) < self.failover_ms {
-            true => Ok(()),
-            false => Err(UnsafeTiming::Gap),
+        if self.longest_gap_ms.saturating_mul(4) < self.failover_ms {
+            return Ok(());
         }
+        Err(UnsafeTiming::Gap)
     }
 }
 

@@ -143,12 +143,11 @@ impl Membership {
         }
         let mut lost = 0;
         for (id, broker) in before.brokers.iter().filter(|(_, broker)| !is_in(&view, broker)) {
-            match broker.draining {
-                true => tracing::info!(id, address = &*broker.address, "broker left"),
-                false => {
-                    tracing::warn!(id, address = &*broker.address, "broker lost before it handed over its shards");
-                    lost += 1;
-                }
+            if broker.draining {
+                tracing::info!(id, address = &*broker.address, "broker left")
+            } else {
+                tracing::warn!(id, address = &*broker.address, "broker lost before it handed over its shards");
+                lost += 1;
             }
         }
         lost

@@ -299,10 +299,11 @@ fn parse_value(known: &Value, text: &str) -> Result<Value, &'static str> {
         Value::Integer(_) => text.trim().parse().map(Value::Integer).map_err(|_| "must be an integer"),
         Value::Boolean(_) => text.trim().parse().map(Value::Boolean).map_err(|_| "must be true or false"),
         Value::Array(list) if !list.first().is_some_and(Value::is_table) => {
-            match text.starts_with("[\"") || text == "[]" {
+            if text.starts_with("[\"") || text == "[]" {
                 // For items with commas.
-                true => text.parse().map_err(|_| "must be items with commas between them, or a list as in JSON"),
-                false => Ok(Value::Array(items(text))),
+                text.parse().map_err(|_| "must be items with commas between them, or a list as in JSON")
+            } else {
+                Ok(Value::Array(items(text)))
             }
         }
         Value::Array(_) | Value::Table(_) => Err("is a section and needs one variable for each of its keys"),

@@ -44,9 +44,10 @@ impl OversizedProduce {
         let _timeout = fields.rest.try_get_i32().ok()?;
         let topics = fields.read_count()?;
         let topic = TopicProduceResponse::default();
-        let topic = match request.version >= TOPIC_IDS {
-            true => topic.with_topic_id(Uuid::from_u128(fields.rest.try_get_u128().ok()?)),
-            false => topic.with_name(TopicName(StrBytes::from_string(fields.read_string()??))),
+        let topic = if request.version >= TOPIC_IDS {
+            topic.with_topic_id(Uuid::from_u128(fields.rest.try_get_u128().ok()?))
+        } else {
+            topic.with_name(TopicName(StrBytes::from_string(fields.read_string()??)))
         };
         let partitions = fields.read_count()?;
         let partition = fields.rest.try_get_i32().ok()?;
@@ -103,10 +104,7 @@ struct PartialRequest<'a> {
 impl PartialRequest<'_> {
     /// `Some(None)` for null.
     fn read_string(&mut self) -> Option<Option<String>> {
-        let length = match self.flexible {
-            true => self.read_compact()?,
-            false => i64::from(self.rest.try_get_i16().ok()?),
-        };
+        let length = if self.flexible { self.read_compact()? } else { i64::from(self.rest.try_get_i16().ok()?) };
         let Ok(length) = usize::try_from(length) else { return Some(None) };
         let (text, rest) = self.rest.split_at_checked(length)?;
         self.rest = rest;
@@ -114,10 +112,7 @@ impl PartialRequest<'_> {
     }
 
     fn read_count(&mut self) -> Option<i64> {
-        match self.flexible {
-            true => self.read_compact(),
-            false => self.rest.try_get_i32().ok().map(i64::from),
-        }
+        if self.flexible { self.read_compact() } else { self.rest.try_get_i32().ok().map(i64::from) }
     }
 
     /// A compact length or count: a varint that is larger by one. Three bytes are enough for `START_BYTES`.
@@ -149,9 +144,10 @@ mod tests {
             PartitionProduceData::default().with_index(index).with_records(Some(records))
         };
         let topic = TopicProduceData::default().with_partition_data((5..5 + partitions).map(data).collect());
-        let topic = match version >= TOPIC_IDS {
-            true => topic.with_topic_id(Uuid::from_u128(9)),
-            false => topic.with_name(TopicName(StrBytes::from_static_str("größe"))),
+        let topic = if version >= TOPIC_IDS {
+            topic.with_topic_id(Uuid::from_u128(9))
+        } else {
+            topic.with_name(TopicName(StrBytes::from_static_str("größe")))
         };
         let id = TransactionalId(StrBytes::from_static_str("t"));
         let request =
@@ -175,9 +171,10 @@ mod tests {
             let mut body = response.into_body(ApiKey::Produce.response_header_version(version)).expect("in memory");
             let decoded = ProduceResponse::decode(&mut body, version).expect("decodable");
             let topic = &decoded.responses[0];
-            match version >= TOPIC_IDS {
-                true => assert_eq!(topic.topic_id, Uuid::from_u128(9)),
-                false => assert_eq!(topic.name.as_str(), "größe"),
+            if version >= TOPIC_IDS {
+                assert_eq!(topic.topic_id, Uuid::from_u128(9))
+            } else {
+                assert_eq!(topic.name.as_str(), "größe")
             }
             let partition = &topic.partition_responses[0];
             assert_eq!((partition.index, partition.error_code), (5, ResponseError::MessageTooLarge.code()));

@@ -68,17 +68,19 @@ impl<T: Transport> Connection<T> {
             return Ok(true);
         }
         let Some(frame) = self.next_frame()? else {
-            self.frame_started = match self.frames.has_partial_frame() {
-                true => self.frame_started.or_else(|| Some(Instant::now())),
-                false => None,
+            self.frame_started = if self.frames.has_partial_frame() {
+                self.frame_started.or_else(|| Some(Instant::now()))
+            } else {
+                None
             };
             return Ok(self.oversized.is_some() && !self.frames.is_discarding());
         };
         self.frame_started = None;
         self.last_activity = Instant::now();
-        match self.authentication.is_in_progress() {
-            true => self.authenticate(frame).await?,
-            false => self.start_or_hold(frame).await?,
+        if self.authentication.is_in_progress() {
+            self.authenticate(frame).await?
+        } else {
+            self.start_or_hold(frame).await?
         }
         Ok(true)
     }
@@ -121,12 +123,11 @@ impl<T: Transport> Connection<T> {
                 return Ok(());
             }
         };
-        match self.may_start(&request, frame.memory.is_some()) {
-            true => self.start_request(request, frame.memory).await,
-            false => {
-                self.held = Some((request, frame.memory));
-                Ok(())
-            }
+        if self.may_start(&request, frame.memory.is_some()) {
+            self.start_request(request, frame.memory).await
+        } else {
+            self.held = Some((request, frame.memory));
+            Ok(())
         }
     }
 

@@ -272,9 +272,10 @@ impl<S: Socket> AsyncRead for TlsSocket<S> {
         if !this.decrypted.is_empty() {
             let count = this.decrypted.len().min(out.remaining());
             out.put_slice(&this.decrypted[..count]);
-            match count == this.decrypted.len() {
-                true => this.decrypted = Vec::new(),
-                false => drop(this.decrypted.drain(..count)),
+            if count == this.decrypted.len() {
+                this.decrypted = Vec::new();
+            } else {
+                drop(this.decrypted.drain(..count))
             }
             return Poll::Ready(Ok(()));
         }

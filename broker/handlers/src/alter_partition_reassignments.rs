@@ -88,9 +88,12 @@ fn check(
     let partition = PartitionId { topic: topic.id, index };
     let Some(replicas) = &requested.replicas else { return Ok(Reassignment { partition, broker: None }) };
     let invalid = |message| (ResponseError::InvalidReplicaAssignment, message);
-    topics::check_replicas(replicas, &membership.ids()).map_err(|message| match membership.is_single_broker() {
-        true => invalid(format!("{message}; {}", MoveError::SingleBroker)),
-        false => invalid(message),
+    topics::check_replicas(replicas, &membership.ids()).map_err(|message| {
+        if membership.is_single_broker() {
+            invalid(format!("{message}; {}", MoveError::SingleBroker))
+        } else {
+            invalid(message)
+        }
     })?;
     let broker = replicas[0].0;
     if membership.view().is_some_and(|view| view.brokers.get(&broker).is_some_and(|broker| broker.draining)) {

@@ -30,9 +30,12 @@ impl RequestHandler for AlterShareGroupOffsetsRequest {
         for (topic, known) in denied.chain(allowed) {
             let partitions = topic.partitions.iter().map(|partition| {
                 let index = partition.partition_index;
-                let checked = known.and_then(|known| match (0..known.partitions).contains(&index) {
-                    true => Ok((known.id, index, partition.start_offset)),
-                    false => Err(ResponseError::UnknownTopicOrPartition),
+                let checked = known.and_then(|known| {
+                    if (0..known.partitions).contains(&index) {
+                        Ok((known.id, index, partition.start_offset))
+                    } else {
+                        Err(ResponseError::UnknownTopicOrPartition)
+                    }
                 });
                 offsets.extend(checked);
                 AlterShareGroupOffsetsResponsePartition::default()

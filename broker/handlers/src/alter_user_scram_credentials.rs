@@ -130,11 +130,10 @@ fn mechanism_of(name: &str, code: i8) -> Result<ScramMechanism, CredentialError>
 fn delete(image: &CatalogImage, deletion: &ScramCredentialDeletion) -> Result<CatalogRecord, CredentialError> {
     let mechanism = mechanism_of(&deletion.name, deletion.mechanism)?;
     let user = deletion.name.to_string();
-    match image.users.get(&user).is_some_and(|credentials| credentials.contains_key(&mechanism)) {
-        true => Ok(CatalogRecord::UserCredentialDeleted { user, mechanism }),
-        false => {
-            Err((ResponseError::ResourceNotFound, "Attempt to delete a user credential that does not exist".to_owned()))
-        }
+    if image.users.get(&user).is_some_and(|credentials| credentials.contains_key(&mechanism)) {
+        Ok(CatalogRecord::UserCredentialDeleted { user, mechanism })
+    } else {
+        Err((ResponseError::ResourceNotFound, "Attempt to delete a user credential that does not exist".to_owned()))
     }
 }
 

@@ -195,9 +195,10 @@ impl ClusterServices {
         &self,
         key: CoordinatorKey<'_>,
     ) -> Result<impl Fn() -> Result<(), ResponseError> + use<'_>, ResponseError> {
-        let state = match self.membership.is_single_broker() {
-            true => None,
-            false => Some(self.state_partition(key).ok_or(ResponseError::CoordinatorNotAvailable)?),
+        let state = if self.membership.is_single_broker() {
+            None
+        } else {
+            Some(self.state_partition(key).ok_or(ResponseError::CoordinatorNotAvailable)?)
         };
         let check = move || match &state {
             Some((topic, index)) if !self.has_state_lease(topic, *index) => Err(ResponseError::NotCoordinator),

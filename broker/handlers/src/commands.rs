@@ -76,9 +76,10 @@ fn parse<C: Command>(field: &[u8]) -> Result<C, ControlError> {
     serde_json::from_slice(field).map_err(|error| {
         // Other messages quote the value, which may be a secret.
         let text = error.to_string();
-        let detail = match ["unknown field", "missing field"].iter().any(|start| text.starts_with(start)) {
-            true => text,
-            false => format!("unexpected value at line {} column {}", error.line(), error.column()),
+        let detail = if ["unknown field", "missing field"].iter().any(|start| text.starts_with(start)) {
+            text
+        } else {
+            format!("unexpected value at line {} column {}", error.line(), error.column())
         };
         invalid(format!("tagged field {} is not a valid request for this release: {detail}", C::TAG))
     })

@@ -84,13 +84,13 @@ fn supports_subject_acls(services: &Services) -> bool {
 }
 
 fn storable(services: &Services, binding: AclBinding) -> Result<AclBinding, AclError> {
-    match binding.resource_type == ResourceType::Subject && !supports_subject_acls(services) {
-        true => Err((
+    if binding.resource_type == ResourceType::Subject && !supports_subject_acls(services) {
+        return Err((
             ResponseError::InvalidRequest,
             "ACLs of subjects need `schema_registry.enabled` on all brokers.".to_owned(),
-        )),
-        false => Ok(binding),
+        ));
     }
+    Ok(binding)
 }
 
 fn check_owner(owner: &Access, acl: &AclBinding) -> Result<(), AclError> {
@@ -183,12 +183,10 @@ fn check_resource(binding: &AclBinding) -> Result<(), String> {
     if binding.resource_type == ResourceType::Cluster && name != CLUSTER_NAME && !is_wildcard {
         return Err(format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}."));
     }
-    match binding.operation == Operation::All
-        || supported_operations(binding.resource_type).contains(&binding.operation)
-    {
-        true => Ok(()),
-        false => Err(format!("The operation {:?} does not exist on {:?}.", binding.operation, binding.resource_type)),
+    if binding.operation == Operation::All || supported_operations(binding.resource_type).contains(&binding.operation) {
+        return Ok(());
     }
+    Err(format!("The operation {:?} does not exist on {:?}.", binding.operation, binding.resource_type))
 }
 
 /// `User` is the only type of principal in Kafka without plugins. Groups come from tokens.

@@ -72,12 +72,12 @@ impl Services {
         let topic = image.topic(name).ok_or(DeadLetterTopicError::Missing)?;
         let accepts =
             [&topic.configs, &self.config.topic_defaults].into_iter().find_map(|set| set.get(ACCEPTS_DEAD_LETTERS));
-        match accepts.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
-            true => Ok(topic.clone()),
-            false => Err(DeadLetterTopicError::Refused(format!(
+        if !accepts.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+            return Err(DeadLetterTopicError::Refused(format!(
                 "topic '{name}' does not accept dead letters; set its config {ACCEPTS_DEAD_LETTERS}=true"
-            ))),
+            )));
         }
+        Ok(topic.clone())
     }
 
     /// Whether the user who has switched on the group's copies may read this topic, by the current ACLs.

@@ -27,9 +27,12 @@ impl RequestHandler for DeleteAclsRequest {
         let (request, (), access) = request.into_parts();
         let owner = Some(&access).filter(|access| !access.allows_on_cluster(Operation::Alter));
         let has_too_many = request.filters.len() > MAX_FILTERS;
-        let parsed = request.filters.iter().map(|filter| match has_too_many {
-            true => Err(format!("The request has more than {MAX_FILTERS} filters.")),
-            false => parse_filter(filter),
+        let parsed = request.filters.iter().map(|filter| {
+            if has_too_many {
+                Err(format!("The request has more than {MAX_FILTERS} filters."))
+            } else {
+                parse_filter(filter)
+            }
         });
         let filters: Vec<_> = parsed.collect();
         let mut planned = Vec::new();

@@ -23,13 +23,12 @@ impl RequestHandler for DescribeUserScramCredentialsRequest {
         let image = access.image();
         // Both no list and an empty list mean all users.
         let named = request.users.unwrap_or_default();
-        let results = match named.is_empty() {
-            true => image.users.iter().map(|(name, user)| user_result(name.clone().into(), user)).collect(),
-            false => {
-                let mut mentions: BTreeMap<StrBytes, usize> = BTreeMap::new();
-                named.into_iter().for_each(|user| *mentions.entry(user.name).or_default() += 1);
-                mentions.into_iter().map(|(name, count)| describe_user(image, name, count)).collect()
-            }
+        let results = if named.is_empty() {
+            image.users.iter().map(|(name, user)| user_result(name.clone().into(), user)).collect()
+        } else {
+            let mut mentions: BTreeMap<StrBytes, usize> = BTreeMap::new();
+            named.into_iter().for_each(|user| *mentions.entry(user.name).or_default() += 1);
+            mentions.into_iter().map(|(name, count)| describe_user(image, name, count)).collect()
         };
         DescribeUserScramCredentialsResponse::default().with_error_message(None).with_results(results)
     }

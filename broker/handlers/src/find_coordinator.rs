@@ -116,9 +116,10 @@ mod tests {
         let versions = FindCoordinatorRequest::VERSIONS;
         for version in versions.min..=versions.max {
             let refused = coordinator_error(StrBytes::from_static_str("g"), ResponseError::GroupAuthorizationFailed);
-            let response = match version < BATCHED {
-                true => unbatched_response(refused),
-                false => FindCoordinatorResponse::default().with_coordinators(vec![refused]),
+            let response = if version < BATCHED {
+                unbatched_response(refused)
+            } else {
+                FindCoordinatorResponse::default().with_coordinators(vec![refused])
             };
             response.encode(&mut BytesMut::new(), version).expect("a refusal");
         }

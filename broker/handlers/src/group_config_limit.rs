@@ -46,9 +46,10 @@ pub(super) async fn check(services: &Services, access: &Access, alterations: &mu
     let mut held = None;
     for alteration in Vec::from_iter(alterations.iter_mut().filter(is_first)) {
         let held = || Some(*held.get_or_insert_with(|| by_holder(image).get(principal).copied().unwrap_or(0)) + added);
-        let exists = match limit().admits(image.group_configs.len() as u64 + added, 1, held) {
-            true => Ok(true),
-            false => services.has_group(&alteration.resource_name).await,
+        let exists = if limit().admits(image.group_configs.len() as u64 + added, 1, held) {
+            Ok(true)
+        } else {
+            services.has_group(&alteration.resource_name).await
         };
         match exists {
             Ok(true) => added += 1,

@@ -49,9 +49,10 @@ impl RequestHandler for JoinGroupRequest {
 }
 
 fn join_parameters(request: JoinGroupRequest, context: &RequestContext) -> JoinRequest {
-    let rebalance_timeout_ms = match context.version < REBALANCE_TIMEOUT || request.rebalance_timeout_ms < 0 {
-        true => request.session_timeout_ms,
-        false => request.rebalance_timeout_ms,
+    let rebalance_timeout_ms = if context.version < REBALANCE_TIMEOUT || request.rebalance_timeout_ms < 0 {
+        request.session_timeout_ms
+    } else {
+        request.rebalance_timeout_ms
     };
     let protocols = request.protocols.iter().map(|protocol| GroupProtocol {
         name: owned_str(&protocol.name),

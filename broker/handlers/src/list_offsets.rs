@@ -45,16 +45,14 @@ impl RequestHandler for ListOffsetsRequest {
         for topic in merge_topics(request.topics) {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for (requested, repeated) in deduplicate_partitions(&topic.partitions) {
-                let found = match repeated {
-                    true => Err(ResponseError::InvalidRequest),
-                    false => {
-                        find_offset(services, access.image(), &topic.name, requested, committed, context.version).await
-                    }
+                let found = if repeated {
+                    Err(ResponseError::InvalidRequest)
+                } else {
+                    find_offset(services, access.image(), &topic.name, requested, committed, context.version).await
                 };
                 let index = requested.partition_index;
-                let for_version = |found: TimestampOffset| match context.version >= LEADER_EPOCH {
-                    true => found,
-                    false => TimestampOffset { leader_epoch: -1, ..found },
+                let for_version = |found: TimestampOffset| {
+                    if context.version >= LEADER_EPOCH { found } else { TimestampOffset { leader_epoch: -1, ..found } }
                 };
                 partitions.push(match found {
                     Ok(Some(found)) => partition_response(index, 0, for_version(found)),

@@ -126,9 +126,12 @@ async fn fetch_offsets(
             .into_iter()
             .map(|(name, indexes)| {
                 let found = |index| offsets.get(&name, index).filter(|value| value.is_current(image, &name));
-                let partitions = indexes.into_iter().map(|index| match stable && offsets.is_unstable(&name, index) {
-                    true => unstable_partition(index),
-                    false => partition_response(index, found(index)),
+                let partitions = indexes.into_iter().map(|index| {
+                    if stable && offsets.is_unstable(&name, index) {
+                        unstable_partition(index)
+                    } else {
+                        partition_response(index, found(index))
+                    }
                 });
                 topic_response(name.clone(), partitions.collect())
             })
@@ -161,9 +164,10 @@ fn all_offsets(
             }
         };
         if let (true, Some(topic)) = (visible, topics.last_mut()) {
-            topic.partitions.push(match stable && offsets.is_unstable(name, index) {
-                true => unstable_partition(index),
-                false => partition_response(index, Some(value)),
+            topic.partitions.push(if stable && offsets.is_unstable(name, index) {
+                unstable_partition(index)
+            } else {
+                partition_response(index, Some(value))
             });
         }
     }
@@ -255,10 +259,10 @@ mod tests {
                 wire_topic("t"),
                 vec![partition_response(0, Some(&value)), partition_response(1, None)],
             )];
-            let response = match version < BATCHED {
-                true => OffsetFetchResponse::default().with_topics(found.into_iter().map(unbatched_topic).collect()),
-                false => OffsetFetchResponse::default()
-                    .with_groups(vec![OffsetFetchResponseGroup::default().with_topics(found)]),
+            let response = if version < BATCHED {
+                OffsetFetchResponse::default().with_topics(found.into_iter().map(unbatched_topic).collect())
+            } else {
+                OffsetFetchResponse::default().with_groups(vec![OffsetFetchResponseGroup::default().with_topics(found)])
             };
             response.encode(&mut BytesMut::new(), version).expect("an answer");
         }

@@ -142,10 +142,8 @@ fn check_and_append(
     let verification = TransactionVerification::needed_for(services, image, &authorized.0, context.version);
     let validation = batches_to_validate(services, image, &authorized.0, context.version);
     let has_checks = verification.is_some() || !validation.is_empty();
-    let mut back_pressure = match has_checks {
-        true => None,
-        false => BackPressure::of(services, image, &authorized.0, context.version),
-    };
+    let mut back_pressure =
+        if has_checks { None } else { BackPressure::of(services, image, &authorized.0, context.version) };
     if !has_checks && back_pressure.is_none() {
         return Either::Left(append(services, context, authorized, options, &Checks::default()));
     }

@@ -113,14 +113,14 @@ pub(super) fn check_unprotected(
     topic: &Topic,
     action: &str,
 ) -> Result<(), TopicError> {
-    match is_protected(config, image, topic) {
-        false => Ok(()),
-        true => Err(TopicError::Protected(format!(
+    if is_protected(config, image, topic) {
+        return Err(TopicError::Protected(format!(
             "cannot {action} topic '{}': the schema registry stores its schemas there, and records cannot be decoded without \
              them. {HOW_TO_OVERRIDE}",
             topic.name
-        ))),
+        )));
     }
+    Ok(())
 }
 
 /// Checks the configs that a topic is to get.
@@ -131,10 +131,10 @@ pub(super) fn check_configs(
     configs: &BTreeMap<String, String>,
 ) -> Result<(), TopicError> {
     let mut policies = list_items(configs.get(CLEANUP_POLICY).map_or("", String::as_str)).peekable();
-    match policies.peek().is_some() && policies.all(|policy| policy == COMPACT) {
-        true => Ok(()),
-        false => check_unprotected(config, image, topic, "use another cleanup.policy than compact for"),
+    if policies.peek().is_some() && policies.all(|policy| policy == COMPACT) {
+        return Ok(());
     }
+    check_unprotected(config, image, topic, "use another cleanup.policy than compact for")
 }
 
 /// A produced batch of a topic with schema validation.

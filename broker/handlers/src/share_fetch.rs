@@ -110,9 +110,10 @@ fn start(
         }
     };
     session.group.refresh_rules(&**broker);
-    let applied = match has_acknowledgements {
-        true => acknowledge(&**broker, access, &session, acknowledgements, request.is_renew_ack),
-        false => Applied::default(),
+    let applied = if has_acknowledgements {
+        acknowledge(&**broker, access, &session, acknowledgements, request.is_renew_ack)
+    } else {
+        Applied::default()
     };
     if request.share_session_epoch == FINAL_EPOCH {
         session.close(&**broker);

@@ -187,10 +187,10 @@ async fn create(
 
 /// The lock of a single broker, whose partitions and catalog have to change together.
 async fn lock_topic_changes(services: &Services) -> Option<MutexGuard<'_, ()>> {
-    match services.cluster.membership.is_single_broker() {
-        true => Some(services.admin.topic_lock.lock().await),
-        false => None,
+    if !services.cluster.membership.is_single_broker() {
+        return None;
     }
+    Some(services.admin.topic_lock.lock().await)
 }
 
 /// Waits until this broker has opened its partitions of new topics, so that clients can use them at once. Clients retry for partitions

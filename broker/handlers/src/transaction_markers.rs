@@ -65,9 +65,10 @@ impl LocalMarkerWriter {
     /// partition was deleted.
     async fn missing_partition_error(&self, topic: &str, index: i32) -> LogError {
         let is_current = self.cluster.membership.confirm_catalog().await && self.cluster.catalog.is_usable();
-        match is_current && find_topic(&self.cluster.catalog.image(), topic, index).is_none() {
-            true => LogError::UnknownPartition,
-            false => LogError::NotLeader,
+        if is_current && find_topic(&self.cluster.catalog.image(), topic, index).is_none() {
+            LogError::UnknownPartition
+        } else {
+            LogError::NotLeader
         }
     }
 

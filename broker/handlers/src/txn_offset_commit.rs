@@ -59,11 +59,10 @@ impl RequestHandler for TxnOffsetCommitRequest {
             checked_topics.push((topic, checked_partitions.collect::<Vec<_>>()));
         }
         let group = CoordinatorKey::Group(&request.group_id);
-        let outcome = match offsets.is_empty() {
-            true => Ok(()),
-            false => {
-                services.cluster.as_coordinator(group, verify_and_commit(services, context, &request, offsets)).await
-            }
+        let outcome = if offsets.is_empty() {
+            Ok(())
+        } else {
+            services.cluster.as_coordinator(group, verify_and_commit(services, context, &request, offsets)).await
         };
         let committed = checked_topics.into_iter().map(|(topic, partitions)| {
             let partitions =

@@ -89,10 +89,10 @@ impl MetricsToken {
     pub fn in_file(path: &Path) -> io::Result<Self> {
         let token = lockgate_common::text::read(path)
             .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
-        match token.trim().is_empty() {
-            true => Err(io::Error::other(format!("{} contains no token", path.display()))),
-            false => Ok(Self::File(path.to_owned())),
+        if token.trim().is_empty() {
+            return Err(io::Error::other(format!("{} contains no token", path.display())));
         }
+        Ok(Self::File(path.to_owned()))
     }
 
     async fn allows(&self, request: &Request<Incoming>) -> io::Result<bool> {

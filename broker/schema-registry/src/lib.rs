@@ -159,9 +159,10 @@ impl Exchange<'_> {
         let registry = self.registry;
         let mut turn = None;
         loop {
-            let caught_up = match self.request.has_lasting_answer() && registry.replica.is_loaded() {
-                true => timeout(LEADER_TIMEOUT, registry.replica.catch_up(self.services)).await.ok(),
-                false => Some(registry.replica.catch_up(self.services).await),
+            let caught_up = if self.request.has_lasting_answer() && registry.replica.is_loaded() {
+                timeout(LEADER_TIMEOUT, registry.replica.catch_up(self.services)).await.ok()
+            } else {
+                Some(registry.replica.catch_up(self.services).await)
             };
             if !matches!(caught_up, Some(Ok(()))) {
                 if let Some(body) = self.answer_without_leader(&mut turn).await {

@@ -137,10 +137,10 @@ pub(super) fn check_topic(services: &Services, request: &SchemaLogRequest) -> Re
         .map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len) + RECORD_OVERHEAD_BYTES);
     let bytes = sizes.sum::<usize>();
     let limit = config.max_message_bytes.min(MAX_BATCH_BYTES);
-    match bytes > limit {
-        true => Err(ApiError::too_large(format!(
+    if bytes > limit {
+        return Err(ApiError::too_large(format!(
             "the change has {bytes} bytes, and the topic {SCHEMAS_TOPIC} allows at most {limit} (max.message.bytes)"
-        ))),
-        false => Ok(true),
+        )));
     }
+    Ok(true)
 }

@@ -35,10 +35,7 @@ impl RecordSchemas {
         if !is_large(self) && !self.parsed.contains_key(&id) && !self.load_small(id, subject) {
             self.load_large(id, subject).await;
         }
-        match is_large(self) {
-            true => self.large.as_ref().map(|(_, schema, _)| schema),
-            false => self.parsed.get(&id)?.as_ref(),
-        }
+        if is_large(self) { self.large.as_ref().map(|(_, schema, _)| schema) } else { self.parsed.get(&id)?.as_ref() }
     }
 
     /// Whether the schema is a version of the subject.

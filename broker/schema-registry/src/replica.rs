@@ -95,10 +95,10 @@ impl Replica {
     /// Catches up, and stores in the catalog what an earlier release or another registry has not.
     pub(super) async fn update_catalog(self: &Arc<Self>, services: &Services) -> Result<(), SchemaLogError> {
         self.catch_up(services).await?;
-        match services.config.schema_registry.enabled {
-            true => ids::store(services, self.position()).await,
-            false => Ok(()),
+        if !services.config.schema_registry.enabled {
+            return Ok(());
         }
+        ids::store(services, self.position()).await
     }
 
     /// Reads all changes that were acknowledged before the call.

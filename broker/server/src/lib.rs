@@ -111,13 +111,14 @@ impl Server {
             config.tls_min_version,
             &clock,
         )?;
-        let http_tls = match http.is_some() && config.http.tls {
-            true => Some(ListenerTls::new(
+        let http_tls = if http.is_some() && config.http.tls {
+            Some(ListenerTls::new(
                 ListenerTlsSettings { min_version: config.tls_min_version, ..Default::default() },
                 storage.trust.clone(),
                 clock.clone(),
-            )?),
-            false => None,
+            )?)
+        } else {
+            None
         };
         if let Some(problem) = config.token_warning() {
             tracing::warn!(%problem, "token issuer is open to everyone");

@@ -141,12 +141,13 @@ impl ReloadableSettings {
         }
         let mut pending = config::changed_settings(&self.running, &config);
         pending.retain(|name| name != "log.level");
-        match pending.is_empty() {
-            true => tracing::info!("config reloaded"),
-            false => tracing::warn!(
+        if pending.is_empty() {
+            tracing::info!("config reloaded")
+        } else {
+            tracing::warn!(
                 settings = pending.join(", "),
                 "config reloaded: some changed settings apply at the next start"
-            ),
+            )
         }
     }
 }

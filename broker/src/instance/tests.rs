@@ -85,11 +85,10 @@ async fn ec2_instance_completes_both_lifecycle_hooks() {
                 assert!(rest.contains("x-amz-security-token: session"), "{rest}");
                 mock_requests.lock().push(line.to_owned());
                 let early = line.contains("LifecycleHookName=drained") && mock_requests.lock().len() < 3;
-                match early {
-                    true => {
-                        (400, "<Message>No active Lifecycle Action found with instance ID i-1</Message>".to_owned())
-                    }
-                    false => (200, String::new()),
+                if early {
+                    (400, "<Message>No active Lifecycle Action found with instance ID i-1</Message>".to_owned())
+                } else {
+                    (200, String::new())
                 }
             }
         }

@@ -58,9 +58,10 @@ fn describe(section: &str, name: &str, default: &str, found: &mut Vec<String>) {
     if !default.is_empty() {
         found.push(format!("{key} defaults to {default}"));
     }
-    let variable = match list {
-        true => format!("LOCKGATE_{section}__0__{name}").to_uppercase(),
-        false => format!("LOCKGATE_{}", key.replace('.', "__").to_uppercase()),
+    let variable = if list {
+        format!("LOCKGATE_{section}__0__{name}").to_uppercase()
+    } else {
+        format!("LOCKGATE_{}", key.replace('.', "__").to_uppercase())
     };
     let problems = load(None, [(variable.clone().into(), "?".into())]).err().map(|error| error.to_string());
     // A value that makes no sense is refused with the name of its variable.

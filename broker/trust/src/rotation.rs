@@ -58,9 +58,10 @@ impl ClusterTrust {
         let signed = self.authority_certificate();
         self.refresh_authority().await?;
         let found = self.read_rotation().await?;
-        let wait_ms = match *found.signing.certificate() == signed {
-            true => self.remaining_wait_ms(found.changed_ms),
-            false => SINGLE_BROKER_DELAY_MS.max(self.remaining_wait_ms(found.changed_ms)),
+        let wait_ms = if *found.signing.certificate() == signed {
+            self.remaining_wait_ms(found.changed_ms)
+        } else {
+            SINGLE_BROKER_DELAY_MS.max(self.remaining_wait_ms(found.changed_ms))
         };
         match (step, found.stage) {
             (AuthorityStep::Begin, AuthorityStage::Settled) => self.trust_next(None).await?,

@@ -50,18 +50,17 @@ fn check_authority(requested: &ParsedCertificate<'_>, path: &[ParsedCertificate<
     let has_key = |one: &ParsedCertificate<'_>| one.0.public_key().raw == requested.0.public_key().raw;
     let first = &path[0];
     if !has_key(first) {
-        return Err(match path.iter().any(has_key) {
-            true => {
-                format!(
-                    "the chain begins with {}, which is not the certificate for the request: {HOW_TO_ORDER}",
-                    name(first)
-                )
-            }
-            false => format!(
+        return Err(if path.iter().any(has_key) {
+            format!(
+                "the chain begins with {}, which is not the certificate for the request: {HOW_TO_ORDER}",
+                name(first)
+            )
+        } else {
+            format!(
                 "{} does not match the key of the request: have the output of `lockgate cluster rotate-ca request` \
                  signed, and {HOW_TO_ORDER}",
                 name(first)
-            ),
+            )
         });
     }
     let wanted = common_name(requested.0.subject()).unwrap_or_default();

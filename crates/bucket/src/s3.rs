@@ -76,10 +76,8 @@ async fn bucket_region(bucket: &str, configured: Option<String>) -> Result<Strin
         None => "s3.amazonaws.com".to_owned(),
     };
     // The certificate of S3 covers one more name before the domain, so one without dots.
-    let address = match bucket.contains('.') {
-        true => format!("https://{host}/{bucket}"),
-        false => format!("https://{bucket}.{host}"),
-    };
+    let address =
+        if bucket.contains('.') { format!("https://{host}/{bucket}") } else { format!("https://{bucket}.{host}") };
     match (fetch_region(&address).await, configured) {
         (Ok(region), _) => Ok(region),
         (Err(RegionError::NoBucket), _) => {

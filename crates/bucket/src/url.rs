@@ -221,9 +221,12 @@ impl ClusterUrl {
             Err(error) if error.transient => return Err(error),
             Err(error) => (error.reason, false),
         };
-        self.open_with(variables, CredentialChain::Terraform).await.map_err(|error| match error.reason == before {
-            true => error,
-            false => self.error(format!("{}. Before that: {before}", error.reason), transient),
+        self.open_with(variables, CredentialChain::Terraform).await.map_err(|error| {
+            if error.reason == before {
+                error
+            } else {
+                self.error(format!("{}. Before that: {before}", error.reason), transient)
+            }
         })
     }
 

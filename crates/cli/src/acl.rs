@@ -200,9 +200,10 @@ fn literal_star_hint(acl: &Acl) -> Option<String> {
 
 /// The word, quoted for a POSIX shell if necessary.
 fn shell_quoted(word: &str) -> String {
-    match word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:/=,@".contains(letter)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
+    if word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:/=,@".contains(letter)) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
     }
 }
 

@@ -65,9 +65,12 @@ pub(super) async fn restore(admin: &Admin, args: RestoreArgs, output: Output) ->
     let old = printable(&deleted.name);
     let new = printable(name);
     if !output.is_json() {
-        output.print(&(), || match acls.is_empty() {
-            true => format!("No ACL applies to {new}: only super users have access.\n"),
-            false => format!("These ACLs apply to {new}:\n{}", acl::table(&acls)),
+        output.print(&(), || {
+            if acls.is_empty() {
+                format!("No ACL applies to {new}: only super users have access.\n")
+            } else {
+                format!("These ACLs apply to {new}:\n{}", acl::table(&acls))
+            }
         })?;
     }
     if !dry_run {

@@ -62,12 +62,10 @@ pub(super) async fn run(command: LimitCommand, connection: &ConnectionArgs, outp
 }
 
 pub(super) fn require_all_brokers(errors: &[String]) -> CliResult {
-    match errors.is_empty() {
-        true => Ok(()),
-        false => {
-            Err(CliError::Text(printable(&format!("The result is incomplete: {}. Try again.", errors.join("; ")))))
-        }
+    if errors.is_empty() {
+        return Ok(());
     }
+    Err(CliError::Text(printable(&format!("The result is incomplete: {}. Try again.", errors.join("; ")))))
 }
 
 fn table(limits: &[LimitUsage]) -> Table {

@@ -32,10 +32,7 @@ pub(super) fn read_password(user: &str, file: Option<&PathBuf>) -> CliResult<Sec
 
 /// Reads a password from a file; `-` is standard input.
 fn read_file(path: &Path) -> CliResult<String> {
-    let read = match path.as_os_str() == "-" {
-        true => text::first_line(io::stdin().lock()),
-        false => text::read_secret(path),
-    };
+    let read = if path.as_os_str() == "-" { text::first_line(io::stdin().lock()) } else { text::read_secret(path) };
     let password = read.map_err(|error| unreadable(path, error))?;
     warn_of_spaces(path, &password);
     Ok(password)

@@ -303,9 +303,10 @@ async fn count_acknowledged(
 
 impl ProduceArgs {
     fn line_format(&self) -> LineFormat {
-        match self.json_lines {
-            true => LineFormat::Json,
-            false => LineFormat::Text { separator: self.key_separator.clone(), null: self.null_marker.clone() },
+        if self.json_lines {
+            LineFormat::Json
+        } else {
+            LineFormat::Text { separator: self.key_separator.clone(), null: self.null_marker.clone() }
         }
     }
 }

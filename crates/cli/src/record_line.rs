@@ -87,9 +87,10 @@ pub(super) fn describe_syntax_error(error: &serde_json::Error) -> String {
     if error.is_data() {
         return format!("{reason}; `jq -c '.[]'` turns an array into lines");
     }
-    match error.is_eof() || reason.starts_with("trailing characters") {
-        true => format!("{reason}; each record needs one line of its own, as `jq -c` prints it"),
-        false => reason,
+    if error.is_eof() || reason.starts_with("trailing characters") {
+        format!("{reason}; each record needs one line of its own, as `jq -c` prints it")
+    } else {
+        reason
     }
 }
 

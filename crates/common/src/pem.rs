@@ -88,9 +88,10 @@ pub fn private_key(text: &str) -> Result<PrivateKeyDer<'static>, PemError> {
 pub fn certificate_bundle(text: &str) -> Result<String, PemError> {
     let certificates = certificates(text)?;
     let plain = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
-    match plain.is_ok_and(|plain| plain == certificates) && !text.contains("PRIVATE KEY") {
-        true => Ok(text.to_owned()),
-        false => Ok(certificate_text(&certificates)),
+    if plain.is_ok_and(|plain| plain == certificates) && !text.contains("PRIVATE KEY") {
+        Ok(text.to_owned())
+    } else {
+        Ok(certificate_text(&certificates))
     }
 }
 

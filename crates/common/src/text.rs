@@ -44,10 +44,10 @@ pub fn first_line(input: impl Read) -> io::Result<String> {
 fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     Utf8Reader::new(File::open(path)?).take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
-    match bytes.len() as u64 > MAX_BYTES {
-        true => Err(invalid(format!("it is longer than {} MiB", MAX_BYTES >> 20))),
-        false => Ok(bytes),
+    if bytes.len() as u64 > MAX_BYTES {
+        return Err(invalid(format!("it is longer than {} MiB", MAX_BYTES >> 20)));
     }
+    Ok(bytes)
 }
 
 fn decode_text(bytes: Vec<u8>) -> io::Result<String> {
@@ -134,9 +134,8 @@ impl<R: Read> Utf8Reader<R> {
 
     /// Converts the complete characters of `raw`; half a unit or surrogate pair waits for the rest.
     fn convert(&mut self, big_endian: bool, ended: bool) -> io::Result<()> {
-        let unit = |pair: &[u8]| match big_endian {
-            true => u16::from_be_bytes([pair[0], pair[1]]),
-            false => u16::from_le_bytes([pair[0], pair[1]]),
+        let unit = |pair: &[u8]| {
+            if big_endian { u16::from_be_bytes([pair[0], pair[1]]) } else { u16::from_le_bytes([pair[0], pair[1]]) }
         };
         let mut complete = self.raw.len() & !1;
         let is_high = |unit: u16| (0xD800..0xDC00).contains(&unit);

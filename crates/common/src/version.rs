@@ -4,9 +4,10 @@
 const DEVELOPMENT_MARK: &str = " (development build)";
 
 /// What this build prints after the program's name.
-pub const DESCRIPTION: &str = match cfg!(debug_assertions) {
-    true => concat!(env!("CARGO_PKG_VERSION"), " (development build)"),
-    false => env!("CARGO_PKG_VERSION"),
+pub const DESCRIPTION: &str = if cfg!(debug_assertions) {
+    concat!(env!("CARGO_PKG_VERSION"), " (development build)")
+} else {
+    env!("CARGO_PKG_VERSION")
 };
 
 /// For commands that are about to install a development build on other machines.

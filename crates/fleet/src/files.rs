@@ -63,9 +63,10 @@ impl HostFile {
 
     fn bytes(&self) -> Option<Vec<u8>> {
         let content = self.content.as_ref()?.expose();
-        Some(match self.path == KEYTAB || self.path.starts_with(FILES) {
-            true => STANDARD.decode(content).expect("checked when the fleet is opened"),
-            false => content.into(),
+        Some(if self.path == KEYTAB || self.path.starts_with(FILES) {
+            STANDARD.decode(content).expect("checked when the fleet is opened")
+        } else {
+            content.into()
         })
     }
 
@@ -203,9 +204,10 @@ fn config_text(definition: &FleetDefinition, name: &str, has_token: bool, has_ke
             Value::Array(own) if name == "listeners" => {
                 for listener in own.iter().filter_map(Value::as_table) {
                     let keys = listener.iter().map(|(key, value)| (quote_key(key), value.clone()));
-                    match is_clients(listener) {
-                        true => keys.for_each(|(key, value)| replace(&mut clients, key, value)),
-                        false => listeners.push(keys.collect()),
+                    if is_clients(listener) {
+                        keys.for_each(|(key, value)| replace(&mut clients, key, value))
+                    } else {
+                        listeners.push(keys.collect())
                     }
                 }
             }

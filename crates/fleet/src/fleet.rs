@@ -184,9 +184,10 @@ impl Fleet {
         output: &'a mut (dyn AsyncWrite + Send + Unpin),
     ) -> Operation<'a, ()> {
         Box::pin(async move {
-            let members = match options.hosts.is_empty() {
-                true => self.members.values().collect(),
-                false => options.hosts.iter().map(|name| self.member(name)).collect::<Result<Vec<_>, _>>()?,
+            let members = if options.hosts.is_empty() {
+                self.members.values().collect()
+            } else {
+                options.hosts.iter().map(|name| self.member(name)).collect::<Result<Vec<_>, _>>()?
             };
             logs::write(&self.run(&()), members, options, output).await
         })

@@ -137,12 +137,14 @@ impl<'a> Run<'a> {
             member.host.check(ConfigCheck { payload, files }).await.map_err(|error| member.problem(error))
         };
         let is_uploaded = |name: &str| uploaded.results.contains_key(name);
-        let is_checked = |name: &str, work: &HostWork| match work.install {
-            true => is_uploaded(name),
-            false => work
-                .files
-                .iter()
-                .any(|file| [CONFIG, ENVIRONMENT, KEYTAB].contains(&&*file.path) || file.path.starts_with(FILES)),
+        let is_checked = |name: &str, work: &HostWork| {
+            if work.install {
+                is_uploaded(name)
+            } else {
+                work.files
+                    .iter()
+                    .any(|file| [CONFIG, ENVIRONMENT, KEYTAB].contains(&&*file.path) || file.path.starts_with(FILES))
+            }
         };
         let checked = work.iter().filter(|(name, work)| is_checked(name, work)).map(|(name, _)| &self.members[*name]);
         let checked = self.on_each(checked, PARALLEL_HOSTS, check).await;

@@ -189,9 +189,10 @@ impl SshHost {
         });
         if text.starts_with("sudo: ") || text.contains("sudo: not found") {
             let reason = text.lines().next().unwrap_or_default();
-            let advice = match reason.contains("must have a tty") {
-                true => "terminal: `Defaults:USER !requiretty`",
-                false => "password: NOPASSWD",
+            let advice = if reason.contains("must have a tty") {
+                "terminal: `Defaults:USER !requiretty`"
+            } else {
+                "password: NOPASSWD"
             };
             return HostError::Failed(format!(
                 "root permissions are needed, and `sudo -n` refuses them ({reason}). Log in as root, or allow the user sudo without a \

@@ -154,10 +154,11 @@ macro_rules! tagged_topic_id {
             }
 
             fn with_topic_id(self, id: Uuid) -> Self {
-                match id.is_nil() {
-                    true => self,
-                    false => self.with_unknown_tagged_field(TOPIC_ID_TAG, Bytes::copy_from_slice(id.as_bytes())),
-                }
+                if id.is_nil() {
+self
+} else {
+self.with_unknown_tagged_field(TOPIC_ID_TAG, Bytes::copy_from_slice(id.as_bytes()))
+}
             }
         }
 

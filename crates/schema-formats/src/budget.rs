@@ -95,18 +95,18 @@ impl Budget {
         if self.cancelled.load(Relaxed) {
             return Err(SchemaError::Cancelled);
         }
-        match self.steps.add(steps) {
-            true => Ok(()),
-            false => Err(SchemaError::TooMuchWork { steps: self.limits().steps }),
+        if !self.steps.add(steps) {
+            return Err(SchemaError::TooMuchWork { steps: self.limits().steps });
         }
+        Ok(())
     }
 
     /// Counts memory before it is allocated.
     pub fn reserve(&self, bytes: usize) -> Result<(), SchemaError> {
-        match self.memory.add(bytes) {
-            true => self.spend(0),
-            false => Err(SchemaError::TooMuchMemory { bytes: self.limits().memory_bytes }),
+        if !self.memory.add(bytes) {
+            return Err(SchemaError::TooMuchMemory { bytes: self.limits().memory_bytes });
         }
+        self.spend(0)
     }
 
     /// Gives back memory that was reserved.

@@ -80,9 +80,12 @@ impl Keys {
         let agent_socket = config.agent_socket.clone().filter(|_| needs_agent);
         let key_files = settings.private_key_file.iter().chain(config.identity_files.iter().filter(|_| with_own));
         // An `IdentityFile` may also be a certificate itself.
-        let of_key = |file: &PathBuf| match file.to_string_lossy().ends_with(CERTIFICATE_SUFFIX) {
-            true => file.clone(),
-            false => beside(file, CERTIFICATE_SUFFIX),
+        let of_key = |file: &PathBuf| {
+            if file.to_string_lossy().ends_with(CERTIFICATE_SUFFIX) {
+                file.clone()
+            } else {
+                beside(file, CERTIFICATE_SUFFIX)
+            }
         };
         let mut certificates = Vec::new();
         let mut unusable = Vec::new();

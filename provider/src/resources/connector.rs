@@ -171,10 +171,10 @@ impl Resource for ConnectorResource {
     }
 
     async fn import(&self, id: &str) -> Result<ConnectorModel, Diagnostic> {
-        match is_valid_name(id) {
-            true => Ok(ConnectorModel { name: id.into(), ..ConnectorModel::default() }),
-            false => Err(Diagnostic::error("Invalid import id", "The id of a connector is its name.")),
+        if !is_valid_name(id) {
+            return Err(Diagnostic::error("Invalid import id", "The id of a connector is its name."));
         }
+        Ok(ConnectorModel { name: id.into(), ..ConnectorModel::default() })
     }
 }
 

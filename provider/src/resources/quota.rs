@@ -239,10 +239,7 @@ impl QuotaResource {
         let still_needed = ownership.release(&before.difference(&after).cloned().collect(), &kept);
         let overwritten = overwrite_warning(&connection, &old, &new).await;
         let changes = rate_changes(&old.without_rates(&lost).without_rates(&still_needed), &new);
-        let result = match changes.is_empty() {
-            true => Ok(()),
-            false => connection.admin.alter_quota(&entity, &changes).await,
-        };
+        let result = if changes.is_empty() { Ok(()) } else { connection.admin.alter_quota(&entity, &changes).await };
         match result {
             Ok(()) => ResourceOutcome::new(planned, private_state(&connection, private)).with(overwritten),
             Err(error) => ResourceOutcome::new(prior, private).with(request_error(&what, &error)),

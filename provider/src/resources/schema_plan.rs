@@ -76,10 +76,11 @@ pub(super) async fn check_change(
         Err(Error::Registry(RegistryError { error_code: RegistryError::INVALID_SCHEMA, message }))
             if definition.references.is_empty() =>
         {
-            match is_replaced(plan) {
+            if is_replaced(plan) {
                 // The plan of the new subject follows, and fails if the fault is in this schema.
-                true => None,
-                false => unless_destroyed(plan, invalid_attribute("schema", message)),
+                None
+            } else {
+                unless_destroyed(plan, invalid_attribute("schema", message))
             }
         }
         // The same apply may add what is missing: a reference, an ACL, or the registry itself.

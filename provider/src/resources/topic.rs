@@ -352,9 +352,10 @@ impl TopicResource {
                 let resource = ConfigResource::Topic(name.to_owned());
                 let changes = config_changes(prior, &plan.state.config);
                 let is_protected = plan.state.deletion_protection.known() != Some(&false);
-                let loss = match plan.is_create() && !plan.state.adopt_existing.is_true() {
-                    true => None,
-                    false => record_loss(&connection, &Alteration { resource, changes }, is_protected).await,
+                let loss = if plan.is_create() && !plan.state.adopt_existing.is_true() {
+                    None
+                } else {
+                    record_loss(&connection, &Alteration { resource, changes }, is_protected).await
                 };
                 let deleted = if plan.is_create() { connection.admin.deleted_topic(name).await } else { None };
                 loss.or(deleted.as_ref().map(restorable_warning)).into()

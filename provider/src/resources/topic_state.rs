@@ -84,10 +84,7 @@ pub(super) fn refreshed_state(
         },
         topic_id: info.id.clone().into(),
         partitions: info.partitions.into(),
-        replication_factor: match is_factor_reported {
-            true => state.replication_factor,
-            false => info.replication_factor.into(),
-        },
+        replication_factor: if is_factor_reported { state.replication_factor } else { info.replication_factor.into() },
         ..state
     }
 }

@@ -198,9 +198,10 @@ impl Shared {
             return Ok(refusal(StatusCode::SERVICE_UNAVAILABLE, "SlowDown"));
         }
         if with_probability(faults.errors) {
-            return Ok(match parts.headers.contains_key(IF_NONE_MATCH) && !reads && with_probability(0.5) {
-                true => refusal(StatusCode::CONFLICT, "ConditionalRequestConflict"),
-                false => refusal(StatusCode::INTERNAL_SERVER_ERROR, "InternalError"),
+            return Ok(if parts.headers.contains_key(IF_NONE_MATCH) && !reads && with_probability(0.5) {
+                refusal(StatusCode::CONFLICT, "ConditionalRequestConflict")
+            } else {
+                refusal(StatusCode::INTERNAL_SERVER_ERROR, "InternalError")
             });
         }
         if faults.overwrites {

@@ -24,13 +24,14 @@ impl AuthorizeRequest for ProduceRequest {
         }
         let image = access.image();
         let allowed = |topic: &TopicProduceData| {
-            let name = match topic.name.is_empty() {
-                false => &*topic.name,
+            let name = if topic.name.is_empty() {
                 // The handler answers that the id is unknown.
-                true => match image.topic_by_id(topic.topic_id) {
+                match image.topic_by_id(topic.topic_id) {
                     Some(found) => found.name.as_str(),
                     None => return true,
-                },
+                }
+            } else {
+                &*topic.name
             };
             access.allows(Operation::Write, ResourceType::Topic, name)
         };
@@ -50,10 +51,10 @@ impl AuthorizeRequest for InitProducerIdRequest {
             );
         }
         let any_topic = access.allows_any(Operation::Write, ResourceType::Topic);
-        match any_topic || access.allows(Operation::IdempotentWrite, ResourceType::Cluster, CLUSTER_NAME) {
-            true => Ok(()),
-            false => Err(AuthorizationError(ResponseError::ClusterAuthorizationFailed)),
+        if any_topic || access.allows(Operation::IdempotentWrite, ResourceType::Cluster, CLUSTER_NAME) {
+            return Ok(());
         }
+        Err(AuthorizationError(ResponseError::ClusterAuthorizationFailed))
     }
 }
 

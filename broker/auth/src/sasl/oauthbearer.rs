@@ -62,9 +62,10 @@ fn split_pair(pair: &str) -> Result<(&str, &str), &'static str> {
     if key.is_empty() || !key.bytes().all(|octet| octet.is_ascii_alphabetic()) {
         return Err("a key does not consist of letters");
     }
-    match !value.is_empty() && value.bytes().all(printable) {
-        true => Ok((key, value)),
-        false => Err("a value is empty or has characters that are not allowed"),
+    if !value.is_empty() && value.bytes().all(printable) {
+        Ok((key, value))
+    } else {
+        Err("a value is empty or has characters that are not allowed")
     }
 }
 
@@ -75,9 +76,10 @@ fn bearer_token(value: &str) -> Result<&str, &'static str> {
     }
     let token = token.trim_start_matches(' ');
     let in_token = |octet: u8| octet.is_ascii_alphanumeric() || matches!(octet, b'-' | b'_' | b'.');
-    match !token.is_empty() && token.bytes().all(in_token) {
-        true => Ok(token),
-        false => Err("the token is empty or has characters that no JWT has"),
+    if !token.is_empty() && token.bytes().all(in_token) {
+        Ok(token)
+    } else {
+        Err("the token is empty or has characters that no JWT has")
     }
 }
 

@@ -84,10 +84,10 @@ fn check_nonce(nonce: &str) -> Result<(), &'static str> {
     if nonce.is_empty() || nonce.len() > MAX_NONCE {
         return Err("the nonce is empty or too long");
     }
-    match nonce.bytes().all(|octet| octet.is_ascii_graphic()) {
-        true => Ok(()),
-        false => Err("the nonce has characters that are not printable"),
+    if !nonce.bytes().all(|octet| octet.is_ascii_graphic()) {
+        return Err("the nonce has characters that are not printable");
     }
+    Ok(())
 }
 
 /// Decodes a saslname: `=2C` is a comma, `=3D` an equals sign. Other equals signs are errors.

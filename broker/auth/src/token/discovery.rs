@@ -76,9 +76,10 @@ mod tests {
             let mut random = lockgate_seed::rng(seed);
             let mut damaged = document(ISSUER, "https://localhost/keys");
             let at = random.random_range(0..damaged.len());
-            match random.random_bool(0.5) {
-                true => damaged[at] = random.random(),
-                false => drop(damaged.remove(at)),
+            if random.random_bool(0.5) {
+                damaged[at] = random.random();
+            } else {
+                drop(damaged.remove(at))
             }
             assert!(key_set_url(ISSUER, &damaged).ok().is_none_or(|url| url.scheme() == "https"), "seed {seed}");
         }

@@ -52,9 +52,10 @@ impl CatalogLog for FencedLog {
             }
             let first = log.last().map_or(0, |(offset, _)| offset + 1);
             log.extend((first..).zip(records));
-            match self.shared.lose_answer.swap(false, Ordering::SeqCst) {
-                true => Err(CatalogError::Log("no answer".into())),
-                false => Ok(first),
+            if self.shared.lose_answer.swap(false, Ordering::SeqCst) {
+                Err(CatalogError::Log("no answer".into()))
+            } else {
+                Ok(first)
             }
         })
     }

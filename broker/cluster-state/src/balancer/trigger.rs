@@ -199,9 +199,10 @@ impl Balancer {
     /// Brokers that were added ahead of their load get it as quickly as those that were added for it.
     fn delay(&self, cluster: &Cluster) -> Duration {
         let since_change = if self.is_quiet { self.since_change } else { self.loaded_since_change };
-        match since_change <= self.timing.change_period && !cluster.is_in_maintenance() {
-            true => self.timing.change_delay,
-            false => self.timing.delay,
+        if since_change <= self.timing.change_period && !cluster.is_in_maintenance() {
+            self.timing.change_delay
+        } else {
+            self.timing.delay
         }
     }
 }

@@ -117,9 +117,10 @@ mod tests {
 
             let mut damage = |mut bytes: Vec<u8>| {
                 let at = random.random_range(0..bytes.len());
-                match random.random() {
-                    true => bytes[at] ^= random.random_range(1..=u8::MAX),
-                    false => bytes.truncate(at),
+                if random.random() {
+                    bytes[at] ^= random.random_range(1..=u8::MAX)
+                } else {
+                    bytes.truncate(at)
                 }
                 Bytes::from(bytes)
             };

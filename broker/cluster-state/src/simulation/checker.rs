@@ -55,10 +55,10 @@ impl InvariantChecker {
     /// The controller's epoch, as known by a process, never decreases.
     pub(super) fn believes(&mut self, host: usize, process_number: u64, epoch: Epoch) -> Check {
         let before = self.believed.insert((host, process_number), epoch).unwrap_or(0);
-        match epoch >= before {
-            true => Ok(()),
-            false => Err(format!("host {host} went from controller {before} back to {epoch}")),
+        if epoch >= before {
+            return Ok(());
         }
+        Err(format!("host {host} went from controller {before} back to {epoch}"))
     }
 
     /// A broker starts to serve a shard. A paused broker may do so after its successor: it has no lease then, and its
@@ -131,13 +131,10 @@ impl InvariantChecker {
     }
 
     pub(super) fn relies_on_catalog(&self, host: usize, applied: u64) -> Check {
-        match applied >= self.settled {
-            true => Ok(()),
-            false => Err(format!(
-                "host {host} relies on catalog version {applied}, and version {} was acknowledged",
-                self.settled
-            )),
+        if applied >= self.settled {
+            return Ok(());
         }
+        Err(format!("host {host} relies on catalog version {applied}, and version {} was acknowledged", self.settled))
     }
 
     /// All acknowledged records are stored once, at their offset, and in the order in which they were sent.

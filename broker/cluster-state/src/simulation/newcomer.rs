@@ -25,9 +25,10 @@ fn start_without_newcomer(seed: u64, brokers: usize, old: usize) -> SimulatedClu
     let features = FeatureSet::from_iter([Feature::Journal, Feature::BucketCheck]);
     for host in 0..=brokers {
         cluster.hosts[host].zone = format!("z{host}").into();
-        match host < old {
-            true => cluster.hosts[host].drops_flags = true,
-            false => cluster.hosts[host].features = BrokerFeatures { supported: features, wanted: features },
+        if host < old {
+            cluster.hosts[host].drops_flags = true;
+        } else {
+            cluster.hosts[host].features = BrokerFeatures { supported: features, wanted: features };
         }
     }
     (0..brokers).for_each(|host| cluster.schedule(1_000 * host as u64, ScenarioAction::Start(host)));
@@ -111,9 +112,10 @@ fn majority_replaces_a_controller_that_is_killed_or_cut_off() {
         cluster.schedule(0, ScenarioAction::Start(3));
         cluster.run_for(20_000 + 370 * seed);
         let controller_changes = cluster.checker.controller_changes;
-        match seed < 6 {
-            true => cluster.schedule(0, ScenarioAction::Kill(0)),
-            false => cut_off(&mut cluster, 0, Cut::Both),
+        if seed < 6 {
+            cluster.schedule(0, ScenarioAction::Kill(0))
+        } else {
+            cut_off(&mut cluster, 0, Cut::Both)
         }
         cluster.run_for(CUT_MS);
         assert_eq!(cluster.checker.controller_changes, controller_changes + 1, "seed {seed}");

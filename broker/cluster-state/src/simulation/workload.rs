@@ -66,9 +66,10 @@ impl SimulatedCluster {
             BucketRequest::Prove { shard, epoch, began } => {
                 let shard = *shard;
                 let epoch = *epoch;
-                Some(RequestOutcome::Event(match self.bucket.shard(shard).epoch == epoch {
-                    true => Event::OwnershipProved { shard, epoch, began: *began },
-                    false => Event::ShardFailed { shard, epoch },
+                Some(RequestOutcome::Event(if self.bucket.shard(shard).epoch == epoch {
+                    Event::OwnershipProved { shard, epoch, began: *began }
+                } else {
+                    Event::ShardFailed { shard, epoch }
                 }))
             }
             BucketRequest::ReadEpoch { shard, request } => {

@@ -16,9 +16,10 @@ impl ClusterView {
         let mut zones = ShardZones::clone(&before);
         for (shard, owner) in view.shards.iter().filter_map(|(id, shard)| Some((*id, view.brokers.get(&shard.owner)?)))
         {
-            match owner.zone.is_empty() {
-                true => zones.remove(&shard),
-                false => zones.insert(shard, Arc::clone(&owner.zone)),
+            if owner.zone.is_empty() {
+                zones.remove(&shard)
+            } else {
+                zones.insert(shard, Arc::clone(&owner.zone))
             };
         }
         // Readers recognize unchanged zones by the pointer.

@@ -81,10 +81,10 @@ impl PeerMesh {
         let response = self.ask_over(|peer| &peer.requests, limits::MOVE_STEP_TIMEOUT, to, call).await?;
         let broken = |reason| PeerError::Broken { address: to.clone(), reason };
         let answer = StepResults::decode(response).map_err(|malformed| broken(malformed.to_string()))?;
-        match answer.results.len() == batch.moves.len() {
-            true => Ok(answer),
-            false => Err(broken("the response does not have one result for each move".to_owned())),
+        if answer.results.len() != batch.moves.len() {
+            return Err(broken("the response does not have one result for each move".to_owned()));
         }
+        Ok(answer)
     }
 
     /// Sends a request of the storage layer to the owner of a shard.

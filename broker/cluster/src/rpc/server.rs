@@ -229,9 +229,10 @@ async fn serve_connection(
         match heartbeats_only && request.uri().path() != TELL_PATH {
             true => Either::Left(ready(Ok(Status::failed_precondition(UNCHECKED_REFUSAL).into_http()))),
             false if request.uri().path().starts_with(MOVES_PATH) => Either::Right(Either::Left(moves.call(request))),
-            false => Either::Right(Either::Right(match request.uri().path().starts_with(BALANCER_PATH) {
-                true => Either::Left(balancer.call(request)),
-                false => Either::Right(service.call(request)),
+            false => Either::Right(Either::Right(if request.uri().path().starts_with(BALANCER_PATH) {
+                Either::Left(balancer.call(request))
+            } else {
+                Either::Right(service.call(request))
             })),
         }
     });

@@ -43,10 +43,10 @@ impl BrokerVerifier {
 
     fn check_name(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
         let incarnation = only_uri(certificate)?.and_then(|uri| uri.strip_prefix(self.prefix.as_str()));
-        match incarnation.is_some_and(|text| Uuid::try_parse(text).is_ok()) {
-            true => Ok(()),
-            false => Err(CertificateError::Other(OtherError(Arc::new(NotABroker))).into()),
+        if !incarnation.is_some_and(|text| Uuid::try_parse(text).is_ok()) {
+            return Err(CertificateError::Other(OtherError(Arc::new(NotABroker))).into());
         }
+        Ok(())
     }
 }
 

@@ -141,9 +141,10 @@ impl Balancing {
     async fn poll(&self) -> LoadReports {
         let view = self.handle.status().borrow().view.clone();
         let reports = view.brokers.iter().map(|(&id, broker)| async move {
-            let report = match id == self.cluster.membership.id() {
-                true => Ok(self.take_traffic()),
-                false => self.mesh.take_traffic(&broker.address).await,
+            let report = if id == self.cluster.membership.id() {
+                Ok(self.take_traffic())
+            } else {
+                self.mesh.take_traffic(&broker.address).await
             };
             let report = report.inspect_err(|error| tracing::debug!(broker = id, %error, "load not received"));
             Some((id, input::loads(&report.ok()?)))

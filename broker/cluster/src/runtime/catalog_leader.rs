@@ -148,9 +148,12 @@ impl CatalogLeader {
         let listeners = status.view.brokers.values().flat_map(|broker| broker.listeners.iter());
         let advertised = listeners.filter(|listener| self.bootstrap_listeners.contains(&listener.name));
         let mut addresses: Vec<_> = advertised
-            .map(|listener| match listener.host.contains(':') {
-                true => format!("[{}]:{}", listener.host, listener.port),
-                false => format!("{}:{}", listener.host.trim_start_matches("*."), listener.port),
+            .map(|listener| {
+                if listener.host.contains(':') {
+                    format!("[{}]:{}", listener.host, listener.port)
+                } else {
+                    format!("{}:{}", listener.host.trim_start_matches("*."), listener.port)
+                }
             })
             .collect();
         addresses.dedup();

@@ -119,9 +119,10 @@ async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
                 iterations: DEFAULT_ITERATIONS,
                 password: password.clone(),
             };
-            all(match is_new {
-                true => context.admin.create_users(vec![upsert]).await?,
-                false => context.admin.alter_users(vec![upsert], &[]).await?,
+            all(if is_new {
+                context.admin.create_users(vec![upsert]).await?
+            } else {
+                context.admin.alter_users(vec![upsert], &[]).await?
             })?;
         }
         Ok(())
@@ -301,9 +302,10 @@ async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
         .flatten()
         .map(|(field, name)| (field, text(name)))
         .chain(values.iter().map(|(key, value)| (key.as_str(), bare(value))));
-    let terraform = match values.is_empty() {
-        true => "# Remove the resource lockgate_quota of this entity.".to_owned(),
-        false => resource("lockgate_quota", &entity.to_string(), attributes.collect()),
+    let terraform = if values.is_empty() {
+        "# Remove the resource lockgate_quota of this entity.".to_owned()
+    } else {
+        resource("lockgate_quota", &entity.to_string(), attributes.collect())
     };
     Ok(Plan {
         summary,

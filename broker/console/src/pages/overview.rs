@@ -163,9 +163,10 @@ fn alerts<'a>(loads: &'a [(i32, BrokerLoad)], statuses: &[MirrorStatus]) -> Vec<
         }
     }
     let row = |(name, places): (&'a str, BTreeSet<String>)| {
-        let places = match places.is_empty() {
-            true => "the brokers' logs name it, as \"broker lost\"".to_owned(),
-            false => Vec::from_iter(places).join(", "),
+        let places = if places.is_empty() {
+            "the brokers' logs name it, as \"broker lost\"".to_owned()
+        } else {
+            Vec::from_iter(places).join(", ")
         };
         AlertRow { name, places, runbook: runbook(name) }
     };

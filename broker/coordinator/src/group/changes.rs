@@ -244,9 +244,10 @@ impl GroupCoordinator {
             if bytes < BATCH_BYTES && records.peek().is_some() {
                 continue;
             }
-            let appended = match is_repetitive {
-                true => self.runtime.log.append_compressed(entry.partition, &batch),
-                false => self.runtime.log.append(entry.partition, &batch),
+            let appended = if is_repetitive {
+                self.runtime.log.append_compressed(entry.partition, &batch)
+            } else {
+                self.runtime.log.append(entry.partition, &batch)
             };
             match appended {
                 // The last batch is durable after all others.

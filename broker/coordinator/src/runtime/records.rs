@@ -243,9 +243,10 @@ impl RecordWriter {
     }
 
     pub fn put_string(&mut self, text: &str) {
-        match self.flexible {
-            true => self.put_varint(text.len() as u32 + 1),
-            false => self.put_i16(text.len() as i16),
+        if self.flexible {
+            self.put_varint(text.len() as u32 + 1)
+        } else {
+            self.put_i16(text.len() as i16)
         }
         self.bytes.put_slice(text.as_bytes());
     }
@@ -265,17 +266,11 @@ impl RecordWriter {
 
     /// Precedes the items of an array.
     pub fn put_array_len(&mut self, len: usize) {
-        match self.flexible {
-            true => self.put_varint(len as u32 + 1),
-            false => self.put_i32(len as i32),
-        }
+        if self.flexible { self.put_varint(len as u32 + 1) } else { self.put_i32(len as i32) }
     }
 
     pub fn put_null_array(&mut self) {
-        match self.flexible {
-            true => self.put_varint(0),
-            false => self.put_i32(-1),
-        }
+        if self.flexible { self.put_varint(0) } else { self.put_i32(-1) }
     }
 
     /// Ends a structure of a flexible version. Tags have to be in ascending order.

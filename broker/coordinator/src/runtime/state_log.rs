@@ -140,10 +140,11 @@ impl StateLog for StateTopicLog {
             let logs = self.logs.clone();
             let in_cluster = self.lease.is_some();
             let ensured = async move { topic.ensure(&catalog, &logs, in_cluster, partitions).await };
-            let topic = match in_cluster {
-                true => ensured.await?,
+            let topic = if in_cluster {
+                ensured.await?
+            } else {
                 // `run_to_completion` finishes even if the broker stops now: otherwise partitions without a topic would remain.
-                false => self.logs.run_to_completion(ensured).await.ok_or(LogError::NotLeader)??,
+                self.logs.run_to_completion(ensured).await.ok_or(LogError::NotLeader)??
             };
             self.id.get_or_init(|| topic.id);
             Ok(topic.partitions)

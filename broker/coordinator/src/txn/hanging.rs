@@ -66,14 +66,16 @@ impl Transaction {
             return OpenTransactionAction::Wait;
         }
         let producer = (open.producer_id, open.producer_epoch);
-        let is_last = match self.client_version >= TRANSACTION_VERSION_2 {
-            true => self.is_ended(producer),
+        let is_last = if self.client_version >= TRANSACTION_VERSION_2 {
+            self.is_ended(producer)
+        } else {
             // Transactions of older clients share an epoch, so only the time tells them apart.
-            false => self.producer() == producer && (self.started_ms..=self.updated_ms).contains(&open.last_seen),
+            self.producer() == producer && (self.started_ms..=self.updated_ms).contains(&open.last_seen)
         };
-        match is_last && self.status == TransactionStatus::CompleteCommit {
-            true => OpenTransactionAction::Commit,
-            false => OpenTransactionAction::Abort,
+        if is_last && self.status == TransactionStatus::CompleteCommit {
+            OpenTransactionAction::Commit
+        } else {
+            OpenTransactionAction::Abort
         }
     }
 }

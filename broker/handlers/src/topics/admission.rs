@@ -75,9 +75,10 @@ impl<'a> TopicAdmission<'a> {
                 || limit.admits_after_failover(all.values().copied(), held, self.added + more)
         };
         if used + more > limit.0 && !topic.holder.as_deref().is_some_and(&mut has_reserve) {
-            let remedy = match image.retained.is_empty() {
-                true => "delete topics first",
-                false => "deleted topics count until they are purged, see `lockgate topic list --deleted`",
+            let remedy = if image.retained.is_empty() {
+                "delete topics first"
+            } else {
+                "deleted topics count until they are purged, see `lockgate topic list --deleted`"
             };
             return Err(TopicError::Partitions(format!(
                 "partition limit reached: cannot add {more} to the existing {used} partitions, the limit is {}; {remedy}",

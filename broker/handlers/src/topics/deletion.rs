@@ -34,9 +34,10 @@ pub(crate) async fn delete_topic(services: &Services, id: Uuid, session: &Sessio
     let changed = services.cluster.catalog.change(|image| {
         let topic = image.topic_by_id(id).ok_or(TopicError::Unknown)?;
         check(topic, image)?;
-        let record = match has_grace_period {
-            true => retention_record(services, topic, session),
-            false => CatalogRecord::TopicDeleted { id },
+        let record = if has_grace_period {
+            retention_record(services, topic, session)
+        } else {
+            CatalogRecord::TopicDeleted { id }
         };
         Ok((vec![record], topic.clone()))
     });

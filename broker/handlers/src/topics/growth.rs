@@ -76,10 +76,11 @@ async fn grow(
         Ok::<_, TopicError>((vec![CatalogRecord::Topic(Topic::clone(&grown))], grown))
     });
     let grown = changed.await?;
-    match services.cluster.membership.is_single_broker() {
+    if services.cluster.membership.is_single_broker() {
         // The topic may have changed since the new partitions were opened.
-        true => configs::configure_topic_logs(services, grown),
-        false => wait_for_own_partitions(services, std::iter::once(&grown)).await,
+        configs::configure_topic_logs(services, grown)
+    } else {
+        wait_for_own_partitions(services, std::iter::once(&grown)).await
     }
     Ok(())
 }

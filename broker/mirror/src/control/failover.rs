@@ -14,12 +14,13 @@ pub(super) async fn run(services: &Services) {
     let mut versions = catalog.watch();
     loop {
         versions.mark_unchanged();
-        let is_done = match catalog.image().has_format(Feature::Mirrors) && catalog.leads() {
-            true => step(services).await.unwrap_or_else(|error| {
+        let is_done = if catalog.image().has_format(Feature::Mirrors) && catalog.leads() {
+            step(services).await.unwrap_or_else(|error| {
                 tracing::warn!(%error, "state of mirrored topics not stored, retrying");
                 false
-            }),
-            false => true,
+            })
+        } else {
+            true
         };
         if !is_done {
             tokio::time::sleep(limits::FAILOVER_RETRY).await;

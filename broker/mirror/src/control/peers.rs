@@ -164,10 +164,11 @@ async fn own_ends(services: &Services, topics: &[Uuid], sealed: bool, version: u
 
 async fn own_end(services: &Services, topic: &Topic, index: i32, sealed: bool) -> Option<PartitionEnd> {
     let partition = services.cluster.partition(topic, index).ok()?;
-    let end = match sealed {
-        true => tokio::time::timeout(limits::SEALED_END_TIMEOUT, partition.sealed_end()).await.ok()?.ok()??,
+    let end = if sealed {
+        tokio::time::timeout(limits::SEALED_END_TIMEOUT, partition.sealed_end()).await.ok()?.ok()??
+    } else {
         // A partition that is not open has no bounds.
-        false => partition.check_epoch(-1).ok().map(|()| partition.bounds().high_watermark)?,
+        partition.check_epoch(-1).ok().map(|()| partition.bounds().high_watermark)?
     };
     services.cluster.confirm_lease(topic, index).await.ok().map(|()| (topic.id, index, end))
 }

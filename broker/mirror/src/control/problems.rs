@@ -29,9 +29,10 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProbl
     let mut problems = Vec::new();
     let mut add = |reason, message| problems.push(MirrorProblem::new(reason, Some(name), message));
     let is_writable = topic.active_mirror().is_none();
-    let recopy = match is_writable {
-        true => String::new(),
-        false => format!("; `lockgate mirror recopy {} --topic {name}` copies it again", origin.mirror_name),
+    let recopy = if is_writable {
+        String::new()
+    } else {
+        format!("; `lockgate mirror recopy {} --topic {name}` copies it again", origin.mirror_name)
     };
     if let TopicMirrorState::Stopped { reason } = &origin.state {
         add(MirrorProblem::STOPPED_TOPIC, format!("{name} is stopped: {reason}"));

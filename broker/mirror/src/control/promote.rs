@@ -221,10 +221,10 @@ impl Step<'_> {
                 (true, false) => promoting.iter().map(|topic| topic_record(topic, PROMOTION_SEALED)).collect(),
             }
         };
-        match store(services, seal).await.map_err(Waiting::on)? {
-            true => Ok(()),
-            false => Err(Waiting::on("waits for topics or partitions that were just added")),
+        if !store(services, seal).await.map_err(Waiting::on)? {
+            return Err(Waiting::on("waits for topics or partitions that were just added"));
         }
+        Ok(())
     }
 
     /// Copies the groups' offsets and records the ends, or unseals the topics if the source has grown.
@@ -243,14 +243,13 @@ impl Step<'_> {
         let progress = self.progress().await;
         // The groups of a source that runs on have no last offsets.
         let ids: Vec<_> = topics.iter().map(|topic| topic.id).collect();
-        let copied = match have_reached_stop(&topics, &progress) {
-            true => Ok(Findings::default()),
-            false => {
-                let copied = copy_offsets(services, self.mirror, self.source, Some(&ids)).await;
-                copied
-                    .map(|it| it.findings)
-                    .map_err(|error| Waiting::on(format!("waits for the groups' last offsets: {error}")))
-            }
+        let copied = if have_reached_stop(&topics, &progress) {
+            Ok(Findings::default())
+        } else {
+            let copied = copy_offsets(services, self.mirror, self.source, Some(&ids)).await;
+            copied
+                .map(|it| it.findings)
+                .map_err(|error| Waiting::on(format!("waits for the groups' last offsets: {error}")))
         };
         // After the offsets, so that none of them belongs to a transaction whose records are missing here.
         let differs = |(id, at): (&PartitionId, &SourceEnd)| {
@@ -274,9 +273,10 @@ impl Step<'_> {
                     }
                     let mut image = image.clone();
                     image.apply(&mirror.clone().into_record());
-                    let records = match is_cancelled {
-                        true => Some(mirror.cancel_records(&image, MirrorState::Mirroring)),
-                        false => end_promotion(&image, &mirror, &topics, &ends, now_ms),
+                    let records = if is_cancelled {
+                        Some(mirror.cancel_records(&image, MirrorState::Mirroring))
+                    } else {
+                        end_promotion(&image, &mirror, &topics, &ends, now_ms)
                     };
                     let changed = (mirror != **current).then(|| mirror.into_record());
                     records.map(|records| changed.into_iter().chain(records).collect()).unwrap_or_default()

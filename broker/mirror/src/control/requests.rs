@@ -132,9 +132,10 @@ impl Caller<'_> {
     }
 
     async fn status(&self, image: &CatalogImage, mirror: &Mirror) -> MirrorStatus {
-        let progress = match mirror.state.is_final() {
-            true => peers::MirrorProgress::default(),
-            false => peers::progress(self.control, mirror).await,
+        let progress = if mirror.state.is_final() {
+            peers::MirrorProgress::default()
+        } else {
+            peers::progress(self.control, mirror).await
         };
         status::visible(status::of_mirror(image, mirror, progress, self.control.services.clock.now_ms()), self.access)
     }

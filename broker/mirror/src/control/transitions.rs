@@ -50,10 +50,10 @@ fn wrong_state(mirror: &Mirror, action: &str, advice: &str) -> ControlError {
 }
 
 fn check_not_ending(mirror: &Mirror, action: &str) -> Result<(), ControlError> {
-    match is_ending(mirror.state) {
-        true => Err(wrong_state(mirror, action, "to copy again, create a new mirror")),
-        false => Ok(()),
+    if is_ending(mirror.state) {
+        return Err(wrong_state(mirror, action, "to copy again, create a new mirror"));
     }
+    Ok(())
 }
 
 /// Also cancels promotions.

@@ -116,10 +116,10 @@ impl Replica {
             self.shorter_since = None;
             return Ok(());
         }
-        match self.shorter_since.get_or_insert_with(Instant::now).elapsed() >= delay {
-            true => Err(self.truncated(&format!("it ends at offset {source_end}, below the mirrored end {end}"))),
-            false => Err(Failure::Shorter { source_end, end }),
+        if self.shorter_since.get_or_insert_with(Instant::now).elapsed() >= delay {
+            return Err(self.truncated(&format!("it ends at offset {source_end}, below the mirrored end {end}")));
         }
+        Err(Failure::Shorter { source_end, end })
     }
 
     pub(super) fn truncated(&self, evidence: &str) -> Failure {

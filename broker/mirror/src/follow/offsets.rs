@@ -234,9 +234,10 @@ impl OffsetCopy<'_> {
 
     fn note(&mut self, message: String, is_lasting: bool) {
         self.round.warnings.push(message.clone());
-        match is_lasting {
-            true => self.round.findings.problems.push(MirrorProblem::new(MirrorProblem::GROUP_OFFSETS, None, message)),
-            false => _ = self.transient.get_or_insert(message),
+        if is_lasting {
+            self.round.findings.problems.push(MirrorProblem::new(MirrorProblem::GROUP_OFFSETS, None, message))
+        } else {
+            _ = self.transient.get_or_insert(message);
         }
     }
 

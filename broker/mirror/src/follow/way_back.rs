@@ -63,12 +63,13 @@ pub(super) fn place(
     }
     let Some(ends) = ends else { return Placement::Unknown };
     let Some(copy) = copy.filter(|copy| is_copy_of(copy, topic)) else {
-        return match ends == [0] {
-            true => Placement::InPlace(ends),
-            false => Placement::Skipped(format!(
+        return if ends == [0] {
+            Placement::InPlace(ends)
+        } else {
+            Placement::Skipped(format!(
                 "this cluster's registry already uses topic '{name}', and ids of two registries cannot be merged; mirror into a \
                  cluster without schemas, or turn schemas off"
-            )),
+            ))
         };
     };
     let shared = shared_ends(mirror, source, copy, topic);

@@ -134,9 +134,10 @@ impl Source {
                 for partition in &topic.partitions {
                     let offset = Some(partition.offset).filter(|offset| *offset >= 0);
                     let leader_epoch = Some(partition.leader_epoch).filter(|epoch| *epoch >= 0);
-                    let value = match offset.is_some() || timestamp >= 0 {
-                        true => Ok(ListedOffset { offset, timestamp: partition.timestamp, leader_epoch }),
-                        false => Err(SourceError::malformed(server, "ListOffsets has a negative offset")),
+                    let value = if offset.is_some() || timestamp >= 0 {
+                        Ok(ListedOffset { offset, timestamp: partition.timestamp, leader_epoch })
+                    } else {
+                        Err(SourceError::malformed(server, "ListOffsets has a negative offset"))
                     };
                     asked.answer(server, &topic.name, partition.partition_index, partition.error_code, value);
                 }

@@ -17,9 +17,10 @@ impl MetricsFormat {
     /// The format that the `Accept` headers of a request prefer. OpenMetrics if they accept both equally, or neither.
     pub fn from_accept<'a>(accept: impl Iterator<Item = &'a str>) -> Self {
         let ranges: Vec<_> = accept.flat_map(|header| header.split(',')).filter_map(MediaRange::parse).collect();
-        match Self::Prometheus.match_quality(&ranges) > Self::OpenMetrics.match_quality(&ranges) {
-            true => Self::Prometheus,
-            false => Self::OpenMetrics,
+        if Self::Prometheus.match_quality(&ranges) > Self::OpenMetrics.match_quality(&ranges) {
+            Self::Prometheus
+        } else {
+            Self::OpenMetrics
         }
     }
 

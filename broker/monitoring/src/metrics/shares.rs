@@ -158,9 +158,10 @@ impl Collector for SharesCollector {
             shares.iter().try_for_each(|share| {
                 let labels = [("group", share.group.as_str()), ("topic", share.topic.as_str())];
                 let series = family.encode_family(&labels)?;
-                match is_counter {
-                    true => ConstCounter::new(value(share)).encode(series),
-                    false => ConstGauge::new(gauge(value(share))).encode(series),
+                if is_counter {
+                    ConstCounter::new(value(share)).encode(series)
+                } else {
+                    ConstGauge::new(gauge(value(share))).encode(series)
                 }
             })
         };

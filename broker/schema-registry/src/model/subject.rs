@@ -40,8 +40,8 @@ pub(crate) fn check(subject: &str) -> Result<(), ApiError> {
     let is_reserved = matches!(name, "__GLOBAL" | "__EMPTY" | "*" | "." | "..")
         || name.starts_with(":.")
         || name.starts_with(ALL_CONTEXTS);
-    match is_reserved || subject.len() > MAX_NAME_BYTES || subject.chars().any(char::is_control) {
-        true => Err(ApiError::invalid_subject(subject)),
-        false => Ok(()),
+    if is_reserved || subject.len() > MAX_NAME_BYTES || subject.chars().any(char::is_control) {
+        return Err(ApiError::invalid_subject(subject));
     }
+    Ok(())
 }

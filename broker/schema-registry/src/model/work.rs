@@ -90,10 +90,11 @@ impl Work {
         &self,
         work: impl FnOnce(&Budget) -> Result<T, SchemaError>,
     ) -> Result<T, SchemaError> {
-        match self.is_small {
+        if self.is_small {
             // Any error may be due to a limit.
-            true => work(&self.budget).inspect_err(|_| self.is_exceeded.store(true, Ordering::Relaxed)),
-            false => work(&self.budget.without_limits()),
+            work(&self.budget).inspect_err(|_| self.is_exceeded.store(true, Ordering::Relaxed))
+        } else {
+            work(&self.budget.without_limits())
         }
     }
 }

@@ -66,9 +66,12 @@ fn apply_to_partition(
     live.log.check(broker)?;
     let now = Instant::now().into_std();
     let result = live.change(|state, config| state.acknowledge(session.holder(), batches, config, now));
-    result.ok_or_else(no_state)?.map_err(|error| match error.is_invalid_request() {
-        true => ShareError::new(ResponseError::InvalidRequest, error),
-        false => ShareError::new(ResponseError::InvalidRecordState, error),
+    result.ok_or_else(no_state)?.map_err(|error| {
+        if error.is_invalid_request() {
+            ShareError::new(ResponseError::InvalidRequest, error)
+        } else {
+            ShareError::new(ResponseError::InvalidRecordState, error)
+        }
     })?;
     // Also without a change: the request may repeat one that was not confirmed.
     let confirmation = live.confirmation().ok_or(ResponseError::NotLeaderOrFollower)?;

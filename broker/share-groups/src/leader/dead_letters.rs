@@ -134,9 +134,10 @@ impl Writer<'_> {
             timestamp: broker.parts().clock.now_ms(),
             max_bytes: allowed.min(DEAD_LETTER_BATCH_BYTES).checked_shr(self.halvings).unwrap_or(0),
         };
-        let (records, end) = match config.copies_records && self.may_copy() {
-            true => self.read(self.due[0].offsets.start).await?,
-            false => (Bytes::new(), i64::MAX),
+        let (records, end) = if config.copies_records && self.may_copy() {
+            self.read(self.due[0].offsets.start).await?
+        } else {
+            (Bytes::new(), i64::MAX)
         };
         let due = self.due.clone();
         let built = tokio::task::spawn_blocking(move || batch::build(&settings, due, &records, end)).await;

@@ -42,9 +42,10 @@ impl GroupRules {
                 backoff: config.backoff,
                 dead_letters: config.dead_letters.is_some(),
             },
-            isolation: match config.is_read_committed {
-                true => IsolationLevel::ReadCommitted,
-                false => IsolationLevel::ReadUncommitted,
+            isolation: if config.is_read_committed {
+                IsolationLevel::ReadCommitted
+            } else {
+                IsolationLevel::ReadUncommitted
             },
             offset_reset: config.offset_reset,
             catalog_version: image.version,

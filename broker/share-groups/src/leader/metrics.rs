@@ -36,9 +36,10 @@ impl LivePartition {
             ShareCounts { accepted, rejected, redelivered, exhausted, lock_timeouts, discarded, dead_letters: 0 };
         self.group.metrics.count_share(group, topic, counts);
         if discarded > 0 && may_warn(group, format!("discarded from {topic}")) {
-            let reason = match config.dead_letters {
-                true => "the topic is the group's own dead letter topic, or retention has not waited for the letters",
-                false => "the group has no dead letter topic; set its config errors.deadletterqueue.topic.name",
+            let reason = if config.dead_letters {
+                "the topic is the group's own dead letter topic, or retention has not waited for the letters"
+            } else {
+                "the group has no dead letter topic; set its config errors.deadletterqueue.topic.name"
             };
             let partition = self.id().index;
             let counted_in = "lockgate_share_discarded_records_total";

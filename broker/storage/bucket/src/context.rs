@@ -192,9 +192,10 @@ impl ShardContext {
 
     /// The writes up to this one are acknowledged. `durable`: the bucket has these.
     pub(super) fn acknowledged(&self, durable: u64) -> u64 {
-        match self.memory.undurable_age().is_some_and(|age| age > MAX_UNDURABLE_AGE) {
-            true => durable,
-            false => durable.max(*self.journaled.borrow()),
+        if self.memory.undurable_age().is_some_and(|age| age > MAX_UNDURABLE_AGE) {
+            durable
+        } else {
+            durable.max(*self.journaled.borrow())
         }
     }
 

@@ -149,9 +149,10 @@ async fn search(
     let is_gone = ids.is_empty() && manifest.compactor_epoch() > 0 && !has_objects(bucket, &wal).await?;
     let first = replayed.saturating_add(1);
     let holes = holes(ids, first, floor.wal_id.max(manifest.next_wal_sst_id().saturating_sub(1)));
-    Ok(match holes.is_empty() {
-        true => is_gone.then_some(MissingObjects::WholeWal { first }),
-        false => Some(MissingObjects::Wal(holes)),
+    Ok(if holes.is_empty() {
+        is_gone.then_some(MissingObjects::WholeWal { first })
+    } else {
+        Some(MissingObjects::Wal(holes))
     })
 }
 

@@ -217,9 +217,10 @@ impl ShardMemory {
     }
 
     fn update_active(&self, usage: &ShardUsage) {
-        match usage.closed || usage.is_flushing {
-            true => self.broker.active.lock().remove(&self.id),
-            false => self.broker.active.lock().insert(self.id, usage.memtable),
+        if usage.closed || usage.is_flushing {
+            self.broker.active.lock().remove(&self.id)
+        } else {
+            self.broker.active.lock().insert(self.id, usage.memtable)
         };
     }
 

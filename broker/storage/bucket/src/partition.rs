@@ -329,10 +329,10 @@ impl PartitionLog {
                 batch.base_offset, batch.last_offset
             )));
         }
-        match size <= MAX_BATCH_BYTES {
-            true => Ok(()),
-            false => Err(rejected(format_args!("a batch of {size} bytes is too large to be stored"))),
+        if size <= MAX_BATCH_BYTES {
+            return Ok(());
         }
+        Err(rejected(format_args!("a batch of {size} bytes is too large to be stored")))
     }
 
     /// Appends a checked batch in memory. The caller sends the returned writes before anything else for this partition.

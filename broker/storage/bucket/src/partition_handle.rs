@@ -115,12 +115,11 @@ impl PartitionStore for BucketPartitionHandle {
 
     fn durable_end(&self) -> watch::Receiver<DurableEnd> {
         let log = self.partition.log.lock();
-        match log.is_current(self.generation) {
-            true => log.durable.subscribe(),
-            false => {
-                let failed = Some(Arc::from("the partition was reopened"));
-                watch::Sender::new(DurableEnd { end: 0, failed }).subscribe()
-            }
+        if log.is_current(self.generation) {
+            log.durable.subscribe()
+        } else {
+            let failed = Some(Arc::from("the partition was reopened"));
+            watch::Sender::new(DurableEnd { end: 0, failed }).subscribe()
         }
     }
 

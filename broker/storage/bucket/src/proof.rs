@@ -35,9 +35,9 @@ impl Shard {
     }
 
     pub(super) fn check_writer_epoch(&self, stored: u64) -> Result<(), StoreError> {
-        match i32::try_from(stored) == Ok(self.epoch()) {
-            true => self.context.check_usable(),
-            false => Err(StoreError::NotOwner(Arc::from(format!("shard {} was taken over", self.number())))),
+        if i32::try_from(stored) != Ok(self.epoch()) {
+            return Err(StoreError::NotOwner(Arc::from(format!("shard {} was taken over", self.number()))));
         }
+        self.context.check_usable()
     }
 }

@@ -55,13 +55,12 @@ impl BucketPartitionHandle {
             scan.is_full |= scan.bytes >= read.max_bytes.max(1);
         }
         // Elsewhere, `until` may be within a batch.
-        let end = match read.until == tail_start {
-            true => Some(tail_start),
-            false => {
-                let log = self.partition.log.lock();
-                let mut ends = log.segments_in(read.from..read.until).iter().map(|segment| segment.row.end);
-                ends.rfind(|end| *end <= read.until)
-            }
+        let end = if read.until == tail_start {
+            Some(tail_start)
+        } else {
+            let log = self.partition.log.lock();
+            let mut ends = log.segments_in(read.from..read.until).iter().map(|segment| segment.row.end);
+            ends.rfind(|end| *end <= read.until)
         };
         let (batches, has_all) = self.load_without_gaps(read.from, &scan.rows, end.filter(|_| !scan.is_full)).await?;
         let is_complete = !scan.is_full && has_all;

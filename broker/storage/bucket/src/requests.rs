@@ -302,9 +302,10 @@ fn count_list_requests(
     requests: Arc<RequestStats>,
 ) -> BoxStream<'static, Result<ObjectMeta>> {
     let next = async |(mut found, requests, seen): (BoxStream<'static, _>, Arc<RequestStats>, usize)| {
-        let next = match seen.is_multiple_of(NAMES_PER_LIST_REQUEST) {
-            true => requests.count(RequestKind::List, found.next().map(Option::transpose)).await.transpose(),
-            false => found.next().await,
+        let next = if seen.is_multiple_of(NAMES_PER_LIST_REQUEST) {
+            requests.count(RequestKind::List, found.next().map(Option::transpose)).await.transpose()
+        } else {
+            found.next().await
         };
         next.map(|next| (next, (found, requests, seen + 1)))
     };

@@ -122,10 +122,10 @@ impl TestStore {
     }
 
     fn check(&self) -> Result<()> {
-        match self.failing.load(Ordering::SeqCst) {
-            true => Err(Error::Generic { store: "test", source: "injected failure".into() }),
-            false => Ok(()),
+        if self.failing.load(Ordering::SeqCst) {
+            return Err(Error::Generic { store: "test", source: "injected failure".into() });
         }
+        Ok(())
     }
 
     async fn check_condition(&self, location: &Path, mode: &PutMode) -> Result<()> {

@@ -108,10 +108,11 @@ impl Throttle {
     pub(super) fn adjust_window(&self, latency: Duration, bytes: usize, bytes_in_flight: usize) {
         let within_target = (bytes_in_flight as f64 * TARGET_LATENCY.div_duration_f64(latency)) as usize;
         let window = self.window.load(Ordering::Relaxed);
-        let next = match latency > TARGET_LATENCY {
-            true => window.min(within_target),
+        let next = if latency > TARGET_LATENCY {
+            window.min(within_target)
+        } else {
             // At most doubled with each round trip.
-            false => window.max(within_target.min(window + bytes)),
+            window.max(within_target.min(window + bytes))
         };
         self.window.store(next.max(MIN_WINDOW_BYTES).min(self.max_window), Ordering::Relaxed);
     }

@@ -308,9 +308,10 @@ impl ShardWriter {
         }
         let Group { mut ops, candidates, batches, batch_bytes, readable, durable, .. } =
             std::mem::take(&mut self.group);
-        let objects = match has_data_objects && batch_bytes >= MIN_OBJECT_BYTES {
-            true => move_into_objects(&mut ops, &candidates, &mut self.last_object),
-            false => Vec::new(),
+        let objects = if has_data_objects && batch_bytes >= MIN_OBJECT_BYTES {
+            move_into_objects(&mut ops, &candidates, &mut self.last_object)
+        } else {
+            Vec::new()
         };
         let object_bytes = objects.iter().flat_map(|object| &object.batches).map(Bytes::len).sum();
         self.shard.count_written(batch_bytes - object_bytes, object_bytes);

@@ -276,9 +276,10 @@ impl Machine {
         }
         // All published ends are acknowledged.
         self.models.iter_mut().for_each(note_durable);
-        match self.random.random_bool(0.3) {
-            true => self.disk.kill(),
-            false => self.disk.crash(self.random.random()),
+        if self.random.random_bool(0.3) {
+            self.disk.kill()
+        } else {
+            self.disk.crash(self.random.random())
         }
         self.store = None;
         Ok(())

@@ -247,9 +247,10 @@ impl DiskState {
         }
         let changes = std::mem::take(&mut self.names);
         for change in changes {
-            match folder.is_none_or(|folder| change.touches(folder)) {
-                true => change.apply(&mut self.nodes),
-                false => self.names.push(change),
+            if folder.is_none_or(|folder| change.touches(folder)) {
+                change.apply(&mut self.nodes)
+            } else {
+                self.names.push(change)
             }
         }
     }
@@ -544,18 +545,18 @@ impl FaultDisk {
                 _ => {}
             }
         }
-        match fails {
-            true => Err(io::Error::other("the disk failed to sync")),
-            false => Ok(()),
+        if fails {
+            return Err(io::Error::other("the disk failed to sync"));
         }
+        Ok(())
     }
 }
 
 fn check(state: &DiskState, generation: u64) -> io::Result<()> {
-    match state.generation == generation {
-        true => Ok(()),
-        false => Err(io::Error::other("the power was cut")),
+    if state.generation != generation {
+        return Err(io::Error::other("the power was cut"));
     }
+    Ok(())
 }
 
 struct FaultVolume {

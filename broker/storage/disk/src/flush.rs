@@ -333,8 +333,8 @@ fn sync_files(partition: &LocalPartition, work: &FlushWork) -> io::Result<()> {
     let logged = work.logged.iter().map(|logged| &logged.file);
     let logged = logged.filter(|logged| !work.files.iter().any(|file| Arc::ptr_eq(file, logged)));
     work.files.iter().chain(logged).try_for_each(|file| file.sync_data())?;
-    match work.folder {
-        true => partition.sync_folder(),
-        false => Ok(()),
+    if !work.folder {
+        return Ok(());
     }
+    partition.sync_folder()
 }

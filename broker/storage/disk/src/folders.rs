@@ -239,10 +239,8 @@ pub(super) fn open_partition(
 
 /// Ends a handle, and returns how far its files can be trusted.
 fn fence(handle: &LocalPartition) -> FileTrust {
-    let trust = match handle.check_usable().is_ok() || handle.is_closed() {
-        true => FileTrust::Unsynced,
-        false => FileTrust::Nothing,
-    };
+    let trust =
+        if handle.check_usable().is_ok() || handle.is_closed() { FileTrust::Unsynced } else { FileTrust::Nothing };
     handle.fail("the partition was reopened");
     trust
 }

@@ -206,10 +206,8 @@ impl ReadFile for RealFile {
         while done < buffer.len() {
             let at = position + done as u64;
             let rest = &mut buffer[done..];
-            let read = match cached {
-                true => linux::read_cached(&*self.0, rest, at),
-                false => rustix::io::pread(&*self.0, rest, at),
-            };
+            let read =
+                if cached { linux::read_cached(&*self.0, rest, at) } else { rustix::io::pread(&*self.0, rest, at) };
             match read {
                 Ok(0) => break,
                 Ok(read) => done += read,

@@ -223,9 +223,10 @@ fn partition_point(count: usize, before: impl Fn(usize) -> io::Result<bool>) -> 
     let mut high = count;
     while low < high {
         let middle = low + (high - low) / 2;
-        match before(middle)? {
-            true => low = middle + 1,
-            false => high = middle,
+        if before(middle)? {
+            low = middle + 1;
+        } else {
+            high = middle;
         }
     }
     Ok(low)

@@ -422,9 +422,10 @@ impl Store for LocalStore {
             let entries: Vec<_> = self.table.lock().values().cloned().collect();
             let handles: Vec<_> = entries.iter().filter_map(|entry| entry.opened.lock().handle.clone()).collect();
             // After a failed opening, the next start has to check the partition.
-            let mut result = match entries.iter().any(|entry| entry.opened.lock().is_broken()) {
-                true => Err(unknown("a partition could not be opened, so the shutdown is not clean")),
-                false => Ok(()),
+            let mut result = if entries.iter().any(|entry| entry.opened.lock().is_broken()) {
+                Err(unknown("a partition could not be opened, so the shutdown is not clean"))
+            } else {
+                Ok(())
             };
             let open = handles.iter().filter(|handle| !handle.is_closed());
             for closed in futures_util::future::join_all(open.map(|handle| handle.close())).await {

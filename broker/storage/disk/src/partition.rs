@@ -410,10 +410,10 @@ impl LogWriter {
 
     fn check_open(&self) -> Result<(), StoreError> {
         self.check_usable()?;
-        match self.closing {
-            true => Err(rejected("the partition is being closed")),
-            false => Ok(()),
+        if self.closing {
+            return Err(rejected("the partition is being closed"));
         }
+        Ok(())
     }
 
     fn roll(&self, size: u64, last_offset: Offset, now_ms: i64) -> RollDecision {
@@ -504,13 +504,12 @@ impl PartitionStore for LocalPartition {
             return 0;
         }
         let closed = view.closed.iter().rev().take_while(|segment| segment.end > from);
-        let active = match view.active.base >= from {
-            true => view.active.len,
-            false => {
-                let base = view.active.base;
-                let start = view.active.index.floor(|entry| base + i64::from(entry.relative) <= from);
-                view.active.len - start.map_or(0, |entry| u64::from(entry.position))
-            }
+        let active = if view.active.base >= from {
+            view.active.len
+        } else {
+            let base = view.active.base;
+            let start = view.active.index.floor(|entry| base + i64::from(entry.relative) <= from);
+            view.active.len - start.map_or(0, |entry| u64::from(entry.position))
         };
         active + closed.map(|segment| segment.len).sum::<u64>()
     }

@@ -280,10 +280,7 @@ impl PartitionRecovery<'_> {
         let empty = self.fs.open(&path)?.size()? == 0;
         tracing::warn!(segment = %path.display(), empty, "segment after the end of the log cut");
         self.changed = true;
-        match empty {
-            true => self.fs.remove_file(&path),
-            false => self.fs.rename(&path, &file_path(self.folder, base, "cut")),
-        }
+        if empty { self.fs.remove_file(&path) } else { self.fs.rename(&path, &file_path(self.folder, base, "cut")) }
     }
 
     /// Reads the index of the active segment that the last clean stop has stored, and the number of bytes that it

@@ -36,13 +36,13 @@ impl SpaceReserve {
     /// Fails if a file of `size` bytes would use the reserve.
     pub(super) fn check_free(&self, volume: &dyn Volume, size: u64) -> io::Result<()> {
         let free = volume.space()?.free;
-        match free >= self.bytes + size {
-            true => Ok(()),
-            false => Err(io::Error::new(
-                io::ErrorKind::StorageFull,
-                format!("{free} bytes are free, and {} of them are kept in reserve", self.bytes),
-            )),
+        if free >= self.bytes + size {
+            return Ok(());
         }
+        Err(io::Error::new(
+            io::ErrorKind::StorageFull,
+            format!("{free} bytes are free, and {} of them are kept in reserve", self.bytes),
+        ))
     }
 
     /// Returns `Full` if `size` more bytes would use the reserve.

@@ -189,9 +189,12 @@ impl Scrubber {
     fn read_segment(&self, shared: &StoreContext, segment: &LocalSegment) -> Result<ScrubResult, ScrubStopped> {
         let mut position = 0;
         let mut from = segment.base;
-        let failed = |error: io::Error, from, position| match are_exhausted(&error) {
-            true => ScrubResult::Unread,
-            false => ScrubResult::Damaged { from, position, reason: error.to_string() },
+        let failed = |error: io::Error, from, position| {
+            if are_exhausted(&error) {
+                ScrubResult::Unread
+            } else {
+                ScrubResult::Damaged { from, position, reason: error.to_string() }
+            }
         };
         let file = match shared.fs.open_uncached(&file_path(segment.folder(), segment.base, LOG_EXTENSION)) {
             Ok(file) => ThrottledFile { file, scrubber: self },

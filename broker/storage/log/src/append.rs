@@ -71,9 +71,10 @@ impl Partition {
         }
         let handle = self.handle()?;
         let now = self.clock.now_ms();
-        let validated = match validate::is_slow_to_validate(&batch, &config) && can_block_in_place() {
-            true => tokio::task::block_in_place(|| validate::validate(&batch, &config, now)),
-            false => validate::validate(&batch, &config, now),
+        let validated = if validate::is_slow_to_validate(&batch, &config) && can_block_in_place() {
+            tokio::task::block_in_place(|| validate::validate(&batch, &config, now))
+        } else {
+            validate::validate(&batch, &config, now)
         }?;
         let flush = if acks == Acks::All { FlushTiming::Now } else { FlushTiming::Soon };
         let log_append_time = (config.timestamp_type == TimestampType::LogAppendTime).then_some(now);

@@ -169,10 +169,8 @@ impl PartitionHandle {
         let log_start = self.log_start.load(Ordering::Acquire);
         let high_watermark = self.high_watermark();
         let log_end = self.log_end.load(Ordering::Acquire).max(high_watermark);
-        let last_stable = match self.has_unstable.load(Ordering::Acquire) {
-            true => self.last_stable(high_watermark),
-            false => high_watermark,
-        };
+        let last_stable =
+            if self.has_unstable.load(Ordering::Acquire) { self.last_stable(high_watermark) } else { high_watermark };
         // A handle that was replaced while it was being opened has failed, and reports a durable end of 0.
         debug_assert!(
             log_start <= high_watermark || self.has_failed(),

@@ -90,13 +90,14 @@ pub fn decode_batches(batches: Bytes) -> Result<Vec<DecodedBatch>, super::LogErr
             continue;
         }
         let records = records::read_batch(&header, &batches.slice_ref(batch))?;
-        decoded.push(match header.attributes.transactional() {
-            true => DecodedBatch::Transactional {
+        decoded.push(if header.attributes.transactional() {
+            DecodedBatch::Transactional {
                 producer_id: header.producer_id,
                 producer_epoch: header.producer_epoch,
                 records,
-            },
-            false => DecodedBatch::Records(records),
+            }
+        } else {
+            DecodedBatch::Records(records)
         });
     }
     Ok(decoded)

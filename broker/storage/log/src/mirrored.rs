@@ -31,9 +31,10 @@ impl Partition {
         let wanted = expected_end..until;
         let is_compacted = self.config.load().cleanup.compact;
         let is_slow = batch.len() > INLINE_DECOMPRESSION_BYTES && needs_decompression(batch, &wanted, is_compacted);
-        let prepared = match is_slow && can_block_in_place() {
-            true => tokio::task::block_in_place(|| prepare(batch, wanted, is_compacted)),
-            false => prepare(batch, wanted, is_compacted),
+        let prepared = if is_slow && can_block_in_place() {
+            tokio::task::block_in_place(|| prepare(batch, wanted, is_compacted))
+        } else {
+            prepare(batch, wanted, is_compacted)
         };
         let MirroredBatch { end, stored } = prepared.map_err(|error| error.at(expected_end))?;
         let Some((mut header, records)) = stored else { return self.advance_to(expected_end, end) };

@@ -78,9 +78,10 @@ pub fn prepare(
         base_sequence: -1,
         ..source
     };
-    let records = match is_cut {
-        true => Cow::Owned(cut(&mut header, codec, batch, &offsets)?),
-        false => Cow::Borrowed(&batch[HEADER_LEN..]),
+    let records = if is_cut {
+        Cow::Owned(cut(&mut header, codec, batch, &offsets)?)
+    } else {
+        Cow::Borrowed(&batch[HEADER_LEN..])
     };
     if header != source {
         header.seal(&records);

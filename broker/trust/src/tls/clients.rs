@@ -96,12 +96,11 @@ impl ClientCertificateVerifier {
             }
         }
         let algorithms = provider.signature_verification_algorithms;
-        let chains = match authorities.is_empty() {
-            true => None,
-            false => {
-                let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(authorities), provider);
-                Some(builder.build().map_err(|error| error.to_string())?)
-            }
+        let chains = if authorities.is_empty() {
+            None
+        } else {
+            let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(authorities), provider);
+            Some(builder.build().map_err(|error| error.to_string())?)
         };
         Ok(Self {
             file: file.to_owned(),
@@ -150,11 +149,10 @@ impl ClientCertificateVerifier {
         };
         // rustls refuses these certificates only because of their format.
         let has_refused_format = client.is_authority();
-        match has_refused_format && client.is_valid_at(now) && client.is_for_clients() && self.signed_by_listed(&client)
-        {
-            true => Ok(()),
-            false => Err(refused),
+        if has_refused_format && client.is_valid_at(now) && client.is_for_clients() && self.signed_by_listed(&client) {
+            return Ok(());
         }
+        Err(refused)
     }
 
     /// Whether a listed authority signed the certificate directly. Authorities with name constraints do not count,
@@ -242,10 +240,10 @@ impl ClientCertVerifier for ClientCertificateVerifier {
         let client = parse_certificate(certificate).map_err(|_| Error::from(CertificateError::BadEncoding))?;
         let fitting = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
         let mut fitting = fitting.into_iter().flat_map(|(_, algorithms)| algorithms.iter());
-        match fitting.any(|algorithm| client.has_signed(*algorithm, message, signed.signature())) {
-            true => Ok(HandshakeSignatureValid::assertion()),
-            false => Err(record_refusal(signature_refusal(certificate), CertificateError::BadSignature.into())),
+        if !fitting.any(|algorithm| client.has_signed(*algorithm, message, signed.signature())) {
+            return Err(record_refusal(signature_refusal(certificate), CertificateError::BadSignature.into()));
         }
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn verify_tls13_signature(

@@ -28,12 +28,13 @@ pub(super) async fn instance_identity<C>(
     mut search: CredentialSearch,
     advice: &str,
 ) -> Result<Provider<C>> {
-    let why = match is_reachable(endpoint).await {
-        false => "no answer within 1 s".to_owned(),
-        true => match provider.get_credential().await {
+    let why = if is_reachable(endpoint).await {
+        match provider.get_credential().await {
             Ok(_) => return Ok(provider.clone()),
             Err(error) => reason(&error),
-        },
+        }
+    } else {
+        "no answer within 1 s".to_owned()
     };
     search.skip(PLACE, &why);
     Err(search.exhausted(advice))

@@ -66,10 +66,7 @@ impl Profile {
         {
             let path = variables.get(variable).map(PathBuf::from).or_else(|| variables.at_home(usual));
             let Some(path) = path else { continue };
-            let section = match is_config && name != "default" {
-                true => format!("profile {name}"),
-                false => name.to_owned(),
-            };
+            let section = if is_config && name != "default" { format!("profile {name}") } else { name.to_owned() };
             if let Some(settings) = parse_section(&read_optional(&path)?, &section) {
                 found.get_or_insert_with(BTreeMap::new).extend(settings);
             }

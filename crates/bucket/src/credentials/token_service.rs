@@ -90,9 +90,10 @@ pub(super) fn with_body(request: Builder, body: String) -> Result<HttpRequest> {
 
 /// object_store panics on a token that is not valid in a header.
 pub(super) fn checked_token(token: &str) -> Result<String> {
-    match !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()) {
-        true => Ok(token.to_owned()),
-        false => Err("the token is empty, or contains spaces or special characters".into()),
+    if !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        Ok(token.to_owned())
+    } else {
+        Err("the token is empty, or contains spaces or special characters".into())
     }
 }
 
@@ -100,9 +101,10 @@ pub(super) fn checked_token(token: &str) -> Result<String> {
 pub(super) fn parse_json<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     serde_json::from_str(text).map_err(|error| {
         let message = error.to_string();
-        match message.starts_with("missing field") {
-            true => format!("a {message}"),
-            false => format!("unexpected content at line {}, column {}", error.line(), error.column()),
+        if message.starts_with("missing field") {
+            format!("a {message}")
+        } else {
+            format!("unexpected content at line {}, column {}", error.line(), error.column())
         }
     })
 }

@@ -34,10 +34,7 @@ async fn text_of_object_is_read() {
 #[tokio::test]
 async fn refusal_of_missing_object_is_missing() {
     let with = |found: MockResponse| {
-        move |request: &str| match request.contains("list-type=2") {
-            true => found.clone(),
-            false => refusal("AccessDenied"),
-        }
+        move |request: &str| if request.contains("list-type=2") { found.clone() } else { refusal("AccessDenied") }
     };
     let denied = Err(ReadError::Denied("AccessDenied: No".to_owned()));
     assert_eq!(read(with(listing("one/admin/terraform.json"))).await, Err(ReadError::Missing));

@@ -34,12 +34,13 @@ async fn request_without_response_is_repeated_soon() {
 
 #[tokio::test]
 async fn rest_of_stalled_response_is_requested() {
-    let store = MockServer::start(|request| match request.contains("range: bytes=4-") {
-        true => {
+    let store = MockServer::start(|request| {
+        if request.contains("range: bytes=4-") {
             let rest = OBJECT.replace("200 OK", "206 Partial Content\r\nContent-Range: bytes 4-12/13");
             (rest, " the rest".to_owned())
+        } else {
+            (OBJECT.to_owned(), "text… never".to_owned())
         }
-        false => (OBJECT.to_owned(), "text… never".to_owned()),
     })
     .await;
     let bucket = bucket(&store).await;
@@ -55,9 +56,10 @@ async fn request_after_429_waits_a_second() {
     let last = Mutex::new(Instant::now());
     let store = MockServer::start(move |_| {
         let since = std::mem::replace(&mut *last.lock().expect("no panic under the lock"), Instant::now()).elapsed();
-        match since < Duration::from_secs(1) {
-            true => ("429 Too Many Requests".to_owned(), String::new()),
-            false => (OBJECT.to_owned(), String::new()),
+        if since < Duration::from_secs(1) {
+            ("429 Too Many Requests".to_owned(), String::new())
+        } else {
+            (OBJECT.to_owned(), String::new())
         }
     })
     .await;

@@ -23,9 +23,12 @@ struct MockCloud {
 
 impl MockCloud {
     async fn start(home: TestHome) -> Self {
-        let store = MockServer::start(|request| match request.contains("weak") {
-            true => ("403 Forbidden".to_owned(), "<Code>AccessDenied</Code>".to_owned()),
-            false => (OBJECT.to_owned(), "text".to_owned()),
+        let store = MockServer::start(|request| {
+            if request.contains("weak") {
+                ("403 Forbidden".to_owned(), "<Code>AccessDenied</Code>".to_owned())
+            } else {
+                (OBJECT.to_owned(), "text".to_owned())
+            }
         });
         Self { store: store.await, services: MockServer::start(issue_token).await, home, aws: AwsIdentity::default() }
     }

@@ -97,9 +97,12 @@ fn read_password_file(path: &Path) -> CliResult<String> {
     // Some commands resolve their settings twice.
     static WARNING: Once = Once::new();
     let password = text::read_secret(path).map_err(|error| unreadable(path, error))?;
-    WARNING.call_once(|| match password.is_empty() {
-        true => eprintln!("lockgate: warning: the password file {} is empty", path.display()),
-        false => warn_of_spaces(path, &password),
+    WARNING.call_once(|| {
+        if password.is_empty() {
+            eprintln!("lockgate: warning: the password file {} is empty", path.display())
+        } else {
+            warn_of_spaces(path, &password)
+        }
     });
     Ok(password)
 }

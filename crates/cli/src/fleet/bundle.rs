@@ -31,11 +31,10 @@ pub(super) async fn write(fleet: &Fleet, archive: Option<PathBuf>, output: Outpu
     let bundle = bundle.map_err(|error| into_cli_error(error, output))?;
     create(&path, &bundle)?;
     let written = SupportBundle { file: &path, bytes: bundle.len() };
-    match output.is_json() {
-        true => print_json_line(&written),
-        false => {
-            output.print_line(&written, &format!("Wrote {}. Read it before you send it to anyone.", path.display()))?
-        }
+    if output.is_json() {
+        print_json_line(&written)
+    } else {
+        output.print_line(&written, &format!("Wrote {}. Read it before you send it to anyone.", path.display()))?
     }
     Ok(())
 }

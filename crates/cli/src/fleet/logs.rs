@@ -58,9 +58,12 @@ fn format_line(line: &str, json: bool) -> io::Result<String> {
         return Ok(serde_json::to_string(&LogLine { host, line })?);
     }
     // Control characters could change the terminal's state.
-    let escape = |character: char| match character.is_control() && character != '\t' {
-        true => character.escape_debug().to_string(),
-        false => character.to_string(),
+    let escape = |character: char| {
+        if character.is_control() && character != '\t' {
+            character.escape_debug().to_string()
+        } else {
+            character.to_string()
+        }
     };
     Ok(line.chars().map(escape).collect())
 }

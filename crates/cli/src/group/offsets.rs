@@ -102,9 +102,10 @@ pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> Cli
         Err(error) if error.is_not_found() => Default::default(),
         offsets => offsets?,
     })?;
-    let chosen = match args.topics.is_empty() {
-        true => before.keys().cloned().collect(),
-        false => partitions(admin, &args.topics, &args.partitions).await?,
+    let chosen = if args.topics.is_empty() {
+        before.keys().cloned().collect()
+    } else {
+        partitions(admin, &args.topics, &args.partitions).await?
     };
     if chosen.is_empty() {
         return Err(CliError::Text(format!(

@@ -271,9 +271,6 @@ fn print_state(status: &MirrorStatus, output: Output) -> CliResult {
 
 impl EndArgs {
     fn subject(&self) -> String {
-        match self.topics.is_empty() {
-            true => format!("all topics of the mirror {}", self.name),
-            false => self.topics.join(", "),
-        }
+        if self.topics.is_empty() { format!("all topics of the mirror {}", self.name) } else { self.topics.join(", ") }
     }
 }

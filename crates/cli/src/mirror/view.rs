@@ -58,9 +58,10 @@ pub(super) fn topics(mirror: &MirrorStatus) -> String {
 
 /// A new mirror. With a stop, it has the end of each partition.
 pub(super) fn created(mirror: &MirrorStatus) -> String {
-    match mirror.topics.iter().any(|topic| !topic.partitions.is_empty()) {
-        true => format!("{}\n{}", partitions(mirror), topics(mirror)),
-        false => topics(mirror),
+    if mirror.topics.iter().any(|topic| !topic.partitions.is_empty()) {
+        format!("{}\n{}", partitions(mirror), topics(mirror))
+    } else {
+        topics(mirror)
     }
 }
 
@@ -134,9 +135,10 @@ fn settings(mirror: &MirrorStatus) -> String {
         map.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(", ")
     };
     let yes = |is_set: bool| if is_set { "yes".to_owned() } else { String::new() };
-    let groups = match spec.groups.is_empty() {
-        true => String::new(),
-        false => format!("{} ({} copied)", spec.groups.join(", "), mirror.groups),
+    let groups = if spec.groups.is_empty() {
+        String::new()
+    } else {
+        format!("{} ({} copied)", spec.groups.join(", "), mirror.groups)
     };
     let lines = [
         ("Mirror", mirror.name.clone()),

@@ -88,9 +88,10 @@ pub(super) async fn authenticate(
     let response = stream.exchange(HANDSHAKE_VERSION, &handshake).await?;
     if response.error_code != 0 {
         let offered: Vec<_> = response.mechanisms.iter().map(StrBytes::as_str).collect();
-        let reason = match offered.is_empty() {
-            true => code_name(error_code(response.error_code)),
-            false => format!("the server offers only {}", offered.join(", ")),
+        let reason = if offered.is_empty() {
+            code_name(error_code(response.error_code))
+        } else {
+            format!("the server offers only {}", offered.join(", "))
         };
         return Err(ConnectionError::Authentication(reason));
     }

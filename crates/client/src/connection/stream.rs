@@ -225,9 +225,10 @@ fn throttle_time(key: i16, version: i16, response: &[u8]) -> Duration {
         Some(_) => 0,
     };
     let millis = response.first_chunk().map_or(0, |bytes| i32::from_be_bytes(*bytes));
-    match version >= first_version {
-        true => Duration::from_millis(u64::try_from(millis).unwrap_or(0)).min(MAX_THROTTLE),
-        false => Duration::ZERO,
+    if version >= first_version {
+        Duration::from_millis(u64::try_from(millis).unwrap_or(0)).min(MAX_THROTTLE)
+    } else {
+        Duration::ZERO
     }
 }
 

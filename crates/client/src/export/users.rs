@@ -38,9 +38,10 @@ pub async fn export_users(admin: &Admin) -> Result<ExportFile> {
     let mut page = ExportFile::new(FILE, "the users that log in with a SCRAM password");
     let described = admin.describe_users(None).await;
     let Some(users) = page.value_or_note("the users", described)? else { return Ok(page) };
-    let (first, users): (Vec<_>, Vec<_>) = match admin.is_lockgate().await? {
-        true => users.into_iter().partition(|(user, _)| FIRST_USERS.contains(&user.as_str())),
-        false => (Vec::new(), users.into_iter().collect()),
+    let (first, users): (Vec<_>, Vec<_>) = if admin.is_lockgate().await? {
+        users.into_iter().partition(|(user, _)| FIRST_USERS.contains(&user.as_str()))
+    } else {
+        (Vec::new(), users.into_iter().collect())
     };
     if !first.is_empty() {
         let names = first.into_iter().map(|(user, _)| user).collect::<Vec<_>>().join(" and ");

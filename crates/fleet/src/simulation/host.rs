@@ -75,10 +75,10 @@ impl Host for SimulatedHost {
         self.act(|_, _| Ok(())).await?;
         // A lock ends with its connection, so a killed run leaves none.
         let is_new = self.world.state.lock().locked.insert(self.name.clone());
-        match is_new {
-            true => Ok(Box::new(SimulatedLock(self.world.clone(), self.name.clone()))),
-            false => Err(HostError::Failed("is in use by another test".to_owned())),
+        if !is_new {
+            return Err(HostError::Failed("is in use by another test".to_owned()));
         }
+        Ok(Box::new(SimulatedLock(self.world.clone(), self.name.clone())))
     }
 
     async fn is_ssh_alias(&self) -> bool {
@@ -227,9 +227,12 @@ impl Host for SimulatedHost {
     }
 
     async fn cluster_status(&self) -> HostResult<ClusterStatus> {
-        self.act(|state, name| match state.is_serving(name) {
-            true => Ok(state.status()),
-            false => Err(HostError::Failed("the broker does not answer".to_owned())),
+        self.act(|state, name| {
+            if state.is_serving(name) {
+                Ok(state.status())
+            } else {
+                Err(HostError::Failed("the broker does not answer".to_owned()))
+            }
         })
         .await
     }

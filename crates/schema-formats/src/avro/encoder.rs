@@ -204,9 +204,12 @@ impl<'a> Encoder<'a> {
             self.warning.take_if(|_| !had_warning);
         }
         reasons.dedup();
-        let choice = best.map(|(_, choice)| choice).ok_or_else(|| match reasons.is_empty() {
-            true => place.error("has a union without branches"),
-            false => SchemaError::new(reasons.join(", and ")),
+        let choice = best.map(|(_, choice)| choice).ok_or_else(|| {
+            if reasons.is_empty() {
+                place.error("has a union without branches")
+            } else {
+                SchemaError::new(reasons.join(", and "))
+            }
         });
         self.choices.extend(has_parts.then(|| (key, choice.clone())));
         self.branch(branches, choice?, place)

@@ -193,10 +193,10 @@ impl<'a> Rules<'a> for JavaRules<'a> {
 }
 
 pub(super) fn check_depth(depth: usize) -> Result<(), SchemaError> {
-    match depth > MAX_RESOLUTION_DEPTH {
-        true => Err(SchemaError::new(format!(
+    if depth > MAX_RESOLUTION_DEPTH {
+        return Err(SchemaError::new(format!(
             "the schema is too complex: its types refer to each other through more than {MAX_RESOLUTION_DEPTH} levels"
-        ))),
-        false => Ok(()),
+        )));
     }
+    Ok(())
 }

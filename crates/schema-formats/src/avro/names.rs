@@ -29,10 +29,10 @@ impl<'a> TypeName<'a> {
         let name = definition.text("name").filter(|name| !name.is_empty() && !name.ends_with('.'));
         let name = name.ok_or_else(|| SchemaError::new("a record, enum or fixed has no \"name\""))?;
         let name = Self::parse(name, definition.text("namespace").unwrap_or(enclosing));
-        match name.len() > MAX_NAME_BYTES {
-            true => Err(SchemaError::new(format!("a name has more than {MAX_NAME_BYTES} bytes: {name}"))),
-            false => Ok(name),
+        if name.len() > MAX_NAME_BYTES {
+            return Err(SchemaError::new(format!("a name has more than {MAX_NAME_BYTES} bytes: {name}")));
         }
+        Ok(name)
     }
 
     pub(super) fn len(self) -> usize {
@@ -72,9 +72,12 @@ impl<'a> Definitions<'a> {
         is_defined: impl Fn(TypeName<'a>) -> bool,
     ) -> Result<(TypeName<'a>, Option<&'a Json<'a>>), SchemaError> {
         let candidates = [TypeName::parse(name, namespace), TypeName::parse(name, "")];
-        let earlier = |name| match is_defined(name) {
-            true => Some((name, None)),
-            false => self.referenced.get(&name).map(|definition| (name, Some(*definition))),
+        let earlier = |name| {
+            if is_defined(name) {
+                Some((name, None))
+            } else {
+                self.referenced.get(&name).map(|definition| (name, Some(*definition)))
+            }
         };
         let later = |name| self.own.get(&name).map(|definition| (name, Some(*definition)));
         let found = candidates.into_iter().find_map(earlier).or_else(|| candidates.into_iter().find_map(later));
@@ -106,8 +109,8 @@ fn by_name<'a>(schemas: &'a [Json<'a>], budget: &Budget) -> Result<ByName<'a>, S
 
 /// Counts the work on one type, at this level of nesting.
 pub(super) fn enter(depth: usize, namespace: &str, budget: &Budget) -> Result<(), SchemaError> {
-    match depth > MAX_DEPTH {
-        true => Err(SchemaError::new(format!("types are nested deeper than {MAX_DEPTH} levels"))),
-        false => budget.spend(4 + 2 * steps_for(namespace.len())),
+    if depth > MAX_DEPTH {
+        return Err(SchemaError::new(format!("types are nested deeper than {MAX_DEPTH} levels")));
     }
+    budget.spend(4 + 2 * steps_for(namespace.len()))
 }

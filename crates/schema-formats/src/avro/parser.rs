@@ -154,9 +154,10 @@ impl<'a> Parser<'a> {
                 return Ok(id);
             }
             let again = self.contents(object, name)?;
-            return match self.is_same(&self.types[id], &again) {
-                true => Ok(id),
-                false => Err(SchemaError::new(format!("type {name} is defined twice, in different ways"))),
+            return if self.is_same(&self.types[id], &again) {
+                Ok(id)
+            } else {
+                Err(SchemaError::new(format!("type {name} is defined twice, in different ways")))
             };
         }
         // Its fields may refer to it.

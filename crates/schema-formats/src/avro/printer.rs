@@ -88,9 +88,10 @@ impl<'a> Printer<'a> {
 
     fn shortest_name(&mut self, name: TypeName<'_>, enclosing: &str) -> Result<(), SchemaError> {
         self.budget.spend(steps_for(name.len()))?;
-        match name.namespace == enclosing {
-            true => push_string(&mut self.out, name.name),
-            false => push_string(&mut self.out, &name.to_string()),
+        if name.namespace == enclosing {
+            push_string(&mut self.out, name.name)
+        } else {
+            push_string(&mut self.out, &name.to_string())
         }
         Ok(())
     }

@@ -168,14 +168,15 @@ fn check_decimal(scalar: &Type, text: &str, bytes: &[u8]) -> Result<Written, Str
     }
     // One or two bytes are often digits by chance.
     let is_decimal = matches!(scalar.logical, Some(Logical::Decimal { .. } | Logical::BigDecimal));
-    Ok(match is_decimal && text.len() > 2 && Decimal::parse(text).is_some() {
-        true => Written {
+    Ok(if is_decimal && text.len() > 2 && Decimal::parse(text).is_some() {
+        Written {
             loss: Loss::Reinterpreted,
             warning: Some(
                 "is a string, so it is stored as the bytes of a decimal, not as its digits; write a number without quotes, or \
                  use --logical-types",
             ),
-        },
-        false => Written::default(),
+        }
+    } else {
+        Written::default()
     })
 }

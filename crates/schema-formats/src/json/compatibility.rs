@@ -341,9 +341,10 @@ impl<'a> Comparison<'a> {
             known.extend(self.constraints(condition, None)?);
         }
         let problems = self.schema_from(needed, &known, &shortened(format!("{path}/{keyword}")))?;
-        match problems.is_empty() || is_covered {
-            true => Ok(problems),
-            false => problem(&format!("{path}/if"), "the writer does not have this condition"),
+        if problems.is_empty() || is_covered {
+            Ok(problems)
+        } else {
+            problem(&format!("{path}/if"), "the writer does not have this condition")
         }
     }
 

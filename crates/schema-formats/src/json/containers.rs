@@ -143,9 +143,10 @@ impl<'a> Comparison<'a> {
         let has_too_many = limit(array, "maxItems", f64::MAX) > most
             && (limit(array, "maxContains", f64::MAX) > most
                 || !written.map_or(Ok(false), |written| self.implies(needed, written))?);
-        match has_too_many {
-            true => problem(&path, format!("the reader accepts at most {most} such items, and the writer allows more")),
-            false => Ok(Problems::new()),
+        if has_too_many {
+            problem(&path, format!("the reader accepts at most {most} such items, and the writer allows more"))
+        } else {
+            Ok(Problems::new())
         }
     }
 }

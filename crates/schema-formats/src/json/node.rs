@@ -40,11 +40,10 @@ impl<'a> Node<'a> {
     }
 
     pub(super) fn with(self, value: &'a Value) -> Self {
-        match value["$id"].as_str().is_some_and(|id| !id.starts_with('#')) {
-            true => {
-                Self { value, resource: value, dialect: Dialect::declared_by(value).unwrap_or(self.dialect), ..self }
-            }
-            false => Self { value, ..self },
+        if value["$id"].as_str().is_some_and(|id| !id.starts_with('#')) {
+            Self { value, resource: value, dialect: Dialect::declared_by(value).unwrap_or(self.dialect), ..self }
+        } else {
+            Self { value, ..self }
         }
     }
 

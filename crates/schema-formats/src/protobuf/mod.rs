@@ -69,9 +69,10 @@ impl ProtobufSchema {
         // Printing would lose what the pool did not get.
         let normalized = if linked.is_complete { printer::print(&linked, budget)? } else { text.to_owned() };
         // The printer's text usually stands for a descriptor, as the serializer for Python sends it.
-        let numbering = match linked.declares_map_entries || linked.is_complete && normalized == text {
-            true => Numbering::Descriptor,
-            false => Numbering::Declared,
+        let numbering = if linked.declares_map_entries || linked.is_complete && normalized == text {
+            Numbering::Descriptor
+        } else {
+            Numbering::Declared
         };
         let LinkedFile { file, header, defect, longest_name, .. } = linked;
         let text = text.to_owned();

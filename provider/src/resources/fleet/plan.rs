@@ -207,9 +207,10 @@ impl FleetResource {
             return diagnostics;
         }
         let changes_hosts = affects_hosts(prior, &plan.state) || private.get(UNFINISHED).is_some();
-        (plan.state.versions, plan.state.host_keys) = match changes_hosts {
-            true => (Field::Unknown, planned_keys(Some(prior), &plan.state)),
-            false => (prior.versions.clone(), prior.host_keys.clone()),
+        (plan.state.versions, plan.state.host_keys) = if changes_hosts {
+            (Field::Unknown, planned_keys(Some(prior), &plan.state))
+        } else {
+            (prior.versions.clone(), prior.host_keys.clone())
         };
         let is_planning = self.session.ownership().is_planning();
         if changes_hosts && !is_planning {

@@ -142,9 +142,10 @@ fn torn_tail_is_cut_after_last_complete_batch() -> Result<()> {
             send(&mut connection, last).context("a retry of the last batch that survived")?;
         }
         if let Some(skipped) = lost.get(1) {
-            let expected = match writer.log.is_empty() {
-                true => ResponseError::NotLeaderOrFollower,
-                false => ResponseError::OutOfOrderSequenceNumber,
+            let expected = if writer.log.is_empty() {
+                ResponseError::NotLeaderOrFollower
+            } else {
+                ResponseError::OutOfOrderSequenceNumber
             };
             let error = error_of(&mut connection, skipped)?;
             ensure!(error == Some(expected), "a gap in the sequence is {error:?}");

@@ -339,10 +339,8 @@ fn bytes_below(folder: &Path) -> Result<u64> {
     let mut bytes = 0;
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();
-        bytes += match path.is_dir() {
-            true => bytes_below(&path).unwrap_or(0),
-            false => path.metadata().map_or(0, |file| file.len()),
-        };
+        bytes +=
+            if path.is_dir() { bytes_below(&path).unwrap_or(0) } else { path.metadata().map_or(0, |file| file.len()) };
     }
     Ok(bytes)
 }

@@ -184,9 +184,10 @@ struct CpuLimit(PathBuf);
 
 impl CpuLimit {
     fn new() -> Result<Self> {
-        let (root, file) = match Path::new("/sys/fs/cgroup/cpu").exists() {
-            true => ("/sys/fs/cgroup/cpu", "cpu.cfs_quota_us"),
-            false => ("/sys/fs/cgroup", "cpu.max"),
+        let (root, file) = if Path::new("/sys/fs/cgroup/cpu").exists() {
+            ("/sys/fs/cgroup/cpu", "cpu.cfs_quota_us")
+        } else {
+            ("/sys/fs/cgroup", "cpu.max")
         };
         let group = Self(Path::new(root).join(format!("lockgate-test-{}", std::process::id())));
         std::fs::create_dir(&group.0).context("creating a control group needs root")?;

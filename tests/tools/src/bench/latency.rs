@@ -21,9 +21,10 @@ pub(super) fn run() -> Result<()> {
     let bare = durable_append(folder.path(), ROUND_TRIPS)?;
     println!("{:<26} {:>10.2} {:>10.2}", "bare write and fdatasync", bare.p50, bare.p99);
     for (size, secured) in [(100, false), (1024, false), (100, true), (1024, true)] {
-        let mut connection = match secured {
-            true => Connection::login(broker.address(), tls.clone(), &login)?,
-            false => Connection::plain(broker.plaintext_address())?,
+        let mut connection = if secured {
+            Connection::login(broker.address(), tls.clone(), &login)?
+        } else {
+            Connection::plain(broker.plaintext_address())?
         };
         let batch = Batch::of([vec![7; size]]).encode().freeze();
         let once = || produce(&mut connection, "bench-latency", 0, batch.clone()).map(drop);

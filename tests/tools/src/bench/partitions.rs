@@ -237,9 +237,10 @@ fn open_all(folder: &Path) -> Result<Duration> {
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder)? {
             let entry = entry?;
-            match entry.file_type()?.is_dir() {
-                true => folders.push(entry.path()),
-                false => drop(File::open(entry.path())?.read(&mut piece)?),
+            if entry.file_type()?.is_dir() {
+                folders.push(entry.path())
+            } else {
+                drop(File::open(entry.path())?.read(&mut piece)?)
             }
         }
     }

@@ -90,9 +90,8 @@ struct Figures {
 impl Figures {
     fn measure(broker: &Broker, producers: usize, count: usize, transactional: bool) -> Result<Self> {
         let each = count.div_ceil(producers);
-        let producer = |index: usize| match transactional {
-            true => Producer::transactional(broker, index),
-            false => Producer::plain(broker, index),
+        let producer = |index: usize| {
+            if transactional { Producer::transactional(broker, index) } else { Producer::plain(broker, index) }
         };
         let mut all = (0..producers).map(producer).collect::<Result<Vec<_>>>()?;
         let (wholes, cost) = Cost::of(broker, || {

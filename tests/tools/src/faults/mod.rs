@@ -156,16 +156,16 @@ impl fmt::Display for Outcome {
         for violation in &self.violations {
             write!(f, "\n     {:?}: {}", violation.kind, violation.what)?;
         }
-        match self.violations.is_empty() {
-            true => Ok(()),
-            false => write!(
-                f,
-                "\n     logs: {}; again: make faults SEEDS={}{}",
-                self.folder.display(),
-                self.name,
-                if self.plan.journal { " JOURNAL=1" } else { "" }
-            ),
+        if self.violations.is_empty() {
+            return Ok(());
         }
+        write!(
+            f,
+            "\n     logs: {}; again: make faults SEEDS={}{}",
+            self.folder.display(),
+            self.name,
+            if self.plan.journal { " JOURNAL=1" } else { "" }
+        )
     }
 }
 

@@ -38,9 +38,10 @@ impl GssapiExchange {
     pub(super) fn advance(self, message: &[u8]) -> (SaslStep, Option<Self>) {
         let malformed = |reason: String| refuse(Some(self.accepted.client.to_string()), reason);
         if !self.has_offered {
-            return match message.is_empty() {
-                true => self.offer(),
-                false => malformed("malformed: the message after the broker's reply is not empty".to_owned()),
+            return if message.is_empty() {
+                self.offer()
+            } else {
+                malformed("malformed: the message after the broker's reply is not empty".to_owned())
             };
         }
         match self.accepted.context.unwrap(message) {

@@ -28,10 +28,7 @@ impl MoveHandler for ShardServer {
             let shard = self.leased_shard(number).await?;
             let response = shard.serve(request).await;
             // Another broker may have taken the shard over while it was read, and then given it back.
-            match Arc::ptr_eq(&self.leased_shard(number).await?, &shard) {
-                true => response,
-                false => Err(not_served(number)),
-            }
+            if Arc::ptr_eq(&self.leased_shard(number).await?, &shard) { response } else { Err(not_served(number)) }
         }
         .boxed()
     }

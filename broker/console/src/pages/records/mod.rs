@@ -223,9 +223,12 @@ fn leader(context: &PageContext, topic: &Topic, partition: i32) -> Result<i32, P
 async fn scan(context: &PageContext, topic: &Topic, scan: Scan) -> Result<ScanResult, PageError> {
     let leader = leader(context, topic, scan.partition)?;
     let query = if scan.options == ScanOptions::default() { Query::Records } else { Query::RecordsWithOptions };
-    context.ask(leader, &query(scan)).await.map_err(|error| match error.message.contains(OTHER_RELEASE) {
-        true => PageError::unavailable("its leader runs an earlier release, which lacks an option of this search"),
-        false => error,
+    context.ask(leader, &query(scan)).await.map_err(|error| {
+        if error.message.contains(OTHER_RELEASE) {
+            PageError::unavailable("its leader runs an earlier release, which lacks an option of this search")
+        } else {
+            error
+        }
     })
 }
 

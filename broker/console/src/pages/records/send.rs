@@ -78,9 +78,10 @@ pub(in crate::pages) async fn produce(context: &PageContext) -> Page {
     let mut subjects = Vec::new();
     for side in [Side::Key, Side::Value] {
         let usual = side.subject(name);
-        let subject = match request.is_post {
-            true => request.field(&format!("{}_schema", side.name())).to_owned(),
-            false => context.admin.schema_registry().versions(&usual, false).await.map_or(String::new(), |_| usual),
+        let subject = if request.is_post {
+            request.field(&format!("{}_schema", side.name())).to_owned()
+        } else {
+            context.admin.schema_registry().versions(&usual, false).await.map_or(String::new(), |_| usual)
         };
         subjects.push((side.name(), subject));
     }
@@ -256,9 +257,10 @@ async fn send(
     match result {
         ProduceResult::Stored { offset } => {
             audit(&format!("at offset {offset}"));
-            let next = match context.may_on_topic(Operation::Read, name) {
-                true => record_link("record", name, partition, offset),
-                false => link("produce", [("topic", name)]),
+            let next = if context.may_on_topic(Operation::Read, name) {
+                record_link("record", name, partition, offset)
+            } else {
+                link("produce", [("topic", name)])
             };
             Ok(Reply::redirect(next + "&done=1"))
         }

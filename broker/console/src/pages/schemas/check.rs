@@ -85,9 +85,10 @@ pub(in crate::pages) async fn check(context: &PageContext) -> Page {
         return Ok(page);
     }
     let mut form = Form::of(&context.request);
-    let latest = match form.subject.is_empty() {
-        true => None,
-        false => optional(context.admin.schema_registry().version(&form.subject, None).await).map_err(refusal)?,
+    let latest = if form.subject.is_empty() {
+        None
+    } else {
+        optional(context.admin.schema_registry().version(&form.subject, None).await).map_err(refusal)?
     };
     let head = latest.as_ref().map(|latest| SubjectHead::new(context, &latest.subject));
     let mut verdict = None;

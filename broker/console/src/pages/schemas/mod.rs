@@ -120,9 +120,10 @@ impl VersionField {
 impl Facts {
     async fn of(context: &PageContext, schema: &RegisteredSchema) -> Result<Self, PageError> {
         let registry = context.admin.schema_registry();
-        let level = match may_describe(context, &schema.subject) {
-            true => Some(registry.effective_compatibility(&schema.subject).await.map_err(refusal)?.name()),
-            false => None,
+        let level = if may_describe(context, &schema.subject) {
+            Some(registry.effective_compatibility(&schema.subject).await.map_err(refusal)?.name())
+        } else {
+            None
         };
         Ok(Self { kind: schema.definition.schema_type.name(), version: schema.version, id: schema.id, level })
     }

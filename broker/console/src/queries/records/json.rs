@@ -58,9 +58,10 @@ pub(super) fn indented(json: &str) -> impl Iterator<Item = Cow<'_, str>> {
         let is_opened = matches!(previous, b'{' | b'[');
         let closes = matches!(first, b'}' | b']');
         depth = (depth + usize::from(is_opened)).saturating_sub(usize::from(closes));
-        let space = match is_opened != closes || previous == b',' {
-            true => Cow::Owned(format!("\n{}", "  ".repeat(depth))),
-            false => Cow::Borrowed(if previous == b':' { " " } else { "" }),
+        let space = if is_opened != closes || previous == b',' {
+            Cow::Owned(format!("\n{}", "  ".repeat(depth)))
+        } else {
+            Cow::Borrowed(if previous == b':' { " " } else { "" })
         };
         previous = first;
         [space, token]

@@ -92,9 +92,12 @@ impl GroupCoordinator {
         context: &RequestContext,
         now: CurrentTime,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
-        self.change_in_memory(consumer, |consumer| match request.is_leaving() {
-            true => consumer.leave(request, context),
-            false => consumer.heartbeat(request, context, now),
+        self.change_in_memory(consumer, |consumer| {
+            if request.is_leaving() {
+                consumer.leave(request, context)
+            } else {
+                consumer.heartbeat(request, context, now)
+            }
         })
     }
 

@@ -144,10 +144,8 @@ impl ConsumerGroup {
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         self.check_group_size(&request.member)?;
         let owned = request.owned.as_ref().map(|owned| owned.iter().copied().collect::<Assignment>());
-        let id = match request.member.is_empty() {
-            true => Uuid::new_v4().to_string().into(),
-            false => Arc::clone(&request.member),
-        };
+        let id =
+            if request.member.is_empty() { Uuid::new_v4().to_string().into() } else { Arc::clone(&request.member) };
         let before = self.find_or_replace_member(&id, request.instance.as_ref(), request.epoch, owned.as_ref())?;
         let assigned_before = before.as_ref().map(|member| member.current.assigned.clone());
         let metadata = request.updated_metadata(&before.unwrap_or_default().metadata);

@@ -67,9 +67,10 @@ impl<P: Protocol> ModernGroup<P> {
     /// earlier.
     pub(in crate::group) fn next_deadline(&mut self, has_timer: bool) -> Option<Instant> {
         let changed_deadlines = std::mem::take(&mut self.changed_deadlines);
-        match has_timer {
-            true => changed_deadlines.iter().filter_map(|id| self.deadlines.get(id)?.next()).min(),
-            false => self.deadlines.values().filter_map(|deadlines| deadlines.next()).min(),
+        if has_timer {
+            changed_deadlines.iter().filter_map(|id| self.deadlines.get(id)?.next()).min()
+        } else {
+            self.deadlines.values().filter_map(|deadlines| deadlines.next()).min()
         }
     }
 

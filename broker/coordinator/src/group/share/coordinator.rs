@@ -102,9 +102,12 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let member = Arc::clone(&request.member);
-        self.change_share_group(entry, group, false, now, |share| match share.members.contains_key(&member) {
-            true => Ok(share.plan_removal(std::slice::from_ref(&member), image)),
-            false => Err(unknown_member(&member, &entry.id)),
+        self.change_share_group(entry, group, false, now, |share| {
+            if share.members.contains_key(&member) {
+                Ok(share.plan_removal(std::slice::from_ref(&member), image))
+            } else {
+                Err(unknown_member(&member, &entry.id))
+            }
         })?;
         Ok(ConsumerHeartbeatResponse { member, epoch: LEAVE_EPOCH, heartbeat_interval: None, assignment: None })
     }

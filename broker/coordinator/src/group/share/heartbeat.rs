@@ -147,9 +147,10 @@ impl ShareGroup {
         if [JOIN_EPOCH, *epoch, *previous_epoch].contains(&sent) {
             return Ok(Some(member));
         }
-        let (size, previous) = match sent > *epoch {
-            true => ("greater", String::new()),
-            false => ("smaller", format!(", and it does not match the previous member epoch ({previous_epoch})")),
+        let (size, previous) = if sent > *epoch {
+            ("greater", String::new())
+        } else {
+            ("smaller", format!(", and it does not match the previous member epoch ({previous_epoch})"))
         };
         let message = format!(
             "The share group member has a {size} member epoch ({sent}) than the one known by the group coordinator \

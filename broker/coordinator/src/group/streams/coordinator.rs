@@ -17,9 +17,10 @@ impl GroupCoordinator {
         heartbeat: &StreamsHeartbeat<'_>,
     ) -> Result<StreamsHeartbeatResult, GroupError> {
         let id = heartbeat.request.group_id.as_str();
-        let entry = match heartbeat.is_joining() {
-            true => self.find_or_create(&id.into())?,
-            false => self.runtime.partitions.find(id)?.ok_or_else(|| not_found(id))?,
+        let entry = if heartbeat.is_joining() {
+            self.find_or_create(&id.into())?
+        } else {
+            self.runtime.partitions.find(id)?.ok_or_else(|| not_found(id))?
         };
         let (result, durability) = self.with_group(&entry, |group, now| {
             let result = self.handle_streams_heartbeat(&entry, group, heartbeat, now);

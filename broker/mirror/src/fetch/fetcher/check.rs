@@ -62,9 +62,10 @@ impl Fetcher {
             let epoch = leader_epoch(metadata, &cursor.replica);
             let server = leader_of(metadata, &cursor.replica)?;
             let is_outdated = epoch < cursor.leader_epoch;
-            match is_outdated || epoch == cursor.leader_epoch && server == self.connection.server() {
-                true => Ok(()),
-                false => Err(cursor.replica.refused(ResponseError::NotLeaderOrFollower)),
+            if is_outdated || epoch == cursor.leader_epoch && server == self.connection.server() {
+                Ok(())
+            } else {
+                Err(cursor.replica.refused(ResponseError::NotLeaderOrFollower))
             }
         };
         let failed: Vec<_> =

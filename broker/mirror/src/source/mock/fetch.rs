@@ -111,11 +111,10 @@ impl MockState {
         asked: &FetchPartition,
         is_committed: bool,
     ) -> Result<PartitionData, ResponseError> {
-        let name = match id.is_nil() {
-            true => name.as_str(),
-            false => {
-                self.topics.iter().find(|(_, topic)| topic.id == *id).ok_or(ResponseError::UnknownTopicId)?.0.as_str()
-            }
+        let name = if id.is_nil() {
+            name.as_str()
+        } else {
+            self.topics.iter().find(|(_, topic)| topic.id == *id).ok_or(ResponseError::UnknownTopicId)?.0.as_str()
         };
         let partition = self.led(broker, name, *index, asked.current_leader_epoch)?;
         if !(partition.log_start..=partition.high_watermark).contains(&asked.fetch_offset) {

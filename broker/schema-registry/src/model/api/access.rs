@@ -52,10 +52,10 @@ impl RegistryState {
 
 impl Handler<'_> {
     pub(super) fn require(&self, action: Action, subject: &str) -> Result<(), ApiError> {
-        match self.permissions.allows(action, subject) {
-            true => Ok(()),
-            false => Err(ApiError::new(40301, self.permissions.deny(action, subject))),
+        if !self.permissions.allows(action, subject) {
+            return Err(ApiError::new(40301, self.permissions.deny(action, subject)));
         }
+        Ok(())
     }
 
     pub(super) fn may_list(&self, subject: &str) -> bool {

@@ -56,9 +56,10 @@ impl Handler<'_> {
         let versions: Vec<_> = self.state.versions(subject, permanent).map(|entry| entry.version).collect();
         let removal =
             |version: &i32| RegistryRecord::Version { subject: subject.to_owned(), version: *version, value: None };
-        let mut records = match permanent {
-            true => versions.iter().map(removal).collect(),
-            false => vec![RegistryRecord::DeleteSubject { subject: subject.to_owned(), version: latest }],
+        let mut records = if permanent {
+            versions.iter().map(removal).collect()
+        } else {
+            vec![RegistryRecord::DeleteSubject { subject: subject.to_owned(), version: latest }]
         };
         records.extend(self.settings_removal(subject));
         Ok(Response::changing(json!(versions), records))

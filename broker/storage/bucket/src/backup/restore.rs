@@ -75,10 +75,10 @@ impl Restore {
             && !has_objects(target, &target.path("shards/0/manifest")).await?;
         let url = target.object_url("");
         let first = first.location;
-        match is_unfinished {
-            true => Ok(()),
-            false => Err(rejected(format_args!("{url} is not empty: it has {first}; restore to a new URL"))),
+        if !is_unfinished {
+            return Err(rejected(format_args!("{url} is not empty: it has {first}; restore to a new URL")));
         }
+        Ok(())
     }
 
     /// `epoch_step`: by how much all leader epochs rise. Data objects that are missing are left to the check afterwards.

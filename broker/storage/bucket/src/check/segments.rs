@@ -147,10 +147,11 @@ impl ShardScan {
             bytes += batch_len(&value);
             rows.extend((last >= from).then_some((last, value)));
         }
-        let is_incomplete = match self.lacks_headers || !self.offline.is_empty() || self.shard.lacks_rows(prefix) {
-            true => bytes != segment.bytes,
+        let is_incomplete = if self.lacks_headers || !self.offline.is_empty() || self.shard.lacks_rows(prefix) {
+            bytes != segment.bytes
+        } else {
             // Merges drop the batches below the log start.
-            false => bytes < segment.bytes && from == start,
+            bytes < segment.bytes && from == start
         };
         let object = |(_, value): &(Offset, Bytes)| BatchPointer::decode(value).map(|pointer| pointer.object);
         let runs = rows.chunk_by(|one, two| object(one) == object(two));
@@ -191,9 +192,10 @@ impl ShardScan {
         let path = name.path(&self.shard.folder("records"));
         let size = self.objects.get(&name).copied();
         let range = first.range().start..last.range().end.min(size.unwrap_or(0));
-        let bytes = match reads_object && !range.is_empty() {
-            true => self.shard.bucket.store.get_range(&path, range.clone()).await.map_err(unknown)?,
-            false => Bytes::new(),
+        let bytes = if reads_object && !range.is_empty() {
+            self.shard.bucket.store.get_range(&path, range.clone()).await.map_err(unknown)?
+        } else {
+            Bytes::new()
         };
         let read = |(pointer, (last, _)): (&BatchPointer, &(Offset, Bytes))| {
             if !reads_object {

@@ -45,9 +45,10 @@ impl Entries {
         while self.bytes > max_bytes
             && let Some(key) = self.order.pop_front()
         {
-            match self.by_key.get_mut(&key).is_some_and(|entry| std::mem::take(&mut entry.is_used)) {
-                true => self.order.push_back(key),
-                false => self.remove(&key),
+            if self.by_key.get_mut(&key).is_some_and(|entry| std::mem::take(&mut entry.is_used)) {
+                self.order.push_back(key)
+            } else {
+                self.remove(&key)
             }
         }
     }

@@ -378,9 +378,10 @@ impl BucketPartitionHandle {
             batches.push((*last_offset, len));
         }
         let pieces: Vec<_> = loaded.into_iter().map(|(_, batch)| batch).collect();
-        let bytes = match rows.iter().any(BatchRow::is_inline) {
-            true => ChunkBytes::Joined(pieces.concat().into()),
-            false => ChunkBytes::Separate(pieces),
+        let bytes = if rows.iter().any(BatchRow::is_inline) {
+            ChunkBytes::Joined(pieces.concat().into())
+        } else {
+            ChunkBytes::Separate(pieces)
         };
         // The consumer continues after the last batch, so the next chunk has to start there.
         let end = batches.last().map_or(read.until, |(last_offset, _)| last_offset + 1);

@@ -86,10 +86,11 @@ impl ShardSlots {
                 return true;
             }
             taken.push(waiting.kind);
-            match waiting.shard == self.shard {
-                true => granted.push(waiting.kind),
+            if waiting.shard == self.shard {
+                granted.push(waiting.kind)
+            } else {
                 // The slot stays free until that shard takes it or no longer wants it.
-                false => waiting.wake.notify_one(),
+                waiting.wake.notify_one()
             }
             waiting.shard != self.shard
         });

@@ -318,9 +318,10 @@ impl<T: Field> Field for Result<T, String> {
     }
 
     fn read(input: &mut Bytes) -> Option<Self> {
-        match bool::read(input)? {
-            true => T::read(input).map(Ok),
-            false => String::from_utf8(Bytes::read(input)?.into()).ok().map(Err),
+        if bool::read(input)? {
+            T::read(input).map(Ok)
+        } else {
+            String::from_utf8(Bytes::read(input)?.into()).ok().map(Err)
         }
     }
 }

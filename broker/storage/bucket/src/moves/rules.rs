@@ -40,10 +40,10 @@ pub(super) fn decide_import(rows: &[RowMoves], number: MoveNumber) -> Result<Ste
     if rows.iter().any(|row| row.made_by >= number) {
         return Ok(Step::IsWritten);
     }
-    match rows.iter().all(|row| row.seal.is_some_and(|seal| seal.number < number)) {
-        true => Ok(Step::Write),
-        false => Err(rejected(format_args!("the target of move {number} already has the partition"))),
+    if !rows.iter().all(|row| row.seal.is_some_and(|seal| seal.number < number)) {
+        return Err(rejected(format_args!("the target of move {number} already has the partition")));
     }
+    Ok(Step::Write)
 }
 
 /// The segments with offsets from the log start on, as another shard sees them. `own`: the sealed row.

@@ -75,10 +75,10 @@ impl CompactionScheduler for RetentionScheduler {
     }
 
     fn validate(&self, state: &CompactorStateView, spec: &CompactionSpec) -> Result<(), slatedb::Error> {
-        match spec.is_drain() {
-            true => Ok(()),
-            false => self.size_tiered.validate(state, spec),
+        if spec.is_drain() {
+            return Ok(());
         }
+        self.size_tiered.validate(state, spec)
     }
 }
 

@@ -156,10 +156,10 @@ pub(super) fn release_segments(fs: &dyn FileSystem, data: &Path) -> io::Result<(
     for (name, free) in used.iter().zip(free) {
         fs.rename(&folder.join(name), &folder.join(free))?;
     }
-    match used.is_empty() {
-        true => Ok(()),
-        false => fs.sync_dir(&folder),
+    if used.is_empty() {
+        return Ok(());
     }
+    fs.sync_dir(&folder)
 }
 
 impl WriteAheadLog {
@@ -194,10 +194,8 @@ impl WriteAheadLog {
             flushes.into_iter().partition(|flush| flush.place().is_some_and(|place| place.len <= MAX_ENTRY_BYTES));
         let bytes: usize = small.iter().filter_map(PartitionFlush::place).map(|place| place.len).sum();
         let mut writer = self.writer.lock();
-        let reservation = match bytes <= small.len() * MAX_BYTES_PER_PARTITION {
-            true => self.reserve(&mut small, &mut others),
-            false => None,
-        };
+        let reservation =
+            if bytes <= small.len() * MAX_BYTES_PER_PARTITION { self.reserve(&mut small, &mut others) } else { None };
         let Some(reservation) = reservation else {
             others.append(&mut small);
             return others;
@@ -322,9 +320,10 @@ impl WriteAheadLog {
     pub(super) fn release(&self, id: PartitionId, sequence: u64) {
         let mut state = self.state.lock();
         if let Some(logged) = state.logged.get_mut(&id) {
-            match logged.last <= sequence {
-                true => _ = state.logged.remove(&id),
-                false => logged.first = logged.first.max(sequence + 1),
+            if logged.last <= sequence {
+                _ = state.logged.remove(&id);
+            } else {
+                logged.first = logged.first.max(sequence + 1);
             }
         }
     }

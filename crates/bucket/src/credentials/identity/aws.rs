@@ -52,9 +52,10 @@ impl AwsKeySource {
         };
         let region = region.ok_or("the AWS region is unknown; set it in the SASL settings, or with AWS_REGION")?;
         // It becomes part of a host name.
-        match !region.is_empty() && region.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-')) {
-            true => Ok(region),
-            false => Err(format!("{region:?} is not an AWS region such as eu-west-1").into()),
+        if !region.is_empty() && region.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-')) {
+            Ok(region)
+        } else {
+            Err(format!("{region:?} is not an AWS region such as eu-west-1").into())
         }
     }
 

@@ -45,10 +45,10 @@ pub async fn command_output(line: &Secret) -> Result<Secret> {
 
 /// A client for the metadata service at `endpoint`, or else at its usual address. `advice` is for machines without one.
 async fn metadata_client(endpoint: Option<&str>, advice: &str) -> Result<TokenClient> {
-    match metadata::is_reachable(endpoint).await {
-        true => TokenClient::for_metadata(),
-        false => Err(format!("{} cannot be reached; {advice}", metadata::PLACE).into()),
+    if !metadata::is_reachable(endpoint).await {
+        return Err(format!("{} cannot be reached; {advice}", metadata::PLACE).into());
     }
+    TokenClient::for_metadata()
 }
 
 fn get_request(url: &str, query: &[(&str, &str)], header: (&str, &str)) -> Result<HttpRequest> {

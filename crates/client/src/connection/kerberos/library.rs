@@ -118,9 +118,10 @@ unsafe fn function<F>(library: Handle, name: &CStr) -> Result<F, GssError> {
     // SAFETY: the caller's conditions.
     unsafe {
         let address = libc::dlsym(library, name.as_ptr());
-        match address.is_null() {
-            true => Err(GssError::NoFunction(name.to_owned())),
-            false => Ok(std::mem::transmute_copy(&address)),
+        if address.is_null() {
+            Err(GssError::NoFunction(name.to_owned()))
+        } else {
+            Ok(std::mem::transmute_copy(&address))
         }
     }
 }

@@ -114,9 +114,10 @@ impl Parser<'_> {
                 Ok(FieldDescriptorProto { oneof_index, ..field })
             })
         })?;
-        match message.field[fields_before..].iter().any(|field| field.oneof_index.is_some()) {
-            true => message.oneof_decl.push(oneof),
-            false => self.tolerate(start, "a oneof needs at least one field"),
+        if message.field[fields_before..].iter().any(|field| field.oneof_index.is_some()) {
+            message.oneof_decl.push(oneof)
+        } else {
+            self.tolerate(start, "a oneof needs at least one field")
         }
         Ok(())
     }

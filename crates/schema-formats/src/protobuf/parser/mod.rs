@@ -271,10 +271,10 @@ impl<'a> Parser<'a> {
     }
 
     fn check_depth(&self, depth: usize) -> Parsed<()> {
-        match depth > MAX_PROTOBUF_DEPTH {
-            true => Err(self.lexer.error(format!("the schema is nested deeper than {MAX_PROTOBUF_DEPTH} levels"))),
-            false => Ok(()),
+        if depth > MAX_PROTOBUF_DEPTH {
+            return Err(self.lexer.error(format!("the schema is nested deeper than {MAX_PROTOBUF_DEPTH} levels")));
         }
+        Ok(())
     }
 
     /// One or more items with commas between them.

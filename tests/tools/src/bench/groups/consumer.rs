@@ -42,11 +42,10 @@ impl Member {
 
     /// The first heartbeat contains all fields, later ones only changes.
     fn request(&self, topic: &Topic) -> ConsumerGroupHeartbeatRequest {
-        let owned = match self.owned.is_empty() {
-            true => Vec::new(),
-            false => {
-                vec![TopicPartitions::default().with_topic_id(topic.id).with_partitions(self.owned.clone())]
-            }
+        let owned = if self.owned.is_empty() {
+            Vec::new()
+        } else {
+            vec![TopicPartitions::default().with_topic_id(topic.id).with_partitions(self.owned.clone())]
         };
         let joins = self.epoch == 0;
         ConsumerGroupHeartbeatRequest::default()

@@ -144,9 +144,10 @@ impl ConsumerGroupFixture {
         let hidden = self.hidden.clone();
         let may_describe = &|topic: &str| !hidden.iter().any(|name| name == topic);
         let context = RequestContext { image: &image, shard_zones: Some(&self.zones), may_describe };
-        let response = match request.is_leaving() {
-            true => self.group.leave(request, &context),
-            false => self.group.heartbeat(request, &context, self.now),
+        let response = if request.is_leaving() {
+            self.group.leave(request, &context)
+        } else {
+            self.group.heartbeat(request, &context, self.now)
         };
         self.append_pending(response, ResponseError::CoordinatorNotAvailable.into())
     }

@@ -20,10 +20,7 @@ const SETTLING_ROUNDS: usize = 6;
 
 impl World {
     fn step(&mut self, step: usize) {
-        let shard = match self.random.random() {
-            true => self.catalog().shard,
-            false => self.random.random_range(0..SHARDS),
-        };
+        let shard = if self.random.random() { self.catalog().shard } else { self.random.random_range(0..SHARDS) };
         let owner = self.any_owner(shard);
         match self.random.random_range(0..1_000) {
             0..40 => self.now += 1,

@@ -213,9 +213,10 @@ impl World {
 
     pub(super) fn any_owner(&mut self, shard: u32) -> OwnerId {
         let newest = self.newest(shard);
-        match self.has_faults && self.random.random_bool(0.2) {
-            true => OwnerId { shard, epoch: self.random.random_range(0..=newest.epoch) },
-            false => newest,
+        if self.has_faults && self.random.random_bool(0.2) {
+            OwnerId { shard, epoch: self.random.random_range(0..=newest.epoch) }
+        } else {
+            newest
         }
     }
 

@@ -125,9 +125,10 @@ impl SweptShard for SimulatedShard<'_> {
         let ignores_epochs = self.has(Mutation::LaterOwnersSwept);
         let owner = self.owner();
         // With its own objects all durable, only the epoch protects anything.
-        match ignores_epochs && owner.last_durable == owner.last_object {
-            true => ObjectId { epoch: u32::MAX, ..owner.last_durable },
-            false => owner.last_durable,
+        if ignores_epochs && owner.last_durable == owner.last_object {
+            ObjectId { epoch: u32::MAX, ..owner.last_durable }
+        } else {
+            owner.last_durable
         }
     }
 

@@ -365,10 +365,10 @@ impl World {
             return if self.lost.contains(&name) { Ok(None) } else { Err(format!("{name:?} is missing")) };
         };
         let mut ranges = batches.iter().scan(0, |end, len| Some(std::mem::replace(end, *end + *len as u64)..*end));
-        match ranges.any(|range| range == pointer.range()) {
-            true => Ok(Some(pointer.len as usize)),
-            false => Err(format!("{name:?} has other bytes")),
+        if !ranges.any(|range| range == pointer.range()) {
+            return Err(format!("{name:?} has other bytes"));
         }
+        Ok(Some(pointer.len as usize))
     }
 
     /// Reads all partitions as the next owner would. A batch is returned, or its read fails because of an operator.
