@@ -12,7 +12,9 @@ const NOW_MS: i64 = 1_000_000_000;
 /// `valid` with the input written over it, from the offset in its first byte: random bytes alone rarely get past the first tags.
 fn overwrite(mut valid: Vec<u8>, input: &[u8]) -> Vec<u8> {
     if let [offset, bytes @ ..] = input {
-        valid.iter_mut().skip(usize::from(*offset)).zip(bytes).for_each(|(old, new)| *old = *new);
+        for (old, new) in valid.iter_mut().skip(usize::from(*offset)).zip(bytes) {
+            *old = *new;
+        }
     }
     valid
 }

@@ -13,9 +13,15 @@ fuzz_target!(|input: &[u8]| {
     if let Ok(header) = BatchHeader::parse(input)
         && let Ok(records) = read_batch(&header, input)
     {
-        records.flatten().for_each(|record| _ = record.to_batch(0));
+        for record in records.flatten() {
+            record.to_batch(0);
+        }
     }
     if let Some((&count, plain)) = input.split_first() {
-        views(plain, i32::from(count)).take_while(Result::is_ok).for_each(drop);
+        for view in views(plain, i32::from(count)) {
+            if view.is_err() {
+                break;
+            }
+        }
     }
 });

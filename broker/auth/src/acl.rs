@@ -83,7 +83,9 @@ impl HostMasks {
 
     fn for_host(&self, host: IpAddr) -> OperationMasks {
         let mut masks = self.any_host;
-        self.by_host.iter().filter(|(other, _)| *other == host).for_each(|(_, more)| masks.merge(*more));
+        for (_, more) in self.by_host.iter().filter(|(other, _)| *other == host) {
+            masks.merge(*more);
+        }
         masks
     }
 }
@@ -98,15 +100,20 @@ struct PatternAcls {
 impl PatternAcls {
     fn masks_for(&self, principal: &Principal, host: IpAddr) -> OperationMasks {
         let mut masks = self.any_user.for_host(host);
-        let mut add = |hosts: &HostMasks| masks.merge(hosts.for_host(host));
-        self.principals.get(principal.as_str()).into_iter().for_each(&mut add);
+        if let Some(hosts) = self.principals.get(principal.as_str()) {
+            masks.merge(hosts.for_host(host));
+        }
         let groups = principal.groups();
         // A person may have hundreds of groups, and a pattern thousands of principals: search with the shorter list.
         if groups.len() <= self.principals.len() {
-            groups.iter().filter_map(|group| self.principals.get(group)).for_each(add);
+            for hosts in groups.iter().filter_map(|group| self.principals.get(group)) {
+                masks.merge(hosts.for_host(host));
+            }
         } else {
             let own = self.principals.iter().filter(|(name, _)| groups.binary_search(name).is_ok());
-            own.for_each(|(_, hosts)| add(hosts));
+            for (_, hosts) in own {
+                masks.merge(hosts.for_host(host));
+            }
         }
         masks
     }
@@ -144,7 +151,9 @@ impl ResourceTypeAcls {
         if let Some(pattern) = self.literal.get(name) {
             masks.merge(pattern.masks_for(principal, host));
         }
-        self.prefixes(name).for_each(|pattern| masks.merge(pattern.masks_for(principal, host)));
+        for pattern in self.prefixes(name) {
+            masks.merge(pattern.masks_for(principal, host));
+        }
         masks
     }
 }

@@ -259,7 +259,9 @@ impl PendingChange<'_> {
 
 impl Drop for PendingChange<'_> {
     fn drop(&mut self) {
-        self.resource.iter().for_each(|resource| self.log.log_made(self.session, self.operation, resource, UNKNOWN));
+        if let Some(resource) = &self.resource {
+            self.log.log_made(self.session, self.operation, resource, UNKNOWN);
+        }
     }
 }
 

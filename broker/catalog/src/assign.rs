@@ -9,7 +9,9 @@ impl CatalogImage {
     /// with the fewest partitions of the topic, then those with the fewest of all topics. Empty with a single broker.
     pub fn assign_shards(&self, existing: &[u32], count: i32) -> Vec<u32> {
         let mut own: BTreeMap<u32, usize> = BTreeMap::new();
-        existing.iter().for_each(|shard| *own.entry(*shard).or_default() += 1);
+        for shard in existing {
+            *own.entry(*shard).or_default() += 1;
+        }
         let of = |shard: u32| {
             let load = self.shard_loads.get(&shard).copied().unwrap_or(0);
             (own.get(&shard).copied().unwrap_or(0), load, shard)

@@ -33,7 +33,9 @@ impl CatalogBatch {
     }
 
     pub(super) fn apply(&self, image: &mut CatalogImage) {
-        self.records.iter().for_each(|record| image.apply(record));
+        for record in &self.records {
+            image.apply(record);
+        }
     }
 
     pub(super) fn encoded(&self) -> &[Bytes] {

@@ -47,7 +47,9 @@ mod tests {
 
     fn from_snapshot(image: &CatalogImage) -> CatalogImage {
         let mut copy = CatalogImage::default();
-        image.snapshot().iter().for_each(|record| copy.apply(record));
+        for record in &image.snapshot() {
+            copy.apply(record);
+        }
         copy
     }
 

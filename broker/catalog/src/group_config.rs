@@ -383,7 +383,9 @@ mod tests {
         assert_eq!(times.of("payments", &image).heartbeat_interval, seconds(5));
         assert_eq!(times.of("orders", &image), times);
         let mut again = CatalogImage::default();
-        image.snapshot().iter().for_each(|record| again.apply(record));
+        for record in &image.snapshot() {
+            again.apply(record);
+        }
         assert_eq!(again.group_configs, image.group_configs);
         image.apply(&record(None));
         assert!(image.group_configs.is_empty());

@@ -318,7 +318,9 @@ mod tests {
         let mut image = CatalogImage::default();
         assert!(!image.snapshot().contains(&CatalogRecord::Format5), "earlier releases read all other snapshots");
         image.apply(&CatalogRecord::Format5);
-        image.snapshot().iter().for_each(|record| image.apply(record));
+        for record in &image.snapshot() {
+            image.apply(record);
+        }
         assert!(image.has_format(Feature::DataObjects));
     }
 }

@@ -262,7 +262,9 @@ mod tests {
         assert_eq!(json!(topic(1, &[1])).get("mirror"), None);
         let mut image = CatalogImage::default();
         image.apply(&CatalogRecord::request_for(Feature::Mirrors, true).unwrap());
-        image.snapshot().iter().for_each(|record| image.apply(record));
+        for record in &image.snapshot() {
+            image.apply(record);
+        }
         assert!(
             image.requested_features.contains(&Feature::Mirrors)
                 && image.broker_configs.is_empty()

@@ -130,13 +130,19 @@ mod tests {
 
     /// Also checks that a snapshot rebuilds the result, and that an interrupted one does not change it.
     fn apply(image: &mut CatalogImage, records: impl IntoIterator<Item = CatalogRecord>) {
-        records.into_iter().for_each(|record| image.apply(&record));
+        for record in records {
+            image.apply(&record);
+        }
         let stored = serde_json::to_string(&image.snapshot()).expect("JSON");
         let snapshot: Vec<CatalogRecord> = serde_json::from_str(&stored).expect("records");
         let mut rebuilt = CatalogImage::default();
         let mut repeated = image.clone();
-        snapshot.iter().for_each(|record| rebuilt.apply(record));
-        snapshot[1..].iter().for_each(|record| repeated.apply(record));
+        for record in &snapshot {
+            rebuilt.apply(record);
+        }
+        for record in &snapshot[1..] {
+            repeated.apply(record);
+        }
         assert_eq!(rebuilt, *image);
         assert_eq!(CatalogImage { deleted_topics: image.deleted_topics.clone(), ..repeated }, *image);
     }

@@ -47,7 +47,9 @@ mod tests {
         image.apply(&CatalogRecord::BrokerConfig { name: CONFIG_NAME.to_owned(), value: None });
         assert!(image.broker_configs.is_empty());
         let mut restored = CatalogImage::default();
-        image.snapshot().iter().for_each(|record| restored.apply(record));
+        for record in &image.snapshot() {
+            restored.apply(record);
+        }
         assert_eq!(restored.schema_ids, ids);
     }
 }

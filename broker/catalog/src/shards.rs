@@ -53,7 +53,9 @@ impl CatalogImage {
             return;
         }
         let loads = Arc::make_mut(&mut self.shard_loads);
-        after.iter().for_each(|shard| *loads.entry(*shard).or_default() += 1);
+        for shard in after {
+            *loads.entry(*shard).or_default() += 1;
+        }
         for shard in before {
             if let Some(load) = loads.get_mut(shard) {
                 *load -= 1;
@@ -110,7 +112,9 @@ pub(crate) mod tests {
         assert_eq!(*image.shard_loads, [(3, 1)].into());
         assert_eq!(*image.deleted_topics, [Uuid::from_u128(1)]);
         let mut copy = CatalogImage::default();
-        image.snapshot().iter().for_each(|record| copy.apply(record));
+        for record in &image.snapshot() {
+            copy.apply(record);
+        }
         assert_eq!(copy, image);
     }
 

@@ -152,12 +152,12 @@ mod tests {
         let mut cluster = brokers(&[("a", &[1, 2, 3, 4, 5, 6, 7]), ("a", &[8]), ("b", &[]), ("c", &[]), ("c", &[])]);
         let mut moves = 0;
         while let Some((shard, to)) = choose_move(&cluster, |_| true) {
-            cluster.iter_mut().for_each(|broker| {
+            for broker in &mut cluster {
                 broker.shards.remove(&shard);
                 if broker.incarnation == to {
                     broker.shards.insert(shard);
                 }
-            });
+            }
             moves += 1;
             assert!(moves < 20, "balancing does not converge");
         }

@@ -138,7 +138,9 @@ impl ControllerState {
         }
         self.had_followers |= incarnation != self.controller.incarnation;
         if arrival == HeartbeatOutcome::Left {
-            self.assignments.values_mut().for_each(|assignment| assignment.broker_left(at, incarnation));
+            for assignment in self.assignments.values_mut() {
+                assignment.broker_left(at, incarnation);
+            }
             return;
         }
         self.answers_due.insert(incarnation);

@@ -297,13 +297,17 @@ impl ShardOwnership {
                 ShardHandle::Opening { .. } => {}
             }
         }
-        done.into_iter().for_each(|shard| self.drop_handle(shard, effects));
+        for shard in done {
+            self.drop_handle(shard, effects);
+        }
     }
 
     /// Releases all shards immediately.
     pub(super) fn release_all(&mut self, effects: &mut Vec<Effect>) {
         let shards: Vec<_> = self.handles.keys().copied().collect();
-        shards.into_iter().for_each(|shard| self.drop_handle(shard, effects));
+        for shard in shards {
+            self.drop_handle(shard, effects);
+        }
     }
 
     /// The shards for the next heartbeat.

@@ -77,7 +77,9 @@ impl ControllerState {
         }
         let mut candidates = self.candidates(at);
         // A pause between moves only delays them.
-        candidates.iter_mut().for_each(|candidate| candidate.settled = true);
+        for candidate in &mut candidates {
+            candidate.settled = true;
+        }
         let leads = |candidate: &balance::PlacementCandidate| candidate.incarnation == self.controller.incarnation;
         let catalog_stays = candidates.is_empty() || candidates.iter().any(leads);
         catalog_stays

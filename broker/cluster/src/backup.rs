@@ -113,7 +113,9 @@ fn changes(
         report.paused_mirrors.push(mirror.name.clone());
     }
     let mut paused = image.clone();
-    records.iter().for_each(|record| paused.apply(record));
+    for record in &records {
+        paused.apply(record);
+    }
     for topic in paused.topics.values().filter(|topic| CoordinatorKind::from_topic(topic.name.as_str()).is_none()) {
         report.topics += 1;
         if options.disable_retention && topic.name.as_str() != SCHEMAS_TOPIC {

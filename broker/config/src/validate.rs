@@ -32,9 +32,13 @@ pub(super) fn find_problems(config: &Config, origin: &SettingOrigins) -> Vec<Str
     check_http(config, &mut found);
     config.console.check(&mut found);
     check_schema_registry(config, &mut found);
-    super::kerberos::problems(config).into_iter().for_each(|(key, sentence)| found.require(false, key, sentence));
+    for (key, sentence) in super::kerberos::problems(config) {
+        found.require(false, key, sentence);
+    }
     for (name, credential) in &config.mirror_credentials {
-        credential.problems(name).into_iter().for_each(|(key, sentence)| found.require(false, &key, sentence));
+        for (key, sentence) in credential.problems(name) {
+            found.require(false, &key, sentence);
+        }
     }
     check_limits(config, &mut found);
     super::share_groups::check(&config.share_groups, &mut found);
@@ -102,7 +106,9 @@ fn check_general(config: &Config, found: &mut ConfigProblems) {
     if let Err(error) = filter {
         found.require(false, "log.level", format!("is not a valid level or filter: {error}"));
     }
-    super::log::bucket_problems(config).for_each(|(key, sentence)| found.require(false, key, sentence));
+    for (key, sentence) in super::log::bucket_problems(config) {
+        found.require(false, key, sentence);
+    }
 }
 
 fn check_security(section: &str, listener: &ListenerSettings, found: &mut ConfigProblems) {

@@ -100,7 +100,9 @@ mod tests {
 
     fn headers(name: &'static str, values: &[&str]) -> HeaderMap {
         let mut headers = HeaderMap::new();
-        values.iter().for_each(|value| _ = headers.append(name, value.parse().expect("a value")));
+        for value in values {
+            headers.append(name, value.parse().expect("a value"));
+        }
         headers
     }
 

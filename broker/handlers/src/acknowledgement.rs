@@ -57,10 +57,9 @@ pub(super) async fn admit_topics(services: &Services, topics: &mut [Result<Arc<T
     if topics.iter().any(has_auto)
         && let Err(reason) = require_auto(services).await
     {
-        topics
-            .iter_mut()
-            .filter(|topic| has_auto(topic))
-            .for_each(|topic| *topic = Err(TopicError::Config(reason.clone())));
+        for topic in topics.iter_mut().filter(|topic| has_auto(topic)) {
+            *topic = Err(TopicError::Config(reason.clone()));
+        }
     }
 }
 

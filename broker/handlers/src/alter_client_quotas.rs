@@ -223,7 +223,9 @@ mod tests {
 
     fn apply(image: &mut CatalogImage, entries: &[EntryData]) {
         for change in decide(image, entries) {
-            change.expect("valid").iter().for_each(|record| image.apply(record));
+            for record in &change.expect("valid") {
+                image.apply(record);
+            }
         }
     }
 

@@ -200,7 +200,9 @@ mod tests {
     }
 
     fn apply(image: &mut CatalogImage, changes: UserChanges) {
-        changes.into_values().flatten().flatten().for_each(|record| image.apply(&record));
+        for record in changes.into_values().flatten().flatten() {
+            image.apply(&record);
+        }
     }
 
     #[test]

@@ -159,7 +159,9 @@ pub(super) async fn alter(
             );
         }
         let successful = alterations.iter().zip(&results).filter(|(_, result)| result.is_ok());
-        successful.for_each(|(alteration, _)| configure_logs(services, alteration));
+        for (alteration, _) in successful {
+            configure_logs(services, alteration);
+        }
     }
     results
 }
@@ -385,9 +387,15 @@ fn configure_logs(services: &Services, alteration: &ConfigAlteration) {
     match alteration.resource_type {
         TOPIC => {
             let topic = image.topic(&alteration.resource_name);
-            topic.into_iter().for_each(|topic| configure_topic_logs(services, topic.clone()));
+            if let Some(topic) = topic {
+                configure_topic_logs(services, topic.clone());
+            }
         }
-        BROKER => image.stored_topics().for_each(|topic| configure_topic_logs(services, topic.clone())),
+        BROKER => {
+            for topic in image.stored_topics() {
+                configure_topic_logs(services, topic.clone());
+            }
+        }
         // Coordinators read group configs from the catalog.
         _ => {}
     }

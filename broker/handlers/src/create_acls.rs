@@ -109,8 +109,9 @@ pub(super) fn acls_by_namespace<'a>(
     acls: impl Iterator<Item = &'a AclBinding>,
 ) -> HashMap<&str, u64> {
     let mut counts = HashMap::new();
-    acls.filter_map(|acl| image.namespaces.of_acl(acl))
-        .for_each(|it| *counts.entry(&*it.spec.prefix).or_default() += 1);
+    for it in acls.filter_map(|acl| image.namespaces.of_acl(acl)) {
+        *counts.entry(&*it.spec.prefix).or_default() += 1;
+    }
     counts
 }
 
@@ -272,7 +273,9 @@ mod tests {
         let mut image = CatalogImage::default();
         let (records, ()) = new_acl_records(&image, std::slice::from_ref(&created)).expect("there is room");
         assert_eq!(records, [CatalogRecord::Acl(created.clone())]);
-        records.iter().for_each(|record| image.apply(record));
+        for record in &records {
+            image.apply(record);
+        }
         assert_eq!(new_acl_records(&image, &[created]).expect("there is room").0, []);
     }
 }

@@ -54,7 +54,9 @@ fn image_after(image: &CatalogImage, check: DeadLetterCheck) -> CatalogImage {
             .map(|topic| CatalogRecord::TopicDeleted { id: topic.id })
             .collect(),
     };
-    records.iter().for_each(|record| image.apply(record));
+    for record in &records {
+        image.apply(record);
+    }
     image
 }
 

@@ -195,7 +195,9 @@ mod tests {
         let errors: Vec<_> = results.iter().map(|result| result.error_code).collect();
         assert_eq!(errors, [0, 0, ResponseError::InvalidRequest.code(), 0, 0, 0]);
         assert_eq!(records.len(), 2);
-        records.iter().for_each(|record| image.apply(record));
+        for record in &records {
+            image.apply(record);
+        }
         assert_eq!(image.acls.iter().map(AsRef::as_ref).collect::<Vec<_>>(), [&binding("b", Operation::Read)]);
     }
 }

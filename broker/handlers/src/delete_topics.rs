@@ -88,8 +88,12 @@ fn split_invalid(
     let mut ids: HashMap<Uuid, usize> = HashMap::new();
     let mut names: HashMap<TopicName, usize> = HashMap::new();
     for topic in &topics {
-        id(topic).into_iter().for_each(|id| *ids.entry(id).or_default() += 1);
-        topic.name.iter().for_each(|name| *names.entry(name.clone()).or_default() += 1);
+        if let Some(id) = id(topic) {
+            *ids.entry(id).or_default() += 1;
+        }
+        if let Some(name) = &topic.name {
+            *names.entry(name.clone()).or_default() += 1;
+        }
     }
     let wrong = |topic: &DeleteTopicState| match &topic.name {
         Some(_) if !topic.topic_id.is_nil() => Some("You may not specify both topic name and topic id."),

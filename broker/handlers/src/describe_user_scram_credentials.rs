@@ -27,7 +27,9 @@ impl RequestHandler for DescribeUserScramCredentialsRequest {
             image.users.iter().map(|(name, user)| user_result(name.clone().into(), user)).collect()
         } else {
             let mut mentions: BTreeMap<StrBytes, usize> = BTreeMap::new();
-            named.into_iter().for_each(|user| *mentions.entry(user.name).or_default() += 1);
+            for user in named {
+                *mentions.entry(user.name).or_default() += 1;
+            }
             mentions.into_iter().map(|(name, count)| describe_user(image, name, count)).collect()
         };
         DescribeUserScramCredentialsResponse::default().with_error_message(None).with_results(results)

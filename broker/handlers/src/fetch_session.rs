@@ -143,9 +143,13 @@ impl FetchSessions {
         // Those of forgotten partitions stay until these change.
         let subscriptions = session.subscriptions.take().filter(|kept| kept.len() <= 2 * session.partitions.len());
         if subscriptions.is_none() {
-            session.partitions.values_mut().for_each(|position| position.is_subscribed = false);
+            for position in session.partitions.values_mut() {
+                position.is_subscribed = false;
+            }
         }
-        session.unfinished.iter().for_each(|key| plan.add(key, &session.partitions));
+        for key in &session.unfinished {
+            plan.add(key, &session.partitions);
+        }
         let (read_at, version) = session.last_full_read;
         let interval = FULL_READ_INTERVAL_PER_PARTITION * session.partitions.len() as u32;
         let is_due = read_at.elapsed() >= interval.clamp(MIN_FULL_READ_INTERVAL, MAX_FULL_READ_INTERVAL);
@@ -160,7 +164,9 @@ impl FetchSessions {
         if !plan.is_full
             && let Some(session) = self.sessions.lock().by_id.get(&plan.session_id)
         {
-            changed.iter().for_each(|key| plan.add(key, &session.partitions));
+            for key in changed {
+                plan.add(key, &session.partitions);
+            }
         }
         for key in changed {
             if let Some(position) = plan.partitions.get_mut(key) {
@@ -222,8 +228,8 @@ impl FetchSessions {
         let mut held = HashMap::<_, [u64; 2]>::new();
         for session in table.by_id.values() {
             let [count, bytes] = held.entry(session.principal.shared()).or_default();
-            *count = *count + 1;
-            *bytes = *bytes + session.bytes as u64;
+            *count += 1;
+            *bytes += session.bytes as u64;
         }
         let holders = |kind: usize| largest(held.iter().map(|(principal, amounts)| (principal, amounts[kind])));
         let (count, memory) = session_limits();
@@ -418,7 +424,9 @@ mod tests {
         let more = request(50_000, "another").with_session_id(ids[0]).with_session_epoch(1);
         assert_eq!(sessions.plan(&more, &alice, 0).err(), Some(ResponseError::FetchSessionIdNotFound));
         let end = |id| large.clone().with_session_id(id).with_session_epoch(FINAL_EPOCH);
-        ids.iter().for_each(|id| drop(sessions.plan(&end(*id), &alice, 0)));
+        for id in &ids {
+            let _ = sessions.plan(&end(*id), &alice, 0);
+        }
         assert_eq!((sessions.len(), sessions.sessions.lock().bytes), (0, 0));
     }
 

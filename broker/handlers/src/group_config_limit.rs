@@ -29,7 +29,9 @@ pub(super) fn holder_of(configs: &Configs) -> Option<&str> {
 
 pub(super) fn by_holder(image: &CatalogImage) -> HashMap<&str, u64> {
     let mut held = HashMap::new();
-    image.group_configs.values().filter_map(holder_of).for_each(|holder| *held.entry(holder).or_default() += 1);
+    for holder in image.group_configs.values().filter_map(holder_of) {
+        *held.entry(holder).or_default() += 1;
+    }
     held
 }
 

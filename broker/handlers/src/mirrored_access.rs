@@ -28,7 +28,9 @@ pub async fn checked_acls(services: &Services, acls: &[AclCreation]) -> Vec<Resu
 pub fn checked_quota(entry: &EntryData) -> Result<(QuotaEntity, Vec<CatalogRecord>), String> {
     let entity = alter_client_quotas::entity(entry)?;
     let mut image = CatalogImage::default();
-    alter_client_quotas::records(&image, &entity, &entry.ops)?.iter().for_each(|record| image.apply(record));
+    for record in &alter_client_quotas::records(&image, &entity, &entry.ops)? {
+        image.apply(record);
+    }
     Ok((entity.clone(), AccessItem::Quota(entity).records(&image)))
 }
 
@@ -57,7 +59,9 @@ pub fn checked_user(
 
 pub fn check_limits(image: &CatalogImage, records: &[CatalogRecord]) -> Result<(), String> {
     let mut after = image.clone();
-    records.iter().for_each(|record| after.apply(record));
+    for record in records {
+        after.apply(record);
+    }
     let counts = [
         ("ACL", image.acls.len(), after.acls.len(), MAX_BINDINGS),
         ("quota", image.quotas.len(), after.quotas.len(), QUOTA_ENTITIES),

@@ -85,7 +85,9 @@ impl Services {
             Ok((records, (result, topics)))
         });
         let (result, topics) = changed.await?;
-        topics.into_iter().for_each(|topic| configs::configure_topic_logs(self, topic));
+        for topic in topics {
+            configs::configure_topic_logs(self, topic);
+        }
         Ok(result)
     }
 }

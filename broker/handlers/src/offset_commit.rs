@@ -80,7 +80,9 @@ impl RequestHandler for OffsetCommitRequest {
             if offsets.is_empty() { Ok(()) } else { services.groups.commit_offsets(&committer, offsets).await }
         };
         let outcome = services.cluster.as_coordinator(CoordinatorKey::Group(&request.group_id), commit).await;
-        entry.into_iter().for_each(|entry| entry.end(outcome.err()));
+        if let Some(entry) = entry {
+            entry.end(outcome.err());
+        }
         let committed = checked_topics.into_iter().map(|(name, id, partitions)| {
             let partitions =
                 partitions.into_iter().map(|(index, checked)| partition_response(index, checked.and(outcome)));

@@ -190,7 +190,9 @@ mod tests {
         let refused = RefusedBatches::default();
         let first = batch(0);
         let last = 2 * MAX_ENTRIES as i32;
-        (0..=last).for_each(|partition| refused.note_refused(SentBatch { partition, ..first }));
+        for partition in 0..=last {
+            refused.note_refused(SentBatch { partition, ..first });
+        }
         assert_eq!(refused.earlier_than(batch(1)), Unknown);
         assert_eq!(refused.earlier_than(SentBatch { partition: last, ..batch(1) }), Pending);
     }

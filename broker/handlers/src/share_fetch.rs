@@ -53,7 +53,9 @@ pub(super) async fn share_fetch<F>(
     // Records that were acquired first would be locked during the write, while other members wait for them.
     let mut outcomes = confirm(services, applied).await;
     if limits.max_records > 0 && limits.max_bytes > 0 {
-        added.into_iter().for_each(|id| _ = outcomes.of(id));
+        for id in added {
+            outcomes.of(id);
+        }
         let is_throttled = || services.clients.quotas.debt_ms(QUOTA_KEY, context.client()) > 0;
         ShareFetch::new(&broker, &is_throttled, &access, &session, limits, &mut outcomes).run().await;
     }

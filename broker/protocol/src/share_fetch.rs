@@ -65,7 +65,9 @@ impl ShareFetchResponse {
         for topic in self.topics {
             encoder.frame.put_slice(topic.id.as_bytes());
             encoder.put_array_len(topic.partitions.len());
-            topic.partitions.into_iter().for_each(|partition| put_partition(&mut encoder, partition));
+            for partition in topic.partitions {
+                put_partition(&mut encoder, partition);
+            }
             encoder.put_no_tags();
         }
         encoder.put_node_endpoints(&self.leaders);

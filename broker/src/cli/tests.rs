@@ -80,7 +80,9 @@ fn usage_errors_have_exit_status_2() {
 fn no_flag_takes_a_password() {
     fn flags(command: &clap::Command, found: &mut Vec<String>) {
         found.extend(command.get_arguments().filter_map(|arg| arg.get_long()).map(str::to_owned));
-        command.get_subcommands().for_each(|command| flags(command, found));
+        for command in command.get_subcommands() {
+            flags(command, found);
+        }
     }
     let mut found = Vec::new();
     flags(&command(), &mut found);

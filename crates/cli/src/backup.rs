@@ -215,7 +215,9 @@ fn restore_text(report: &RestoreReport, options: RestoreOptions) -> String {
     ] {
         if !items.is_empty() {
             let _ = writeln!(text, "{heading}:");
-            items.iter().take(LISTED).for_each(|item| _ = writeln!(text, "  {}", printable(item)));
+            for item in items.iter().take(LISTED) {
+                let _ = writeln!(text, "  {}", printable(item));
+            }
         }
         if items.len() > LISTED {
             let _ = writeln!(text, "  and {} more, which --json lists", items.len() - LISTED);

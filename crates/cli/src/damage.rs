@@ -151,11 +151,15 @@ pub(super) fn text(report: &DamageReport, checksums: bool) -> String {
             None => writeln!(text, "Shard {} is damaged.\n", shard.shard),
         };
         let mut objects = Table::new(&["OBJECT", "STATE"]);
-        shard.objects.iter().for_each(|object| objects.add_row(vec![object.name.clone(), object.state.clone()]));
+        for object in &shard.objects {
+            objects.add_row(vec![object.name.clone(), object.state.clone()]);
+        }
         let records =
             if shard.records.is_empty() { "No records are lost.\n".to_owned() } else { records(shard).to_string() };
         let _ = writeln!(text, "{objects}\n{records}");
-        shard.consequences.iter().for_each(|sentence| _ = writeln!(text, "{sentence}\n"));
+        for sentence in &shard.consequences {
+            let _ = writeln!(text, "{sentence}\n");
+        }
     }
     if report.damaged.is_empty() {
         let _ = writeln!(text, "No damage found in {} shards.", report.shards);

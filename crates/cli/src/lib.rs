@@ -269,11 +269,15 @@ pub fn report(outcome: CliResult) -> ExitCode {
             ExitCode::from(EXIT_USAGE)
         }
         CliError::Items(lines) => {
-            lines.iter().for_each(|line| eprintln!("lockgate: {line}"));
+            for line in &lines {
+                eprintln!("lockgate: {line}");
+            }
             ExitCode::FAILURE
         }
         CliError::Config(lines) => {
-            lines.iter().for_each(|line| eprintln!("lockgate: {line}"));
+            for line in &lines {
+                eprintln!("lockgate: {line}");
+            }
             ExitCode::from(EXIT_BAD_CONFIG)
         }
         failure => {

@@ -95,7 +95,9 @@ impl SchemaArgs {
             return Ok((registry.incompatibilities(&self.subject, schema, self.compatibility).await?, Vec::new()));
         };
         let warnings = Vec::from_iter(registry.older_version_warning(&known.subject, known.version).await?);
-        warnings.iter().for_each(|warning| eprintln!("lockgate: warning: {warning}"));
+        for warning in &warnings {
+            eprintln!("lockgate: warning: {warning}");
+        }
         Ok((Vec::new(), warnings))
     }
 }
@@ -178,7 +180,9 @@ async fn register(args: &SchemaArgs, registry: &Registry, output: Output) -> Cli
 fn print_column<T: serde::Serialize + ToString>(heading: &str, items: &[T], output: Output) -> CliResult {
     Ok(output.print(&items, || {
         let mut table = Table::new(&[heading]);
-        items.iter().for_each(|item| table.add_row(vec![item.to_string()]));
+        for item in items {
+            table.add_row(vec![item.to_string()]);
+        }
         table
     })?)
 }

@@ -19,6 +19,8 @@ pub(super) async fn run(connection: &ConnectionArgs, output: Output) -> CliResul
     ] {
         table.add_row(vec![name.to_owned(), value]);
     }
-    identity.groups.iter().for_each(|group| table.add_row(vec!["group".to_owned(), group.clone()]));
+    for group in &identity.groups {
+        table.add_row(vec!["group".to_owned(), group.clone()]);
+    }
     Ok(output.print(&identity, || table)?)
 }

@@ -144,7 +144,9 @@ impl Holding {
         // The difference wraps if the amount shrinks, and so do the sums.
         let difference = amount.wrapping_sub(std::mem::replace(&mut self.amount, amount));
         self.all.total.fetch_add(difference, Ordering::Relaxed);
-        self.account.iter().for_each(|account| _ = account.amount.fetch_add(difference, Ordering::Relaxed));
+        if let Some(account) = &self.account {
+            account.amount.fetch_add(difference, Ordering::Relaxed);
+        }
     }
 
     pub fn holder(&self) -> Option<&str> {
@@ -206,7 +208,9 @@ mod tests {
         let mut holding = all.take(Some("a"), 5);
         holding.assign("b");
         holding.set(3);
-        (0..1_000).for_each(|number| drop(all.take(Some(&number.to_string()), 1)));
+        for number in 0..1_000 {
+            all.take(Some(&number.to_string()), 1);
+        }
         assert_eq!((all.total(), all.held_by("a"), all.held_by("b")), (3, 0, 3));
         assert!(all.accounts().by_holder.len() < 100);
     }

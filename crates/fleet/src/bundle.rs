@@ -103,7 +103,9 @@ fn without_ignored_assignments(log: &str) -> String {
 fn without_secrets(config: &str) -> String {
     match config.parse::<Table>() {
         Ok(mut table) => {
-            table.iter_mut().for_each(|(name, value)| replace_secrets(name, value));
+            for (name, value) in &mut table {
+                replace_secrets(name, value);
+            }
             table.to_string()
         }
         Err(error) => format!("# The configuration is not valid TOML: {}\n", error.message()),
@@ -113,8 +115,16 @@ fn without_secrets(config: &str) -> String {
 fn replace_secrets(name: &str, value: &mut Value) {
     let is_secret = SECRET_NAMES.iter().any(|word| name.contains(word)) && !name.ends_with("_file");
     match value {
-        Value::Table(table) => table.iter_mut().for_each(|(name, value)| replace_secrets(name, value)),
-        Value::Array(items) => items.iter_mut().for_each(|item| replace_secrets(name, item)),
+        Value::Table(table) => {
+            for (name, value) in table.iter_mut() {
+                replace_secrets(name, value);
+            }
+        }
+        Value::Array(items) => {
+            for item in items.iter_mut() {
+                replace_secrets(name, item);
+            }
+        }
         Value::String(text) if is_secret || text.contains("PRIVATE KEY-----") => *text = REPLACED.to_owned(),
         Value::String(text) => *text = without_login(text),
         _ => {}

@@ -205,7 +205,9 @@ fn config_text(definition: &FleetDefinition, name: &str, has_token: bool, has_ke
                 for listener in own.iter().filter_map(Value::as_table) {
                     let keys = listener.iter().map(|(key, value)| (quote_key(key), value.clone()));
                     if is_clients(listener) {
-                        keys.for_each(|(key, value)| replace(&mut clients, key, value))
+                        for (key, value) in keys {
+                            replace(&mut clients, key, value);
+                        }
                     } else {
                         listeners.push(keys.collect())
                     }

@@ -133,7 +133,9 @@ mod tests {
         for text in texts {
             let written: FleetDefinition = toml::from_str(text).expect("a definition");
             let mut known = FleetDefinition { hosts: written.hosts.clone(), ..FleetDefinition::default() };
-            known.hosts.values_mut().for_each(|host| (host.zone, host.advertised) = (None, None));
+            for host in known.hosts.values_mut() {
+                (host.zone, host.advertised) = (None, None);
+            }
             let common = CommonFiles { metrics_token: Some("a".into()), ..CommonFiles::default() };
             for common in [common, CommonFiles::default()] {
                 let config = |name: &String| HostFiles::new(&written, name, &common).files[0].content.clone();

@@ -215,13 +215,19 @@ pub(crate) fn validate(config: &ProviderConfig) -> Diagnostics {
             }
         }
     }
-    config.sasl.known().into_iter().flat_map(SaslConfig::errors).for_each(|error| diagnostics.push(error));
+    for error in config.sasl.known().into_iter().flat_map(SaslConfig::errors) {
+        diagnostics.push(error);
+    }
     if let Some(sasl) = config.sasl.known() {
         let path = AttributePath::root("sasl").attribute("password");
         diagnostics.extend(password_from_file_warning(&sasl.password, path).into());
     }
-    invalid_ssh_hosts(config).into_iter().for_each(|error| diagnostics.push(error));
-    config.aws.known().into_iter().flat_map(AwsConfig::errors).for_each(|error| diagnostics.push(error));
+    for error in invalid_ssh_hosts(config) {
+        diagnostics.push(error);
+    }
+    for error in config.aws.known().into_iter().flat_map(AwsConfig::errors) {
+        diagnostics.push(error);
+    }
     // `Settings` checks which of them exclude each other.
     if let Err(error) = block_settings(config).or(Settings::default()) {
         let path = AttributePath::root("cluster");

@@ -321,6 +321,8 @@ fn warnings(status: &NamespaceStatus) -> Diagnostics {
         Diagnostic::warning(summary, lines[..lines.len().min(LISTED_LINES)].join("\n") + rest)
     };
     let mut diagnostics = Diagnostics::new();
-    lists.into_iter().filter(|(_, lines)| !lines.is_empty()).for_each(|list| diagnostics.push(warning(list)));
+    for list in lists.into_iter().filter(|(_, lines)| !lines.is_empty()) {
+        diagnostics.push(warning(list));
+    }
     diagnostics
 }

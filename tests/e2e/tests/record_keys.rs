@@ -131,7 +131,9 @@ fn produce_keeps_partitions_or_hashes_as_librdkafka() -> Result<()> {
 
     site.run(&Guide::read("docs/cli-records.md")?.section("## Keys and partitions")?.block("sh")?)?;
     assert_eq!(site.table("prices-copy")?, expected);
-    expected.iter_mut().filter(|((key, _), _)| key == "k1").for_each(|(_, value)| *value = None);
+    for (_, value) in expected.iter_mut().filter(|((key, _), _)| key == "k1") {
+        *value = None;
+    }
     assert_eq!(site.table("prices")?, expected);
     Ok(())
 }

@@ -102,7 +102,9 @@ impl ShareSession {
             batch.with_first_offset(offset).with_last_offset(offset).with_acknowledge_types(types)
         });
         if self.epoch == 0 {
-            self.partitions.iter().for_each(|index| _ = batches.entry(*index).or_default());
+            for index in &self.partitions {
+                batches.entry(*index).or_default();
+            }
         }
         let partitions = batches.into_iter().map(|(index, batches)| {
             FetchPartition::default().with_partition_index(index).with_acknowledgement_batches(batches)

@@ -79,7 +79,7 @@ mod tests {
             if random.random_bool(0.5) {
                 damaged[at] = random.random();
             } else {
-                drop(damaged.remove(at))
+                damaged.remove(at);
             }
             assert!(key_set_url(ISSUER, &damaged).ok().is_none_or(|url| url.scheme() == "https"), "seed {seed}");
         }

@@ -155,9 +155,13 @@ fn moves_survive_snapshots_and_changes_of_their_topic_and_end_with_it() {
 
     let snapshot = image.snapshot();
     let mut copy = CatalogImage::default();
-    snapshot.iter().for_each(|record| copy.apply(record));
+    for record in &snapshot {
+        copy.apply(record);
+    }
     assert_eq!(copy, image);
-    snapshot[1..].iter().for_each(|record| copy.apply(record));
+    for record in &snapshot[1..] {
+        copy.apply(record);
+    }
     assert_eq!(copy, image, "an interrupted snapshot is applied on top of the image");
 
     let started = CatalogRecord::MoveStarted(image.moves.running[&ID].clone());

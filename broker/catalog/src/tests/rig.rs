@@ -160,7 +160,9 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.feeds.iter().for_each(JoinHandle::abort);
+        for feed in &self.feeds {
+            feed.abort();
+        }
     }
 }
 

@@ -79,7 +79,9 @@ struct Pass {
 impl Pass {
     fn new(layout: &Layout, threshold: Threshold) -> Self {
         let mut largest = vec![0; layout.brokers.len()];
-        layout.partitions.iter().for_each(|load| largest[load.broker] = load.bytes.max(largest[load.broker]));
+        for load in &layout.partitions {
+            largest[load.broker] = load.bytes.max(largest[load.broker]);
+        }
         let bytes: u64 = layout.zones.iter().map(|zone| zone.bytes).sum();
         Self { threshold, mean: bytes as f64 / layout.brokers.len() as f64, largest }
     }

@@ -171,7 +171,9 @@ impl Layout {
     /// How many of these partitions each broker has.
     pub(crate) fn count_by_broker<'a>(&self, partitions: impl IntoIterator<Item = &'a usize>) -> Vec<u32> {
         let mut counts = vec![0; self.brokers.len()];
-        partitions.into_iter().for_each(|partition| counts[self.partitions[*partition].broker] += 1);
+        for partition in partitions {
+            counts[self.partitions[*partition].broker] += 1;
+        }
         counts
     }
 

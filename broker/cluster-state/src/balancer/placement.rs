@@ -27,7 +27,9 @@ struct Receiver {
 /// Chooses shards for `count` new partitions of a topic, whose existing ones are in `existing`. `None` without shards.
 pub fn place_partitions(shards: &[OwnedShard<'_>], existing: &[ShardId], count: usize) -> Option<Vec<ShardId>> {
     let mut in_shard: BTreeMap<ShardId, u64> = BTreeMap::new();
-    existing.iter().for_each(|shard| *in_shard.entry(*shard).or_default() += 1);
+    for shard in existing {
+        *in_shard.entry(*shard).or_default() += 1;
+    }
     let zone_at = zone_positions(shards.iter().map(|shard| shard.zone));
     let mut in_zone = vec![0; zone_at.len()];
     let mut receivers = BTreeMap::new();

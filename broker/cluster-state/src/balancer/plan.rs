@@ -132,7 +132,9 @@ fn even_out(layout: &mut Layout, trigger: Trigger) {
         Trigger::Automatic => zones::costly_topics(layout),
         Trigger::Command => zones::uneven_topics(layout),
     };
-    topics.into_iter().for_each(|topic| zones::spread(layout, topic));
+    for topic in topics {
+        zones::spread(layout, topic);
+    }
     bytes::even_out(layout);
     if trigger == Trigger::Command {
         counts::even_out(layout);

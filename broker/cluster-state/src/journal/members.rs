@@ -106,7 +106,9 @@ mod tests {
     fn members_are_on_other_machines_if_there_are_enough() {
         let on = |machines: &[&str]| {
             let mut view = view(&vec![""; machines.len()]);
-            view.brokers.values_mut().zip(machines).for_each(|(broker, machine)| broker.machine = (*machine).into());
+            for (broker, machine) in view.brokers.values_mut().zip(machines) {
+                broker.machine = (*machine).into();
+            }
             view
         };
         assert_eq!(chosen(&on(&["x", "x", "y", "y", "z"]), 0, &[2, 4], &[]), [4, 5]);

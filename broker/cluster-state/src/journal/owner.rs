@@ -202,7 +202,9 @@ mod tests {
     #[test]
     fn change_needs_old_and_new_members() {
         let mut owner = owner();
-        [1, 2].iter().for_each(|number| owner.held(id(*number), 10, 20));
+        for number in &[1, 2] {
+            owner.held(id(*number), 10, 20);
+        }
         owner.failed(id(2), 10);
         assert_eq!(owner.named(21, &[member(1), member(3)]), [member(3)]);
         owner.held(id(1), 10, 25);
@@ -258,9 +260,13 @@ mod tests {
     #[test]
     fn removed_members_leave_the_bucket_alone() {
         let mut owner = owner();
-        [1, 2].iter().for_each(|number| owner.held(id(*number), 10, 11));
+        for number in &[1, 2] {
+            owner.held(id(*number), 10, 11);
+        }
         assert_eq!(owner.named(12, &[]), []);
-        [1, 2].iter().for_each(|number| owner.held(id(*number), 10, 20));
+        for number in &[1, 2] {
+            owner.held(id(*number), 10, 20);
+        }
         assert_eq!((owner.acknowledged(), owner.acknowledges()), (12, false), "the bucket may lack later writes");
         owner.durable(13);
         assert_eq!((owner.acknowledged(), owner.followers().count(), owner.acknowledges()), (13, 0, false));

@@ -59,14 +59,18 @@ fn restarted_cluster_becomes_balanced() {
         let mut cluster = SimulatedCluster::new(seed, nodes, 4, None);
         wait_until_balanced(&mut cluster, None, false);
         let end = |host| if seed.is_multiple_of(2) { ScenarioAction::Kill(host) } else { ScenarioAction::Stop(host) };
-        (0..nodes).for_each(|host| cluster.schedule(50 * host as u64, end(host)));
+        for host in 0..nodes {
+            cluster.schedule(50 * host as u64, end(host));
+        }
         cluster.run_for(seed * 700);
         // One broker takes all shards over before the others start.
         cluster.schedule(0, ScenarioAction::Start(0));
         cluster.run_for(200);
         let alone = wait_until_balanced(&mut cluster, None, false);
         assert!(alone.shards.iter().all(|shard| shard.owner.is_some()), "seed {seed}: {alone:?}");
-        (1..nodes).for_each(|host| cluster.schedule(0, ScenarioAction::Start(host)));
+        for host in 1..nodes {
+            cluster.schedule(0, ScenarioAction::Start(host));
+        }
         cluster.run_for(200);
         assert_eq!(wait_until_balanced(&mut cluster, None, false).shards.len(), 5, "seed {seed}");
     }

@@ -167,7 +167,9 @@ impl InvariantChecker {
 
     /// Restarts the measurement of pauses.
     pub(super) fn measure_from(&mut self, time: u64) {
-        self.last_write.values_mut().chain(self.last_read.values_mut()).for_each(|last| *last = time);
+        for last in self.last_write.values_mut().chain(self.last_read.values_mut()) {
+            *last = time;
+        }
         (self.write_gap, self.read_gap) = Default::default();
     }
 }

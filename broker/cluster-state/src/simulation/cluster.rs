@@ -183,7 +183,9 @@ impl SimulatedCluster {
     pub(super) fn new(seed: u64, nodes: usize, data_shards: u32, mutation: Option<Mutation>) -> Self {
         let mut timing = ClusterTiming::default();
         assert_eq!(timing.check(), Ok(()));
-        mutation.iter().for_each(|mutation| mutation.alter_timing(&mut timing));
+        if let Some(mutation) = &mutation {
+            mutation.alter_timing(&mut timing);
+        }
         let mut cluster = Self {
             time: 0,
             sequence: 0,
@@ -332,7 +334,9 @@ impl SimulatedCluster {
         self.hosts[index].resume_clock(time);
         self.hosts[index].paused = false;
         let inbox = std::mem::take(&mut self.hosts[index].inbox);
-        inbox.into_iter().for_each(|input| self.deliver(index, input));
+        for input in inbox {
+            self.deliver(index, input);
+        }
     }
 
     /// The clocks as seen by the state machine.
@@ -361,11 +365,15 @@ impl SimulatedCluster {
         }
         let Some(node) = &mut self.hosts[index].node else { return };
         let effects = node.handle(now, event);
-        self.mutation.iter().for_each(|mutation| mutation.alter_node(node));
+        if let Some(mutation) = &self.mutation {
+            mutation.alter_node(node);
+        }
         let believed = node.controller().map_or(0, |controller| controller.epoch);
         let checked = self.checker.believes(index, self.hosts[index].process_number, believed);
         self.check(checked);
-        effects.into_iter().for_each(|effect| self.effect(index, effect));
+        for effect in effects {
+            self.effect(index, effect);
+        }
     }
 
     fn effect(&mut self, index: usize, effect: Effect) {

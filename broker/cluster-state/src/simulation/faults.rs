@@ -68,7 +68,9 @@ impl SimulatedCluster {
 
     fn heal(&mut self) {
         self.conditions = NetworkConditions::default();
-        self.disconnected.iter_mut().flatten().for_each(|cut| *cut = false);
+        for cut in self.disconnected.iter_mut().flatten() {
+            *cut = false;
+        }
         for host in 0..self.hosts.len() {
             self.hosts[host].catalog_stalled = false;
             self.schedule(300, ScenarioAction::CorrectWallClock(host));
@@ -170,7 +172,9 @@ impl SimulatedCluster {
                 _ => (vec![ScenarioAction::Stop(host)], vec![ScenarioAction::Start(host)]),
             },
         };
-        begin.into_iter().for_each(|action| self.schedule(at, action));
+        for action in begin {
+            self.schedule(at, action);
+        }
         for (delay, action) in (0..).zip(end) {
             self.schedule(at + lasts + delay * 600, action);
         }

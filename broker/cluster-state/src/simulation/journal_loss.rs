@@ -66,7 +66,9 @@ fn replace_all(seed: u64, fail: fn(usize) -> ScenarioAction, limits_ms: [Option<
     let mut cluster = SimulatedCluster::new(seed, 6, SHARDS, None);
     cluster.clear_schedule();
     cluster.journal = true;
-    (0..3).for_each(|host| cluster.schedule(0, ScenarioAction::Start(host)));
+    for host in 0..3 {
+        cluster.schedule(0, ScenarioAction::Start(host));
+    }
     wait_until_stable(&mut cluster, seed);
     for (host, limit_ms) in (3..).zip(limits_ms) {
         cluster.hosts[host].journal_wait_ms = limit_ms;
@@ -92,7 +94,9 @@ fn assert_none_served_for(cluster: &mut SimulatedCluster, duration_ms: u64) {
 pub(super) fn all_processes_killed(seed: u64, mutation: Option<Mutation>) -> Option<String> {
     let mut cluster = SimulatedCluster::new(seed, 3, SHARDS, mutation);
     cluster.journal = true;
-    cluster.hosts[1..].iter_mut().for_each(|host| host.has_journal_folder = true);
+    for host in &mut cluster.hosts[1..] {
+        host.has_journal_folder = true;
+    }
     wait_until_stable(&mut cluster, seed);
     let rounds = [(1..3, 1_000), (0..3, seed * 997 % 16_000), (0..3, 1_000)];
     for (hosts, runs_ms) in rounds.into_iter().skip(usize::from(seed.is_multiple_of(2))) {
@@ -113,7 +117,9 @@ pub(super) fn all_processes_killed(seed: u64, mutation: Option<Mutation>) -> Opt
 
 #[test]
 fn journal_folders_lose_nothing_when_all_processes_are_killed() {
-    (0..20).for_each(|seed| assert_eq!(all_processes_killed(seed, None), None, "seed {seed}"));
+    for seed in 0..20 {
+        assert_eq!(all_processes_killed(seed, None), None, "seed {seed}");
+    }
 }
 
 #[test]
@@ -149,7 +155,9 @@ fn members_that_return_within_the_wait_lose_nothing() {
     for seed in 0..3 {
         let mut cluster = replace_all(seed, ScenarioAction::Pause, [Some(WAIT_MS); 3]);
         assert_none_served_for(&mut cluster, WAIT_MS);
-        (0..3).for_each(|host| cluster.schedule(0, ScenarioAction::Resume(host)));
+        for host in 0..3 {
+            cluster.schedule(0, ScenarioAction::Resume(host));
+        }
         wait_until_stable(&mut cluster, seed);
         assert_eq!(cluster.checker.losses, 0, "seed {seed}");
     }

@@ -18,7 +18,9 @@ fn start_large(seed: u64) -> SimulatedCluster {
     // The shards are added when all brokers have registered: moving them one by one would take minutes.
     cluster.run_for(4_000);
     cluster.data_shards = SHARDS;
-    (0..BROKERS).for_each(|host| cluster.event(host, Event::DataShards { count: SHARDS }));
+    for host in 0..BROKERS {
+        cluster.event(host, Event::DataShards { count: SHARDS });
+    }
     let is_healthy = cluster.run(15_000, |cluster| cluster.health_problem().is_none());
     assert!(is_healthy, "seed {seed}: {:?}, {:?}", cluster.failure.clone(), cluster.health_problem());
     cluster

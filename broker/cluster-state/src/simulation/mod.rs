@@ -60,7 +60,9 @@ fn run(seed: u64, mutation: Option<Mutation>, traced: bool) -> Outcome {
         host.has_journal_folder = mutation.is_none() && (seed >> (index + 1)) % 2 == 1;
     }
     if seed.is_multiple_of(3) {
-        cluster.hosts.iter_mut().for_each(|host| host.has_long_leases = random.random());
+        for host in &mut cluster.hosts {
+            host.has_long_leases = random.random();
+        }
     }
     if random.random_range(0..4) > 0 {
         cluster.run(40_000, |cluster| cluster.health_problem().is_none());

@@ -22,7 +22,9 @@ impl SimulatedCluster {
         let Some(to) = self.hosts.iter().position(|host| *host.address == *to) else { return };
         self.hosts[from].drop_lease_length(&mut message);
         self.messages += 1;
-        self.mutation.iter().for_each(|mutation| mutation.alter_message(&mut message));
+        if let Some(mutation) = &self.mutation {
+            mutation.alter_message(&mut message);
+        }
         let lost = self.random.random_range(0..1_000) < self.conditions.loss;
         let is_delivered = !lost && !self.disconnected[from][to];
         if matches!(message, Message::Heartbeat(_)) {

@@ -31,7 +31,9 @@ fn start_without_newcomer(seed: u64, brokers: usize, old: usize) -> SimulatedClu
             cluster.hosts[host].features = BrokerFeatures { supported: features, wanted: features };
         }
     }
-    (0..brokers).for_each(|host| cluster.schedule(1_000 * host as u64, ScenarioAction::Start(host)));
+    for host in 0..brokers {
+        cluster.schedule(1_000 * host as u64, ScenarioAction::Start(host));
+    }
     cluster.journal = seed % 2 == 1;
     wait_until_stable(&mut cluster, seed);
     assert_eq!(controller(&cluster), 0);

@@ -115,10 +115,10 @@ fn killed_controller_interrupts_only_its_own_shards() {
         cluster.run_for(cluster.timing.failover_ms - 200);
         other = other.max(cluster.checker.longest(&others, cluster.time));
         let after = epochs(&cluster);
-        others.iter().for_each(|shard| {
+        for shard in &others {
             let index = *shard as usize - 1;
             assert_eq!(before[index], after[index], "seed {seed}: shard {shard} was opened again");
-        });
+        }
         cluster.run_for(4_000);
         own = own.max(cluster.checker.longest(&mine, cluster.time));
         assert_invariants(&mut cluster, seed);
@@ -180,15 +180,18 @@ fn simultaneous_drain_of_all_brokers_ends() {
         measure(&mut cluster);
         // The controller is stopped first, last, or in between.
         let first = (controller(&cluster) + seed as usize / 5) % nodes;
-        (0..nodes)
-            .for_each(|host| cluster.schedule(apart_ms * host as u64, ScenarioAction::Drain((first + host) % nodes)));
+        for host in 0..nodes {
+            cluster.schedule(apart_ms * host as u64, ScenarioAction::Drain((first + host) % nodes));
+        }
         cluster.run_for(apart_ms * (nodes as u64 - 1));
         let told = cluster.time;
         let gone = cluster.run(told + 30_000, |cluster| cluster.hosts.iter().all(|host| host.node.is_none()));
         assert!(gone, "seed {seed}: {:?}", cluster.health_problem());
         longest = longest.max(cluster.time - told);
         cluster.conditions.ends_when_drained = false;
-        (0..nodes).for_each(|host| cluster.schedule(1_000, ScenarioAction::Start(host)));
+        for host in 0..nodes {
+            cluster.schedule(1_000, ScenarioAction::Start(host));
+        }
         cluster.run_for(1_500);
         wait_until_stable(&mut cluster, seed);
     }
@@ -204,7 +207,9 @@ fn drain_without_controller_ends() {
         let mut cluster = start_healthy(seed, 3, 6);
         let victim = controller(&cluster);
         cluster.schedule(0, ScenarioAction::Kill(victim));
-        (0..3).filter(|host| *host != victim).for_each(|host| cluster.schedule(10, ScenarioAction::Drain(host)));
+        for host in (0..3).filter(|host| *host != victim) {
+            cluster.schedule(10, ScenarioAction::Drain(host));
+        }
         cluster.run_for(15_000);
         assert!((0..3).all(|host| host == victim || cluster.hosts[host].drained), "seed {seed}");
         assert_invariants(&mut cluster, seed);
@@ -327,7 +332,9 @@ fn single_broker_cluster_restarts_immediately() {
 #[test]
 fn duplicate_broker_id_is_refused_with_reason() {
     let mut cluster = SimulatedCluster::new(5, 3, 2, None);
-    (0..3).for_each(|host| cluster.hosts[host].configured_id = Some([1, 2, 2][host]));
+    for host in 0..3 {
+        cluster.hosts[host].configured_id = Some([1, 2, 2][host]);
+    }
     cluster.run_for(30_000);
     let registered =
         |cluster: &SimulatedCluster, host: usize| cluster.hosts[host].node.as_ref().and_then(|node| node.id());

@@ -117,7 +117,9 @@ fn slow_bucket_moves_no_shard_and_a_failover_opens_each_once() {
 
         let kills_controller = seed >= 6;
         let failed = if kills_controller { controller(&slow.cluster) } else { follower(&slow.cluster) };
-        shards_of(&slow.cluster, failed).into_iter().for_each(|shard| expected[shard as usize - 1] += 1);
+        for shard in shards_of(&slow.cluster, failed) {
+            expected[shard as usize - 1] += 1;
+        }
         slow.cluster.schedule(0, ScenarioAction::Kill(failed));
         assert!(slow.serves_after(1_000, 90 * latency_ms), "seed {seed}: {:?}", slow.cluster.failure);
         assert_eq!(epochs(&slow.cluster), expected, "seed {seed}");

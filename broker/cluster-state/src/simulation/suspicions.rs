@@ -49,7 +49,9 @@ pub(super) fn new_controller_behind_firewall(seed: u64, mutation: Option<Mutatio
     let mut cluster = start_stable(seed, 4);
     if seed.is_multiple_of(2) {
         let leader = controller(&cluster);
-        (0..4).filter(|host| *host != leader).for_each(|host| restart_with_long_leases(&mut cluster, host, seed));
+        for host in (0..4).filter(|host| *host != leader) {
+            restart_with_long_leases(&mut cluster, host, seed);
+        }
     }
     speed_up(&mut cluster, mutation);
     let controller_changes = cluster.checker.controller_changes;
@@ -70,7 +72,9 @@ pub(super) fn controller_and_owner_behind_firewall(seed: u64, mutation: Option<M
     // Failing writes would end the controller.
     cluster.conditions.produces = false;
     speed_up(&mut cluster, mutation);
-    pair.into_iter().for_each(|host| close_firewall(&mut cluster, host));
+    for host in pair {
+        close_firewall(&mut cluster, host);
+    }
     cluster.disconnected[pair[0]][pair[1]] = false;
     cluster.disconnected[pair[1]][pair[0]] = false;
     cluster.run_for(7_000);
@@ -94,12 +98,16 @@ fn suspected_broker_returns_with_its_id_and_is_suspected_once_in_30_seconds() {
     let id = |cluster: &SimulatedCluster| cluster.hosts[of].node.as_ref().and_then(|node| node.id());
     let id_before = id(&cluster);
     let shards = shards_of(&cluster, of);
-    (0..145).for_each(|step| cluster.schedule(200 * step, ScenarioAction::Suspect { by, of }));
+    for step in 0..145 {
+        cluster.schedule(200 * step, ScenarioAction::Suspect { by, of });
+    }
     cluster.checker.measure_from(cluster.time);
     cluster.run_for(29_500);
     assert_eq!(cluster.suspicions, [SuspicionCause::Refused]);
     assert!(cluster.checker.longest(&shards, cluster.time) < 3_000);
-    (0..5).for_each(|step| cluster.schedule(1_500 + 200 * step, ScenarioAction::Suspect { by, of }));
+    for step in 0..5 {
+        cluster.schedule(1_500 + 200 * step, ScenarioAction::Suspect { by, of });
+    }
     cluster.conditions.work_ms = 200;
     wait_until_stable(&mut cluster, 0);
     assert_eq!((cluster.suspicions.len(), id(&cluster)), (2, id_before));
@@ -132,8 +140,12 @@ fn minority_that_suspects_the_controller_does_not_replace_it() {
         let by = follower(&cluster);
         let controller_changes = cluster.checker.controller_changes;
         // It reaches the other followers, except in the largest cluster.
-        (0..brokers).for_each(|other| cluster.disconnected[by][other] = other == of || brokers == 4);
-        (0..100).for_each(|step| cluster.schedule(250 * step, ScenarioAction::Suspect { by, of }));
+        for other in 0..brokers {
+            cluster.disconnected[by][other] = other == of || brokers == 4;
+        }
+        for step in 0..100 {
+            cluster.schedule(250 * step, ScenarioAction::Suspect { by, of });
+        }
         cluster.conditions.work_ms = 50;
         cluster.run_for(40_000);
         assert_eq!(cluster.checker.controller_changes, controller_changes, "{brokers} brokers");

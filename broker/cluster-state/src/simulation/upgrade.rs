@@ -23,7 +23,9 @@ fn wanting(features: FeatureSet) -> BrokerFeatures {
 /// Three brokers that have activated the journal and the later feature.
 fn start_upgraded(seed: u64) -> SimulatedCluster {
     let mut cluster = SimulatedCluster::new(seed, 3, 2, None);
-    cluster.hosts.iter_mut().for_each(|host| host.features = wanting(journal().union(later())));
+    for host in &mut cluster.hosts {
+        host.features = wanting(journal().union(later()));
+    }
     cluster.run_for(SETTLE_MS);
     assert_eq!(active(&cluster), [journal().union(later()); 3], "seed {seed}");
     cluster
@@ -77,7 +79,9 @@ fn rolling_upgrade_activates_a_flag_and_prevents_a_downgrade() {
     for seed in 0..3 {
         let mut cluster = SimulatedCluster::new(seed, 3, 2, None);
         let old = BrokerFeatures { supported: journal(), wanted: FeatureSet::default() };
-        cluster.hosts.iter_mut().for_each(|host| (host.features, host.drops_flags) = (old, true));
+        for host in &mut cluster.hosts {
+            (host.features, host.drops_flags) = (old, true);
+        }
         cluster.run_for(SETTLE_MS);
         // The controller is replaced first, second or last.
         let first = controller(&cluster) + seed as usize;
@@ -149,7 +153,9 @@ fn broker_that_lacks_an_active_flag_starts_no_election() {
     let host = (controller(&cluster) + 1) % 3;
     restart(&mut cluster, host, wanting(journal()));
     let controller_changes = cluster.checker.controller_changes;
-    (0..3).filter(|other| *other != host).for_each(|other| cluster.schedule(0, ScenarioAction::Kill(other)));
+    for other in (0..3).filter(|other| *other != host) {
+        cluster.schedule(0, ScenarioAction::Kill(other));
+    }
     cluster.run_for(SETTLE_MS);
     assert_eq!(cluster.checker.controller_changes, controller_changes);
 }
@@ -159,7 +165,9 @@ fn bucket_check_waits_for_a_rollback_of_the_last_broker() {
     let check = FeatureSet::from_iter([Feature::BucketCheck]);
     let mut cluster = SimulatedCluster::new(2, 3, 2, None);
     cluster.timing.rollback_ms = 2 * SETTLE_MS;
-    cluster.hosts.iter_mut().for_each(|host| host.features = wanting(check));
+    for host in &mut cluster.hosts {
+        host.features = wanting(check);
+    }
     cluster.hosts[2].features = BrokerFeatures::default();
     cluster.run_for(3 * SETTLE_MS);
     cluster.schedule(0, ScenarioAction::Stop(2));
@@ -177,7 +185,9 @@ fn data_objects_and_moves_wait_for_a_rollback_to_a_release_that_has_the_bucket_c
     let all = FeatureSet::from_iter([Feature::BucketCheck, Feature::DataObjects, Feature::PartitionMoves]);
     let mut cluster = SimulatedCluster::new(2, 3, 2, None);
     cluster.timing.rollback_ms = 2 * SETTLE_MS;
-    cluster.hosts.iter_mut().for_each(|host| host.features = wanting(all));
+    for host in &mut cluster.hosts {
+        host.features = wanting(all);
+    }
     cluster.hosts[2].features = wanting(check);
     cluster.run_for(3 * SETTLE_MS);
     restart(&mut cluster, 2, wanting(all));
@@ -191,11 +201,15 @@ fn requested_feature_is_activated_without_delay_but_only_by_all_brokers() {
     let mirrors = FeatureSet::from_iter([Feature::Mirrors]);
     let supporting = BrokerFeatures { supported: mirrors, wanted: FeatureSet::default() };
     let request = |cluster: &mut SimulatedCluster, features| {
-        (0..3).for_each(|host| cluster.event(host, Event::FeaturesRequested(features)));
+        for host in 0..3 {
+            cluster.event(host, Event::FeaturesRequested(features));
+        }
         cluster.run_for(SETTLE_MS);
     };
     let mut cluster = SimulatedCluster::new(2, 3, 2, None);
-    cluster.hosts.iter_mut().for_each(|host| host.features = supporting);
+    for host in &mut cluster.hosts {
+        host.features = supporting;
+    }
     cluster.hosts[2].features = BrokerFeatures::default();
     cluster.run_for(SETTLE_MS);
     request(&mut cluster, mirrors);

@@ -241,7 +241,9 @@ impl SimulatedCluster {
         if self.has_fast_catalog
             && let Some(leader) = self.hosts.iter_mut().rposition(|host| host.is_running() && host.served(0).is_some())
         {
-            (0..self.hosts.len()).for_each(|follower| self.follow(leader, follower));
+            for follower in 0..self.hosts.len() {
+                self.follow(leader, follower);
+            }
         }
     }
 

@@ -96,7 +96,9 @@ async fn find(bucket: &Bucket, checksums: bool) -> Result<(usize, Vec<ShardRepor
         let records = read_catalog_batches(bucket).await?.into_iter().flat_map(read_records).flatten();
         let records = records.filter_map(|record| serde_json::from_slice(&record.value?).ok());
         // A snapshot repeats what came before it, and may be incomplete.
-        records.filter(|record| *record != CatalogRecord::SnapshotStart).for_each(|record| catalog.apply(&record));
+        for record in records.filter(|record| *record != CatalogRecord::SnapshotStart) {
+            catalog.apply(&record);
+        }
     }
     for report in &mut reports {
         // Shards delete their parts of a topic one after the other.

@@ -54,7 +54,9 @@ struct OwnerStream {
 
 impl Drop for OwnerStream {
     fn drop(&mut self) {
-        self.shrinking.iter().for_each(JoinHandle::abort);
+        if let Some(task) = &self.shrinking {
+            task.abort();
+        }
         self.keeper.with_folder(|folder| folder.shrink(self.membership.shard));
         let mut memberships = self.keeper.memberships.lock();
         if let Some((_, ended)) = memberships.get_mut(&self.membership.shard).filter(|known| known.0 == self.membership)

@@ -43,7 +43,7 @@ impl BrokerVerifier {
 
     fn check_name(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
         let incarnation = only_uri(certificate)?.and_then(|uri| uri.strip_prefix(self.prefix.as_str()));
-        if !incarnation.is_some_and(|text| Uuid::try_parse(text).is_ok()) {
+        if incarnation.is_none_or(|text| Uuid::try_parse(text).is_err()) {
             return Err(CertificateError::Other(OtherError(Arc::new(NotABroker))).into());
         }
         Ok(())

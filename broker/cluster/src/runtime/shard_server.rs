@@ -129,7 +129,9 @@ impl ShardServer {
 
     /// Leaves alone what another shard of this broker has opened since.
     fn release(&self, shard: &Shard, ids: &[PartitionId]) {
-        ids.iter().for_each(|id| self.coordinators.release(*id, shard.number(), u32::MAX));
+        for id in ids {
+            self.coordinators.release(*id, shard.number(), u32::MAX);
+        }
         self.logs.release_from(shard, ids);
     }
 

@@ -172,12 +172,12 @@ mod tests {
             ..ObservedState::default()
         };
         let history = History::default();
-        (0..16).for_each(|at| {
+        for at in 0..16 {
             history.add_lags(
                 at,
                 vec![("growing".into(), 2_000 + at), ("steady".into(), 2_000), ("hidden".into(), 2_000 + at)],
-            )
-        });
+            );
+        }
         let alerts = firing(&state, &history, |group| group != "hidden");
         assert_eq!(alerts.iter().map(|alert| alert.group.as_deref()).collect::<Vec<_>>(), [Some("growing")]);
         for name in

@@ -60,7 +60,9 @@ impl TopicRates {
         };
         let [earlier, later] = readings.insert(current);
         let mut sizes: HashMap<Uuid, u64> = HashMap::new();
-        services.cluster.logs.sizes().into_iter().for_each(|(id, bytes)| *sizes.entry(id.topic).or_default() += bytes);
+        for (id, bytes) in services.cluster.logs.sizes() {
+            *sizes.entry(id.topic).or_default() += bytes;
+        }
         let topics = access.image().topics.values().filter(|topic| only.is_none_or(|name| name == topic.name.as_str()));
         let loads = topics.filter(|topic| may_see_load(access, topic.name.as_str())).map(|topic| {
             let total = |reading: &Reading, index: usize| {

@@ -32,7 +32,9 @@ impl Coordinator for GroupCoordinator {
             let mut loaded = LoadedPartition::read(&*self.runtime.log, index).await?;
             let mut holders = std::mem::take(&mut loaded.holders);
             let mut groups = loaded.into_groups(&self.settings, &self.catalog.image(), self.now());
-            groups.iter_mut().for_each(|group| group.holder = self.runtime.loaded_holder(&mut holders, &group.id));
+            for group in &mut groups {
+                group.holder = self.runtime.loaded_holder(&mut holders, &group.id);
+            }
             self.runtime.remove_unused_holders(index, holders, self.clock.now_ms());
             Ok(groups.into_iter().map(|group| (Arc::clone(&group.id), Mutex::new(group))).collect())
         })

@@ -123,7 +123,9 @@ impl LoadedPartition {
     /// Drops pending offsets that a later commit without a transaction replaces.
     fn remove_pending(&mut self, group: &str, partition: &TopicPartition) {
         if let Some(producers) = self.pending.get_mut(group) {
-            producers.values_mut().for_each(|offsets| _ = offsets.remove(partition));
+            for offsets in producers.values_mut() {
+                offsets.remove(partition);
+            }
         }
     }
 

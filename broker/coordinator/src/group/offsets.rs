@@ -64,8 +64,8 @@ impl GroupOffsets {
             match self.get(topic, *partition) {
                 Some(before) => bytes += value.bytes().saturating_sub(before.bytes()),
                 None => {
-                    count = count + 1;
-                    bytes = bytes + value.bytes();
+                    count += 1;
+                    bytes += value.bytes();
                 }
             }
         }

@@ -67,7 +67,11 @@ impl Group {
                 GroupChange::OffsetsCommitted(offsets) => {
                     latest.extend(offsets.iter().map(|(key, value)| (key.clone(), value)));
                 }
-                GroupChange::OffsetsRemoved(keys) => keys.iter().for_each(|key| _ = latest.remove(key)),
+                GroupChange::OffsetsRemoved(keys) => {
+                    for key in keys {
+                        latest.remove(key);
+                    }
+                }
                 _ => {}
             }
         }

@@ -81,7 +81,9 @@ impl PendingTransactionalOffsets {
             return;
         }
         for partition in partitions {
-            self.by_producer.values_mut().for_each(|transaction| _ = transaction.offsets.remove(partition));
+            for transaction in self.by_producer.values_mut() {
+                transaction.offsets.remove(partition);
+            }
         }
         self.by_producer.retain(|_, transaction| !transaction.offsets.is_empty());
     }

@@ -215,7 +215,9 @@ async fn load<C: Coordinator>(coordinator: Arc<C>, partition: Arc<CoordinatorPar
         match coordinator.read_partition(partition.index).await {
             Ok(loaded) => {
                 let entries = partition.finish_load(load_epoch, loaded);
-                entries.iter().for_each(|entry| coordinator.on_loaded(entry));
+                for entry in &entries {
+                    coordinator.on_loaded(entry);
+                }
                 return;
             }
             Err(_) if runtime.tasks.is_closed() => return,

@@ -165,7 +165,9 @@ impl<T> CoordinatorRuntime<T> {
 
     pub(crate) fn store_holder(&self, entry: &CoordinatorEntry<T>, holder: Option<&EntryHolder>, now_ms: i64) {
         let stored = holder.filter(|holder| holder.is_stored).and_then(EntryHolder::principal);
-        stored.into_iter().for_each(|principal| self.append_holder(entry, Some(principal), now_ms));
+        if let Some(principal) = stored {
+            self.append_holder(entry, Some(principal), now_ms);
+        }
     }
 
     /// Comes before the entry is removed, so that the holder of the next one with its id is stored later.
@@ -189,7 +191,9 @@ impl<T> CoordinatorRuntime<T> {
     /// Removes the records of holders whose entries were never stored, or were deleted by an earlier release.
     pub(crate) fn remove_unused_holders(&self, partition: i32, unused: StoredHolders, now_ms: i64) {
         let tombstones: Vec<_> = unused.0.keys().map(|id| holder_record(id, None, now_ms)).collect();
-        tombstones.chunks(TOMBSTONES_PER_BATCH).for_each(|batch| drop(self.log.append(partition, batch)));
+        for batch in tombstones.chunks(TOMBSTONES_PER_BATCH) {
+            let _ = self.log.append(partition, batch);
+        }
     }
 
     /// Counts this broker's entries by the namespaces of the image.

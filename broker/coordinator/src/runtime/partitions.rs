@@ -52,7 +52,9 @@ impl<T> CoordinatorPartitions<T> {
         self.partitions.get_or_init(create);
         let assigned = self.assigned.lock().clone();
         let assigned = self.iter().filter(|partition| assigned.contains(&partition.index));
-        assigned.for_each(|partition| _ = partition.acquire());
+        for partition in assigned {
+            partition.acquire();
+        }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Arc<CoordinatorPartition<T>>> {

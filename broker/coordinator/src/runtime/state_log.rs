@@ -232,7 +232,9 @@ impl StateLog for StateTopicLog {
                     break;
                 }
                 from = slice.next_offset;
-                decode_batches(read_slice(slice).await?)?.into_iter().for_each(&mut *visit);
+                for batch in decode_batches(read_slice(slice).await?)? {
+                    visit(batch);
+                }
             }
             check_open()
         })

@@ -48,7 +48,9 @@ impl Coordinator for TransactionCoordinator {
     }
 
     fn refuse_waiting(&self, entries: Vec<Arc<TransactionEntry>>) {
-        entries.iter().for_each(|entry| entry.completed.notify_waiters());
+        for entry in &entries {
+            entry.completed.notify_waiters();
+        }
     }
 
     fn run_timers(self: &Arc<Self>) -> BoxFuture<'_, ()> {

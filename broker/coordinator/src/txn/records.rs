@@ -51,7 +51,9 @@ fn put_partitions(value: &mut RecordWriter, partitions: &TransactionPartitions) 
     for (topic, indexes) in partitions {
         value.put_string(topic);
         value.put_array_len(indexes.len());
-        indexes.iter().for_each(|index| value.put_i32(*index));
+        for index in indexes {
+            value.put_i32(*index);
+        }
         value.put_tagged_fields(&[]);
     }
 }

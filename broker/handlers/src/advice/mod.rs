@@ -73,7 +73,9 @@ fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &V
     let topics: Vec<_> = loads.iter().filter_map(|(id, load)| Some((image.topic_by_id(*id)?, load))).collect();
     let mut bucket_requests: HashMap<u32, u64> = HashMap::new();
     for (_, load) in topics.iter().filter(|(topic, _)| !is_journaled(config, topic)) {
-        load.shards.iter().for_each(|(shard, load)| *bucket_requests.entry(*shard).or_default() += load.requests);
+        for (shard, load) in &load.shards {
+            *bucket_requests.entry(*shard).or_default() += load.requests;
+        }
     }
     let prices = Prices::of(config, view);
     let mut advice = Vec::new();

@@ -84,8 +84,12 @@ async fn journal_is_cheaper_for_small_topics_and_the_bucket_for_large_ones() {
 #[tokio::test(start_paused = true)]
 async fn measurements_are_bounded_and_end_with_the_load() {
     let load = Arc::<ProduceLoad>::default();
-    (0..2 * MEASURED_CONNECTIONS).for_each(|connection| drop(request(&load, connection, &topic(0, "bucket"), 1)));
-    (1..=MEASURED_TOPICS).for_each(|id| drop(request(&load, 1, &topic(id, "bucket"), 1)));
+    for connection in 0..2 * MEASURED_CONNECTIONS {
+        request(&load, connection, &topic(0, "bucket"), 1);
+    }
+    for id in 1..=MEASURED_TOPICS {
+        request(&load, 1, &topic(id, "bucket"), 1);
+    }
     assert!(load.last().is_empty(), "the interval is not complete");
     tokio::time::advance(INTERVAL).await;
     let last = load.last();

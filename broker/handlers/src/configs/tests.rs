@@ -152,7 +152,9 @@ fn group_configs_need_no_members() {
     let mut image = CatalogImage::default();
     let records = alter_group(&image, &[(SESSION, set("60000"))], false).expect("a valid change");
     assert_eq!(records, [record(SESSION, Some("60000"))]);
-    records.iter().for_each(|record| image.apply(record));
+    for record in &records {
+        image.apply(record);
+    }
     let edits = [(INTERVAL, set("50000"))];
     assert_eq!(alter_group(&image, &edits, false), Ok(vec![record(INTERVAL, Some("50000"))]));
     let error = alter_group(&image, &edits, true).expect_err("the replacement resets the session timeout");

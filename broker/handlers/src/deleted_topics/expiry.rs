@@ -50,7 +50,9 @@ async fn purge_due(services: &Services, clock: &dyn Clock) -> Result<(), Control
     let missing = missing_bytes(cluster.logs.space(), services.config.reserve_bytes);
     if missing > 0 {
         let mut sizes = HashMap::new();
-        cluster.logs.sizes().into_iter().for_each(|(id, bytes)| *sizes.entry(id.topic).or_default() += bytes);
+        for (id, bytes) in cluster.logs.sizes() {
+            *sizes.entry(id.topic).or_default() += bytes;
+        }
         for retained in oldest_with(&cluster.catalog.image(), &sizes, missing) {
             finish(services, retained, "disk space").await?;
             tracing::warn!(topic = %retained.topic.name, "deleted topic purged early: the data volume is almost full");

@@ -39,7 +39,9 @@ pub(super) async fn respond(
     let resource = format!("Namespace:{prefix}{}", String::from_iter(settings));
     let entry = (!dry_run).then(|| services.audit().begin(access.session(), operation, resource));
     let changed = change(services, &prefix, wanted.as_ref(), dry_run).await;
-    entry.into_iter().for_each(|entry| entry.end(changed.as_ref().err().map(|error| error.code)));
+    if let Some(entry) = entry {
+        entry.end(changed.as_ref().err().map(|error| error.code));
+    }
     let (before, after) = changed?;
     let image = services.cluster.catalog.image();
     let Some(after) = after else {

@@ -74,7 +74,7 @@ impl Consumer {
         let forgotten = ForgottenTopic::default().with_topic_id(TOPIC).with_partitions(forgotten);
         let request = FetchRequest::default().with_session_id(self.session).with_session_epoch(self.epoch);
         self.sent = self.offsets.clone();
-        self.epoch = self.epoch + 1;
+        self.epoch += 1;
         let request = request.with_topics(vec![topic]).with_forgotten_topics_data(vec![forgotten]);
         request.with_min_bytes(1).with_max_bytes(2 * batch().len() as i32)
     }

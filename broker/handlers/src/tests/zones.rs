@@ -19,7 +19,9 @@ async fn broker_in(zone: Option<&str>) -> TestBroker {
     let mut config = Config::default();
     config.cluster.zone_subnets = ["10.0.1.0/24=a", "fd00::/8=c"].map(|text| text.parse().expect("valid")).into();
     let broker = with_topic(TestBroker::with_config(config).await).await;
-    zone.into_iter().for_each(|zone| broker.services.metrics.count_by_zone(zone));
+    if let Some(zone) = zone {
+        broker.services.metrics.count_by_zone(zone);
+    }
     broker
 }
 
@@ -109,7 +111,9 @@ async fn partition_keeps_its_rack_while_it_has_no_leader() {
     let lost = next.brokers.remove(&2).expect("a broker");
     next.brokers.insert(0, lockgate_cluster_state::BrokerView { address: "new:1".into(), zone: "c".into(), ..lost });
     for (views, leader) in [(vec![], 2), (vec![released], -1), (vec![view(), Arc::new(next)], -1)] {
-        views.into_iter().for_each(|view| _ = membership.update(Some(1), view));
+        for view in views {
+            membership.update(Some(1), view);
+        }
         let metadata = broker.request(12, MetadataRequest::default().with_topics(None)).await;
         let partition = &metadata.topics[0].partitions[1];
         let replicas = metadata.brokers.iter().filter(|node| partition.replica_nodes.contains(&node.node_id));

@@ -46,7 +46,9 @@ mod tests {
         assert_eq!(former.get(&name(0), 5), [3, 1, 2]);
         assert!(former.get(&name(1), 5).is_empty());
 
-        (1..=MAX_TOPICS).for_each(|number| former.add(&name(number), &[1]));
+        for number in 1..=MAX_TOPICS {
+            former.add(&name(number), &[1]);
+        }
         assert!(former.get(&name(0), 1).is_empty());
         assert_eq!(former.get(&name(1), 1), [1]);
         tokio::time::advance(KEEP_TIME).await;

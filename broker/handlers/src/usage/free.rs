@@ -25,7 +25,9 @@ impl Services {
         let query = Query::Free(request.clone());
         let (mut freed, (of_peers, missing)) =
             tokio::join!(self.free_own(access, &request), self.ask_peers::<Freed>(access.session(), &query));
-        of_peers.into_iter().for_each(|part| freed.add(part));
+        for part in of_peers {
+            freed.add(part);
+        }
         freed.errors.extend(missing);
         Ok(freed)
     }

@@ -46,12 +46,16 @@ impl Services {
         }
         let (of_peers, missing_brokers) = self.ask_peers::<Usage>(access.session(), &Query::Usage).await;
         let mut usage = Usage { missing_brokers, ..self.own_usage(true) };
-        of_peers.into_iter().for_each(|other| add(&mut usage, other));
+        for other in of_peers {
+            add(&mut usage, other);
+        }
         if !sees_all {
             let principal = access.session().principal.as_str();
             usage.namespaces.retain(|it| access.image().namespaces.get(&it.prefix).is_some_and(|it| access.owns(it)));
             usage.principals.retain(|it| it.principal == principal);
-            usage.limits.iter_mut().for_each(|limit| limit.holders.retain(|(holder, _)| holder == principal));
+            for limit in &mut usage.limits {
+                limit.holders.retain(|(holder, _)| holder == principal);
+            }
             usage.limits.retain(|limit| !limit.holders.is_empty());
         }
         Ok(usage)
@@ -144,11 +148,9 @@ impl Services {
         for topic in image.stored_topics() {
             *partitions.entry(prefix_of(topic.id)).or_default() += u64::from(topic.partitions.unsigned_abs());
         }
-        self.cluster
-            .logs
-            .sizes()
-            .into_iter()
-            .for_each(|(id, size)| *bytes.entry(prefix_of(id.topic)).or_default() += size);
+        for (id, size) in self.cluster.logs.sizes() {
+            *bytes.entry(prefix_of(id.topic)).or_default() += size;
+        }
         let acls = acls_by_namespace(image, image.acls.iter().map(AsRef::as_ref));
         let usage = |namespace: &StoredNamespace| {
             let prefix = namespace.spec.prefix.as_str();

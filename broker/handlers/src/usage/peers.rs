@@ -57,7 +57,9 @@ pub async fn count_namespaces(services: Arc<Services>) {
             for (kind, admission) in services.admissions().into_iter().enumerate() {
                 let mut sums = NamespaceCounts::new();
                 let parts = of_peers.iter().flat_map(|counts| &counts[kind]);
-                parts.for_each(|(prefix, count)| *sums.entry(prefix.clone()).or_default() += count);
+                for (prefix, count) in parts {
+                    *sums.entry(prefix.clone()).or_default() += count;
+                }
                 admission.set_peer_counts(sums);
             }
         }

@@ -72,6 +72,8 @@ impl Aes {
 }
 
 fn xor(mut block: [u8; BLOCK], other: &[u8]) -> [u8; BLOCK] {
-    block.iter_mut().zip(other).for_each(|(byte, other)| *byte ^= other);
+    for (byte, other) in block.iter_mut().zip(other) {
+        *byte ^= other;
+    }
     block
 }

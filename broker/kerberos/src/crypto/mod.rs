@@ -51,7 +51,9 @@ impl EncryptionType {
             Self::Aes256Sha384 => hmac::HMAC_SHA384,
         };
         let mut context = hmac::Context::with_key(&hmac::Key::new(algorithm, key));
-        parts.iter().for_each(|part| context.update(part));
+        for part in parts {
+            context.update(part);
+        }
         context.sign().as_ref()[..length].to_vec()
     }
 }

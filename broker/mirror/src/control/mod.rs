@@ -126,7 +126,9 @@ async fn try_store<E: Send>(
     decide: impl Fn(&CatalogImage) -> Result<Vec<CatalogRecord>, E> + Send + Sync,
 ) -> Result<bool, ChangeError<E>> {
     let stored = services.change_topics(|image| decide(image).map(|records| (records.clone(), records))).await?;
-    stored.iter().for_each(log_record);
+    for record in &stored {
+        log_record(record);
+    }
     Ok(!stored.is_empty())
 }
 

@@ -37,7 +37,9 @@ pub(super) async fn respond(
             let image = caller.image();
             let statuses: Vec<_> = image.mirrors.values().map(|mirror| caller.status(&image, mirror)).collect();
             let mut statuses = join_all(statuses).await;
-            statuses.iter_mut().flat_map(|status| &mut status.topics).for_each(|topic| topic.partitions.clear());
+            for topic in statuses.iter_mut().flat_map(|status| &mut status.topics) {
+                topic.partitions.clear();
+            }
             return Ok(statuses);
         }
         MirrorRequest::Origins => return Ok(status::origins(&caller.image(), access, now_ms)),

@@ -53,7 +53,9 @@ impl Fixture {
     }
 
     fn apply(&mut self, records: impl IntoIterator<Item = CatalogRecord>) {
-        records.into_iter().for_each(|record| self.0.apply(&record));
+        for record in records {
+            self.0.apply(&record);
+        }
     }
 
     /// Applies a request, and then what the controller derives from it.
@@ -164,7 +166,9 @@ fn promotion_ends_all_topics_or_none_and_never_with_ends_of_an_earlier_seal() {
     let mut fixture = Fixture::new();
     fixture.request(|image, mirror| transitions::promote(image, mirror, &[]));
     assert_eq!(fixture.states(), [TopicMirrorState::Promoting, TopicMirrorState::Promoting]);
-    ["a", "b"].into_iter().for_each(|name| fixture.set(name, PROMOTION_SEALED));
+    for name in ["a", "b"] {
+        fixture.set(name, PROMOTION_SEALED);
+    }
     let end = |fixture: &Fixture, topics: &[Arc<Topic>], known: &[&str]| {
         transitions::end_promotion(&fixture.0, &fixture.mirror(), topics, &fixture.ends(known), 5)
     };

@@ -71,7 +71,9 @@ impl Assignment {
     ) {
         if self.has_panicked() || !fetches_alike(&self.mirror, mirror) {
             self.router = None;
-            self.partitions.values().for_each(|partition| partition.release(false));
+            for partition in self.partitions.values() {
+                partition.release(false);
+            }
         }
         self.mirror = Arc::clone(mirror);
         let mut before = std::mem::take(&mut self.partitions);
@@ -106,7 +108,9 @@ impl Assignment {
         }
         self.usage.budget.set_limit(mirror.spec.max_bytes_per_second, own_fetched, fetched, Instant::now());
         let (context, _) = self.router.get_or_insert_with(|| start_router(broker, mirror, &self.usage));
-        starting.into_iter().for_each(|replica| context.retry(replica));
+        for replica in starting {
+            context.retry(replica);
+        }
     }
 }
 

@@ -90,7 +90,7 @@ impl Fetcher {
             tokio::select! {
                 biased;
                 message = inbox.recv() => match message {
-                    Some(FetcherMessage::Add(cursors)) => cursors.into_iter().for_each(|cursor| self.add(cursor)),
+                    Some(FetcherMessage::Add(cursors)) => { for cursor in cursors { self.add(cursor); } }
                     Some(FetcherMessage::Metadata(metadata)) => self.check_leaders(&metadata),
                     None => break,
                 },
@@ -144,7 +144,9 @@ impl Fetcher {
             // Also after a lost session: the source may have restarted with other records, so all are compared again.
             let failure = Failure::Source(error);
             let keys = self.cursors.keys().cloned().collect::<Vec<_>>();
-            keys.iter().for_each(|key| self.fail(key, &failure));
+            for key in &keys {
+                self.fail(key, &failure);
+            }
             Instant::now()
         })
     }

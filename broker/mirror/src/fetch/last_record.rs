@@ -108,7 +108,9 @@ fn hash_records(header: &BatchHeader, batch: &[u8], mut visit: impl FnMut(LastRe
         let record = record?;
         let mut hasher = DefaultHasher::new();
         (record.key, record.value).hash(&mut hasher);
-        record.each_header().for_each(|header| header.hash(&mut hasher));
+        for header in record.each_header() {
+            header.hash(&mut hasher);
+        }
         visit(LastRecord {
             offset: header.offset(record.offset_delta),
             timestamp: header.timestamp(record.timestamp_delta),

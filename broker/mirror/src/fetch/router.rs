@@ -72,7 +72,10 @@ impl Router {
             Ok(found) => found,
             Err(error) => {
                 let failure = Failure::Source(error);
-                return replicas.into_iter().for_each(|replica| self.context.fail(replica, &failure));
+                for replica in replicas {
+                    self.context.fail(replica, &failure);
+                }
+                return;
             }
         };
         let mut by_leader: HashMap<&str, Vec<Replica>> = HashMap::new();
@@ -85,7 +88,9 @@ impl Router {
         for (server, replicas) in by_leader {
             let Some(fetcher) = self.fetcher(&source, server) else {
                 let failure = Failure::TooManyBrokers(MIRROR_SOURCE_BROKERS);
-                replicas.into_iter().for_each(|replica| self.context.fail(replica, &failure));
+                for replica in replicas {
+                    self.context.fail(replica, &failure);
+                }
                 continue;
             };
             self.tasks.spawn(start(
@@ -107,7 +112,9 @@ impl Router {
                 tracing::debug!(mirror = self.context.name, %topic, %error, "topic not stopped: it is retried");
             }
         }
-        diverged.into_iter().for_each(|replica| self.context.retry(replica));
+        for replica in diverged {
+            self.context.retry(replica);
+        }
     }
 
     async fn refresh(&mut self) {

@@ -39,10 +39,9 @@ pub(crate) async fn remove_stale_offsets(
             Err(_) => continue,
             Ok(read) => read,
         };
-        read.offsets
-            .iter()
-            .filter_map(|offset| topics.get(&offset.topic))
-            .for_each(|topic| _ = copied.remove(&topic.id));
+        for topic in read.offsets.iter().filter_map(|offset| topics.get(&offset.topic)) {
+            copied.remove(&topic.id);
+        }
         stale.push((group, copied));
         if stale.len() == STALE_GROUPS_AT_ONCE {
             break;
@@ -58,7 +57,9 @@ pub(crate) async fn remove_stale_offsets(
         found.is_some_and(|found| found.error.is_none() && recreation(topic, found).is_none())
     });
     let present = BTreeSet::from_iter(present.map(|topic| topic.id));
-    stale.iter_mut().for_each(|(_, copied)| *copied = &*copied & &present);
+    for (_, copied) in &mut stale {
+        *copied = &*copied & &present;
+    }
     stale.retain(|(_, copied)| !copied.is_empty());
     remove_copied_offsets(services, mirror.created_ms, stale).await;
     Ok(())

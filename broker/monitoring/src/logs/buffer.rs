@@ -181,7 +181,9 @@ impl LogBuffer {
     /// Frees the room of an uploaded batch.
     pub(crate) fn release(&self, batch: &Batch) {
         let mut state = self.state.lock();
-        state.pending.0.iter_mut().zip(batch.reserved.0).for_each(|(pending, reserved)| *pending -= reserved);
+        for (pending, reserved) in state.pending.0.iter_mut().zip(batch.reserved.0) {
+            *pending -= reserved;
+        }
         state.uploads += 1;
         state.uploaded_bytes += batch.lines.len() as u64;
     }

@@ -126,7 +126,9 @@ impl SharesCollector {
         let has_room = pairs.len() + live.keys().filter(|pair| !pairs.contains_key(*pair)).count() <= MAX_SHARE_PAIRS;
         pairs.retain(|pair, entry| live.contains_key(pair) || has_room && now < entry.used + SHARE_SERIES_RETENTION);
         drop(pairs);
-        live.keys().for_each(|pair| self.add(pair.clone(), ShareCounts::default(), now));
+        for pair in live.keys() {
+            self.add(pair.clone(), ShareCounts::default(), now);
+        }
         let observed = |(pair, entry): (&(String, String), &Entry)| ObservedShare {
             group: pair.0.clone(),
             topic: pair.1.clone(),
@@ -196,7 +198,11 @@ mod tests {
         let metrics = Metrics::new(0);
         assert!(!metrics.text(&ObservedState::default()).contains("lockgate_share_"));
         let open = |n| OpenRecords { in_flight: n, oldest: Duration::from_secs(n), ..Default::default() };
-        metrics.observe_shares(move |visit| [2, 5].into_iter().for_each(|n| visit("a\"b", "t", open(n))));
+        metrics.observe_shares(move |visit| {
+            for n in [2, 5] {
+                visit("a\"b", "t", open(n));
+            }
+        });
         let counts = ShareCounts { redelivered: 3, ..Default::default() };
         metrics.count_share("a\"b", "t", counts);
         let text = metrics.text(&ObservedState::default());
@@ -206,7 +212,9 @@ mod tests {
                 "{text}"
             );
         }
-        (0..MAX_SHARE_PAIRS).for_each(|group| metrics.count_share(&group.to_string(), "t", counts));
+        for group in 0..MAX_SHARE_PAIRS {
+            metrics.count_share(&group.to_string(), "t", counts);
+        }
         assert_eq!(metrics.shares().len(), MAX_SHARE_PAIRS);
         assert_eq!(metrics.shares.observe(Instant::now() + SHARE_SERIES_RETENTION).0.len(), 1);
     }
@@ -218,7 +226,9 @@ mod tests {
         let series = metrics.text(&ObservedState::default()).matches("\nlockgate_share_").count();
         assert_eq!(metrics.omitted_share_series(), 0);
         metrics.observe_shares(|visit| {
-            (0..MAX_SHARE_PAIRS + 2).for_each(|group| visit(&group.to_string(), "t", OpenRecords::default()));
+            for group in 0..MAX_SHARE_PAIRS + 2 {
+                visit(&group.to_string(), "t", OpenRecords::default());
+            }
         });
         assert_eq!((metrics.omitted_share_series(), metrics.shares().len()), (2 * series, MAX_SHARE_PAIRS));
     }

@@ -64,7 +64,11 @@ impl RequestGenerator {
         let null = nullable && (self.minimal || self.rng.random_bool(0.2));
         let length = if self.minimal { 0 } else { self.rng.random_range(0..4) };
         match kind {
-            FieldType::Fixed(size) => (0..size).for_each(|_| self.out.push(self.rng.random_range(0..2))),
+            FieldType::Fixed(size) => {
+                for _ in 0..size {
+                    self.out.push(self.rng.random_range(0..2));
+                }
+            }
             FieldType::Struct(fields) => {
                 if nullable {
                     self.out.push(if null { 0xff } else { 1 });
@@ -75,15 +79,21 @@ impl RequestGenerator {
             }
             FieldType::Text => {
                 self.length(null, length, 2);
-                (0..length).filter(|_| !null).for_each(|_| self.out.push(b'x'));
+                for _ in (0..length).filter(|_| !null) {
+                    self.out.push(b'x');
+                }
             }
             FieldType::Bytes => {
                 self.length(null, length, 4);
-                (0..length).filter(|_| !null).for_each(|_| self.out.push(0xfe));
+                for _ in (0..length).filter(|_| !null) {
+                    self.out.push(0xfe);
+                }
             }
             FieldType::Array(element) => {
                 self.length(null, length, 4);
-                (0..length).filter(|_| !null).for_each(|_| self.value(*element, false));
+                for _ in (0..length).filter(|_| !null) {
+                    self.value(*element, false);
+                }
             }
         }
     }
@@ -274,5 +284,7 @@ fn headers_are_checked_by_version() {
     {
         assert!(check_header(version, &frame(rest)).is_err(), "header {version} with {rest:?} passed");
     }
-    (0..8).for_each(|end| assert!(check_header(0, &fixed[..end]).is_err()));
+    for end in 0..8 {
+        assert!(check_header(0, &fixed[..end]).is_err());
+    }
 }

@@ -133,7 +133,11 @@ mod tests {
                     map.remove(&key);
                     model.remove(&key);
                 }
-                1 => map.get_mut(&key).into_iter().chain(model.get_mut(&key)).for_each(|value| *value += 1),
+                1 => {
+                    for value in map.get_mut(&key).into_iter().chain(model.get_mut(&key)) {
+                        *value += 1;
+                    }
+                }
                 _ => {
                     map.insert(key, step);
                     model.insert(key, step);

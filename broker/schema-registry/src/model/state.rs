@@ -65,7 +65,9 @@ impl RegistryState {
         match record {
             RegistryRecord::Version { subject, version, value } => {
                 self.remove(&subject, version);
-                value.into_iter().for_each(|value| self.insert(&subject, version, value));
+                if let Some(value) = value {
+                    self.insert(&subject, version, value);
+                }
             }
             RegistryRecord::DeleteSubject { subject, version } => {
                 let versions = self
@@ -73,12 +75,16 @@ impl RegistryState {
                     .get_mut(subject.as_str())
                     .into_iter()
                     .flat_map(|versions| Arc::make_mut(versions).range_mut(..=version));
-                versions.for_each(|(_, value)| value.deleted = true);
+                for (_, value) in versions {
+                    value.deleted = true;
+                }
             }
             RegistryRecord::ClearSubject { subject } => {
                 let deleted = self.entries_in(&subject).filter(|entry| entry.value.deleted);
                 let deleted: Vec<_> = deleted.map(|entry| (entry.subject.to_owned(), entry.version)).collect();
-                deleted.iter().for_each(|(subject, version)| self.remove(subject, *version));
+                for (subject, version) in &deleted {
+                    self.remove(subject, *version);
+                }
             }
             RegistryRecord::Config { subject, value: Some(config) } => self.configs.insert(subject, config),
             RegistryRecord::Config { subject, value: None } => self.configs.remove(&subject),
@@ -96,8 +102,9 @@ impl RegistryState {
         self.max_id = self.max_id.max(value.id);
         self.ids.insert((value.id, (name.clone(), version)), ());
         self.guids.insert((value.schema.guid, value.id), ());
-        referenced_keys(subject, &value.schema.references)
-            .for_each(|key| self.references.insert((key, (name.clone(), version)), ()));
+        for key in referenced_keys(subject, &value.schema.references) {
+            self.references.insert((key, (name.clone(), version)), ());
+        }
         match self.subjects.get_mut(subject) {
             Some(versions) => _ = Arc::make_mut(versions).insert(version, value),
             None => self.subjects.insert(name, Arc::new(BTreeMap::from([(version, value)]))),
@@ -111,7 +118,9 @@ impl RegistryState {
             self.subjects.remove(subject);
         }
         let own: VersionKey = (subject.into(), version);
-        referenced_keys(subject, &value.schema.references).for_each(|key| self.references.remove(&(key, own.clone())));
+        for key in referenced_keys(subject, &value.schema.references) {
+            self.references.remove(&(key, own.clone()));
+        }
         self.ids.remove(&(value.id, own));
         if !self.with_id(value.id).any(|other| other.value.schema.guid == value.schema.guid) {
             self.guids.remove(&(value.schema.guid, value.id));

@@ -49,7 +49,9 @@ async fn attach_once(
             slot.subscription = subscription;
         }
     }
-    partitions.iter().for_each(LivePartition::request_check);
+    for partition in &partitions {
+        partition.request_check();
+    }
     if partitions.iter().any(|live| live.needs_load()) {
         let _loading = session.group.loading.lock().await;
         let missing: Vec<_> = partitions.iter().filter(|live| live.needs_load()).collect();

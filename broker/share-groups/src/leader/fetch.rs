@@ -60,7 +60,9 @@ impl Drop for ShareFetch<'_> {
         let woken_for = self.session.queue.unpark().into_iter().chain(self.woken_for);
         let passed_on: Vec<_> = woken_for.chain(self.deferred.iter().copied()).collect();
         self.session.queue.restore(self.deferred.drain(..).chain(self.ready.drain(..)).collect(), &self.served);
-        passed_on.into_iter().filter_map(|id| self.session.group.partition(id)).for_each(|live| live.wake_next());
+        for live in passed_on.into_iter().filter_map(|id| self.session.group.partition(id)) {
+            live.wake_next();
+        }
     }
 }
 

@@ -179,7 +179,9 @@ impl LiveGroup {
     /// Closes all partitions, which also ends their references to the group.
     pub(super) fn close(&self) {
         let partitions = std::mem::take(&mut *self.partitions.lock());
-        partitions.values().for_each(|live| live.close());
+        for live in partitions.values() {
+            live.close();
+        }
         let due = std::mem::take(&mut self.agenda.lock().due);
         drop(due);
     }

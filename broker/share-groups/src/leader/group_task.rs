@@ -97,7 +97,9 @@ impl GroupTask {
         }
         if self.next_check <= now {
             self.next_check = now + SHARE_STATE_CHECK_INTERVAL;
-            self.group.partitions().iter().for_each(LivePartition::request_check);
+            for partition in &self.group.partitions() {
+                partition.request_check();
+            }
         }
     }
 

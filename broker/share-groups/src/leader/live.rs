@@ -359,8 +359,12 @@ impl LivePartition {
             super::dead_letters::write(&broker, &self.group.name, &self.log.topic, &self.log.partition, &due).await;
         self.group.refresh_rules(broker.as_ref());
         self.change(|state, _| {
-            unwritten.into_iter().for_each(|range| state.discard(range.offsets));
-            due.into_iter().for_each(|range| state.archive(range.offsets));
+            for range in unwritten {
+                state.discard(range.offsets);
+            }
+            for range in due {
+                state.archive(range.offsets);
+            }
         });
         let mut inner = self.inner.lock();
         if let Phase::Loaded(loaded) = &mut inner.phase {

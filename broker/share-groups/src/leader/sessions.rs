@@ -79,7 +79,9 @@ impl SessionTable {
             state.unattached.swap_remove(id);
         }
         let count = state.slots.len() as u64;
-        state.holdings.iter_mut().for_each(|[_, partitions]| partitions.set(count));
+        if let Some([_, partitions]) = &mut state.holdings {
+            partitions.set(count);
+        }
         Ok(added.into_iter().filter(|id| state.slots.contains_key(id)).collect())
     }
 }
@@ -201,7 +203,9 @@ impl ShareLeader {
     pub fn close_sessions(&self, broker: &dyn Broker, connection: ConnectionId) {
         let is_ended = |session: &&Arc<ShareSession>| session.connection == connection;
         let ended: Vec<_> = self.sessions.lock().sessions.values().filter(is_ended).cloned().collect();
-        ended.iter().for_each(|session| session.close(broker));
+        for session in &ended {
+            session.close(broker);
+        }
     }
 
     /// Accepts the next request of a session. Returns it with its new partitions.

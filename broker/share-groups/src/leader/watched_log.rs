@@ -105,6 +105,8 @@ impl WatchedLog {
     }
 
     fn for_each_reader(&self, visit: impl Fn(&Arc<LivePartition>)) {
-        self.readers.lock().iter().filter_map(Weak::upgrade).for_each(|live| visit(&live));
+        for live in self.readers.lock().iter().filter_map(Weak::upgrade) {
+            visit(&live);
+        }
     }
 }

@@ -106,9 +106,13 @@ fn run(seed: u64) {
                 now += Duration::from_secs(4);
                 partition.expire(&config, now);
                 let expired = model.iter_mut().filter(|entry| matches!(entry.0, Model::Held(_, until) if until <= now));
-                expired.for_each(|entry| end_delivery(entry, false, &config, now));
+                for entry in expired {
+                    end_delivery(entry, false, &config, now);
+                }
                 let due = model.iter_mut().filter(|entry| matches!(entry.0, Model::DelayedUntil(end) if end <= now));
-                due.for_each(|entry| entry.0 = Model::Available);
+                for entry in due {
+                    entry.0 = Model::Available;
+                }
             }
             7 => {
                 let due: Vec<_> = partition.dead_letters().flat_map(|range| range.offsets).collect();
@@ -117,13 +121,17 @@ fn run(seed: u64) {
                     "seed {seed}"
                 );
                 partition.archive(0..END);
-                due.into_iter().for_each(|at| model[at as usize].0 = Model::Finished);
+                for at in due {
+                    model[at as usize].0 = Model::Finished;
+                }
             }
             8 => {
                 partition.release_member(&member, &config, now);
                 let held =
                     model.iter_mut().filter(|entry| matches!(&entry.0, Model::Held(holder, _) if *holder == member));
-                held.for_each(|entry| end_delivery(entry, false, &config, now));
+                for entry in held {
+                    end_delivery(entry, false, &config, now);
+                }
             }
             _ if random.random_bool(0.3) => {
                 let log_start = (partition.start_offset() + 2).min(END);
@@ -136,9 +144,13 @@ fn run(seed: u64) {
                 assert!(Snapshot::decode(&mut &bytes[..random.random_range(0..bytes.len())]).is_err());
                 partition = SharePartition::new(&Snapshot::decode(&mut &bytes[..]).expect("a snapshot"), 0..END, now);
                 let held = model.iter_mut().filter(|entry| matches!(entry.0, Model::Held(..)));
-                held.for_each(|entry| *entry = (Model::Available, entry.1 - 1));
+                for entry in held {
+                    *entry = (Model::Available, entry.1 - 1);
+                }
                 let delayed = model.iter_mut().filter(|entry| matches!(entry.0, Model::DelayedUntil(_)));
-                delayed.for_each(|entry| entry.0 = Model::Available);
+                for entry in delayed {
+                    entry.0 = Model::Available;
+                }
             }
         }
         assert!(partition.snapshot() == before || partition.take_change(), "seed {seed}");
@@ -160,7 +172,9 @@ fn run(seed: u64) {
 
 #[test]
 fn random_operations_match_the_model() {
-    (0..60).for_each(run);
+    for seed in 0..60 {
+        run(seed);
+    }
 }
 
 #[test]

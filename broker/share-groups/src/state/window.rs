@@ -67,7 +67,9 @@ pub(crate) struct Window {
 impl Window {
     pub(crate) fn new(start: i64, spans: impl Iterator<Item = Span>) -> Self {
         let mut window = Self { start, spans: Vec::new() };
-        spans.for_each(|span| window.push(span));
+        for span in spans {
+            window.push(span);
+        }
         window
     }
 

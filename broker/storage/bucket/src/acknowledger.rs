@@ -79,8 +79,12 @@ pub(super) async fn run_acknowledger(
         let callers = queue.release(&shard, durable, &mut ends);
         // After the release, because the journal counts only while the oldest remaining write is young.
         queue.acknowledge(shard.acknowledged(durable), &mut ends);
-        ends.0.into_values().for_each(|(partition, end)| partition.advance_durable_end(end));
-        callers.into_iter().for_each(|caller| _ = caller.send(()));
+        for (partition, end) in ends.0.into_values() {
+            partition.advance_durable_end(end);
+        }
+        for caller in callers {
+            let _ = caller.send(());
+        }
         if let Some(reason) = close_reason {
             match reason {
                 slatedb::CloseReason::Fenced => shard.fail("another broker has taken over the shard"),

@@ -61,7 +61,9 @@ async fn commit(shard: &ShardContext, group: EndedGroup) -> Result<(), String> {
         written.map_err(|error| format!("writing failed: {:#}", anyhow::Error::new(error)))?;
         shard.memory.broker.check_memtables(&shard.settings);
     }
-    readable.into_iter().for_each(|caller| _ = caller.send(()));
+    for caller in readable {
+        let _ = caller.send(());
+    }
     if flush {
         shard.group_written.notify_one();
     }

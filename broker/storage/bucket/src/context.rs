@@ -100,7 +100,9 @@ impl ShardContext {
             first
         });
         if first {
-            self.registry.all().iter().for_each(|partition| partition.fail(&reason));
+            for partition in &self.registry.all() {
+                partition.fail(&reason);
+            }
             self.stop.cancel();
             self.memory.close();
             self.throttle.wake();

@@ -147,7 +147,9 @@ mod tests {
         let wal = NumberedFolder::wal(Arc::new(InMemory::new()), &Path::from("shards/1"));
         put(&wal, &[1, 60_000, 100_000], "").await;
         put(&wal, &[70_000, 70_001, 100_001], "rows").await;
-        [100_000, 100_001].iter().for_each(|number| wal.wal_written(&object(&wal, *number)));
+        for number in &[100_000, 100_001] {
+            wal.wal_written(&object(&wal, *number));
+        }
         assert_eq!(listed(&wal).await, [60_000, 70_000, 70_001, 100_000, 100_001]);
         // The deletion of the oldest one has failed.
         wal.store.delete(&object(&wal, 70_001)).await.expect("deleted");

@@ -241,7 +241,9 @@ impl Shard {
             return self.context.check_usable();
         }
         let partitions = self.context.registry.all();
-        partitions.iter().for_each(|partition| partition.log.lock().refuse_appends());
+        for partition in &partitions {
+            partition.log.lock().refuse_appends();
+        }
         let last = match self.context.journal() {
             Some(journal) => {
                 journal.close();
@@ -253,7 +255,9 @@ impl Shard {
         self.context.stop_writes();
         durable.await?;
         let reason: Arc<str> = Arc::from("the shard is released");
-        partitions.iter().for_each(|partition| partition.fail(&reason));
+        for partition in &partitions {
+            partition.fail(&reason);
+        }
         Ok(())
     }
 

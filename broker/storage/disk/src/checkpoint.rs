@@ -115,7 +115,9 @@ impl LocalPartition {
         }
         if !written.is_empty() {
             self.sync_folder()?;
-            written.iter().for_each(|segment| segment.index_is_written());
+            for segment in &written {
+                segment.index_is_written();
+            }
         }
         Ok(())
     }

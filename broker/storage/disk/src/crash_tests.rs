@@ -275,7 +275,9 @@ impl Machine {
             }
         }
         // All published ends are acknowledged.
-        self.models.iter_mut().for_each(note_durable);
+        for model in &mut self.models {
+            note_durable(model);
+        }
         if self.random.random_bool(0.3) {
             self.disk.kill()
         } else {
@@ -418,7 +420,9 @@ async fn write_ahead_log_keeps_acknowledged_records_at_random_cut_points() {
                 break;
             }
         }
-        machine.models.iter_mut().for_each(note_durable);
+        for model in &mut machine.models {
+            note_durable(model);
+        }
         for crash in 0..CRASHES {
             let mut after = Machine::new(seed, Durability::Fsync);
             after.disk = machine.disk.fork();

@@ -219,7 +219,9 @@ impl Flusher {
         self.wake_checkpoints.notify_all();
         drop(queue);
         self.workers.stop();
-        left.iter().for_each(|partition| partition.fail("the store is closed"));
+        for partition in &left {
+            partition.fail("the store is closed");
+        }
     }
 
     /// Sets the observer of rounds. Only the first call counts.
@@ -269,13 +271,19 @@ impl Flusher {
             return self.workers.run_all(flushes, |flush| self.flush_one(flush));
         }
         match shared.volume.sync() {
-            Ok(()) => flushes.iter().for_each(|flush| self.finish_flush(flush)),
+            Ok(()) => {
+                for flush in &flushes {
+                    self.finish_flush(flush);
+                }
+            }
             Err(error) => {
                 // The kernel reports an error only once, and it may concern any file. So all partitions with unflushed
                 // bytes fail.
                 let reason = format!("flushing the data volume failed: {error}");
                 let queued: Vec<_> = self.queue.lock().dirty.clone();
-                round.iter().chain(&queued).for_each(|partition| partition.fail(&reason));
+                for partition in round.iter().chain(&queued) {
+                    partition.fail(&reason);
+                }
             }
         }
     }
@@ -293,7 +301,9 @@ impl Flusher {
 
     fn finish_flush(&self, PartitionFlush { partition, work }: &PartitionFlush) {
         partition.finish_flush(work.mark);
-        work.logged.iter().for_each(|logged| partition.release_logged(logged));
+        if let Some(logged) = &work.logged {
+            partition.release_logged(logged);
+        }
         if work.rolled {
             let mut queue = self.queue.lock();
             if !queue.stopped && !queue.checkpoints.iter().any(|queued| Arc::ptr_eq(queued, partition)) {

@@ -58,10 +58,14 @@ mod tests {
     fn round_waits_for_served_and_new_producers() {
         let mut batching = FlushBatching::default();
         let start = Instant::now();
-        (0..2).for_each(|_| batching.add_request());
+        for _ in 0..2 {
+            batching.add_request();
+        }
         assert_eq!(batching.wait_deadline(start), None, "no producers are known yet");
         batching.begin_round();
-        (0..3).for_each(|_| batching.add_request());
+        for _ in 0..3 {
+            batching.add_request();
+        }
         batching.end_round(start, Some(AVERAGE));
         assert_eq!(batching.wait_deadline(start), Some(start + AVERAGE / 4));
         batching.add_request();
@@ -84,7 +88,9 @@ mod tests {
             batching.end_round(start, Some(AVERAGE));
         }
         // Two requests at once, then single ones.
-        (0..2).for_each(|_| batching.add_request());
+        for _ in 0..2 {
+            batching.add_request();
+        }
         let mut waited = 0;
         for _ in 0..34 {
             batching.begin_round();

@@ -34,7 +34,9 @@ impl<T> FlushWorkers<T> {
     pub(super) fn run_all(&self, tasks: Vec<T>, work: impl Fn(T)) {
         let help = tasks.len().saturating_sub(1).min(FLUSH_WORKERS);
         self.shift.lock().waiting = tasks;
-        (0..help).for_each(|_| _ = self.wake.notify_one());
+        for _ in 0..help {
+            self.wake.notify_one();
+        }
         while let Some(task) = self.take() {
             work(task);
             self.finish_task();

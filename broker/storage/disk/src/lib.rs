@@ -261,7 +261,9 @@ impl LocalStore {
     }
 
     fn stop_threads(&self) {
-        self.scrubber.get().into_iter().for_each(|scrubber| scrubber.stop());
+        if let Some(scrubber) = self.scrubber.get() {
+            scrubber.stop();
+        }
         self.shared.flusher.stop();
         self.shared.wal.stop();
     }
@@ -329,7 +331,9 @@ impl Store for LocalStore {
                 .iter()
                 .filter(|name| !is_temporary_folder(name))
                 .partition(|name| parse_folder_name(name).is_some());
-            others.iter().for_each(|name| tracing::warn!(folder = %folder.display(), name, "unknown folder ignored"));
+            for name in &others {
+                tracing::warn!(folder = %folder.display(), name, "unknown folder ignored");
+            }
             Ok(partitions.iter().filter_map(|name| parse_folder_name(name)).collect())
         })
         .boxed()
@@ -385,7 +389,9 @@ impl Store for LocalStore {
             let place = run_blocking(move || {
                 // The write-ahead log applies only to partitions in their folders.
                 let handle = entry.opened.lock().handle.clone();
-                handle.iter().for_each(|handle| handle.sync_logged());
+                if let Some(handle) = &handle {
+                    handle.sync_logged();
+                }
                 let prepare = || -> io::Result<PathBuf> {
                     fs.create_dir(&strays)?;
                     fs.sync_dir(&data)?;
@@ -436,9 +442,13 @@ impl Store for LocalStore {
             let threads = std::mem::take(&mut *self.threads.lock());
             self.stop_threads();
             run_blocking(move || {
-                threads.into_iter().for_each(|thread| _ = thread.join());
+                for thread in threads {
+                    let _ = thread.join();
+                }
                 // Waits for running changes of files.
-                entries.iter().for_each(|entry| drop(entry.structure.lock()));
+                for entry in &entries {
+                    drop(entry.structure.lock());
+                }
                 let marked = result.and_then(|()| {
                     shared.note_wal(false).map_err(|error| unknown(format_args!("{}: {error}", data.display())))?;
                     let marker = data.join(CLEAN_SHUTDOWN_FILE);

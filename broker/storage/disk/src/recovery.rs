@@ -231,7 +231,7 @@ impl PartitionRecovery<'_> {
                 file.write_at(position, [bytes, &[]])?;
             }
             index.add(&header, position);
-            position = position + header.size;
+            position += header.size;
             end = header.last_offset + 1;
         }
         if position < len && self.trust == FileTrust::Clean {

@@ -204,7 +204,7 @@ impl Scrubber {
         while position < segment.len {
             match scanner.batch(position) {
                 Ok(Some((header, _))) if header.base_offset >= from && header.last_offset < segment.end => {
-                    position = position + header.size;
+                    position += header.size;
                     from = header.last_offset + 1;
                 }
                 Ok(_) => return Ok(failed(io::Error::other("no valid record batch"), from, position)),

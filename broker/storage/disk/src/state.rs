@@ -120,7 +120,9 @@ impl ScrubRound {
             out.extend_from_slice(&damage.end.to_be_bytes());
             out.extend_from_slice(&damage.len.to_be_bytes());
         }
-        self.next.iter().for_each(|next| put_segment_id(&mut out, next));
+        if let Some(next) = &self.next {
+            put_segment_id(&mut out, next);
+        }
         out
     }
 
@@ -149,7 +151,9 @@ impl PartitionState {
             self.state_end,
             self.entries.len() as i64,
         ];
-        numbers.iter().for_each(|number| out.extend_from_slice(&number.to_be_bytes()));
+        for number in &numbers {
+            out.extend_from_slice(&number.to_be_bytes());
+        }
         for entry in &self.entries {
             put_bytes(&mut out, &entry.key);
             put_bytes(&mut out, &entry.value);
@@ -178,7 +182,9 @@ impl SegmentSwap {
         let mut out = Vec::new();
         for list in [&self.remove, &self.put] {
             out.extend_from_slice(&(list.len() as u32).to_be_bytes());
-            list.iter().for_each(|base| out.extend_from_slice(&base.to_be_bytes()));
+            for base in list {
+                out.extend_from_slice(&base.to_be_bytes());
+            }
         }
         out
     }

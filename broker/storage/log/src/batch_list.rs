@@ -64,7 +64,9 @@ impl Partition {
                 list.next_offset = end;
             } else if len + last.slice.len() <= max_bytes || len == 0 && at_least_one {
                 list.next_offset = last.slice.next_offset;
-                last.slice.pieces.into_iter().for_each(|piece| push_joined(&mut list.pieces, piece));
+                for piece in last.slice.pieces {
+                    push_joined(&mut list.pieces, piece);
+                }
                 aborted.extend(last.aborted);
             }
         }

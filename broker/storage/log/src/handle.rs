@@ -136,7 +136,9 @@ impl PartitionHandle {
         let (mut tail, mut transactions) = LogTail::restore(&loaded.state, loaded.end).map_err(|reason| {
             StoreError::Corrupt(Arc::from(format!("{reason}; restore this partition from a copy")))
         })?;
-        tail.producers.open_transactions().for_each(|(producer_id, first)| transactions.begin(producer_id, first));
+        for (producer_id, first) in tail.producers.open_transactions() {
+            transactions.begin(producer_id, first);
+        }
         replay(&*bytes, &loaded, &mut tail, &mut transactions, now_ms).await?;
         if let Some(location) = location {
             location.check_leader_epoch(loaded.leader_epoch, tail.epochs.epoch_for_offset(loaded.end))?;

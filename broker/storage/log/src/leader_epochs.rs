@@ -91,7 +91,9 @@ mod tests {
 
     fn known(starts: &[(i32, Offset)]) -> LeaderEpochCache {
         let mut epochs = LeaderEpochCache::default();
-        starts.iter().for_each(|(epoch, start)| epochs.assign(*epoch, *start));
+        for (epoch, start) in starts {
+            epochs.assign(*epoch, *start);
+        }
         epochs
     }
 

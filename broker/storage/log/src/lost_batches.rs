@@ -13,7 +13,9 @@ use crate::store::{Offset, StateEntry};
 /// The producers of the aborted transactions in a partition's state, by the offsets of their markers.
 pub fn aborted_producers(state: impl Iterator<Item = StateEntry>) -> BTreeMap<Offset, i64> {
     let mut transactions = PartitionTransactions::default();
-    state.for_each(|entry| _ = transactions.restore(&entry));
+    for entry in state {
+        let _ = transactions.restore(&entry);
+    }
     transactions.aborted_transactions_from(0).iter().map(|aborted| (aborted.last, aborted.producer_id)).collect()
 }
 

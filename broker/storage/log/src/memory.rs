@@ -67,7 +67,9 @@ impl MemoryStore {
 
     pub(super) fn release_flushes(&self) {
         *self.controls.holds_flushes.lock() = false;
-        self.partitions.lock().values().for_each(|data| data.lock().flush());
+        for data in self.partitions.lock().values() {
+            data.lock().flush();
+        }
     }
 
     pub(super) fn refuse_next_append(&self, error: StoreError) {
@@ -220,7 +222,9 @@ impl Store for MemoryStore {
     }
 
     fn close(&self) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.partitions.lock().values().for_each(|data| data.lock().fail());
+        for data in self.partitions.lock().values() {
+            data.lock().fail();
+        }
         ready(Ok(())).boxed()
     }
 }

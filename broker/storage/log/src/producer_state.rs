@@ -338,7 +338,9 @@ mod tests {
     ) -> Result<SequenceCheck, ResponseError> {
         let check = producers.check_batch(&header, *offset, false, 0).map_err(|error| error.code())?;
         if let SequenceCheck::New(update) = check.clone() {
-            update.into_iter().for_each(|update| producers.update(update));
+            if let Some(update) = update {
+                producers.update(update);
+            }
             *offset += i64::from(header.count);
         }
         Ok(check)

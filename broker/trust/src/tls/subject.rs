@@ -100,7 +100,9 @@ mod tests {
 
     fn subject(parts: &[(DnType, DnValue)]) -> Option<String> {
         let mut name = DistinguishedName::new();
-        parts.iter().for_each(|(kind, value)| name.push(kind.clone(), value.clone()));
+        for (kind, value) in parts {
+            name.push(kind.clone(), value.clone());
+        }
         let mut params = CertificateParams::default();
         params.distinguished_name = name;
         let certificate = params.self_signed(&KeyPair::generate().expect("a key")).expect("a certificate");

@@ -63,7 +63,9 @@ impl MockCloud {
         let requests = self.services.requests();
         assert_eq!(requests.len(), services.len(), "{requests:?}");
         for (request, texts) in requests.iter().zip(services) {
-            texts.iter().for_each(|text| assert!(request.contains(text), "{text} in {request}"));
+            for text in *texts {
+                assert!(request.contains(text), "{text} in {request}");
+            }
         }
     }
 

@@ -126,7 +126,9 @@ mod tests {
             let start = loop {
                 // A consumer also returns records after the window.
                 let from = search.window.start;
-                records.iter().filter(|offset| **offset >= from).for_each(|offset| search.add(*offset));
+                for offset in records.iter().filter(|offset| **offset >= from) {
+                    search.add(*offset);
+                }
                 if let Some(start) = search.finish_window() {
                     break start;
                 }

@@ -215,7 +215,9 @@ async fn alter(
 ) -> CliResult {
     let admin = connection.admin().await?;
     let mut spec = Box::new(admin.mirror_status(&name).await?.spec);
-    clear.iter().for_each(|setting| setting.clear(&mut spec));
+    for setting in clear {
+        setting.clear(&mut spec);
+    }
     settings.options.apply(&mut spec, SystemClock.now_ms());
     let (source, secrets) = settings.source.resolve(spec.source.clone(), &admin).await?;
     spec.source = source;

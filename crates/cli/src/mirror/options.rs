@@ -168,7 +168,9 @@ mod tests {
         apply(&mut spec, "--topic d --deletion-protection=false");
         assert_eq!(spec, MirrorSpec { topics: vec!["d".into()], deletion_protection: false, ..created });
 
-        Setting::value_variants().iter().for_each(|setting| setting.clear(&mut spec));
+        for setting in Setting::value_variants() {
+            setting.clear(&mut spec);
+        }
         apply(&mut spec, "--schemas=false --follow-retention=false --topic-prefix=");
         apply(&mut spec, "--acls=false --cluster-acls=false --quotas=false --users=false");
         assert_eq!(spec, MirrorSpec { topics: vec!["d".into()], ..MirrorSpec::default() });

@@ -191,7 +191,9 @@ impl Admin {
     /// The ACLs that match, in order. ACLs of kinds that this client does not know are left out, with a warning in the log.
     pub async fn list_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>> {
         let (acls, unknown) = self.list_acls_of_all_kinds(filter).await?;
-        unknown.iter().for_each(log_unknown);
+        for acl in &unknown {
+            log_unknown(acl);
+        }
         Ok(acls)
     }
 

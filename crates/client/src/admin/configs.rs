@@ -225,7 +225,9 @@ impl Admin {
         resources: &[ConfigResource],
     ) -> Result<Vec<(ConfigResource, Result<Vec<ConfigEntry>>)>> {
         let mut described = self.describe(resources, false).await?;
-        described.iter_mut().flat_map(|(_, entries)| entries).flatten().for_each(ConfigEntry::unmask);
+        for entry in described.iter_mut().flat_map(|(_, entries)| entries).flatten() {
+            entry.unmask();
+        }
         Ok(described)
     }
 

@@ -189,7 +189,9 @@ mod tests {
                 '\\' | '=' | ':' | '#' | '!' => stored.extend(['\\', letter]),
                 ' '..='~' => stored.push(letter),
                 _ => {
-                    letter.encode_utf16(&mut [0; 2]).iter().for_each(|unit| stored.push_str(&format!("\\u{unit:04X}")))
+                    for unit in letter.encode_utf16(&mut [0; 2]).iter() {
+                        stored.push_str(&format!("\\u{unit:04X}"));
+                    }
                 }
             }
         }

@@ -178,7 +178,9 @@ impl<'a> Patterns<'a> {
         for index in 0..patterns.len() {
             self.budget.spend(all.len() * (4 + patterns.len()))?;
             let mut matching: Vec<_> = all.iter().filter(|one| one[index].is_none()).cloned().collect();
-            matching.iter_mut().for_each(|one| one[index] = Some(true));
+            for one in &mut matching {
+                one[index] = Some(true);
+            }
             all.extend(matching);
         }
         Ok(all.into_iter().map(|one| one.into_iter().map(Option::unwrap_or_default).collect()).collect())

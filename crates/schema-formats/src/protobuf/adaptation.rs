@@ -32,7 +32,9 @@ pub(super) fn allow_similar_names(file: &mut FileDescriptorProto) {
 fn separate_json_names(fields: &mut [FieldDescriptorProto]) {
     let json_name = |field: &FieldDescriptorProto| field.json_name.clone().unwrap_or_else(|| camel_case(field.name()));
     let mut uses = HashMap::<_, usize>::new();
-    fields.iter().for_each(|field| *uses.entry(json_name(field)).or_default() += 1);
+    for field in fields.iter() {
+        *uses.entry(json_name(field)).or_default() += 1;
+    }
     for field in fields.iter_mut().filter(|field| uses[&json_name(field)] > 1) {
         field.json_name = field.name.clone();
     }

@@ -122,7 +122,9 @@ impl Count<'_> {
     ) -> Result<(), SchemaError> {
         self.extensions += extensions.len();
         self.sizes.extensions += extensions.len();
-        extensions.iter().for_each(|extension| self.field(scope, extension));
+        for extension in extensions {
+            self.field(scope, extension);
+        }
         enums.iter().try_for_each(|values| self.enumeration(scope, values))?;
         messages.iter().try_for_each(|message| self.message(scope, message))
     }
@@ -131,7 +133,9 @@ impl Count<'_> {
         let scope = self.define(scope, message.name());
         // Its descriptors and tables are larger than those of a field.
         self.definitions += 1;
-        message.field.iter().for_each(|field| self.field(scope, field));
+        for field in &message.field {
+            self.field(scope, field);
+        }
         for oneof in &message.oneof_decl {
             self.define(scope, oneof.name());
         }

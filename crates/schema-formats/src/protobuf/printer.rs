@@ -75,14 +75,18 @@ impl Printer<'_> {
         }
         self.line(head + " {");
         self.depth += 1;
-        options.iter().for_each(|options| self.options(options));
+        if let Some(options) = &options {
+            self.options(options);
+        }
         body(self);
         self.depth -= 1;
         self.line("}");
     }
 
     fn options(&mut self, options: &DynamicMessage) {
-        assignments(options).into_iter().for_each(|option| self.line(format!("option {option};")));
+        for option in assignments(options) {
+            self.line(format!("option {option};"));
+        }
     }
 
     fn file(&mut self, file: &FileDescriptor, header: &FileDescriptorProto) {
@@ -99,12 +103,18 @@ impl Printer<'_> {
         }
         self.options(&file.options());
         let groups = group_names(file.extensions().filter(ExtensionDescriptor::is_group).map(|field| field.kind()));
-        file.messages()
-            .filter(|message| !groups.contains(message.full_name()))
-            .for_each(|message| self.message(&message));
-        file.enums().for_each(|values| self.enumeration(&values));
-        file.extensions().for_each(|extension| self.extension(&extension));
-        file.services().for_each(|service| self.service(&service));
+        for message in file.messages().filter(|message| !groups.contains(message.full_name())) {
+            self.message(&message);
+        }
+        for values in file.enums() {
+            self.enumeration(&values);
+        }
+        for extension in file.extensions() {
+            self.extension(&extension);
+        }
+        for service in file.services() {
+            self.service(&service);
+        }
     }
 
     fn message(&mut self, message: &MessageDescriptor) {
@@ -113,22 +123,28 @@ impl Printer<'_> {
 
     fn members(&mut self, message: &MessageDescriptor) {
         let last = |end: u32| end.saturating_sub(1).min(MAX_FIELD_NUMBER as u32);
-        message
-            .reserved_ranges()
-            .for_each(|range| self.line(format!("reserved {} to {};", range.start, last(range.end))));
-        message.reserved_names().for_each(|name| self.line(format!("reserved {};", quoted(name))));
-        message
-            .extension_ranges()
-            .for_each(|range| self.line(format!("extensions {} to {};", range.start, last(range.end))));
+        for range in message.reserved_ranges() {
+            self.line(format!("reserved {} to {};", range.start, last(range.end)));
+        }
+        for name in message.reserved_names() {
+            self.line(format!("reserved {};", quoted(name)));
+        }
+        for range in message.extension_ranges() {
+            self.line(format!("extensions {} to {};", range.start, last(range.end)));
+        }
         // Maps and groups define nested messages too, so they are printed in the order of those.
         let is_nested = |field: &FieldDescriptor| field.is_map() || field.is_group();
         let fields: Vec<_> = message.fields().filter(|field| declared_oneof(field).is_none()).collect();
-        fields.iter().filter(|field| !is_nested(field)).for_each(|field| self.own_field(field));
+        for field in fields.iter().filter(|field| !is_nested(field)) {
+            self.own_field(field);
+        }
         for oneof in message.oneofs().filter(|oneof| oneof.fields().any(|field| declared_oneof(&field).is_some())) {
             let mut fields: Vec<_> = oneof.fields().collect();
             fields.sort_by_key(FieldDescriptor::number);
             self.block(format!("oneof {}", oneof.name()), Some(oneof.options()), |printer| {
-                fields.iter().for_each(|field| printer.own_field(field));
+                for field in &fields {
+                    printer.own_field(field);
+                }
             });
         }
         let extended = message.child_extensions().filter(ExtensionDescriptor::is_group).map(|field| field.kind());
@@ -143,8 +159,12 @@ impl Printer<'_> {
                 None => self.message(&child),
             }
         }
-        message.child_enums().for_each(|values| self.enumeration(&values));
-        message.child_extensions().for_each(|extension| self.extension(&extension));
+        for values in message.child_enums() {
+            self.enumeration(&values);
+        }
+        for extension in message.child_extensions() {
+            self.extension(&extension);
+        }
     }
 
     fn own_field(&mut self, field: &FieldDescriptor) {
@@ -194,10 +214,12 @@ impl Printer<'_> {
 
     fn enumeration(&mut self, values: &EnumDescriptor) {
         self.block(format!("enum {}", values.name()), Some(values.options()), |printer| {
-            values
-                .reserved_ranges()
-                .for_each(|range| printer.line(format!("reserved {} to {};", range.start(), range.end())));
-            values.reserved_names().for_each(|name| printer.line(format!("reserved {};", quoted(name))));
+            for range in values.reserved_ranges() {
+                printer.line(format!("reserved {} to {};", range.start(), range.end()));
+            }
+            for name in values.reserved_names() {
+                printer.line(format!("reserved {};", quoted(name)));
+            }
             // In the declared order: the first value is the default.
             for value in
                 values.enum_descriptor_proto().value.iter().filter_map(|value| values.get_value_by_name(value.name()))

@@ -26,7 +26,9 @@ async fn a_key_of_two_resources_is_reset_with_the_last_one() {
     {
         let mut private = created.private.clone();
         configs.session.ownership().reset();
-        holders.into_iter().for_each(|holder| drop(configs.upgrade(holder.clone())));
+        for holder in holders {
+            configs.upgrade(holder.clone());
+        }
         assert!(configs.plan_destroy(removed, &mut private).await.is_empty());
         configs.session.ownership().reset();
         assert!(configs.delete(removed.clone(), private).await.state.is_none());

@@ -54,7 +54,9 @@ impl FakeFleet {
     /// Machines at these addresses, without brokers.
     pub(super) fn with_machines(addresses: &[&str]) -> Self {
         let fleet = Self::default();
-        addresses.iter().for_each(|address| fleet.add_machine(address, &format!("key of {address}")));
+        for address in addresses {
+            fleet.add_machine(address, &format!("key of {address}"));
+        }
         fleet
     }
 
@@ -169,7 +171,9 @@ impl OpenFleet for FakeConnection {
         let machines = self.machines()?;
         let broker = machines.values().find_map(|machine| machine.broker.clone()).expect("an import finds brokers");
         let mut definition = self.definition.clone();
-        definition.hosts.values_mut().for_each(|host| host.zone = Some("z".to_owned()));
+        for host in definition.hosts.values_mut() {
+            host.zone = Some("z".to_owned());
+        }
         Ok(FleetDefinition { cluster: broker.cluster, config: broker.config, port: Some(9193), ..definition })
     }
 
@@ -230,7 +234,9 @@ impl OpenFleet for FakeConnection {
     }
 
     async fn stop(&self) -> Result<(), FleetError> {
-        self.machines()?.keys().for_each(|host| self.stop_broker("stop", host));
+        for host in self.machines()?.keys() {
+            self.stop_broker("stop", host);
+        }
         Ok(())
     }
 

@@ -376,7 +376,9 @@ async fn a_deletion_stops_the_brokers_that_can_be_reached() {
     let unprotected = FleetModel { deletion_protection: false.into(), ..two_hosts() };
     let (state, private) = create(&resource, &unprotected).await;
     machines.take_log();
-    machines.contents().machines.values_mut().for_each(|machine| machine.is_off = true);
+    for machine in machines.contents().machines.values_mut() {
+        machine.is_off = true;
+    }
     let deleted = resource.delete(state.clone(), private.clone()).await;
     assert!(deleted.state.is_some() && text(&deleted.diagnostics).contains("terraform state rm"));
     machines.contents().machines.get_mut("10.0.0.1").expect("a machine").is_off = false;

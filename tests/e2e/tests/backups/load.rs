@@ -187,7 +187,9 @@ fn check(cluster: &Cluster, point: &Point, acknowledged: &[Acknowledged]) -> Res
     let state = kcat.read("state")?;
     let brief = kcat.read("brief")?;
     let mut transactions = BTreeMap::<_, Vec<_>>::new();
-    ledger.iter().for_each(|record| transactions.entry(name(record)).or_default().push(record.partition));
+    for record in &ledger {
+        transactions.entry(name(record)).or_default().push(record.partition);
+    }
     let partial = transactions.iter().find(|(_, partitions)| !partitions.iter().copied().eq(0..PARTITIONS));
     ensure!(partial.is_none(), "a part of a transaction: {partial:?}");
 

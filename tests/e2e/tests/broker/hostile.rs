@@ -239,9 +239,9 @@ fn garbage_before_authentication_closes_connection() -> Result<()> {
         rng.fill(&mut garbage[..]);
         match round % 4 {
             // The first bytes of a handshake, of HTTP, and of a plaintext Kafka request.
-            0 => garbage.splice(..0, [0x16, 3, 1, 0x10, 0, 1]).for_each(drop),
-            1 => garbage.splice(..0, *b"GET / HTTP/1.1\r\n").for_each(drop),
-            2 => garbage.splice(..0, [0, 0, 0, 30, 0, 18, 0, 0, 0, 0, 0, 1]).for_each(drop),
+            0 => drop(garbage.splice(..0, [0x16, 3, 1, 0x10, 0, 1])),
+            1 => drop(garbage.splice(..0, *b"GET / HTTP/1.1\r\n")),
+            2 => drop(garbage.splice(..0, [0, 0, 0, 30, 0, 18, 0, 0, 0, 0, 0, 1])),
             _ => {}
         }
         send_until_closed(address, &garbage, Duration::from_millis(200))?;

@@ -97,7 +97,9 @@ fn put_through(client: &Client, fixture: &mut ClientFixture) -> Result<()> {
     let app = fixture.environment(client, &fixture.user);
     run(&client.command, &["codecs", "group"], &app)?;
     fixture.check_codecs(client)?;
-    fixture.proxies.iter().for_each(|proxy| proxy.set_cutting(true));
+    for proxy in &fixture.proxies {
+        proxy.set_cutting(true);
+    }
     run(&client.command, &["idempotent"], &app)?;
     let cuts: usize = fixture.proxies.iter().map(Proxy::cuts).sum();
     ensure!(cuts >= 3, "too few connections were cut: {cuts}");

@@ -42,7 +42,11 @@ fn cluster_reports_missing_bucket_and_recovers() -> Result<()> {
     let flow = SequenceProducer::start(&kcat, TOPIC)?;
     std::thread::sleep(Duration::from_secs(2));
 
-    let set = |faults: Faults| cluster.proxies.iter().for_each(|proxy| proxy.set(faults.clone()));
+    let set = |faults: Faults| {
+        for proxy in &cluster.proxies {
+            proxy.set(faults.clone());
+        }
+    };
     for (proxy, cut) in cluster.proxies.iter().zip([StoreOutage::Refuse, StoreOutage::Swallow]) {
         proxy.set(Faults { cut: Some(cut), ..Faults::default() });
     }
@@ -94,7 +98,9 @@ fn ten_minutes_without_bucket_do_not_restart_brokers() -> Result<()> {
     }
     let resident =
         cluster.brokers.iter().map(|broker| Ok(broker.usage()?.resident_bytes)).collect::<Result<Vec<_>>>()?;
-    cluster.proxies.iter().for_each(|proxy| proxy.set(Faults::default()));
+    for proxy in &cluster.proxies {
+        proxy.set(Faults::default());
+    }
     let back = Instant::now();
     cluster.brokers.iter().try_for_each(|broker| until_ready(broker, 200, ""))?;
     println!("ready after {:.0} s; {resident:?} bytes in memory before", back.elapsed().as_secs_f64());

@@ -38,7 +38,9 @@ fn start_producer(cluster: &Cluster) -> Result<SequenceProducer> {
 
 fn set_latency(cluster: &Cluster, ms: u64) {
     let faults = Faults { latency: Duration::from_millis(ms), ..Faults::default() };
-    cluster.proxies.iter().for_each(|proxy| proxy.set(faults.clone()));
+    for proxy in &cluster.proxies {
+        proxy.set(faults.clone());
+    }
 }
 
 /// A member of a group with default settings, which prints partition and timestamp of each record.

@@ -37,7 +37,9 @@ fn terraform(url: &str, timeout: &str) -> Result<Terraform> {
         "provider \"lockgate\" {{\n  cluster  = {url:?}\n  timeouts = {{ {timeout} }}\n}}\n\n\
          resource \"lockgate_topic\" \"t\" {{\n  name = \"by-terraform\"\n}}\n"
     ))?;
-    LOGIN.iter().for_each(|(name, value)| terraform.set(name, value));
+    for (name, value) in &LOGIN {
+        terraform.set(name, value);
+    }
     Ok(terraform)
 }
 

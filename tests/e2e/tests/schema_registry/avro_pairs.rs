@@ -149,7 +149,9 @@ fn pairs(count: usize, seed: u64) -> Vec<(Schema, Schema)> {
         let fields: Value = (0..random.random_range(1..3)).map(|_| any_field(&mut random, 3)).collect();
         let old = json!({"type": "record", "name": "a.Root", "fields": fields});
         let mut new = old.clone();
-        (0..random.random_range(1..4)).for_each(|_| change(&mut random, &mut new));
+        for _ in 0..random.random_range(1..4) {
+            change(&mut random, &mut new);
+        }
         let (reader, writer) = if random.random_bool(0.7) { (&new, &old) } else { (&old, &new) };
         pairs.extend(parse(reader).and_then(|reader| Some((reader, parse(writer)?))));
     }

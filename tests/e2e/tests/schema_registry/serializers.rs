@@ -37,7 +37,7 @@ impl Program {
 
     /// Waits for a record in each format, after the one that may be under way.
     fn next_round(&self) -> Result<Vec<EncodedRecord>> {
-        self.lines.try_iter().for_each(drop);
+        while self.lines.try_recv().is_ok() {}
         (0..4)
             .map(|_| Ok(serde_json::from_str(&self.lines.recv_timeout(TIMEOUT).context("a program has failed")?)?))
             .collect()

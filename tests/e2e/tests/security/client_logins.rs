@@ -89,7 +89,9 @@ impl Fixture {
              resource \"lockgate_topic\" \"new\" {{\n  name = \"{TOPIC}-new\"\n  partitions = 1\n}}\n",
             self.server
         ))?;
-        self.environment.iter().for_each(|(name, value)| terraform.set(name, value));
+        for (name, value) in &self.environment {
+            terraform.set(name, value);
+        }
         terraform.apply()?.includes("1 added")
     }
 
@@ -137,7 +139,11 @@ fn start_clouds(token: String) -> Result<Environment> {
         reply(&stream, "200 OK", body.as_bytes())
     };
     // Clients connect without a request to see whether the service is there.
-    thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(respond(stream))));
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let _ = respond(stream);
+        }
+    });
     let urls = ["AWS_ENDPOINT_URL_STS", "AWS_EC2_METADATA_SERVICE_ENDPOINT", "AZURE_POD_IDENTITY_AUTHORITY_HOST"];
     let mut environment = urls.map(|name| (name, format!("http://{address}"))).to_vec();
     environment.extend([("GCE_METADATA_HOST", address.to_string()), ("AWS_REGION", "eu-west-1".to_owned())]);
@@ -186,7 +192,9 @@ fn tokens_come_from_a_file_a_command_and_the_three_clouds() -> Result<()> {
     )?;
     fixture.refuses(&["--sasl-token-command", &format!("echo {}", issuer.forged()?)], "Check the token's issuer")?;
     fixture.applies(&format!("cloud_identity = \"aws\", audience = {AUDIENCE:?}"))?;
-    credentials.iter_mut().for_each(|(_, lines)| lines.push_str("\nmechanism = \"OAUTHBEARER\""));
+    for (_, lines) in &mut credentials {
+        lines.push_str("\nmechanism = \"OAUTHBEARER\"");
+    }
     fixture.is_mirrored(&credentials)
 }
 

@@ -44,7 +44,9 @@ fn token(issuer: &Issuer, claims: &Value, changes: &Value) -> Result<String> {
     let mut claims = claims.clone();
     claims["iat"] = json!(now());
     claims["exp"] = json!(now() + 3600);
-    changes.as_object().context("an object")?.iter().for_each(|(name, value)| claims[name] = value.clone());
+    for (name, value) in changes.as_object().context("an object")? {
+        claims[name] = value.clone();
+    }
     claims["iss"] = json!(issuer.localize(claims["iss"].as_str().context("no iss")?));
     claims.as_object_mut().context("an object")?.retain(|_, value| !value.is_null());
     issuer.sign(&claims)

@@ -151,7 +151,9 @@ impl Mover {
                 leader: metadata.leaders.get(partition).copied(),
             });
         }
-        moving.into_iter().for_each(|partition| client.note(MoveEvent::Unfinished { partition }));
+        for partition in moving {
+            client.note(MoveEvent::Unfinished { partition });
+        }
         Ok(std::mem::take(&mut lock(&self.shared).events))
     }
 }

@@ -115,8 +115,8 @@ fn with_share_in_bucket<T>(cluster: &MeteredCluster, work: impl FnOnce() -> T) -
             while ended.recv_timeout(Duration::from_secs(5)) == Err(RecvTimeoutError::Timeout) {
                 let metrics = cluster.brokers.iter().map(|broker| broker.metrics()).collect::<Result<String>>()?;
                 for line in metrics.lines().filter(|line| line.starts_with("lockgate_shard_auto_uses_bucket")) {
-                    in_bucket = in_bucket + u32::from(line.ends_with(" 1"));
-                    samples = samples + 1;
+                    in_bucket += u32::from(line.ends_with(" 1"));
+                    samples += 1;
                 }
             }
             Ok(f64::from(in_bucket) / f64::from(samples.max(1)))

@@ -240,7 +240,7 @@ fn open_all(folder: &Path) -> Result<Duration> {
             if entry.file_type()?.is_dir() {
                 folders.push(entry.path())
             } else {
-                drop(File::open(entry.path())?.read(&mut piece)?)
+                let _ = File::open(entry.path())?.read(&mut piece)?;
             }
         }
     }

@@ -186,7 +186,9 @@ impl Bench {
         let start =
             request.windows(64).position(|bytes| bytes == &batch[..64]).context("the batch is in its frame")? - 4;
         let mut group = (WINDOW as u32).to_be_bytes().to_vec();
-        (0..WINDOW).for_each(|_| group.extend_from_slice(&request));
+        for _ in 0..WINDOW {
+            group.extend_from_slice(&request);
+        }
         let folder = self.folder.path().to_string_lossy().into_owned();
         let program = Floor::start(
             &["produce", &folder, &start.to_string(), &batch.len().to_string()],

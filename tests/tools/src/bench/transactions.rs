@@ -190,7 +190,7 @@ impl Producer {
         let (code, offset) = produced(&self.connection.call(&request, PRODUCE)?)?;
         check(code, "Produce")?;
         self.last = offset;
-        self.sequence = self.sequence + RECORDS as i32;
+        self.sequence += RECORDS as i32;
         match self.id.clone() {
             None => Ok(()),
             Some(id) => {

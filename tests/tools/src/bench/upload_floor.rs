@@ -125,7 +125,7 @@ fn receive_object(mut stream: &TcpStream, buffer: &mut BytesMut) -> Result<(usiz
         buffer.resize(end.max(buffer.len()), 0);
         stream.read_exact(&mut buffer[len..end])?;
         len = end;
-        requests = requests + 1;
+        requests += 1;
     }
     Ok((len, requests))
 }

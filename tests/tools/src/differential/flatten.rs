@@ -103,17 +103,31 @@ fn parse<'a>(first: &'a str, lines: &mut impl Iterator<Item = &'a str>) -> Tree 
 fn substitute(tree: &mut Tree, name: &str, replace: &mut dyn FnMut(&str, &str) -> String) {
     match tree {
         Tree::Leaf(value) => *value = replace(name, value),
-        Tree::Struct(fields) => fields.iter_mut().for_each(|(name, child)| substitute(child, name, replace)),
-        Tree::List(items) => items.iter_mut().for_each(|item| substitute(item, name, replace)),
+        Tree::Struct(fields) => {
+            for (name, child) in fields.iter_mut() {
+                substitute(child, name, replace);
+            }
+        }
+        Tree::List(items) => {
+            for item in items.iter_mut() {
+                substitute(item, name, replace);
+            }
+        }
     }
 }
 
 fn sort(tree: &mut Tree) {
     match tree {
         Tree::Leaf(_) => {}
-        Tree::Struct(fields) => fields.iter_mut().for_each(|(_, child)| sort(child)),
+        Tree::Struct(fields) => {
+            for (_, child) in fields.iter_mut() {
+                sort(child);
+            }
+        }
         Tree::List(items) => {
-            items.iter_mut().for_each(sort);
+            for item in items.iter_mut() {
+                sort(item);
+            }
             items.sort_by_cached_key(|item| format!("{item:?}"));
         }
     }

@@ -172,14 +172,16 @@ fn fields_of<T: Debug + Clone + 'static>(response: &T) -> Fields {
     let mut response = response.clone();
     if let Some(fetched) = (&mut response as &mut dyn Any).downcast_mut::<FetchResponse>() {
         let partitions = fetched.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
-        partitions.filter_map(|partition| partition.records.as_mut()).for_each(|records| {
+        for records in partitions.filter_map(|partition| partition.records.as_mut()) {
             forget_epochs(records);
             renumber_producers(records);
-        });
+        }
     }
     if let Some(fetched) = (&mut response as &mut dyn Any).downcast_mut::<ShareFetchResponse>() {
         let partitions = fetched.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
-        partitions.filter_map(|partition| partition.records.as_mut()).for_each(summarize);
+        for records in partitions.filter_map(|partition| partition.records.as_mut()) {
+            summarize(records);
+        }
     }
     flatten(&response, &mut placeholder)
 }

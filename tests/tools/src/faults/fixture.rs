@@ -165,7 +165,9 @@ impl FaultFixture {
             self.restarts.extend(self.leavers.drain(..).map(|broker| (broker, None)));
             match blackout {
                 Blackout::SamePorts | Blackout::Rebooted => {
-                    self.restarts.values_mut().for_each(|restart| *restart = Some(Instant::now()))
+                    for restart in self.restarts.values_mut() {
+                        *restart = Some(Instant::now());
+                    }
                 }
                 Blackout::OtherPorts => self.replace_brokers(plan)?,
             }

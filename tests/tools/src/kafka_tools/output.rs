@@ -130,8 +130,8 @@ fn common(one: &[String], other: &[String]) -> Vec<(usize, usize)> {
     while at < one.len() && there < other.len() {
         if one[at] == other[there] {
             pairs.push((at, there));
-            at = at + 1;
-            there = there + 1;
+            at += 1;
+            there += 1;
         } else if longest[at + 1][there] >= longest[at][there + 1] {
             at += 1;
         } else {

@@ -19,7 +19,9 @@ impl TestIssuer {
             "issuer": name, "jwks": keys.path(), "audiences": ["lockgate"], "required_claims": ["any"],
             "prefix": format!("{name}:"),
         });
-        changes.as_object().expect("an object").iter().for_each(|(key, value)| settings[key] = value.clone());
+        for (key, value) in changes.as_object().expect("an object") {
+            settings[key] = value.clone();
+        }
         Self { signer, settings: serde_json::from_value(settings).expect("settings"), _keys: keys }
     }
 

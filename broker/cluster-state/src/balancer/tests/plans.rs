@@ -114,7 +114,9 @@ fn pinned_partitions_stay_and_keep_their_shard_busy() {
     assert!(simulated.cluster.partitions.iter().all(|partition| partition.shard == 2));
 
     let mut simulated = two_brokers(&[1.0; 8], &[]);
-    simulated.cluster.partitions[..6].iter_mut().for_each(|partition| partition.is_pinned = true);
+    for partition in &mut simulated.cluster.partitions[..6] {
+        partition.is_pinned = true;
+    }
     assert_eq!(carry_out(&mut simulated, Trigger::Command).moves.len(), 2);
     assert_eq!(examine(&simulated.cluster, &simulated.history()).found, []);
 }

@@ -90,7 +90,9 @@ impl SimulatedCluster {
     /// A topic that is placed as with balancing.
     pub(super) fn create_topic(&mut self, rates: &[f64]) -> u128 {
         let mut counts: BTreeMap<ShardId, u64> = BTreeMap::new();
-        self.cluster.partitions.iter().for_each(|partition| *counts.entry(partition.shard).or_default() += 1);
+        for partition in &self.cluster.partitions {
+            *counts.entry(partition.shard).or_default() += 1;
+        }
         let owned = |(&shard, &owner)| {
             let partitions = counts.get(&shard).copied().unwrap_or(0);
             OwnedShard { shard, owner, zone: self.zone_of(owner), partitions }

@@ -145,7 +145,9 @@ impl JournalFolder {
         let mut members = self.inherited.forget_before(shard, epoch);
         let replaced = self.own.extract_if(shard..=shard, |_, (membership, _)| membership.epoch < epoch);
         members.extend(replaced.map(|(_, (membership, _))| membership.member));
-        members.into_iter().for_each(|member| delete(&self.folder_of(shard, member)));
+        for member in members {
+            delete(&self.folder_of(shard, member));
+        }
     }
 
     /// The files stay, because they have what this member has acknowledged.

@@ -63,7 +63,9 @@ pub(super) fn shard_sizes(image: &CatalogImage) -> BTreeMap<ShardId, u64> {
     let mut sizes: BTreeMap<_, _> =
         image.shard_loads.iter().map(|(shard, count)| (*shard, count.unsigned_abs())).collect();
     for topic in CoordinatorKind::ALL.iter().filter_map(|kind| image.topic(kind.topic().name)) {
-        topic.shards.iter().for_each(|shard| *sizes.entry(*shard).or_default() -= 1);
+        for shard in &topic.shards {
+            *sizes.entry(*shard).or_default() -= 1;
+        }
     }
     sizes
 }

@@ -50,7 +50,9 @@ impl Activity {
     }
 
     pub(super) fn count_started(&mut self, reasons: &[Reason]) {
-        reasons.iter().for_each(|reason| *self.started.entry(*reason).or_default() += 1);
+        for reason in reasons {
+            *self.started.entry(*reason).or_default() += 1;
+        }
     }
 }
 

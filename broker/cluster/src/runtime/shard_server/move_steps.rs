@@ -81,7 +81,9 @@ impl ShardServer {
 
     async fn seal(&self, shard: &Shard, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
         // A coordinator whose appends are refused would take that for a failure, and load its partition again.
-        moves.iter().for_each(|one| self.coordinators.unload(one.id, one.number - 1));
+        for one in moves {
+            self.coordinators.unload(one.id, one.number - 1);
+        }
         let results = self.logs.seal(shard, moves).await;
         for (one, result) in moves.iter().zip(&results) {
             match result {

@@ -302,7 +302,9 @@ fn next_page(request: &PageRequest, label: &'static str, cursor: &str, passed: u
 
 fn notes(pager: &Pager, is_search: bool) -> Vec<String> {
     let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
-    pager.failures().for_each(|(partition, reason)| by_reason.entry(reason).or_default().push(partition.to_string()));
+    for (partition, reason) in pager.failures() {
+        by_reason.entry(reason).or_default().push(partition.to_string());
+    }
     let sequel = if pager.is_waiting() {
         "To keep the order, the list stops where such a record may come"
     } else {

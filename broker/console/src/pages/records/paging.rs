@@ -255,7 +255,9 @@ mod tests {
         for seed in 0..60 {
             let mut random = lockgate_seed::rng(seed);
             let mut topic = vec![Vec::new(); [1, 3, 100][seed as usize % 3]];
-            (-20..1_180).for_each(|time| topic.choose_mut(&mut random).expect("a partition").push(time));
+            for time in -20..1_180 {
+                topic.choose_mut(&mut random).expect("a partition").push(time);
+            }
             let start = if seed % 2 == 0 { ScanStart::Before(i64::MAX) } else { ScanStart::From(0) };
             let fails_first = seed % 5 == 0;
             let is_old = seed % 5 == 1;
@@ -313,7 +315,9 @@ mod tests {
         let mut found = Vec::new();
         for poll in 0..30 {
             if poll == 10 {
-                topic.iter_mut().zip(1..).for_each(|(times, index)| times.extend([4 * index, 4 * index + 2]));
+                for (times, index) in topic.iter_mut().zip(1..) {
+                    times.extend([4 * index, 4 * index + 2]);
+                }
             }
             let answer = |index: i32, at, limit| ready(Ok(scan(&topic[index as usize], index, at, limit, 9)));
             found.extend(pager.read(answer).await.0.iter().map(|record| record.timestamp));

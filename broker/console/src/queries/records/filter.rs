@@ -132,7 +132,9 @@ struct Compact {
 impl Compact {
     fn of(text: &str, ignores_case: bool) -> String {
         let mut compact = Self { ignores_case, ..Self::default() };
-        text.chars().for_each(|letter| compact.push(letter));
+        for letter in text.chars() {
+            compact.push(letter);
+        }
         compact.text
     }
 

@@ -101,7 +101,9 @@ pub(crate) fn tree(json: &str, mut limit: usize) -> (Vec<TreeLine>, bool) {
         is_cut = is_shortened || lines.len() >= TREE_LINES;
         let kind = match token.as_bytes()[0] {
             b',' => {
-                lines.last_mut().into_iter().for_each(|line| line.has_comma = true);
+                if let Some(line) = lines.last_mut() {
+                    line.has_comma = true;
+                }
                 continue;
             }
             b'"' if tokens.next_if(|next| next == ":").is_some() => {

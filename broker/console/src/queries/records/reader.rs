@@ -182,7 +182,7 @@ impl RecordReader {
                 while memory > STEP_BYTES
                     && let Some(oldest) = records.pop_back()
                 {
-                    memory = memory - StoredRecord::memory(&oldest);
+                    memory -= StoredRecord::memory(&oldest);
                     is_whole = false;
                 }
                 records.push_front(stored);

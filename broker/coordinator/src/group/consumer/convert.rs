@@ -42,7 +42,9 @@ impl ConsumerGroup {
             let mut assigned = partitions_by_id(context.image, &owned);
             let taken: Vec<_> =
                 assigned.partitions().filter(|partition| consumer.owners.contains_key(partition)).collect();
-            taken.into_iter().for_each(|(topic, partition)| assigned.remove(topic, partition));
+            for (topic, partition) in taken {
+                assigned.remove(topic, partition);
+            }
             let epoch = group.generation;
             let state = MemberState::Stable;
             let current = CurrentAssignment {

@@ -59,7 +59,9 @@ pub(super) fn encode_assignment<'a>(
     for (topic, partitions) in topics {
         assignment.put_string(topic);
         assignment.put_array_len(partitions.len());
-        partitions.iter().for_each(|partition| assignment.put_i32(*partition));
+        for partition in partitions {
+            assignment.put_i32(*partition);
+        }
     }
     // User data.
     assignment.put_null_array();

@@ -189,7 +189,9 @@ fn encode_classic_metadata(classic: &ClassicMemberMetadata) -> Bytes {
 
 pub(in crate::group) fn put_strings(value: &mut RecordWriter, strings: &BTreeSet<Arc<str>>) {
     value.put_array_len(strings.len());
-    strings.iter().for_each(|text| value.put_string(text));
+    for text in strings {
+        value.put_string(text);
+    }
 }
 
 pub(in crate::group) fn put_assignment(value: &mut RecordWriter, assignment: &Assignment) {
@@ -197,7 +199,9 @@ pub(in crate::group) fn put_assignment(value: &mut RecordWriter, assignment: &As
     for (topic, partitions) in assignment.topics() {
         value.put_uuid(topic);
         value.put_array_len(partitions.len());
-        partitions.iter().for_each(|partition| value.put_i32(*partition));
+        for partition in partitions {
+            value.put_i32(*partition);
+        }
         value.put_tagged_fields(&[]);
     }
 }

@@ -18,10 +18,18 @@ pub(super) struct SubscriptionCounts {
 impl SubscriptionCounts {
     /// Updates the counts for a changed, new or removed member.
     pub(super) fn update(&mut self, before: Option<&MemberMetadata>, after: Option<&MemberMetadata>) {
-        after.iter().flat_map(|metadata| &metadata.names).for_each(|name| add(&mut self.names, name));
-        after.iter().flat_map(|metadata| &metadata.regex).for_each(|regex| add(&mut self.regexes, regex));
-        before.iter().flat_map(|metadata| &metadata.names).for_each(|name| remove(&mut self.names, name));
-        before.iter().flat_map(|metadata| &metadata.regex).for_each(|regex| remove(&mut self.regexes, regex));
+        for name in after.iter().flat_map(|metadata| &metadata.names) {
+            add(&mut self.names, name);
+        }
+        for regex in after.iter().flat_map(|metadata| &metadata.regex) {
+            add(&mut self.regexes, regex);
+        }
+        for name in before.iter().flat_map(|metadata| &metadata.names) {
+            remove(&mut self.names, name);
+        }
+        for regex in before.iter().flat_map(|metadata| &metadata.regex) {
+            remove(&mut self.regexes, regex);
+        }
         let racks = |metadata: Option<&MemberMetadata>| metadata.iter().flat_map(|metadata| &metadata.rack).count();
         self.racks = self.racks + racks(after) - racks(before);
     }

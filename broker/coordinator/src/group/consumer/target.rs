@@ -83,7 +83,9 @@ impl ConsumerGroup {
     pub(super) fn remove_unused_regexes(&mut self) {
         let is_used = |regex: &Arc<str>| self.protocol.subscriptions.has_regex(regex);
         let unused: Vec<_> = self.protocol.regexes.keys().filter(|regex| !is_used(regex)).cloned().collect();
-        unused.into_iter().for_each(|regex| self.put(ConsumerRecord::Protocol(SubscriptionRecord::Regex(regex, None))));
+        for regex in unused {
+            self.put(ConsumerRecord::Protocol(SubscriptionRecord::Regex(regex, None)));
+        }
     }
 
     /// As in Kafka: at most every ten seconds if topics have changed, and at a longer interval because ACLs may have

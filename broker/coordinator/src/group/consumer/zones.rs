@@ -81,7 +81,9 @@ impl ConsumerGroup {
     fn hash_zones(&self, context: &RequestContext, shard_zones: &ShardZones) -> u64 {
         let mut hasher = DefaultHasher::new();
         for topic in self.subscribed_topics().into_iter().filter_map(|name| context.image.topic(name)) {
-            zones_of(topic, shard_zones).for_each(|zone| zone.hash(&mut hasher));
+            for zone in zones_of(topic, shard_zones) {
+                zone.hash(&mut hasher);
+            }
         }
         hasher.finish()
     }

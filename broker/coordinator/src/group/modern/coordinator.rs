@@ -81,7 +81,9 @@ impl GroupCoordinator {
             self.fence_consumers(entry, group, ids, &image, now)
         });
         fence_expired::<StreamsProtocol>(group, now, |group, ids| {
-            StreamsProtocol::group(&mut group.kind).into_iter().for_each(|streams| streams.fence(ids, &image));
+            if let Some(streams) = StreamsProtocol::group(&mut group.kind) {
+                streams.fence(ids, &image);
+            }
             self.append_pending::<StreamsProtocol>(entry, group, now)
         });
     }
@@ -127,6 +129,8 @@ fn fence_expired<P: Protocol>(
         && let Err(code) = fence(group, &expired)
     {
         tracing::warn!(group = %group.id, %code, "expired group members cannot be removed yet");
-        P::group(&mut group.kind).into_iter().for_each(|modern| modern.postpone_fencing(&expired, now));
+        if let Some(modern) = P::group(&mut group.kind) {
+            modern.postpone_fencing(&expired, now);
+        }
     }
 }

@@ -162,7 +162,9 @@ impl<P: Protocol> ModernGroup<P> {
 
     /// Removes members. The next target assignment has their partitions.
     pub(in crate::group) fn fence(&mut self, members: &[Arc<str>], image: &CatalogImage) {
-        members.iter().for_each(|id| self.remove(id));
+        for id in members {
+            self.remove(id);
+        }
         P::on_members_removed(self, image);
     }
 

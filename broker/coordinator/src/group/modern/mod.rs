@@ -285,7 +285,9 @@ impl<P: Protocol> ModernGroup<P> {
             reverted.push(record);
         }
         self.hashed_image_version = None;
-        reverted.iter().for_each(|record| self.remove_deadlines_of_non_member(record));
+        for record in &reverted {
+            self.remove_deadlines_of_non_member(record);
+        }
     }
 
     /// Called when the request's records are appended.

@@ -19,7 +19,9 @@ pub(super) struct MemberSpec<'a> {
 pub(super) fn assign(members: &[MemberSpec], partitions: &BTreeMap<Uuid, i32>) -> Vec<Assignment> {
     let mut subscribers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
-        member.topics.iter().for_each(|topic| subscribers.entry(*topic).or_default().push(index));
+        for topic in &member.topics {
+            subscribers.entry(*topic).or_default().push(index);
+        }
     }
     // Topics with the same subscribers are balanced together.
     let mut pools: BTreeMap<Vec<usize>, Vec<(Uuid, i32)>> = BTreeMap::new();
@@ -57,7 +59,9 @@ fn balance(previous: &[&Assignment], pool: &[(Uuid, i32)]) -> Vec<Vec<usize>> {
             }
         }
     };
-    held.iter_mut().enumerate().for_each(|(member, held)| keep(member, held, share));
+    for (member, held) in held.iter_mut().enumerate() {
+        keep(member, held, share);
+    }
     let mut larger = 0;
     for (member, held) in held.iter_mut().enumerate() {
         if larger < remainder && held.len() == share {
@@ -75,7 +79,9 @@ fn balance(previous: &[&Assignment], pool: &[(Uuid, i32)]) -> Vec<Vec<usize>> {
     for position in open {
         let member = held.iter_mut().find(|held| held.len() == share && !held.contains(&position));
         debug_assert!(member.is_some(), "more members have room than share one partition");
-        member.into_iter().for_each(|held| held.push(position));
+        if let Some(held) = member {
+            held.push(position);
+        }
     }
     held
 }

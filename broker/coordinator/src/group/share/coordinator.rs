@@ -126,12 +126,16 @@ impl GroupCoordinator {
             return;
         }
         // For the case that the append fails.
-        expired.iter().for_each(|id| share.set_deadline(id, now.at + FENCE_RETRY));
+        for id in &expired {
+            share.set_deadline(id, now.at + FENCE_RETRY);
+        }
         let image = self.catalog.image();
         match self.change_share_group(entry, group, false, now, |share| Ok(share.plan_removal(&expired, &image))) {
-            Ok(()) => expired.iter().for_each(|member| {
-                tracing::info!(group = %entry.id, ?member, why = "session timeout", "group member removed");
-            }),
+            Ok(()) => {
+                for member in &expired {
+                    tracing::info!(group = %entry.id, ?member, why = "session timeout", "group member removed");
+                }
+            }
             Err(GroupError { code, .. }) => {
                 tracing::warn!(group = %entry.id, %code, "expired group members cannot be removed yet");
             }
@@ -189,7 +193,9 @@ impl GroupCoordinator {
             group.kind = GroupKind::Share(Box::new(created));
         }
         let share = group.as_share()?;
-        records.into_iter().for_each(|record| share.apply(record));
+        for record in records {
+            share.apply(record);
+        }
         if states > share.states.len() / 4 {
             // Keys that are inserted in order leave the tree's nodes half empty, and collecting fills them.
             share.states = std::mem::take(&mut share.states).into_iter().collect();

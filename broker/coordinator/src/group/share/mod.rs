@@ -164,7 +164,9 @@ impl ShareGroup {
 
     /// Starts the sessions of all members, after a load.
     pub(super) fn start_sessions(&mut self, timeout: Duration, now: Instant) {
-        self.members.values_mut().for_each(|member| member.deadline = Some(now + timeout));
+        for member in self.members.values_mut() {
+            member.deadline = Some(now + timeout);
+        }
     }
 
     /// The earliest deadline. If the group has a timer, only deadlines since the last call count: the others are not

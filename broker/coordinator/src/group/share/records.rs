@@ -146,7 +146,9 @@ fn put_state(writer: &mut RecordWriter, state: &StoredState) {
     writer.put_i32(state.leader_epoch);
     writer.put_i64(state.changed_ms);
     let mut encoded = Vec::with_capacity(state.snapshot.as_ref().map_or(0, Snapshot::encoded_len));
-    state.snapshot.iter().for_each(|snapshot| snapshot.encode(&mut encoded));
+    if let Some(snapshot) = &state.snapshot {
+        snapshot.encode(&mut encoded);
+    }
     writer.put_bytes(&encoded);
 }
 

@@ -139,7 +139,9 @@ fn put_tasks(value: &mut RecordWriter, tasks: &Tasks) {
         for ids in ids {
             value.put_string(&ids.subtopology_id);
             value.put_array_len(ids.partitions.len());
-            ids.partitions.iter().for_each(|partition| value.put_i32(*partition));
+            for partition in &ids.partitions {
+                value.put_i32(*partition);
+            }
             value.put_tagged_fields(&[]);
         }
     }

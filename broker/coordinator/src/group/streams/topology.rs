@@ -40,7 +40,9 @@ impl StoredTopology {
             subtopology.state_changelog_topics.sort_by(|a, b| a.name.cmp(&b.name));
             let topics =
                 subtopology.state_changelog_topics.iter_mut().chain(&mut subtopology.repartition_source_topics);
-            topics.for_each(|topic| topic.topic_configs.sort_by(|a, b| a.key.cmp(&b.key)));
+            for topic in topics {
+                topic.topic_configs.sort_by(|a, b| a.key.cmp(&b.key));
+            }
         }
         let mut encoded = Vec::new();
         sorted.encode(&mut encoded, VERSION).map_err(|error| invalid(error.to_string()))?;

@@ -50,8 +50,12 @@ impl Fetcher {
                 stalled.push((cursor.stalled.1, key.clone()));
             }
         }
-        ended.iter().for_each(|key| self.fail(key, &LogError::NotLeader.into()));
-        stopped.iter().for_each(|key| self.publish(key));
+        for key in &ended {
+            self.fail(key, &LogError::NotLeader.into());
+        }
+        for key in &stopped {
+            self.publish(key);
+        }
         self.follow_log_starts();
         stalled.sort_unstable_by(|a, b| b.cmp(a));
         self.probe(stalled.into_iter().map(|(_, key)| key).collect()).await;
@@ -70,7 +74,9 @@ impl Fetcher {
         };
         let failed: Vec<_> =
             self.cursors.iter().filter_map(|(key, cursor)| Some((key.clone(), check(cursor).err()?))).collect();
-        failed.iter().for_each(|(key, failure)| self.fail(key, failure));
+        for (key, failure) in &failed {
+            self.fail(key, failure);
+        }
     }
 
     fn follow_log_starts(&mut self) {

@@ -57,7 +57,9 @@ async fn idle_partitions_are_named_once_and_never_again() {
 #[tokio::test]
 async fn broker_fetches_the_partitions_of_its_shards_and_reports_them_under_a_lease() {
     let mut target = Target::in_cluster().await;
-    (0..2).for_each(|index| target.source.produce(TOPIC, index, &["a"], NOW));
+    for index in 0..2 {
+        target.source.produce(TOPIC, index, &["a"], NOW);
+    }
     target.start().await;
     target.reaches(0, 1).await;
     assert_eq!((target.progress(1), target.log(1).bounds().log_end), (None, 0));
@@ -66,10 +68,14 @@ async fn broker_fetches_the_partitions_of_its_shards_and_reports_them_under_a_le
     target.leases.lock().insert(1);
 
     let mut view = View::clone(&testing::view());
-    view.shards.values_mut().for_each(|shard| shard.owner = 3 - shard.owner);
+    for shard in view.shards.values_mut() {
+        shard.owner = 3 - shard.owner;
+    }
     target.cluster.membership.update(Some(1), Arc::new(view));
     target.reaches(1, 1).await;
-    (0..2).for_each(|index| target.source.produce(TOPIC, index, &["b"], NOW));
+    for index in 0..2 {
+        target.source.produce(TOPIC, index, &["b"], NOW);
+    }
     target.reaches(1, 2).await;
     assert_eq!((target.progress(0), target.log(0).bounds().log_end), (None, 1));
 }

@@ -206,7 +206,9 @@ impl Target {
     }
 
     fn append(&self, batches: impl IntoIterator<Item = Bytes>) {
-        batches.into_iter().for_each(|batch| self.source.append(TOPIC, 0, batch));
+        for batch in batches {
+            self.source.append(TOPIC, 0, batch);
+        }
     }
 
     fn log(&self, index: i32) -> Arc<Partition> {

@@ -12,7 +12,9 @@ fn key(index: i32) -> FetchKey {
 
 fn session(partitions: i32) -> FetchSession {
     let mut session = FetchSession::default();
-    (0..partitions).for_each(|index| session.add(key(index), START));
+    for index in 0..partitions {
+        session.add(key(index), START);
+    }
     session
 }
 

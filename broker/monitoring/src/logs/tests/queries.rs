@@ -51,7 +51,9 @@ async fn entries_of_one_millisecond_keep_their_order_across_pages() {
     let (bucket, _) = bucket();
     let broker = TestBroker::new(1, UNLIMITED);
     let written: Vec<_> = (0..40).map(|number| format!("{number:<30000}")).collect();
-    written.iter().for_each(|message| broker.add(LogLevel::Info, "a", message));
+    for message in &written {
+        broker.add(LogLevel::Info, "a", message);
+    }
     broker.upload(&bucket).await;
     assert!(messages(&bucket, LogQuery::default()).await == written);
 }

@@ -34,7 +34,9 @@ async fn flood_is_dropped_and_counted_and_leaves_room_for_changes() {
     let (bucket, _) = bucket();
     let broker = TestBroker::new(1, LIMIT);
     flood(&broker, 1_000, "flood");
-    (0..100).for_each(|_| broker.add(LogLevel::Info, AUDIT_TARGET, "changed"));
+    for _ in 0..100 {
+        broker.add(LogLevel::Info, AUDIT_TARGET, "changed");
+    }
     assert!(broker.buffer.observe().pending_bytes <= LIMIT);
     broker.upload(&bucket).await;
     let [info, problem, refusal, 0] = broker.dropped()[..] else { panic!("{:?}", broker.dropped()) };
@@ -57,7 +59,9 @@ async fn flood_is_dropped_and_counted_and_leaves_room_for_changes() {
 #[test]
 fn changes_may_use_the_whole_limit_and_no_more() {
     let broker = TestBroker::new(1, LIMIT);
-    (0..1_000).for_each(|_| broker.add(LogLevel::Info, AUDIT_TARGET, "changed"));
+    for _ in 0..1_000 {
+        broker.add(LogLevel::Info, AUDIT_TARGET, "changed");
+    }
     assert!((LIMIT - 200..=LIMIT).contains(&broker.buffer.observe().pending_bytes));
     assert!(broker.dropped()[3] > 0);
 }

@@ -34,7 +34,9 @@ fn version_beyond_the_budget_can_evolve_but_not_raise_the_budget() {
         let mut register = |subject: &str, schema: Value| {
             let work = Work::new(Budget::with_limits(steps, bytes), false);
             let response = registry.answer(&format!("POST /subjects/{subject}/versions"), &schema, &work, None)?;
-            response.records.iter().for_each(|record| registry.append(record.encode()));
+            for record in &response.records {
+                registry.append(record.encode());
+            }
             Ok::<_, ApiError>(())
         };
         let is_too_large = |error: ApiError| error.message.contains("the schema is too");

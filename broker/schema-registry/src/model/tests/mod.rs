@@ -54,7 +54,9 @@ impl Registry {
     fn append(&mut self, (key, value): (String, Option<String>)) {
         let record =
             RegistryRecord::decode(key.as_bytes(), value.as_deref().map(str::as_bytes)).expect("a valid record");
-        record.into_iter().for_each(|record| self.state.apply(record));
+        if let Some(record) = record {
+            self.state.apply(record);
+        }
         self.topic.push((key, value));
     }
 
@@ -62,7 +64,9 @@ impl Registry {
     fn send(&mut self, line: &str, body: &Value) -> Value {
         match self.answer(line, body, &Work::large(), None) {
             Ok(response) => {
-                response.records.iter().for_each(|record| self.append(record.encode()));
+                for record in &response.records {
+                    self.append(record.encode());
+                }
                 serde_json::from_str(&response.body).unwrap_or(response.body.into())
             }
             Err(error) => error.error_code.into(),
@@ -385,7 +389,9 @@ fn records_of_other_registries_are_read_and_replaced_by_their_keys() {
             ),
         ),
     ];
-    records.into_iter().for_each(|(key, value)| registry.append((key.to_owned(), value.map(str::to_owned))));
+    for (key, value) in records {
+        registry.append((key.to_owned(), value.map(str::to_owned)));
+    }
     registry.expect(json!([
         ["GET /config", {"compatibilityLevel": "FULL"}],
         ["POST /subjects/a/versions", {"schema": "IgMKAU0=", "schemaType": "PROTOBUF"}, {"id": 8}],
@@ -441,7 +447,9 @@ fn compacted_topic_gives_the_same_state_after_random_requests() {
         let kept =
             registry.topic.iter().zip(0..).filter(|((key, value), offset)| value.is_some() && newest[key] == *offset);
         let mut compacted = Registry::default();
-        kept.for_each(|(record, _)| compacted.append(record.clone()));
+        for (record, _) in kept {
+            compacted.append(record.clone());
+        }
         assert_eq!(compacted.state, registry.state, "seed {seed}");
     }
 }

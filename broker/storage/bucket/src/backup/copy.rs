@@ -74,7 +74,9 @@ impl PointStore {
                 let data = self.data(&point);
                 for (&number, &manifest) in &point.manifests {
                     let shard = retry(|| PinnedShard::read(&data, number, manifest)).await?;
-                    shard.objects.keys().chain([&shard.manifest_path()]).for_each(|path| _ = unused.remove(path));
+                    for path in shard.objects.keys().chain([&shard.manifest_path()]) {
+                        unused.remove(path);
+                    }
                 }
             }
             let count = unused.len();

@@ -155,7 +155,9 @@ impl PointStore {
         let points = self.read_all().await?;
         let mut statuses: Vec<_> = points.iter().map(RestorePoint::status).collect();
         if self.is_backup {
-            statuses.iter_mut().for_each(|status| status.expires_ms = None);
+            for status in &mut statuses {
+                status.expires_ms = None;
+            }
             return Ok(statuses);
         }
         let shards = points.iter().filter_map(|point| point.manifests.keys().max()).max();

@@ -144,7 +144,9 @@ impl ShardScan {
             self.shard.add_replaced_wal().await?;
             self.headers = Headers::read(&self.shard).await?;
         }
-        self.headers.partitions.values_mut().for_each(|partition| partition.add_segments([]));
+        for partition in self.headers.partitions.values_mut() {
+            partition.add_segments([]);
+        }
         self.offline.extend(self.headers.add_loans(self.shard.number, moved));
         if self.lacks_headers {
             let shard = self.shard.number;

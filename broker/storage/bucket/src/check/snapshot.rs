@@ -304,7 +304,9 @@ impl Snapshot {
             let newest = self.wal.values().map(|row| row.seq).max().unwrap_or(0);
             let batches =
                 self.wal.values_mut().filter(|row| matches!(ShardKey::parse(&row.key), Some(ShardKey::Batch(..))));
-            batches.for_each(|row| row.seq = newest);
+            for row in batches {
+                row.seq = newest;
+            }
         }
         Ok(())
     }

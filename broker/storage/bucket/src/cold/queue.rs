@@ -137,7 +137,9 @@ impl MergedRequest {
             }
             Err(error) => {
                 let last = parts.pop();
-                parts.into_iter().for_each(|part| _ = part.response.send(Err(copy_error(&error))));
+                for part in parts {
+                    let _ = part.response.send(Err(copy_error(&error)));
+                }
                 if let Some(part) = last {
                     _ = part.response.send(Err(error));
                 }

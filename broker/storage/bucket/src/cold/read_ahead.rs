@@ -133,7 +133,7 @@ impl LoadedChunk {
                 break;
             }
             end = batch_end;
-            count = count + 1;
+            count += 1;
             slice.next_offset = last_offset + 1;
         }
         match &self.bytes {
@@ -156,7 +156,9 @@ impl Chunk {
     }
 
     fn wake_waiters(&mut self) {
-        self.waiters.drain(..).filter_map(|waiter| waiter.upgrade()).for_each(|waiter| waiter.notify_one());
+        for waiter in self.waiters.drain(..).filter_map(|waiter| waiter.upgrade()) {
+            waiter.notify_one();
+        }
     }
 
     /// How much longer it is kept.

@@ -132,7 +132,9 @@ impl<'a> RowScan<'a> {
             let read = self.handle.read_loan(home, range.prefix, from..range.until, self.bytes_left());
             let (rows, next_len) = read.await?;
             from = rows.last().filter(|_| next_len.is_some()).map_or(range.until, |row| row.last_offset + 1);
-            rows.into_iter().for_each(|row| self.add(row));
+            for row in rows {
+                self.add(row);
+            }
             self.is_full |= next_len.is_some_and(|len| !self.read.fits(self.bytes, len));
         }
         Ok(())
@@ -163,7 +165,7 @@ fn reach(segments: &[BucketSegment], from: Offset, bytes: usize) -> Offset {
             return start.saturating_add((left / offset_bytes).ceil() as Offset);
         }
         reached = segment.row.end;
-        left = left - segment_bytes;
+        left -= segment_bytes;
     }
     reached
 }

@@ -58,7 +58,9 @@ fn simulate(class: RetentionClass, days: i64, files_per_step: i64) -> Outcome {
     for now_ms in (0..days * DAY_MS).step_by((files_per_step * L0_FILE_MS) as usize) {
         let prefix = SegmentPrefix { class, time_span: class.time_span(now_ms) };
         if prefixes.first().is_none_or(|files| files.prefix != prefix) {
-            prefixes.iter_mut().for_each(|files| files.is_over = true);
+            for files in &mut prefixes {
+                files.is_over = true;
+            }
             prefixes.insert(0, PrefixFiles { prefix, l0: vec![], runs: vec![], is_over: false, live_bytes: None });
         }
         for id in ids.by_ref().take(files_per_step as usize) {

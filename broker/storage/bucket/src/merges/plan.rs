@@ -258,7 +258,9 @@ mod tests {
     /// Time span, number of sources and replaced run of each merge.
     fn start_all(planner: &mut MergePlanner, prefixes: &[PrefixFiles]) -> Vec<(u32, usize, Option<u32>)> {
         let merges = planner.plan(prefixes);
-        merges.iter().for_each(|merge| planner.start(merge));
+        for merge in &merges {
+            planner.start(merge);
+        }
         merges.iter().map(|merge| (merge.prefix.time_span, merge.sources.len(), merge.replaced_run)).collect()
     }
 

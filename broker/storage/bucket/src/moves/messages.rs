@@ -284,7 +284,9 @@ impl<A: Field, B: Field> Field for (A, B) {
 impl<T: Field> Field for Vec<T> {
     fn write(&self, output: &mut BytesMut) {
         output.put_u32(self.len() as u32);
-        self.iter().for_each(|item| item.write(output));
+        for item in self {
+            item.write(output);
+        }
     }
 
     /// Memory grows with the items that are there, not with the length that the input claims.
@@ -300,7 +302,9 @@ impl<T: Field> Field for Vec<T> {
 impl<T: Field> Field for Option<T> {
     fn write(&self, output: &mut BytesMut) {
         self.is_some().write(output);
-        self.iter().for_each(|value| value.write(output));
+        if let Some(value) = self {
+            value.write(output);
+        }
     }
 
     fn read(input: &mut Bytes) -> Option<Self> {

@@ -166,7 +166,9 @@ impl ShardContext {
             None if rows.iter().all(|(partition, number)| partition.is_move_durable(*number)) => return Ok(()),
             None => self.wait_durable().await?,
         }
-        rows.iter().for_each(|(partition, number)| partition.advance_durable_move(*number));
+        for (partition, number) in rows {
+            partition.advance_durable_move(*number);
+        }
         self.registry.write().formats.insert(Feature::PartitionMoves);
         Ok(())
     }

@@ -28,10 +28,14 @@ impl Shard {
             let results: Vec<_> = moves.iter().map(seal).collect();
             (results, self.context.send_moved_rows(ops))
         };
-        moves.iter().zip(&results).filter(|(_, result)| result.is_ok()).for_each(|(sealed, _)| release(sealed));
+        for (sealed, _) in moves.iter().zip(&results).filter(|(_, result)| result.is_ok()) {
+            release(sealed);
+        }
         let stored = self.context.confirm_moved_rows(sent, &rows).await;
         let reason: Arc<str> = Arc::from("the partition has moved to another shard");
-        rows.iter().for_each(|(partition, _)| partition.fail(&reason));
+        for (partition, _) in &rows {
+            partition.fail(&reason);
+        }
         results.into_iter().map(|result| result.and_then(|()| stored.clone())).collect()
     }
 

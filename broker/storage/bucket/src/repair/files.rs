@@ -63,7 +63,7 @@ impl<'a> FileWriter<'a> {
 
     async fn write_file(&mut self) -> Result<(), StoreError> {
         self.bytes = 0;
-        self.seed = self.seed + 1;
+        self.seed += 1;
         let memory = Arc::new(InMemory::new());
         let builder = Db::builder(self.shard.path.clone(), memory.clone())
             .with_settings(Settings { garbage_collector_options: None, ..BucketSettings::default().slatedb(false) })

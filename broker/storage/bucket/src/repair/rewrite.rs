@@ -110,7 +110,7 @@ impl Rewrite<'_> {
                     match runs.last_mut().filter(|run| run.partition == number) {
                         Some(run) => {
                             run.last_offset = last;
-                            run.bytes = run.bytes + len;
+                            run.bytes += len;
                         }
                         None => runs.push(ObjectRun {
                             partition: number,

@@ -70,7 +70,9 @@ impl ShardRetention {
             let log = partition.log.lock();
             let segments = log.segments.iter().filter(|segment| segment.row.bytes > 0 && segment.row.end > log_start);
             let segments = segments.filter(|segment| segment.row.home.is_none());
-            segments.for_each(|segment| *live.entry(segment.row.prefix).or_default() += segment.row.bytes);
+            for segment in segments {
+                *live.entry(segment.row.prefix).or_default() += segment.row.bytes;
+            }
         }
         // Read last: a log start may have moved after a hold that began meanwhile.
         (self.registry.read().pending_checkpoints == 0).then_some(live)

@@ -129,8 +129,9 @@ impl Client {
             return Ok(());
         };
         let sent = &mut self.sent[offsets.start as usize..offsets.end as usize];
-        sent.iter_mut()
-            .for_each(|sent| sent.is_obsolete |= self.random.random::<bool>() || sent.bytes.len() > MIN_OBJECT_BYTES);
+        for sent in sent.iter_mut() {
+            sent.is_obsolete |= self.random.random::<bool>() || sent.bytes.len() > MIN_OBJECT_BYTES;
+        }
         let kept: Vec<_> = sent.iter().filter(|sent| !sent.is_obsolete).map(|sent| Ok(sent.bytes.clone())).collect();
         handle.replace(offsets, Box::new(kept.into_iter())).await
     }

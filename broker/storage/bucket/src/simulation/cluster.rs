@@ -77,7 +77,9 @@ impl Cluster {
     }
 
     pub(super) fn crash(&self) {
-        self.owners.lock().values().for_each(Owner::crash);
+        for owner in self.owners.lock().values() {
+            owner.crash();
+        }
     }
 
     pub(super) async fn restart(self: &Arc<Self>, has_journal: bool) -> Result<(), StoreError> {

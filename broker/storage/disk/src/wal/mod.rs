@@ -203,14 +203,20 @@ impl WriteAheadLog {
         match self.write_entry(&mut writer, &reservation, &small) {
             Ok(()) => {
                 // A request for several partitions waits for one after the other. So it wakes up only once.
-                small.iter().for_each(|flush| flush.finish_logged(reservation.sequence));
-                small.iter().for_each(|flush| flush.partition.announce_durable_end());
+                for flush in &small {
+                    flush.finish_logged(reservation.sequence);
+                }
+                for flush in &small {
+                    flush.partition.announce_durable_end();
+                }
             }
             Err(error) => {
                 self.state.lock().disabled = true;
                 tracing::error!(%error, "write-ahead log failed: partitions are flushed one by one until the next start");
                 let reason = format!("writing the write-ahead log in {} failed: {error}", self.folder.display());
-                small.iter().for_each(|flush| flush.partition.fail(&reason));
+                for flush in &small {
+                    flush.partition.fail(&reason);
+                }
             }
         }
         others
@@ -365,7 +371,11 @@ impl WriteAheadLog {
                 let old = state.logged.values().filter(|logged| logged.first <= last);
                 let handles: Vec<_> = old.filter_map(|logged| logged.handle.upgrade()).collect();
                 // One after the other: writes to the log would wait for all of them together.
-                MutexGuard::unlocked(&mut state, || handles.iter().for_each(|partition| partition.sync_logged()));
+                MutexGuard::unlocked(&mut state, || {
+                    for partition in &handles {
+                        partition.sync_logged();
+                    }
+                });
                 state.is_flushing = state.flush_up_to.is_some();
             } else {
                 self.wake.wait(&mut state);

@@ -167,7 +167,9 @@ async fn nonsense_that_was_not_decompressed_costs_no_other_record() {
     for nonsense in [outside, with_body(header, b"?")] {
         let (mut rig, partition) = Rig::new(LogConfig { segment_bytes: 1, ..mirrored() }).await;
         let batches = [plain(0, &[0]), nonsense, plain(2, &[1]), plain(4, &[2])];
-        batches.iter().for_each(|batch| drop(mirror(&partition, batch).unwrap()));
+        for batch in &batches {
+            mirror(&partition, batch).unwrap();
+        }
         let before = consume(&partition).await;
         rig.config = Arc::new(LogConfig { cleanup: COMPACT, ..mirrored() });
         let partition = rig.restart().await;

@@ -209,7 +209,11 @@ impl<'a> Search<'a> {
         match (existing, self.below(6)) {
             (Some(key), 0) => remove(value, &key),
             (Some(key), 1 | 2) => member_at(value, &key).map_or(Ok(()), |member| self.disturb(member))?,
-            (Some(key), 3) => member_at(value, &key).into_iter().for_each(|member| *member = self.any_value()),
+            (Some(key), 3) => {
+                if let Some(member) = member_at(value, &key) {
+                    *member = self.any_value();
+                }
+            }
             _ => {
                 let key = if is_array { Key::Index(size(value)) } else { Key::Name(self.any_name()?) };
                 self.insert(value, &key)?;
@@ -224,7 +228,9 @@ impl<'a> Search<'a> {
             self.insert(value, &key)?;
         }
         let surplus: Vec<_> = members(value).skip(wanted).map(|(key, _)| key).collect();
-        surplus.iter().for_each(|key| remove(value, key));
+        for key in &surplus {
+            remove(value, key);
+        }
         Ok(())
     }
 

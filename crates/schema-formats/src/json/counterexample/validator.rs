@@ -96,7 +96,9 @@ impl<'a> Validator<'a> {
             && self.accepts_in_place(schema, value, &mut evaluated)?
             && self.accepts_members(schema, value, &mut evaluated)?;
         self.leave(held);
-        marks.iter_mut().zip(evaluated).for_each(|(mark, is_evaluated)| *mark |= is_valid && is_evaluated);
+        for (mark, is_evaluated) in marks.iter_mut().zip(evaluated) {
+            *mark |= is_valid && is_evaluated;
+        }
         Ok(is_valid)
     }
 

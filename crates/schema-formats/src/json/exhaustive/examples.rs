@@ -133,7 +133,7 @@ impl<'a> Builder<'a> {
                     _ => Value::Array(members),
                 };
                 found = self.repaired(value, query)?;
-                solutions = solutions + 1;
+                solutions += 1;
             }
             Ok(!is_complete || found.is_some() || solutions == MAX_SOLUTIONS)
         })?;
@@ -144,7 +144,9 @@ impl<'a> Builder<'a> {
     fn members(&mut self, group: Group, statements: &[Statement<'_>]) -> Built<Vec<Value>> {
         let (mut present, absent): (Vec<Statement<'_>>, Vec<_>) = statements.iter().partition(|(_, _, value)| *value);
         let mut each = Query::default();
-        absent.iter().filter(|(_, count, _)| *count == 1).for_each(|(literals, ..)| each.exclude(literals));
+        for (literals, ..) in absent.iter().filter(|(_, count, _)| *count == 1) {
+            each.exclude(literals);
+        }
         let mut together = each.clone();
         together.holding.extend(present.iter().flat_map(|(literals, ..)| *literals));
         if matches!(group, Group::One(_)) {
@@ -166,7 +168,9 @@ impl<'a> Builder<'a> {
                 query.holding.extend(literals);
                 // If it can, the member is of no kind whose number is limited.
                 let mut uncounted = query.clone();
-                limited.iter().filter(|(other, ..)| !other.is_empty()).for_each(|(other, ..)| uncounted.exclude(other));
+                for (other, ..) in limited.iter().filter(|(other, ..)| !other.is_empty()) {
+                    uncounted.exclude(other);
+                }
                 let member = self.value(uncounted)?.map_or_else(|| self.value(query), |member| Ok(Some(member)))?;
                 let Some(member) = member else { return Ok(None) };
                 members.push(member);

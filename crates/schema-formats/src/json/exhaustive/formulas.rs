@@ -139,7 +139,7 @@ impl Formulas {
                     match input.value(values) {
                         Some(value) => has_false |= !value,
                         None => {
-                            open = open + 1;
+                            open += 1;
                             last_open = *input;
                         }
                     }
@@ -147,7 +147,11 @@ impl Formulas {
                 match (values[index], has_false || open == 0) {
                     (Some(value), true) if value == has_false => return Ok(false),
                     (_, true) => values[index] = Some(!has_false),
-                    (Some(true), false) => inputs.iter().for_each(|input| input.set(values, true)),
+                    (Some(true), false) => {
+                        for input in inputs {
+                            input.set(values, true);
+                        }
+                    }
                     (Some(false), false) if open == 1 => last_open.set(values, false),
                     _ => {}
                 }

@@ -177,7 +177,9 @@ impl<'a> Search<'a> {
     fn members_fit(&mut self, is_one: bool, statements: &[Statement<'_>]) -> Result<bool, SchemaError> {
         let (present, absent): (Vec<&_>, Vec<_>) = statements.iter().partition(|(_, _, value)| *value);
         let mut each = Query::default();
-        absent.iter().filter(|(_, count, _)| *count == 1).for_each(|(literals, ..)| each.exclude(literals));
+        for (literals, ..) in absent.iter().filter(|(_, count, _)| *count == 1) {
+            each.exclude(literals);
+        }
         if is_one {
             each.holding.extend(present.iter().flat_map(|(literals, ..)| *literals));
             return self.is_possible(each);

@@ -414,8 +414,12 @@ impl<'a> Translator<'_, 'a> {
                 if let Some(contained) = evaluator.evaluating_contains().filter(|_| self.only == Types::ARRAY) {
                     self.spend(cases.len() * (10 + index))?;
                     let mut counting = cases.clone();
-                    counting.iter_mut().for_each(|(failed, _)| failed.push((contained, false)));
-                    cases.iter_mut().for_each(|(_, harmless)| harmless.push(*guard));
+                    for (failed, _) in &mut counting {
+                        failed.push((contained, false));
+                    }
+                    for (_, harmless) in &mut cases {
+                        harmless.push(*guard);
+                    }
                     cases.extend(counting);
                 }
             }

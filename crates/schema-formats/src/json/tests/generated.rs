@@ -73,7 +73,9 @@ impl Generator {
                 _ if may_refer => json!({"$ref": "#/definitions/shared"}),
                 _ => json!({}),
             };
-            keywords.as_object().into_iter().flatten().for_each(|(keyword, value)| schema[keyword] = value.clone());
+            for (keyword, value) in keywords.as_object().into_iter().flatten() {
+                schema[keyword] = value.clone();
+            }
         }
         schema
     }

@@ -180,7 +180,9 @@ fn fields(place: &str, value: &Value, found: &mut Vec<String>) {
         Value::Number(_) => "a number",
         Value::String(_) => "a text",
         Value::Array(values) => {
-            values.iter().for_each(|value| fields(&format!("{place}[]"), value, found));
+            for value in values {
+                fields(&format!("{place}[]"), value, found);
+            }
             "a list"
         }
         Value::Object(values) => {

@@ -111,7 +111,9 @@ fn run(mut cluster: Cluster, faults: &[Fault]) -> Result<()> {
             })
         });
         clients.is_producing.store(false, Ordering::Relaxed);
-        producers.into_iter().for_each(|producer| _ = producer.join());
+        for producer in producers {
+            let _ = producer.join();
+        }
         let ends = injected.and_then(|()| await_end(&cluster, &operator));
         clients.is_working.store(false, Ordering::Relaxed);
         ends

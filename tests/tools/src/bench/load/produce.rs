@@ -68,7 +68,9 @@ pub(in crate::bench) struct Produced {
 
 impl Produced {
     pub(in crate::bench) fn merge(mut self, other: Self) -> Self {
-        other.records.iter().for_each(|(partition, count)| *self.records.entry(*partition).or_default() += count);
+        for (partition, count) in &other.records {
+            *self.records.entry(*partition).or_default() += count;
+        }
         self.latencies.extend(other.latencies);
         Self {
             bytes: self.bytes + other.bytes,

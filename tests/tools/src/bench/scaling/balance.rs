@@ -34,7 +34,7 @@ impl Spread {
         let mut loads = BTreeMap::<i32, (f64, f64)>::new();
         for (partition, rate) in rates {
             let (sum, largest) = loads.entry(metadata.leaders.get(partition)?.broker).or_default();
-            *sum = *sum + rate;
+            *sum += rate;
             *largest = largest.max(*rate);
         }
         let mean = rates.values().sum::<f64>() / brokers as f64;
@@ -83,7 +83,7 @@ impl LeaderWatch {
         while began.elapsed() < SETTLE_TIMEOUT && (even_after.is_none() || last_change.elapsed() < quiet) {
             let Some((metadata, changed)) = self.poll() else { continue };
             if changed > 0 {
-                changes = changes + changed;
+                changes += changed;
                 last_change = Instant::now();
             }
             let Some(spread) = Spread::of(&metadata, &self.rates, brokers) else { continue };

@@ -39,7 +39,9 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
             println!("listed as failed, and passes now: {test}");
         }
         if !selection.write {
-            summary.broken.iter().for_each(|test| println!("not as listed: {test}"));
+            for test in &summary.broken {
+                println!("not as listed: {test}");
+            }
             broken += summary.broken.len();
         }
         lines.push(summary.line(suite.name()));

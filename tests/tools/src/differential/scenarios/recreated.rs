@@ -91,7 +91,9 @@ pub(super) fn offsets(peer: &mut Peer) -> Result<()> {
         admin.call(&end(&name, producer, true), 5)?;
         settle(peer, &mut admin, &name)?;
         let mut request = fetch(&group, Some(&[("", &[0, 1])]), 10);
-        request.groups[0].topics.iter_mut().flatten().for_each(|topic| topic.topic_id = id);
+        for topic in request.groups[0].topics.iter_mut().flatten() {
+            topic.topic_id = id;
+        }
         peer.ask_once(&format!("fetched by {step}"), &Newest(request), 10)?;
         peer.ask_once(&format!("all fetched after {step}"), &Newest(fetch(&group, None, 10)), 10)
     };

@@ -206,7 +206,9 @@ pub(super) fn settled(peer: &mut Peer) -> Result<()> {
         match step.strip_prefix('+') {
             Some(id) => {
                 members.push(Member::new(&group, id, &topic));
-                members.last_mut().into_iter().for_each(|member| member.request.process_id = Some(text(&id[..1])));
+                if let Some(member) = members.last_mut() {
+                    member.request.process_id = Some(text(&id[..1]));
+                }
             }
             None => members.remove(0).leave(&mut admin)?,
         }
@@ -219,10 +221,9 @@ pub(super) fn settled(peer: &mut Peer) -> Result<()> {
             let [active, standby] = member.tasks();
             loads.push(active.len());
             revoked += had.difference(&active).count();
-            active
-                .into_iter()
-                .chain(standby)
-                .for_each(|task| processes.entry(task).or_default().push(member.request.process_id.clone()));
+            for task in active.into_iter().chain(standby) {
+                processes.entry(task).or_default().push(member.request.process_id.clone());
+            }
         }
         loads.sort_unstable();
         let name = format!("{step} with {} members", members.len());

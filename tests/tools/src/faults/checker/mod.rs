@@ -354,7 +354,7 @@ impl Checker {
                     }
                 }
                 Event::AllKilled => {
-                    outages = outages + 1;
+                    outages += 1;
                     last_outage = *at;
                     committed.clone_from(&durable);
                     for ((_, place), (floor, _)) in next.iter_mut().filter(|(_, (_, kind))| *kind == Kind::CommitLost) {

@@ -141,7 +141,9 @@ impl Placement<'_> {
     /// Chooses the units and members for the amounts. `None` if they do not include all units.
     fn distribute(&self, mut amounts: BTreeMap<Link, usize>) -> Option<Vec<usize>> {
         let mut totals = vec![0; self.classes.items.len()];
-        amounts.iter().for_each(|((_, class), amount)| totals[*class] += amount);
+        for ((_, class), amount) in &amounts {
+            totals[*class] += amount;
+        }
         let quota = |(total, members): (&usize, &Vec<usize>)| (total / members.len(), total % members.len());
         // `extras`: how many members of a class still get one unit more than its quota.
         let (quotas, mut extras): (Vec<_>, Vec<_>) = totals.iter().zip(&self.classes.items).map(quota).unzip();
@@ -188,7 +190,9 @@ impl Placement<'_> {
         let with_owner = |unit| self.owner_of(unit).map(|(owner, link)| (unit, owner, link));
         let mut owned: Vec<_> = (0..self.units.len()).filter_map(with_owner).collect();
         let mut counts = vec![0; self.members.len()];
-        owned.iter().for_each(|(_, owner, _)| counts[*owner] += 1);
+        for (_, owner, _) in &owned {
+            counts[*owner] += 1;
+        }
         owned.sort_by_cached_key(|(_, owner, link)| (amounts[link] < self.owned[link], counts[*owner]));
         owned
     }

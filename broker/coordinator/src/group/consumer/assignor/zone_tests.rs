@@ -43,7 +43,9 @@ fn random_spec(seed: u64, most: usize) -> GroupSpec {
     for (topic, count) in &spec.topics {
         for index in 0..*count {
             let owner = spec.members.values_mut().nth(random.random_range(0..5));
-            owner.into_iter().for_each(|owner| _ = owner.owned.insert(*topic, index));
+            if let Some(owner) = owner {
+                owner.owned.insert(*topic, index);
+            }
         }
     }
     spec

@@ -211,7 +211,9 @@ impl ConsumerGroupFixture {
         remaining.sort();
         let settings = &self.group.settings;
         let mut group = ConsumerGroup::new("g".into(), settings.clone());
-        remaining.into_iter().for_each(|at| drop(group.apply(self.log[at].clone())));
+        for at in remaining {
+            group.apply(self.log[at].clone());
+        }
         group.finish_load(settings).unwrap_or_else(|| ConsumerGroup::new("g".into(), settings.clone()))
     }
 

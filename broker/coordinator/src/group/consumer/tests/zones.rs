@@ -21,7 +21,9 @@ struct ZonedGroup {
 impl ZonedGroup {
     fn new(assignor: &str, racks: [Option<&str>; 3], zones: Option<[&str; 3]>) -> Self {
         let mut fixture = ConsumerGroupFixture::new(&[("t", 6)]);
-        zones.into_iter().for_each(|zones| fixture.set_zones(zones));
+        if let Some(zones) = zones {
+            fixture.set_zones(zones);
+        }
         let client = |(id, rack): (&str, Option<&str>)| Client {
             instance: Some(id.into()),
             rack: rack.map(Into::into),

@@ -15,7 +15,9 @@ fn reassign(members: &mut [(usize, Tasks)], subtopologies: &[SubtopologySpec], h
         previous,
     });
     let assigned = assign(&Vec::from_iter(specs), subtopologies);
-    members.iter_mut().zip(assigned).for_each(|(member, tasks)| member.1 = tasks);
+    for (member, tasks) in members.iter_mut().zip(assigned) {
+        member.1 = tasks;
+    }
 }
 
 fn active(tasks: &Tasks) -> Tasks {
@@ -51,9 +53,9 @@ fn random_groups_are_complete_balanced_sticky_and_spread() {
             }
             let mut copies: BTreeMap<_, Vec<_>> = BTreeMap::new();
             for (process, tasks) in &members {
-                tasks.partitions().for_each(|(key, index)| {
-                    copies.entry((key.subtopology, index)).or_default().push((key.role, *process))
-                });
+                for (key, index) in tasks.partitions() {
+                    copies.entry((key.subtopology, index)).or_default().push((key.role, *process));
+                }
             }
             let distinct = |values: &mut dyn Iterator<Item = usize>| BTreeSet::from_iter(values).len();
             let processes = distinct(&mut members.iter().map(|it| it.0));

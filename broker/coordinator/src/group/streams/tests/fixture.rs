@@ -129,7 +129,9 @@ impl StreamsGroupFixture {
         let heartbeat = StreamsHeartbeat::new(request, 1, "client".into(), "/::1".into())?;
         let result = self.group.heartbeat(&heartbeat, &self.image, self.now).inspect_err(|_| self.group.roll_back())?;
         self.write();
-        result.missing_topics.iter().for_each(|topic| set_topic(&mut self.image, &topic.name, topic.partitions));
+        for topic in &result.missing_topics {
+            set_topic(&mut self.image, &topic.name, topic.partitions);
+        }
         Ok(result.response)
     }
 
@@ -144,7 +146,9 @@ impl StreamsGroupFixture {
 
     pub(super) fn settle(&mut self, clients: &mut [Client]) {
         for _ in 0..5 {
-            clients.iter_mut().for_each(|client| drop(self.beat(client).expect("a response")));
+            for client in clients.iter_mut() {
+                self.beat(client).expect("a response");
+            }
         }
     }
 

@@ -49,7 +49,9 @@ fn tasks_are_revoked_while_topics_do_not_fit() {
     set_topic(&mut fixture.image, "in", 6);
     let response = fixture.beat(&mut clients[0]).expect("a response");
     assert!(has_status(&response, StreamsStatus::IncorrectlyPartitionedTopics) && clients[0].tasks.is_empty());
-    ["r", "c"].into_iter().for_each(|name| set_topic(&mut fixture.image, name, 6));
+    for name in ["r", "c"] {
+        set_topic(&mut fixture.image, name, 6);
+    }
     fixture.settle(&mut clients);
     assert_eq!(clients[0].count(Role::Active), 12);
 }

@@ -9,9 +9,9 @@ use crate::group::streams::topology::StoredTopology;
 /// The topics to create, or else the problem. `a` has 2 partitions, and `b` has 6.
 fn configured(subtopologies: Vec<Subtopology>) -> String {
     let mut image = CatalogImage::default();
-    [("a", 2), ("b", 6), ("c-old", 3)]
-        .into_iter()
-        .for_each(|(name, partitions)| set_topic(&mut image, name, partitions));
+    for (name, partitions) in [("a", 2), ("b", 6), ("c-old", 3)] {
+        set_topic(&mut image, name, partitions);
+    }
     let topics = ConfiguredTopics::new(&StoredTopology::new(&topology(subtopologies)).expect("valid"), &image);
     match topics.problem.filter(|_| topics.missing.is_empty()) {
         Some(problem) => problem.status_detail.to_string(),

@@ -60,18 +60,28 @@ impl World {
             self.ask_loans(owner);
         }
         for _ in 0..2 {
-            (0..SHARDS).for_each(|shard| self.flush_all(shard));
-            std::mem::take(&mut self.messages).into_iter().for_each(|message| self.deliver(&message));
+            for shard in 0..SHARDS {
+                self.flush_all(shard);
+            }
+            for message in std::mem::take(&mut self.messages) {
+                self.deliver(&message);
+            }
         }
     }
 
     fn settle(&mut self) {
         self.has_faults = false;
-        (0..SETTLING_ROUNDS).for_each(|_| self.round_without_faults());
+        for _ in 0..SETTLING_ROUNDS {
+            self.round_without_faults();
+        }
         let owner = self.newest(self.catalog().shard);
         self.trim(owner);
-        (0..SETTLING_ROUNDS).for_each(|_| self.round_without_faults());
-        (0..self.reads.len()).for_each(|_| self.finish_read());
+        for _ in 0..SETTLING_ROUNDS {
+            self.round_without_faults();
+        }
+        for _ in 0..self.reads.len() {
+            self.finish_read();
+        }
         self.check_nothing_is_left();
     }
 }

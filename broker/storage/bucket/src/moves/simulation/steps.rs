@@ -51,7 +51,7 @@ impl World {
         self.write_row(owner, number, |row| {
             let open = &mut row.segments.last_mut().expect("a segment is open").row;
             open.end = offset + 1;
-            open.bytes = open.bytes + 1;
+            open.bytes += 1;
             row.state = state;
             row.batches.insert(offset, state);
             row.segments.extend(rolls.then(|| first_own_segment(offset + 1)));
@@ -66,7 +66,9 @@ impl World {
         if self.has(Mutation::BorrowerDeletes) {
             for home in row.segments.iter().filter_map(|segment| segment.row.home) {
                 let lent = self.shards[home.shard as usize].bucket.rows.get_mut(&home.number);
-                lent.into_iter().for_each(|lent| lent.batches.retain(|offset, _| *offset >= start));
+                if let Some(lent) = lent {
+                    lent.batches.retain(|offset, _| *offset >= start);
+                }
             }
         }
     }

@@ -271,7 +271,9 @@ impl World {
         let old = self.newest(shard);
         let pending = self.owner(old).pending.len();
         let recovered = if self.random.random() { self.random.random_range(0..=pending) } else { 0 };
-        (0..recovered).for_each(|_| self.store_next_write(shard));
+        for _ in 0..recovered {
+            self.store_next_write(shard);
+        }
         let memory = self.shards[shard as usize].bucket.clone();
         let last = |database: &Database| database.moves().into_iter().max_by_key(|row| row.last());
         if let Some(lost) =

@@ -28,7 +28,9 @@ impl OffsetRanges {
     }
 
     pub(super) fn extend(&mut self, other: Self) {
-        other.into_ranges().for_each(|(partition, offsets)| self.add(partition, offsets));
+        for (partition, offsets) in other.into_ranges() {
+            self.add(partition, offsets);
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -166,7 +168,9 @@ mod tests {
         let prefix = SegmentPrefix { class: RetentionClass::from_byte(8).expect("a class"), time_span: 1 };
         let name = |counter| ObjectName { prefix, id: ObjectId { epoch: 1, counter } };
         let mut index = ObjectIndex::default();
-        (0..20 * BLOCK_LEN).for_each(|counter| index.insert(name(counter), 10));
+        for counter in 0..20 * BLOCK_LEN {
+            index.insert(name(counter), 10);
+        }
         let nothing = OffsetRanges::default();
         let scans = index.changed(&nothing, |_, _| false);
         assert_eq!(scans.len(), 20_usize.div_ceil(MAX_SCANNED_BLOCKS));

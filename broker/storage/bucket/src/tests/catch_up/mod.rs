@@ -29,7 +29,9 @@ fn range(from: Offset, until: Offset, max_bytes: usize) -> ReadRange {
 async fn write_group(cold: &ColdShard, logs: &mut [Vec<Bytes>], count: usize, kib: usize) {
     let end = |log: &Vec<Bytes>| 10 * log.len() as Offset;
     for (index, log) in logs.iter_mut().enumerate() {
-        (0..count).for_each(|_| log.push(batch(end(log), 10, index as i64, kib << 10)));
+        for _ in 0..count {
+            log.push(batch(end(log), 10, index as i64, kib << 10));
+        }
     }
     for (partition, log) in cold.partitions.iter().zip(&*logs) {
         for batch in &log[log.len() - count..] {
@@ -217,7 +219,9 @@ async fn loads_stay_within_their_limits_and_the_end_of_the_log_does_not_wait_for
         let loaded = Arc::new(Notify::new());
         partition.read(range(14_990, 15_000, 1)).await.expect("the index is cached");
         cold.store.held.send_replace(true);
-        (0..150).for_each(|consumer| assert!(partition.read_ahead(consumer * 100, 1 << 20, &loaded) > 0));
+        for consumer in 0..150 {
+            assert!(partition.read_ahead(consumer * 100, 1 << 20, &loaded) > 0);
+        }
         until(|| cold.store.waiting.load(Ordering::SeqCst) >= max_requests).await;
 
         let from = partition.segments().last().expect("a segment").offsets.end;

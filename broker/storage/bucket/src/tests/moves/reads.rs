@@ -70,7 +70,9 @@ async fn home_sends_pointers_for_data_objects_and_bytes_for_the_rest() {
         if has_objects {
             cluster.shard(0).enable_format(Feature::DataObjects).await.expect("enabled");
         }
-        batches.iter().for_each(|batch| _ = append(&**partition, batch, FlushTiming::Soon).expect("appended"));
+        for batch in &batches {
+            append(&**partition, batch, FlushTiming::Soon).expect("appended");
+        }
         wait_durable(&**partition, 5).await;
     }
     let inline = cluster.move_to(inline_id, 1).await;

@@ -134,7 +134,9 @@ async fn repair_names_exactly_the_records_that_each_object_takes_with_it() {
         let mut flipped = bytes.to_vec();
         // Manifests and lists of compactions have no checksum, but begin with their version.
         let at = if matches!(&*folder, "manifest" | "compactions") { 0 } else { bytes.len() / 3 };
-        flipped.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 4);
+        for byte in flipped.iter_mut().skip(at).take(1) {
+            *byte ^= 4;
+        }
         for (how, content) in
             [("missing", None), ("flipped", Some(flipped.into())), ("cut", Some(bytes.slice(..bytes.len() / 2)))]
         {

@@ -178,7 +178,9 @@ async fn hundreds_of_partitions_move_with_one_write_of_each_shard() {
     assert_eq!([wal_objects(0).await, wal_objects(1).await], before.map(|count| count + 1));
     assert_eq!(cluster.network.calls.load(Ordering::SeqCst), 2);
     // Openings do not wait for the writes of other partitions.
-    moves.iter().for_each(|moved| cluster.finish(*moved));
+    for moved in &moves {
+        cluster.finish(*moved);
+    }
     let busy = cluster.open(moves[0].id).await;
     cluster.test_store.hold(true);
     append(&*busy, &record(1), FlushTiming::Soon).expect("appended");
@@ -202,7 +204,9 @@ async fn many_segments_and_large_state_move_in_pages() {
     assert!(cluster.shard(1).import(&moves).await.iter().all(Result::is_ok));
     let responses = cluster.network.responses.lock().clone();
     assert!(responses.len() == 3 && responses[1] < MAX_SHARD_RESPONSE_BYTES / 16 * 17, "{responses:?}");
-    moves.iter().for_each(|moved| cluster.finish(*moved));
+    for moved in &moves {
+        cluster.finish(*moved);
+    }
     let (moved, loaded) = cluster.open_with(id, options(1)).await.expect("opened");
     assert!(loaded.state == state && loaded.end == 200 && moved.segments().len() == 201);
 }

@@ -97,7 +97,9 @@ impl Simulation<'_> {
             _ => {
                 let polls = world.random.random_range(1..4);
                 drop(world);
-                (0..polls).for_each(|_| self.continue_sweep(owner));
+                for _ in 0..polls {
+                    self.continue_sweep(owner);
+                }
             }
         }
     }
@@ -109,7 +111,9 @@ impl Simulation<'_> {
             self.take_over();
         }
         let newest = self.sweeps.len() - 1;
-        (0..=newest).for_each(|owner| self.world.borrow_mut().finish_writes(owner));
+        for owner in 0..=newest {
+            self.world.borrow_mut().finish_writes(owner);
+        }
         let rounds = |world: &RefCell<World>| world.borrow().owners[newest].rounds;
         // Until the next listing, and the deletion of what it finds.
         let last_round = (rounds(self.world) + 1) * super::LISTING_BACKOFF + 2;

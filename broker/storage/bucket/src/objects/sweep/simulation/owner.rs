@@ -51,7 +51,9 @@ impl Owner {
     pub(super) fn new(last_object: ObjectId, durable: &Database) -> Self {
         // As if all partitions were opened as compacted ones.
         let mut replaced = OffsetRanges::default();
-        (0..durable.log_starts.len()).for_each(|partition| replaced.add(partition as u32, 0..=Offset::MAX));
+        for partition in 0..durable.log_starts.len() {
+            replaced.add(partition as u32, 0..=Offset::MAX);
+        }
         Self {
             paused_until: Duration::ZERO,
             has_ended: false,

@@ -160,7 +160,9 @@ impl World {
     /// Returns the new owner. It writes the batches of the journal into SlateDB.
     pub(super) fn take_over(&mut self) -> usize {
         self.counts.recovered += self.journal.len() as u64;
-        self.journal.drain(..).for_each(|(_, change)| self.durable.apply(&change));
+        for (_, change) in self.journal.drain(..) {
+            self.durable.apply(&change);
+        }
         self.needs_check = true;
         let epoch = if self.has(Mutation::NamesReused) { 1 } else { self.owners.len() as u32 + 1 };
         // Near the end of a block, so that a run has several.
@@ -271,7 +273,9 @@ impl World {
         let all: Vec<_> = (0..appended.len()).collect();
         let uploads = move_into_objects(&mut ops, &all, &mut owner.last_object);
         let mut ops = ops.into_iter().map(Change::Row);
-        appended.iter().zip(&mut ops).for_each(|(index, op)| changes[*index] = op);
+        for (index, op) in appended.iter().zip(&mut ops) {
+            changes[*index] = op;
+        }
         changes.extend(ops);
         let lens = |batches: &[Bytes]| batches.iter().map(Bytes::len).collect::<Vec<_>>();
         for object in uploads {
@@ -301,7 +305,9 @@ impl World {
         let Owner { uploading, uploads, readable, unflushed, .. } = &mut self.owners[owner];
         let is_ready = |group: &mut Group| !waits || uploads.iter().all(|(name, _)| name.id > group.last_object);
         if let Some(group) = uploading.pop_front_if(is_ready) {
-            group.changes.iter().for_each(|change| readable.apply(change));
+            for change in &group.changes {
+                readable.apply(change);
+            }
             unflushed.push(group);
         }
     }
@@ -315,10 +321,12 @@ impl World {
                 owner.has_ended = true;
                 return;
             }
-            owner.durable_groups = owner.durable_groups + 1;
+            owner.durable_groups += 1;
             owner.last_durable = group.last_object;
             if !is_fenced {
-                group.changes.iter().for_each(|change| self.durable.apply(change));
+                for change in &group.changes {
+                    self.durable.apply(change);
+                }
                 self.journal.retain(|(group, _)| *group > owner.durable_groups);
                 owner.durable_log_starts = self.durable.log_starts.into();
                 self.needs_check |= !group.changes.is_empty();
@@ -331,9 +339,13 @@ impl World {
             return;
         }
         self.end_group(owner);
-        (0..self.owners[owner].uploads.len()).for_each(|_| self.upload(owner));
+        for _ in 0..self.owners[owner].uploads.len() {
+            self.upload(owner);
+        }
         if !self.owners[owner].has_ended {
-            (0..self.owners[owner].uploading.len()).for_each(|_| self.commit(owner));
+            for _ in 0..self.owners[owner].uploading.len() {
+                self.commit(owner);
+            }
             self.flush(owner);
         }
     }
