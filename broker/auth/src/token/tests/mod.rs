@@ -18,7 +18,7 @@ use tempfile::NamedTempFile;
 use super::*;
 
 /// An RSA key for these tests, since ring cannot create one.
-const RSA: &[u8] = include_bytes!("test_rsa.pk8");
+const RSA: &[u8] = include_bytes!("../test_rsa.pk8");
 const NOW_MS: i64 = 1_700_000_000_000;
 const NOW: i64 = NOW_MS / 1000;
 

@@ -34,13 +34,13 @@ const PASSWORD_MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN
 
 /// Files that a package has and an uploaded program needs, too.
 pub(crate) const SERVICE_FILES: [(&str, &str); 3] = [
-    ("/usr/lib/systemd/system/lockgate.service", include_str!("../../../packaging/lockgate.service")),
-    ("/usr/lib/sysusers.d/lockgate.conf", include_str!("../../../packaging/sysusers.conf")),
-    ("/usr/lib/tmpfiles.d/lockgate.conf", include_str!("../../../packaging/tmpfiles.conf")),
+    ("/usr/lib/systemd/system/lockgate.service", include_str!("../../../../packaging/lockgate.service")),
+    ("/usr/lib/sysusers.d/lockgate.conf", include_str!("../../../../packaging/sysusers.conf")),
+    ("/usr/lib/tmpfiles.d/lockgate.conf", include_str!("../../../../packaging/tmpfiles.conf")),
 ];
 /// Only on Debian and Ubuntu.
 pub(crate) const NEEDRESTART: (&str, &str) =
-    ("/etc/needrestart/conf.d/lockgate.conf", include_str!("../../../packaging/deb/needrestart.conf"));
+    ("/etc/needrestart/conf.d/lockgate.conf", include_str!("../../../../packaging/deb/needrestart.conf"));
 
 /// A file as it has to be. Its content may be secret.
 #[derive(Clone, Debug, PartialEq)]

@@ -204,7 +204,7 @@ impl SshHost {
 
     /// Runs a command of the installed `lockgate`.
     async fn lockgate(&self, arguments: &str, at_most: Duration) -> HostResult<String> {
-        let script = Script::new(include_str!("scripts/lockgate.sh"));
+        let script = Script::new(include_str!("../scripts/lockgate.sh"));
         self.run(script.set("url", &self.cluster_url).set("arguments", arguments), empty(), at_most + SHORT).await
     }
 }
@@ -252,7 +252,7 @@ impl Host for SshHost {
     }
 
     async fn inspect(&self) -> HostResult<Inspection> {
-        let script = Script::new(include_str!("scripts/inspect.sh")).set("data", &self.data);
+        let script = Script::new(include_str!("../scripts/inspect.sh")).set("data", &self.data);
         let script = script.set("files", &planning::inspected_files().join(" "));
         self.connection().await?;
         let asked = now();
@@ -264,7 +264,7 @@ impl Host for SshHost {
     async fn lock(&self, holder: &str) -> HostResult<HostLock> {
         let connection = self.connection().await?;
         let token = format!("{:016x}", rand::random::<u64>());
-        let script = Script::new(include_str!("scripts/lock.sh")).set("holder", holder).set("token", &token);
+        let script = Script::new(include_str!("../scripts/lock.sh")).set("holder", holder).set("token", &token);
         let setup = self.setup.clone();
         let (mut signs, input) = tokio::io::duplex(1);
         let mut holding = tokio::spawn(async move { connection.run(&script, &setup, input).await });
@@ -278,7 +278,7 @@ impl Host for SshHost {
                 sleep(LOCK_INTERVAL).await;
             }
         }));
-        let confirm = Script::new(include_str!("scripts/locked.sh")).set("token", &token);
+        let confirm = Script::new(include_str!("../scripts/locked.sh")).set("token", &token);
         tokio::select! {
             ended = &mut holding => {
                 let output = ended.map_err(|error| HostError::Failed(error.to_string()))?.map_err(unreachable)?;
@@ -310,7 +310,7 @@ impl Host for SshHost {
     }
 
     async fn resolve(&self, names: &[&str]) -> HostResult<BTreeMap<String, Vec<IpAddr>>> {
-        let script = Script::new(include_str!("scripts/resolve.sh")).set("names", &names.join(" "));
+        let script = Script::new(include_str!("../scripts/resolve.sh")).set("names", &names.join(" "));
         let text = self.run(script, empty(), SHORT).await?;
         let entry = |line: &str| {
             let mut words = line.split_whitespace();
@@ -320,17 +320,17 @@ impl Host for SshHost {
     }
 
     async fn listen(&self, bind: &str, greeting: &str) -> HostResult<bool> {
-        let script = Script::new(include_str!("scripts/listen.sh")).set("bind", bind).set("greeting", greeting);
+        let script = Script::new(include_str!("../scripts/listen.sh")).set("bind", bind).set("greeting", greeting);
         let script = script.set("seconds", &LISTENER_LIFETIME.as_secs().to_string());
         Ok(self.run(script, empty(), SHORT).await?.trim() == "yes")
     }
 
     async fn stop_listening(&self) -> HostResult {
-        self.run(Script::new(include_str!("scripts/listen.sh")).set("bind", ""), empty(), SHORT).await.map(drop)
+        self.run(Script::new(include_str!("../scripts/listen.sh")).set("bind", ""), empty(), SHORT).await.map(drop)
     }
 
     async fn probe(&self, targets: &[ProbeTarget]) -> HostResult<BTreeMap<String, ProbeResult>> {
-        let script = Script::new(include_str!("scripts/probe.sh")).set("seconds", &PROBE.as_secs().to_string());
+        let script = Script::new(include_str!("../scripts/probe.sh")).set("seconds", &PROBE.as_secs().to_string());
         let line = |ProbeTarget { name, host, port, greets }: &ProbeTarget| {
             format!("{name} {host} {port} {}\n", if *greets { "yes" } else { "no" })
         };
@@ -340,12 +340,12 @@ impl Host for SshHost {
 
     async fn upload(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult {
         let target = upload_target(payload);
-        let present = Script::new(include_str!("scripts/uploaded.sh")).set("target", &target);
+        let present = Script::new(include_str!("../scripts/uploaded.sh")).set("target", &target);
         if self.run(present, empty(), SHORT).await?.starts_with(&payload.sha256) {
             return Ok(());
         }
         let (packed, mode) = if payload.is_package() { ("no", "644") } else { ("yes", "755") };
-        let script = Script::new(include_str!("scripts/upload.sh")).set("target", &target).set("packed", packed);
+        let script = Script::new(include_str!("../scripts/upload.sh")).set("target", &target).set("packed", packed);
         let input = CountedBytes { content: payload.upload().await, position: 0, sent };
         self.run(script.set("mode", mode).set("sha256", &payload.sha256), input, LONG).await.map(drop)
     }
@@ -354,7 +354,7 @@ impl Host for SshHost {
         let target = check.payload.map_or(planning::PROGRAM.to_owned(), upload_target);
         let is_package = check.payload.is_some_and(Payload::is_package);
         let (program, package) = if is_package { ("", target.as_str()) } else { (target.as_str(), "") };
-        let script = Script::new(include_str!("scripts/check.sh")).set("program", program).set("package", package);
+        let script = Script::new(include_str!("../scripts/check.sh")).set("program", program).set("package", package);
         let lines: String = check.files.iter().filter_map(|file| file.line_in(CHECK_FOLDER)).collect();
         let problems = self.run(script, lines.as_bytes(), CHECK).await?;
         let shorten = |line: &str| line.trim_start_matches("lockgate: ").replace(CHECK_FOLDER, "/etc/lockgate");
@@ -364,36 +364,36 @@ impl Host for SshHost {
     async fn install(&self, payload: &Payload, service_files: &[HostFile]) -> HostResult {
         let target = upload_target(payload);
         if payload.is_package() {
-            let script = Script::new(include_str!("scripts/install_package.sh")).set("package", &target);
+            let script = Script::new(include_str!("../scripts/install_package.sh")).set("package", &target);
             return self.run(script, empty(), LONG).await.map(drop);
         }
-        let script = Script::new(include_str!("scripts/install_program.sh")).set("staged", &target);
+        let script = Script::new(include_str!("../scripts/install_program.sh")).set("staged", &target);
         let lines: String = service_files.iter().map(HostFile::line).collect();
         self.run(script, lines.as_bytes(), SHORT).await.map(drop)
     }
 
     async fn write_files(&self, files: &[HostFile]) -> HostResult {
         let data = if self.data == DEFAULT_DATA { "" } else { &self.data };
-        let script = Script::new(include_str!("scripts/write_files.sh")).set("data", data);
+        let script = Script::new(include_str!("../scripts/write_files.sh")).set("data", data);
         let lines: String = files.iter().map(HostFile::line).collect();
         self.run(script, lines.as_bytes(), SHORT).await.map(drop)
     }
 
     async fn start(&self) -> HostResult {
-        self.run(Script::new(include_str!("scripts/start.sh")), empty(), SHORT).await.map(drop)
+        self.run(Script::new(include_str!("../scripts/start.sh")), empty(), SHORT).await.map(drop)
     }
 
     async fn restart(&self) -> HostResult {
-        self.run(Script::new(include_str!("scripts/restart.sh")), empty(), STOP).await.map(drop)
+        self.run(Script::new(include_str!("../scripts/restart.sh")), empty(), STOP).await.map(drop)
     }
 
     async fn stop(&self) -> HostResult {
-        self.run(Script::new(include_str!("scripts/stop.sh")), empty(), STOP).await.map(drop)
+        self.run(Script::new(include_str!("../scripts/stop.sh")), empty(), STOP).await.map(drop)
     }
 
     async fn readiness(&self, at_most: Duration) -> HostResult<Readiness> {
         let attempts = at_most.as_millis() / READINESS_INTERVAL.as_millis();
-        let script = Script::new(include_str!("scripts/readiness.sh")).set("attempts", &attempts.to_string());
+        let script = Script::new(include_str!("../scripts/readiness.sh")).set("attempts", &attempts.to_string());
         Ok(parse_readiness(&self.run(script, empty(), at_most + SHORT).await?))
     }
 
@@ -423,18 +423,18 @@ impl Host for SshHost {
     }
 
     async fn set_mark(&self, mark: Mark, is_set: bool) -> HostResult {
-        let script = Script::new(include_str!("scripts/mark.sh")).set("mark", mark.name());
+        let script = Script::new(include_str!("../scripts/mark.sh")).set("mark", mark.name());
         self.run(script.set("set", if is_set { "yes" } else { "no" }), empty(), SHORT).await.map(drop)
     }
 
     async fn log(&self, lines: u32, after: Option<&str>) -> HostResult<Vec<LogLine>> {
-        let script = Script::new(include_str!("scripts/log.sh")).set("lines", &lines.to_string());
+        let script = Script::new(include_str!("../scripts/log.sh")).set("lines", &lines.to_string());
         let text = self.run(script.set("cursor", after.unwrap_or_default()), empty(), SHORT).await?;
         Ok(text.lines().filter_map(parse_log_line).collect())
     }
 
     async fn report(&self) -> HostResult<Vec<(String, Vec<u8>)>> {
-        let text = self.run(Script::new(include_str!("scripts/report.sh")), empty(), CHECK).await?;
+        let text = self.run(Script::new(include_str!("../scripts/report.sh")), empty(), CHECK).await?;
         let item = |line: &str| {
             let (name, content) = line.split_once(' ')?;
             Some((name.to_owned(), STANDARD.decode(content).ok()?))

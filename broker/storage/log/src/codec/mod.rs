@@ -195,7 +195,7 @@ mod tests {
     fn accepts_exactly_what_the_java_client_reads() {
         let mut plain = None;
         let mut wrong = Vec::new();
-        for line in include_str!("codec/forms.txt").lines().filter(|line| !line.starts_with('#')) {
+        for line in include_str!("forms.txt").lines().filter(|line| !line.starts_with('#')) {
             let [codec, outcome, form, hex] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
             let codec = ALL.into_iter().find(|known| format!("{known:?}").to_lowercase() == codec).unwrap();
             let digits = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
