@@ -11,9 +11,9 @@ use lockgate_catalog::{
 };
 use lockgate_common::extensions::{CopiedObjects, CopyReport, DamageTask, MirrorState, RestoreOptions, RestoreReport};
 use lockgate_coordinator::CoordinatorKind;
-use lockgate_handlers::schemas::SCHEMAS_TOPIC;
 use lockgate_log::LogManager;
 use lockgate_log::store::StoreError;
+use lockgate_services::schemas::SCHEMAS_TOPIC;
 pub use lockgate_store_bucket::PointStore;
 use lockgate_store_bucket::{Restore, RestorePoint};
 use tokio::sync::watch;

@@ -16,11 +16,11 @@ use lockgate_auth::sasl::{SaslFailure, SaslSession, SaslStep, mechanism_name};
 use lockgate_auth::{Principal, Proof, Session};
 use lockgate_common::limits;
 use lockgate_config::SaslMechanism;
-use lockgate_handlers::Services;
 use lockgate_log::store::ByteSource;
 use lockgate_protocol::api::ApiKey;
 use lockgate_protocol::api::Handler;
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};
+use lockgate_services::Services;
 use tokio::time::Instant;
 
 use super::ConnectionInfo;

@@ -23,29 +23,28 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authentication::Authentication;
+use frames::{FrameError, FrameReader};
 use kafka_protocol::protocol::StrBytes;
-use thiserror::Error;
-use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::CancellationToken;
-use tracing::Instrument;
-
-use lockgate_auth::{Principal, RevocationCheck};
+use lockgate_auth::{ConnectionId, Principal, RevocationCheck};
 use lockgate_common::holdings::Holding;
 use lockgate_common::limits;
-use lockgate_handlers::{ConnectionId, Services, ThrottledResponse};
+use lockgate_handlers::ThrottledResponse;
 use lockgate_monitoring::metrics::ListenerTraffic;
 use lockgate_protocol::api::Pipelining;
 use lockgate_protocol::{EncodedRequest, ProtocolError};
+use lockgate_services::Services;
 pub use memory_budget::MemoryBudget;
-pub use socket::TcpSocket;
-pub use tls_socket::TlsSocket;
-pub use transport::Transport;
-
-use authentication::Authentication;
-use frames::{FrameError, FrameReader};
 use memory_budget::MemoryShare;
 use pipeline::{Appending, PendingResponse, appended, next_response};
+pub use socket::TcpSocket;
 use stalled_transaction::StalledTransaction;
+use thiserror::Error;
+pub use tls_socket::TlsSocket;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+pub use transport::Transport;
 
 /// How long requests in progress may take when the broker stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);

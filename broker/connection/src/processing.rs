@@ -7,13 +7,13 @@ use futures_util::future::BoxFuture;
 use kafka_protocol::messages::{ApiVersionsResponse, ProduceRequest};
 use lockgate_catalog::quota::QuotaKey;
 use lockgate_handlers::{
-    ProduceProgress, RequestContext, Services, ThrottledResponse, api_versions, check_expected_broker, dispatch,
-    produce,
+    ProduceProgress, RequestContext, ThrottledResponse, api_versions, check_expected_broker, dispatch, produce,
 };
 use lockgate_protocol::api::OnDisconnect;
 use lockgate_protocol::api_versions::{encode_response, expected_broker};
 use lockgate_protocol::throttle::set_throttle_time;
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};
+use lockgate_services::Services;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

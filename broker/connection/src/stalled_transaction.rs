@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::AddOffsetsToTxnRequest;
-use lockgate_handlers::Services;
 use lockgate_protocol::EncodedRequest;
 use lockgate_protocol::api::ApiKey;
+use lockgate_services::Services;
 
 use super::CloseReason;
 

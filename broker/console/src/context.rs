@@ -10,7 +10,7 @@ use lockgate_catalog::topic_config::effective_configs;
 use lockgate_client::{Admin, Profile};
 use lockgate_connection as connection;
 use lockgate_connection::{ConnectionInfo, MemoryBudget};
-use lockgate_handlers::Services;
+use lockgate_services::Services;
 use serde::de::DeserializeOwned;
 
 use super::queries::{self, Query};

@@ -30,15 +30,15 @@ use std::sync::{Arc, OnceLock, Weak};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use lockgate_auth::Session;
-use lockgate_handlers::console::ConsoleService;
-use lockgate_handlers::{RelayedRequest, Services};
 use lockgate_monitoring::metrics::{ObservedGroup, ObservedState};
 use lockgate_schema_registry::Replica;
-use serde::{Deserialize, Serialize};
-use tokio::sync::Semaphore;
-
+use lockgate_services::Services;
+use lockgate_services::console::ConsoleService;
+use lockgate_services::peers::RelayedRequest;
 pub use queries::record_history;
+use serde::{Deserialize, Serialize};
 pub use site::Site;
+use tokio::sync::Semaphore;
 
 /// The path below which all pages are.
 pub const ROOT: &str = "/console";

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use lockgate_auth::{Principal, Proof, Session};
 use lockgate_catalog::UserCredentials;
-use lockgate_handlers::Services;
+use lockgate_services::Services;
 use serde::{Deserialize, Serialize};
 
 use super::guard::{LINK_MAKER_FIELD, invalid_link};

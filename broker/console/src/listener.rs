@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 use lockgate_auth::credentials::HttpCredentials;
 use lockgate_auth::{Principal, Session};
 use lockgate_config::{ClientCertificates, Config, ListenerSettings, SaslMechanism};
-use lockgate_handlers::Services;
+use lockgate_services::Services;
 use parking_lot::Mutex;
 
 use super::destination::Destination;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use lockgate_auth::credentials::HttpCredentials;
 use lockgate_auth::{Principal, Proof, Session};
-use lockgate_handlers::Services;
+use lockgate_services::Services;
 use tokio::sync::Mutex;
 
 use super::{PageError, oauth};

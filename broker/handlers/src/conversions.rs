@@ -9,33 +9,33 @@ use kafka_protocol::protocol::StrBytes;
 use lockgate_coordinator::group::MemberIdentity;
 
 /// A copy, because strings of a request keep its whole frame in memory.
-pub(super) fn owned_str(text: &str) -> Arc<str> {
+pub(crate) fn owned_str(text: &str) -> Arc<str> {
     Arc::from(text)
 }
 
-pub(super) fn owned_optional_str(text: &Option<StrBytes>) -> Option<Arc<str>> {
+pub(crate) fn owned_optional_str(text: &Option<StrBytes>) -> Option<Arc<str>> {
     text.as_deref().map(owned_str)
 }
 
-pub(super) fn wire_str(text: &str) -> StrBytes {
+pub(crate) fn wire_str(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-pub(super) fn wire_optional_str(text: &Option<Arc<str>>) -> Option<StrBytes> {
+pub(crate) fn wire_optional_str(text: &Option<Arc<str>>) -> Option<StrBytes> {
     text.as_deref().map(wire_str)
 }
 
-pub(super) fn wire_topic(text: &str) -> TopicName {
+pub(crate) fn wire_topic(text: &str) -> TopicName {
     TopicName(wire_str(text))
 }
 
 /// The error code of a response, 0 without an error.
-pub(super) fn error_code<T>(result: &Result<T, ResponseError>) -> i16 {
+pub(crate) fn error_code<T>(result: &Result<T, ResponseError>) -> i16 {
     result.as_ref().err().map_or(0, ResponseError::code)
 }
 
 /// Kafka's text for the errors that its tools print.
-pub(super) fn error_message(error: ResponseError) -> StrBytes {
+pub(crate) fn error_message(error: ResponseError) -> StrBytes {
     match error {
         ResponseError::UnknownTopicOrPartition => {
             StrBytes::from_static_str("This server does not host this topic-partition.")
@@ -45,7 +45,7 @@ pub(super) fn error_message(error: ResponseError) -> StrBytes {
     }
 }
 
-pub(super) fn identity(
+pub(crate) fn identity(
     group: &GroupId,
     generation: i32,
     member: &StrBytes,

@@ -9,9 +9,10 @@ use lockgate_messages::*;
 use lockgate_protocol::api::{Handler, for_each_api};
 use lockgate_protocol::throttle::throttle_time_ms;
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError};
+use lockgate_services::Services;
 
-use super::share_fetch::share_fetch;
-use super::{RequestContext, RequestHandler, Services, fetch};
+use crate::records::share_fetch::share_fetch;
+use crate::{RequestContext, RequestHandler, fetch};
 
 /// A response, and how long its connection is muted after it (KIP-219).
 #[derive(Debug)]

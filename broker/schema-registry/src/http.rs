@@ -13,7 +13,7 @@ use lockgate_auth::credentials::HttpCredentials;
 use lockgate_common::holdings::{Holdings, SharedLimit};
 use lockgate_common::limits::{HTTP_HEADER_BYTES, TOKEN_BYTES};
 use lockgate_common::names::REGISTRY_MEDIA_TYPE as MEDIA_TYPE;
-use lockgate_handlers::Services;
+use lockgate_services::Services;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 
 use lockgate_catalog::topic_config::log_config;
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, SchemaIds, Topic};
-use lockgate_handlers::Services;
-use lockgate_handlers::schemas::{CLEANUP_POLICY, COMPACT, SchemaLogError};
+use lockgate_services::Services;
+use lockgate_services::schemas::{CLEANUP_POLICY, COMPACT, SchemaLogError};
 
 use crate::Position;
 

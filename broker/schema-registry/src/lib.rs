@@ -19,25 +19,24 @@ mod workers;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use access::SubjectAccess;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lockgate_auth::Session;
 use lockgate_catalog::namespaces::Namespaces;
 use lockgate_common::extensions::LimitUsage;
-use lockgate_handlers::Services;
-use lockgate_handlers::schemas::{
+use lockgate_log::LogError;
+use lockgate_services::Services;
+use lockgate_services::schemas::{
     SCHEMAS_TOPIC, SchemaBatch, SchemaLogError, SchemaLogRequest, SchemaLogResponse, SchemaRefusals, SchemaService,
 };
-use lockgate_log::LogError;
+pub use record_schemas::RecordSchemas;
+pub use replica::{Position, Replica};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 
 use crate::model::{ApiError, CheckedSchema, Context, OwnerMark, RegistryRecord, Request, Response, Work};
-
-pub use access::SubjectAccess;
-pub use record_schemas::RecordSchemas;
-pub use replica::{Position, Replica};
 
 /// How long a request may take: longer than a failover of the topic's leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);

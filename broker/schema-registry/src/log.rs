@@ -5,13 +5,15 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use lockgate_auth::Session;
 use lockgate_catalog::topic_config::log_config;
-use lockgate_handlers::schemas::{
-    CLEANUP_POLICY, COMPACT, SCHEMAS_TOPIC, SchemaLogError, SchemaLogRequest, SchemaLogResponse,
-};
-use lockgate_handlers::{LeaderLocation, NewTopic, Services, TopicError, create_topics};
 use lockgate_log::records::NewRecord;
 use lockgate_log::store::Offset;
 use lockgate_log::{IsolationLevel, LogError, Partition, read_slice};
+use lockgate_services::Services;
+use lockgate_services::cluster::LeaderLocation;
+use lockgate_services::schemas::{
+    CLEANUP_POLICY, COMPACT, SCHEMAS_TOPIC, SchemaLogError, SchemaLogRequest, SchemaLogResponse,
+};
+use lockgate_services::topics::{NewTopic, TopicError, create_topics};
 use parking_lot::Mutex;
 use uuid::Uuid;
 

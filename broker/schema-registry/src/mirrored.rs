@@ -2,7 +2,7 @@
 
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::mirrors::TopicMirrorState;
-use lockgate_handlers::schemas::SCHEMAS_TOPIC;
+use lockgate_services::schemas::SCHEMAS_TOPIC;
 
 use crate::Position;
 use crate::model::ApiError;

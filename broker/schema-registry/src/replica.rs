@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use lockgate_handlers::Services;
-use lockgate_handlers::schemas::{SCHEMAS_TOPIC, SchemaLogError, SchemaLogRequest, SchemaLogResponse};
 use lockgate_log::records::{Record, read_records};
 use lockgate_log::store::Offset;
+use lockgate_services::Services;
+use lockgate_services::schemas::{SCHEMAS_TOPIC, SchemaLogError, SchemaLogRequest, SchemaLogResponse};
 use parking_lot::RwLock;
 use tokio::sync::{Mutex, Notify};
 use uuid::Uuid;

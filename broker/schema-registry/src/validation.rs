@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::topic_config::SubjectNameStrategy;
-use lockgate_handlers::Services;
-use lockgate_handlers::schemas::{SchemaBatch, SchemaRefusals};
 use lockgate_log::LogError;
 use lockgate_log::header::BatchHeader;
 use lockgate_log::records::{self, RecordError};
 use lockgate_schema_formats::framing::{self, KEY_HEADER, SchemaId, VALUE_HEADER};
+use lockgate_services::Services;
+use lockgate_services::schemas::{SchemaBatch, SchemaRefusals};
 
 use crate::Replica;
 use crate::model::RegistryState;

@@ -23,6 +23,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use connection_limiter::ConnectionLimiter;
+use forwarding::Forwarder;
+use listener::{BoundListener, ListenerApi, ListenerTask};
 use lockgate_auth::quota::ConnectionRateLimiter;
 use lockgate_auth::token::TokenVerifier;
 use lockgate_bucket::Bucket;
@@ -34,22 +37,18 @@ use lockgate_console::Console;
 use lockgate_console::record_history;
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::runtime::PartitionOwnership;
-use lockgate_handlers::Services;
 use lockgate_log::LogManager;
 use lockgate_monitoring::metrics::Metrics;
 use lockgate_schema_registry::SchemaRegistry;
+use lockgate_services::Services;
 use lockgate_trust::ClusterTrust;
 use lockgate_trust::tls::{ListenerTls, ListenerTlsSettings};
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
-
-use connection_limiter::ConnectionLimiter;
-use forwarding::Forwarder;
-use listener::{BoundListener, ListenerApi, ListenerTask};
 use observer::{ServerObserver, StartStage};
 use services::UpperLayers;
 use storage::BrokerStorage;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 /// Parts of a broker that tests replace.
 pub struct Components {
@@ -130,7 +129,8 @@ impl Server {
         let layers = UpperLayers { schemas, console, mirrors: Arc::default() };
         let services = services::build(&config, &clock, &storage, metrics, tokens.clone(), kerberos, &layers);
         let UpperLayers { schemas, console, mirrors } = layers;
-        let purging = lockgate_handlers::purge_deleted_topics(services.clone(), storage.record_clock(&clock));
+        let purging =
+            lockgate_services::deleted_topics::purge_deleted_topics(services.clone(), storage.record_clock(&clock));
         let log_retention = storage.log_retention(&config.log);
         let mut server = Self::new(services, schemas, console, storage, &listeners, http_tls.clone(), leave);
         server.spawn_background_tasks(tokens);
@@ -161,7 +161,7 @@ impl Server {
     ) -> Self {
         let BrokerStorage { trust, store, logs, joined, .. } = storage;
         let requests = joined.as_ref().map(|joined| joined.requests.clone());
-        let cluster = joined.map(|joined| joined.start(&services, leave));
+        let cluster = joined.map(|joined| joined.start(&services, Box::new(services::Relay(services.clone())), leave));
         let listener_tls = listeners.iter().filter_map(|(bound, tls)| Some((bound.name.clone(), tls.clone()?)));
         let observer = ServerObserver {
             schemas: schemas.replica.clone(),
@@ -210,7 +210,7 @@ impl Server {
             self.tasks.spawn(tls.clone().watch(self.stop_tasks.clone()));
         }
         self.spawn_until_stopped(self.schemas.replica.clone().follow(services.clone()));
-        self.spawn_until_stopped(lockgate_handlers::usage::count_namespaces(services.clone()));
+        self.spawn_until_stopped(lockgate_services::usage::count_namespaces(services.clone()));
         self.console.source.get_or_init(|| Arc::<ServerObserver>::downgrade(&self.observer));
         self.spawn_until_stopped(record_history(self.console.clone(), services.clone()));
         let observer = self.observer.clone();

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use lockgate_auth::Authorizer;
 use lockgate_auth::audit::AuditLog;
 use lockgate_auth::kerberos::KerberosVerifier;
 use lockgate_auth::quota::ClientQuotas;
 use lockgate_auth::sasl::SaslAuthenticator;
 use lockgate_auth::token::TokenVerifier;
-use lockgate_cluster::runtime::JoinedCluster;
+use lockgate_cluster::runtime::{JoinedCluster, RelayHandler};
 use lockgate_common::clock::Clock;
 use lockgate_config as config;
 use lockgate_config::{Config, MigrationPolicy};
@@ -18,22 +20,33 @@ use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
 use lockgate_coordinator::runtime::StateTopicLog;
 use lockgate_coordinator::txn;
-use lockgate_handlers::acknowledgement::is_journal_default;
-use lockgate_handlers::{
-    AdminServices, ClientServices, ClusterControl, ClusterMarkerWriter, ClusterServices, LocalMarkerWriter,
-    ProducerIdAllocator, Services, SingleBrokerControl,
-};
+use lockgate_handlers::answer_relayed;
 use lockgate_mirror::Mirrors;
 use lockgate_monitoring::logs::LogReader;
 use lockgate_monitoring::metrics::Metrics;
 use lockgate_schema_registry::SchemaRegistry;
+use lockgate_services::acknowledgement::is_journal_default;
+use lockgate_services::cluster::ClusterServices;
+use lockgate_services::control::{ClusterControl, SingleBrokerControl};
+use lockgate_services::peers::RelayedRequest;
+use lockgate_services::transactions::{ClusterMarkerWriter, LocalMarkerWriter, ProducerIdAllocator};
+use lockgate_services::{AdminServices, ClientServices, Services};
 use lockgate_share_groups::leader::ShareLeader;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::storage::BrokerStorage;
 
-/// The layers above the request handlers.
+/// Lets the cluster answer relayed requests with Kafka's handlers.
+pub(super) struct Relay(pub(super) Arc<Services>);
+
+impl RelayHandler for Relay {
+    fn answer(&self, request: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(answer_relayed(self.0.clone(), request))
+    }
+}
+
+/// The layers above [`Services`].
 pub(super) struct UpperLayers {
     pub(super) schemas: Arc<SchemaRegistry>,
     pub(super) console: Arc<Console>,

@@ -47,6 +47,19 @@ const MOVED: &[&[(&str, &str)]] = &[
         ("lockgate_storage::store::local", "lockgate_store_disk"),
         ("lockgate_tls", "lockgate_trust::tls"),
     ],
+    &[
+        ("lockgate_handlers", "lockgate_handlers"),
+        ("lockgate_handlers", "lockgate_services"),
+        ("lockgate_handlers::advice", "lockgate_services::acknowledgement::advice"),
+        ("lockgate_handlers::alter_client_quotas", "lockgate_handlers::security::alter_client_quotas"),
+        ("lockgate_handlers::delete_records", "lockgate_handlers::records::delete_records"),
+        ("lockgate_handlers::end_offsets", "lockgate_handlers::groups::end_offsets"),
+        ("lockgate_handlers::features", "lockgate_services::cluster::features"),
+        ("lockgate_handlers::missing_topics", "lockgate_services::clients::missing_topics"),
+        ("lockgate_handlers::moves", "lockgate_services::cluster::moves"),
+        ("lockgate_handlers::producer_ids", "lockgate_services::transactions::producer_ids"),
+        ("lockgate_handlers::transaction_markers", "lockgate_services::transactions::markers"),
+    ],
 ];
 
 /// The directives of a filter, such as `lockgate::group=debug`, with today's paths.
@@ -85,7 +98,9 @@ mod tests {
             ("lockgate::peer[request]=trace", "lockgate_cluster::rpc[request]=trace"),
             (" lockgate::store::local", "lockgate_store_disk"),
             ("lockgate_storage::store::bucket::merges=debug", "lockgate_store_bucket::merges=debug"),
-            ("lockgate::service=debug", "lockgate_handlers=debug,lockgate_share_groups=debug"),
+            ("lockgate::service=debug", "lockgate_handlers=debug,lockgate_services=debug,lockgate_share_groups=debug"),
+            ("lockgate_handlers::moves=off", "lockgate_services::cluster::moves=off"),
+            ("lockgate_handlers::topics=off", "lockgate_handlers::topics=off,lockgate_services::topics=off"),
             ("lockgate::log=off,lockgate_storage=debug", "lockgate_log=debug,lockgate_store=debug,lockgate_log=off"),
         ] {
             assert_eq!(directives(filter).join(","), expected);

@@ -7,9 +7,9 @@ use lockgate_auth::quota::{QuotaShare, QuotaUsage};
 use lockgate_cluster_state::journal::{AwaitedMember, MemberReport};
 use lockgate_cluster_state::{Address, Incarnation};
 use lockgate_common::extensions::NoticedDamage;
-use lockgate_handlers::RelayedRequest;
-use lockgate_handlers::schemas::{SchemaLogRequest, SchemaLogResponse};
 use lockgate_log::store::{Offset, PartitionId};
+use lockgate_services::peers::RelayedRequest;
+use lockgate_services::schemas::{SchemaLogRequest, SchemaLogResponse};
 use serde::Serialize;
 use tonic::{Code, Response, Status};
 

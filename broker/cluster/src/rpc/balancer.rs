@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use lockgate_cluster_state::Address;
-use lockgate_handlers::ControlError;
 use lockgate_log::PartitionTraffic;
 use lockgate_log::store::PartitionId;
+use lockgate_services::control::ControlError;
 use tonic::{Request, Response, Status};
 
 use super::connection::PeerConnection;

@@ -25,9 +25,9 @@ use lockgate_common::limits;
 use lockgate_coordinator::txn::{
     FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
 };
-use lockgate_handlers::RelayedRequest;
-use lockgate_handlers::schemas::{SchemaLogRequest, SchemaLogResponse};
 use lockgate_log::store::{Offset, PartitionId};
+use lockgate_services::peers::RelayedRequest;
+use lockgate_services::schemas::{SchemaLogRequest, SchemaLogResponse};
 use lockgate_share_groups::leader::{SharePeerRequest, SharePeerResponse};
 use rustls::ServerConfig;
 use tokio::io::BufReader;

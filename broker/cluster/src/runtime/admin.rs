@@ -16,7 +16,7 @@ use lockgate_cluster_state::{Address, BrokerId, Event};
 use lockgate_common::extensions::{
     BackupRequest, ClusterStatus, DamageProgress, DamageRequest, RestorePointStatus, Rotation,
 };
-use lockgate_handlers::{ClusterControl, ControlError, RepairAudit, encode_status, rotate_secret};
+use lockgate_services::control::{ClusterControl, ControlError, RepairAudit, encode_status, rotate_secret};
 use lockgate_trust::ClusterTrust;
 
 use super::balancing::Balancing;

@@ -15,10 +15,10 @@ use lockgate_cluster_state::{
 use lockgate_common::clock::Clock;
 use lockgate_common::features::Activation;
 use lockgate_config::Config;
-use lockgate_handlers::ClusterServices;
-use lockgate_handlers::acknowledgement::allows_journals;
 use lockgate_log::LogManager;
 use lockgate_log::store::PartitionId;
+use lockgate_services::acknowledgement::allows_journals;
+use lockgate_services::cluster::ClusterServices;
 use lockgate_store_bucket::clock::ClusterClock;
 use lockgate_store_bucket::probe::probe;
 use lockgate_store_bucket::requests::{RequestStats, count_requests};

@@ -10,7 +10,7 @@ use kafka_protocol::ResponseError;
 use lockgate_bucket::Bucket;
 use lockgate_cluster_state::{CATALOG_SHARD, ShardId};
 use lockgate_common::extensions::{DamageProgress, DamageReport, DamageRequest, DamageTask, NoticedDamage};
-use lockgate_handlers::{ControlError, RepairAudit};
+use lockgate_services::control::{ControlError, RepairAudit};
 use lockgate_store_bucket::{BucketStore, ShardEnvironment};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};

@@ -12,8 +12,8 @@ use lockgate_catalog::Topic;
 use lockgate_cluster_state::Feature;
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::txn::{OpenTransactionAction, Transaction};
-use lockgate_handlers::Services;
 use lockgate_log::{ActiveProducer, EndMarker};
+use lockgate_services::Services;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 

@@ -8,9 +8,11 @@ use lockgate_catalog::Catalog;
 use lockgate_cluster_state::Incarnation;
 use lockgate_cluster_state::view::Membership;
 use lockgate_common::clock::Clock;
-use lockgate_handlers::acknowledgement::allows_journals;
-use lockgate_handlers::{ClusterControl, PeerBrokers, Services};
 use lockgate_log::LogManager;
+use lockgate_services::Services;
+use lockgate_services::acknowledgement::allows_journals;
+use lockgate_services::control::ClusterControl;
+use lockgate_services::peers::PeerBrokers;
 use lockgate_store_bucket::requests::RequestStats;
 use lockgate_store_bucket::{BucketStore, ShardEnvironment};
 use lockgate_trust::ClusterTrust;
@@ -26,7 +28,7 @@ use super::driver::{DriverHandle, DriverNotice};
 use super::hanging_transactions::HangingTransactionCheck;
 use super::journal_reader::PeerJournalReader;
 use super::moves::{Mover, OwnerSteps, ShardOwners};
-use super::peers::{BrokerRequestHandler, PeerClient};
+use super::peers::{BrokerRequestHandler, PeerClient, RelayHandler};
 use super::quotas::SharedQuotas;
 use super::shard_journal::JournalSettings;
 use super::shard_manager::ShardManager;
@@ -78,7 +80,12 @@ impl JoinedCluster {
     }
 
     /// Starts to serve the shards that the controller assigns to this broker. `stop` is the token that ends the driver.
-    pub fn start(self, services: &Arc<Services>, stop: CancellationToken) -> ClusterRuntime {
+    pub fn start(
+        self,
+        services: &Arc<Services>,
+        relay: Box<dyn RelayHandler>,
+        stop: CancellationToken,
+    ) -> ClusterRuntime {
         let (replicated, replicated_version) = watch::channel(0);
         let (refused, refusal) = watch::channel(None);
         let startup_check = self.startup_check(services);
@@ -92,6 +99,7 @@ impl JoinedCluster {
         let request_handler = Arc::new(BrokerRequestHandler {
             handle: self.handle.clone(),
             services: services.clone(),
+            relay,
             admin: self.admin.clone(),
             quotas: quotas.clone(),
             journal_keeper: self.journal_keeper.clone(),

@@ -43,6 +43,7 @@ use self::admin::ClusterAdmin;
 pub use self::bootstrap::{AdvertisedListeners, ClusterBootstrap};
 pub use self::joined::JoinedCluster;
 pub use self::observer::ClusterObserver;
+pub use self::peers::RelayHandler;
 pub use self::startup_check::StartupCheck;
 use crate::rpc::{BucketCheck, PeerError, PeerMesh};
 use crate::runtime::driver::DriverHandle;

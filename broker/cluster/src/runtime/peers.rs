@@ -15,9 +15,10 @@ use lockgate_cluster_state::{Address, Incarnation, Message};
 use lockgate_coordinator::txn::{
     FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
 };
-use lockgate_handlers::schemas::{SchemaLogRequest, SchemaLogResponse};
-use lockgate_handlers::{PeerBrokers, PeerFailure, RelayedRequest, Services};
 use lockgate_log::store::{Offset, PartitionId};
+use lockgate_services::Services;
+use lockgate_services::peers::{PeerBrokers, PeerFailure, RelayedRequest};
+use lockgate_services::schemas::{SchemaLogRequest, SchemaLogResponse};
 use lockgate_share_groups::leader::{SharePeerRequest, SharePeerResponse};
 
 use super::admin::ClusterAdmin;
@@ -79,10 +80,17 @@ impl PeerBrokers for PeerClient {
     }
 }
 
+/// Answers the requests that other brokers relay to this one. That takes Kafka's handlers, which are a layer above.
+pub trait RelayHandler: Send + Sync {
+    /// Returns the body of the response, or the reason that the other broker gets instead.
+    fn answer(&self, request: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>>;
+}
+
 /// Answers requests of other brokers with this broker's services.
 pub(super) struct BrokerRequestHandler {
     pub(super) handle: DriverHandle,
     pub(super) services: Arc<Services>,
+    pub(super) relay: Box<dyn RelayHandler>,
     pub(super) admin: Arc<ClusterAdmin>,
     pub(super) quotas: Arc<SharedQuotas>,
     pub(super) journal_keeper: Arc<JournalKeeper>,
@@ -139,7 +147,7 @@ impl PeerRequestHandler for BrokerRequestHandler {
     }
 
     fn answer_client(&self, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
-        self.services.clone().answer_relayed(relayed).boxed()
+        self.relay.answer(relayed)
     }
 
     fn exchange_schemas(&self, request: SchemaLogRequest) -> BoxFuture<'_, Result<SchemaLogResponse, String>> {

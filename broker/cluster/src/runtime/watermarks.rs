@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lockgate_coordinator::group::limits::MAX_GROUP_SERIES;
-use lockgate_handlers::Services;
 use lockgate_log::store::{Offset, PartitionId};
+use lockgate_services::Services;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 

@@ -17,11 +17,12 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lockgate_auth::Session;
-use lockgate_handlers::Services;
+use lockgate_services::Services;
 
 use super::context::PageContext;
 use super::view::{Frame, NavigationLink, Reply};
 use super::{Console, PageError, PageRequest, PageResponse, changes, cluster_name};
+
 #[cfg(fuzzing)]
 pub(super) use records::paging::fuzz_cursor;
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use askama::Template;
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_client::admin::{ConfigEntry, ConfigResource, ConfigSource, OffsetSpec, TopicPartition};
-use lockgate_handlers::advice::Advice;
+use lockgate_services::acknowledgement::advice::Advice;
 
 use super::Page;
 use super::topic_head::TopicHead;

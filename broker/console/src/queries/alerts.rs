@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lockgate_common::extensions::{LimitUsage, NoticedDamage};
-use lockgate_handlers::Services;
 use lockgate_monitoring::metrics::{ObservedShare, ObservedState};
+use lockgate_services::Services;
 use serde::{Deserialize, Serialize};
 
 use super::history::{History, SAMPLE_MS, Sample};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use lockgate_handlers::Services;
 use lockgate_monitoring::metrics::{ObservedGroup, ObservedShare};
+use lockgate_services::Services;
 use serde::{Deserialize, Serialize};
 
 /// A group that has offsets in a topic.

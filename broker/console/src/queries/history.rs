@@ -5,8 +5,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use lockgate_handlers::Services;
 use lockgate_monitoring::metrics::{ProcessUsage, TrafficTotals};
+use lockgate_services::Services;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

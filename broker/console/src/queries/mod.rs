@@ -9,26 +9,26 @@ mod size;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use lockgate_auth::Access;
-use lockgate_catalog::Topic;
-use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
-use lockgate_handlers::advice::advise;
-use lockgate_handlers::console::QUERY_API_KEY;
-use lockgate_handlers::{RelayedRequest, Services};
-use lockgate_monitoring::metrics::ObservedGroup;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-
-use super::{Console, PageError, link};
 pub(super) use alerts::{Alert, BROKER_GONE, runbook};
+use bytes::Bytes;
 pub(super) use groups::{Consumer, Deliveries};
 pub use history::record_history;
 pub(super) use history::{History, SAMPLE_MS, Sample};
+use lockgate_auth::Access;
+use lockgate_catalog::Topic;
+use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
+use lockgate_monitoring::metrics::ObservedGroup;
+use lockgate_services::Services;
+use lockgate_services::acknowledgement::advice::advise;
+use lockgate_services::peers::{PeerApi, PeerQuery, RelayedRequest};
 pub(super) use rates::{TopicLoad, TopicRates, may_see_load};
 use records::{Lookup, Produce, Scan};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 pub(super) use size::TopicSize;
+
+use super::{Console, PageError, link};
 
 /// The refusal of a query that a broker does not know. All releases have this text.
 pub(super) const OTHER_RELEASE: &str = "it runs another release";
@@ -101,6 +101,10 @@ pub(super) fn topic(access: &Access, operation: Operation, name: &str) -> Result
     access.image().topic(name).cloned().ok_or_else(|| PageError::new(404, format!("There is no topic {name}.")))
 }
 
+impl PeerQuery for Query {
+    const API: PeerApi = PeerApi::Console;
+}
+
 pub(super) async fn ask<T: DeserializeOwned>(
     console: &Console,
     services: &Services,
@@ -109,19 +113,12 @@ pub(super) async fn ask<T: DeserializeOwned>(
     query: &Query,
 ) -> Result<T, PageError> {
     let membership = &services.cluster.membership;
-    let Some(peers) = services.cluster.peers.as_ref().filter(|_| broker != membership.id()) else {
-        return serde_json::from_value(answer(console, services, access, query.clone()).await?)
-            .map_err(PageError::unavailable);
-    };
+    if membership.is_single_broker() || broker == membership.id() {
+        let answer = answer(console, services, access, query.clone()).await?;
+        return serde_json::from_value(answer).map_err(PageError::unavailable);
+    }
     let address = membership.address(broker).ok_or_else(|| PageError::unavailable("it has left the cluster"))?;
-    let request = RelayedRequest {
-        session: access.session().clone(),
-        api_key: QUERY_API_KEY,
-        version: 0,
-        body: json!(query).to_string().into(),
-    };
-    serde_json::from_slice(&peers.answer(address, request).await.map_err(PageError::unavailable)?)
-        .map_err(PageError::unavailable)
+    services.cluster.ask_peer(address, access.session(), query).await.map_err(PageError::unavailable)
 }
 
 /// Answers another broker.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use lockgate_auth::Access;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
-use lockgate_handlers::Services;
+use lockgate_services::Services;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use uuid::Uuid;

@@ -2,7 +2,7 @@
 
 use lockgate_auth::Access;
 use lockgate_catalog::Topic;
-use lockgate_handlers::Services;
+use lockgate_services::Services;
 use serde::{Deserialize, Serialize};
 
 use super::may_see_load;

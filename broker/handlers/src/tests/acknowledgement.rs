@@ -7,12 +7,12 @@ use lockgate_catalog::CatalogRecord;
 use lockgate_common::features::Feature;
 use lockgate_config::Acknowledgement::{self, Bucket, Journal};
 use lockgate_config::Config;
+use lockgate_services::acknowledgement::is_journaled;
+use lockgate_services::configs::TOPIC;
+use lockgate_services::topics::{NewTopic, create_topics};
 
 use super::moves::set_view;
 use super::test_broker::TestBroker;
-use crate::acknowledgement::is_journaled;
-use crate::configs::TOPIC;
-use crate::{NewTopic, create_topics};
 
 /// With the topic `plain`, which has no configs.
 async fn broker(default: Acknowledgement, journal_wait_ms: Option<u64>, has_format_5: bool) -> TestBroker {

@@ -9,10 +9,10 @@ use lockgate_catalog::acl::{AclBinding, Operation, PatternType, Permission, Reso
 use lockgate_catalog::mirrors::{Mirror, TopicMirror};
 use lockgate_catalog::share_config::{ACCEPTS_DEAD_LETTERS, DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC};
 use lockgate_catalog::{CatalogRecord, Topic, TopicName};
+use lockgate_services::configs::{self, ConfigAlteration, ConfigEdit};
+use lockgate_services::dead_letters::DeadLetterTopicError;
 
 use super::test_broker::TestBroker;
-use crate::DeadLetterTopicError;
-use crate::configs::{self, ConfigAlteration, ConfigEdit};
 
 async fn store(broker: &TestBroker, record: CatalogRecord) {
     let stored = broker.services.cluster.catalog.change(|_| Ok::<_, Infallible>((vec![record.clone()], ())));

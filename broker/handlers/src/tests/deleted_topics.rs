@@ -9,12 +9,11 @@ use lockgate_common::extensions::DELETED_TOPICS_TAG;
 use lockgate_common::features::Feature;
 use lockgate_common::limits::PARTITIONS_PER_BROKER;
 use lockgate_config::Config;
+use lockgate_services::topics::{NewTopic, TopicError, create_topics, delete_topic};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::test_broker::TestBroker;
-use crate::topics::{TopicError, delete_topic};
-use crate::{NewTopic, create_topics};
 
 const ID: Uuid = Uuid::from_u128(1);
 const PRINTED_ID: &str = "AAAAAAAAAAAAAAAAAAAAAQ";

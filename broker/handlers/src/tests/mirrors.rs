@@ -11,10 +11,12 @@ use kafka_protocol::protocol::StrBytes;
 use lockgate_catalog::CatalogRecord;
 use lockgate_catalog::mirrors::{Mirror, MirrorOutcome, TopicMirror, TopicMirrorState};
 use lockgate_cluster_state::Feature;
+use lockgate_services::configs;
+use lockgate_services::mirrors::{add_mirrored_partitions, create_mirrored_topics};
+use lockgate_services::topics::NewTopic;
 
 use super::moves::set_view;
 use super::test_broker::TestBroker;
-use crate::{NewTopic, add_mirrored_partitions, configs, create_mirrored_topics};
 
 #[tokio::test(start_paused = true)]
 async fn format_7_is_requested_at_its_first_use_and_needs_all_brokers() {

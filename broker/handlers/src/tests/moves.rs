@@ -20,7 +20,8 @@ use tokio::time::{Instant, sleep};
 
 use super::test_broker::TestBroker;
 use super::topics::create_topic;
-use crate::{ProduceProgress, limits, produce};
+use crate::records::produce::move_wait::MOVE_WAIT;
+use crate::{ProduceProgress, produce};
 
 fn orders() -> TopicName {
     TopicName(StrBytes::from_static_str("orders"))
@@ -159,7 +160,7 @@ async fn produce_waits_for_a_move_and_gets_the_new_leader() {
         assert_eq!(partition.error_code, ResponseError::NotLeaderOrFollower.code());
         (started.elapsed(), partition.current_leader.leader_id.0, partition.current_leader.leader_epoch)
     };
-    assert_eq!(send().await, (limits::MOVE_WAIT, -1, -1), "the move does not finish");
+    assert_eq!(send().await, (MOVE_WAIT, -1, -1), "the move does not finish");
     let move_time = Duration::from_millis(700);
     let controller = async {
         sleep(move_time).await;

@@ -13,13 +13,14 @@ use lockgate_catalog::acl::{AclBinding, Permission, ResourceType};
 use lockgate_catalog::namespaces::{StoredNamespace, topic_of_subject};
 use lockgate_cluster_state::Feature;
 use lockgate_common::extensions::SUBJECT_ACLS_TAG;
+use lockgate_services::topics::{NewTopic, create_topics};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
 
 use super::moves::set_view;
 use super::test_broker::TestBroker;
-use crate::{NewTopic, RequestContext, RequestHandler, create_topics};
+use crate::{RequestContext, RequestHandler};
 
 const TYPES: [i8; 5] = [2, 3, 4, 5, 100];
 const PRINCIPALS: [&str; 4] = ["User:owner", "User:other", "User:*", "Group:team"];

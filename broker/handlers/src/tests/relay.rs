@@ -4,9 +4,9 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeClusterRequest;
 use lockgate_common::extensions::RELAY_TAG;
+use lockgate_services::peers::PeerApi;
 
 use super::test_broker::TestBroker;
-use crate::{console, dead_letter_sources, mirrors};
 
 #[tokio::test]
 async fn request_for_a_broker_that_has_left_gets_a_retriable_error() {
@@ -19,27 +19,9 @@ async fn request_for_a_broker_that_has_left_gets_a_retriable_error() {
 
 #[tokio::test]
 async fn client_cannot_relay_a_query_about_mirrors() {
-    let field = [&9i32.to_be_bytes()[..], &mirrors::QUERY_API_KEY.to_be_bytes(), &[0, 0], b"{}"].concat();
+    let field = [&9i32.to_be_bytes()[..], &(PeerApi::Mirrors as i16).to_be_bytes(), &[0, 0], b"{}"].concat();
     let request = DescribeClusterRequest::default().with_unknown_tagged_field(RELAY_TAG, field.into());
     let response = TestBroker::new().await.request(0, request).await;
     assert_eq!(response.error_code, ResponseError::InvalidRequest.code());
     assert!(response.error_message.is_some_and(|message| message.contains("only for requests between brokers")));
-}
-
-#[test]
-fn own_api_keys_are_unique_and_documented() {
-    let keys = [
-        console::QUERY_API_KEY,
-        mirrors::QUERY_API_KEY,
-        crate::dead_letter_status::QUERY_API_KEY,
-        crate::usage::peers::QUERY_API_KEY,
-        dead_letter_sources::QUERY_API_KEY,
-    ];
-    assert!(keys.is_sorted_by(|a, b| a < b), "{keys:?}");
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/protocol-extensions.md"));
-    let page = page.expect("the page exists");
-    let (_, section) = page.split_once("## API keys between brokers").expect("the section exists");
-    for key in keys {
-        assert!(section.contains(&format!("\n| {key} |")), "docs/protocol-extensions.md has no row for API key {key}");
-    }
 }

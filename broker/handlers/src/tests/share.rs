@@ -28,7 +28,7 @@ use super::coordinators::{broker_with_state_topics, names_by_shard};
 use super::partitions::with_topic;
 use super::test_broker::TestBroker;
 use crate::RequestContext;
-use crate::share_fetch::share_fetch;
+use crate::records::share_fetch::share_fetch;
 
 const TOPIC: Uuid = Uuid::from_u128(9);
 const ACCEPT: i8 = 1;

@@ -19,13 +19,15 @@ use lockgate_config::Config;
 use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest};
 use lockgate_log::LogConfig;
 use lockgate_log::store::PartitionId;
+use lockgate_services::Services;
+use lockgate_services::peers::{PeerBrokers, RelayedRequest};
+use lockgate_services::schemas::{SchemaLogRequest, SchemaLogResponse};
+use lockgate_services::testing::{self, ROOT};
 use lockgate_share_groups::leader::{SharePeerRequest, SharePeerResponse};
 use parking_lot::Mutex;
 
 use super::share::MockCoordinator;
-use crate::schemas::{SchemaLogRequest, SchemaLogResponse};
-use crate::testing::{self, ROOT};
-use crate::{PeerBrokers, RelayedRequest, RequestContext, RequestHandler, Services};
+use crate::{RequestContext, RequestHandler};
 
 /// The services of broker 1 of the cluster in [`view`], with mock peers.
 pub(super) struct TestBroker {
@@ -74,8 +76,11 @@ impl PeerBrokers for MockPeers {
         &self,
         to: Address,
         request: SchemaLogRequest,
-    ) -> BoxFuture<'_, Result<SchemaLogResponse, crate::PeerFailure>> {
-        ready(Err(crate::PeerFailure::NoResponse(format!("{to} does not answer {request:?}").into()))).boxed()
+    ) -> BoxFuture<'_, Result<SchemaLogResponse, lockgate_services::peers::PeerFailure>> {
+        ready(Err(lockgate_services::peers::PeerFailure::NoResponse(
+            format!("{to} does not answer {request:?}").into(),
+        )))
+        .boxed()
     }
 
     fn exchange_share(
@@ -86,8 +91,15 @@ impl PeerBrokers for MockPeers {
         ready(self.0.lock().share.answer(request)).boxed()
     }
 
-    fn answer(&self, to: Address, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, crate::PeerFailure>> {
-        ready(Err(crate::PeerFailure::NoResponse(format!("{to} does not answer {relayed:?}").into()))).boxed()
+    fn answer(
+        &self,
+        to: Address,
+        relayed: RelayedRequest,
+    ) -> BoxFuture<'_, Result<Bytes, lockgate_services::peers::PeerFailure>> {
+        ready(Err(lockgate_services::peers::PeerFailure::NoResponse(
+            format!("{to} does not answer {relayed:?}").into(),
+        )))
+        .boxed()
     }
 }
 
@@ -134,7 +146,7 @@ impl TestBroker {
             version,
             client_id: None,
             session: Arc::new(session),
-            connection: crate::ConnectionId::unique(),
+            connection: lockgate_auth::ConnectionId::unique(),
             listener: listener.into(),
             advertised: (StrBytes::from_static_str("own.example"), 1234),
         }

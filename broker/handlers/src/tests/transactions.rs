@@ -8,10 +8,10 @@ use lockgate_coordinator::txn::{
     MarkerOutcome, MarkerRequest, MarkerWriter, TransactionPartitions, VerifyPartitionsRequest,
 };
 use lockgate_log::EndMarker;
+use lockgate_services::transactions::ClusterMarkerWriter;
 
 use super::coordinators::{broker_with_state_topics, names_by_shard};
 use super::test_broker::{PeerRequest, TestBroker};
-use crate::ClusterMarkerWriter;
 
 /// With topic `t`: partition 0 belongs to this broker, partition 1 to broker 2, and partition 2 has no leader.
 async fn broker_with_topic() -> TestBroker {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use lockgate_catalog::{CatalogError, Topic};
 use lockgate_common::features::Feature;
-use lockgate_handlers::Services;
+use lockgate_services::Services;
 
 use super::transitions::{FAILOVER_SEALED, end_topic, follow_mirrors};
 use super::{limits, local_ends, store};

@@ -10,9 +10,10 @@ use lockgate_auth::{Principal, Session};
 use lockgate_catalog::Topic;
 use lockgate_catalog::mirrors::Mirror;
 use lockgate_cluster_state::Address;
-use lockgate_handlers::mirrors::QUERY_API_KEY;
-use lockgate_handlers::{RelayedRequest, Services};
 use lockgate_log::store::PartitionId;
+use lockgate_services::Services;
+use lockgate_services::control::to_json;
+use lockgate_services::peers::{PeerApi, PeerQuery};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -45,6 +46,10 @@ enum Query {
     },
 }
 
+impl PeerQuery for Query {
+    const API: PeerApi = PeerApi::Mirrors;
+}
+
 type GroupTopics = (String, BTreeSet<Uuid>);
 
 /// What brokers know of a mirror.
@@ -71,21 +76,14 @@ pub(super) async fn answer(control: &Control, query: &[u8]) -> Result<Bytes, Str
     })
 }
 
-fn to_json(value: &impl Serialize) -> Bytes {
-    serde_json::to_vec(value).expect("strings and numbers serialize to JSON").into()
-}
-
 async fn ask<T: DeserializeOwned>(services: &Services, to: Address, query: &Query) -> Result<T, String> {
-    let peers = services.cluster.peers.as_ref().ok_or("a single broker has no peers")?;
     // The connection has authenticated the broker. No ACL is checked for this session.
     let session = Session {
         principal: Principal::user("mirror"),
         host: Ipv4Addr::UNSPECIFIED.into(),
         listener: "cluster".into(),
     };
-    let request = RelayedRequest { session, api_key: QUERY_API_KEY, version: 0, body: to_json(query) };
-    let answer = peers.answer(to, request).await.map_err(|error| error.to_string())?;
-    serde_json::from_slice(&answer).map_err(|error| format!("invalid answer: {error}"))
+    services.cluster.ask_peer(to, &session, query).await.map_err(|error| error.to_string())
 }
 
 /// The answers of the other brokers that answer.

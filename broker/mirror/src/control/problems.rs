@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use lockgate_catalog::mirrors::{Findings, Mirror, TopicMirror, TopicMirrorState};
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_common::extensions::MirrorProblem;
-use lockgate_handlers::Services;
+use lockgate_services::Services;
 use uuid::Uuid;
 
 use super::limits;

@@ -10,8 +10,8 @@ use lockgate_catalog::mirrors::{Mirror, TopicMirrorState};
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError};
 use lockgate_common::extensions::{MirrorProblem, MirrorRequest, MirrorSecrets, MirrorSpec, MirrorState, MirrorStatus};
 use lockgate_common::features::Feature;
-use lockgate_handlers::ControlError;
-use lockgate_handlers::schemas::SCHEMAS_TOPIC;
+use lockgate_services::control::ControlError;
+use lockgate_services::schemas::SCHEMAS_TOPIC;
 use tokio::time::timeout;
 use uuid::Uuid;
 

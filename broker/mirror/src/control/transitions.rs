@@ -7,8 +7,8 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::mirrors::{Mirror, MirrorOutcome, TopicMirror, TopicMirrorState};
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
 use lockgate_common::extensions::{MirrorSecrets, MirrorState};
-use lockgate_handlers::ControlError;
 use lockgate_log::store::PartitionId;
+use lockgate_services::control::ControlError;
 
 use super::refusal;
 use crate::source::printable;

@@ -11,10 +11,10 @@ use lockgate_catalog::{CatalogError, CatalogImage, CatalogRecord, ChangeError, T
 use lockgate_common::clock::Clock;
 use lockgate_common::extensions::OffsetRange;
 use lockgate_config::Config;
-use lockgate_handlers::ClusterServices;
 use lockgate_log::LogConfig;
 use lockgate_log::store::Offset;
 use lockgate_monitoring::metrics::LogLimiter;
+use lockgate_services::cluster::ClusterServices;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 use uuid::Uuid;

@@ -41,8 +41,8 @@ use futures_util::FutureExt;
 use lockgate_catalog::CatalogImage;
 use lockgate_cluster_state::view::Membership;
 use lockgate_cluster_state::{ShardId, ShardView};
-use lockgate_handlers::Services;
 use lockgate_monitoring::metrics::Metrics;
+use lockgate_services::Services;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 

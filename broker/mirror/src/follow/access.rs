@@ -8,9 +8,9 @@ use lockgate_catalog::mirrors::{Findings, Mirror};
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError};
 use lockgate_common::extensions::MirrorProblem;
 use lockgate_common::names::FIRST_USERS;
-use lockgate_handlers::Services;
-use lockgate_handlers::mirrored_access::{check_limits, checked_acls, checked_quota, checked_user};
-use lockgate_handlers::mirrors::mirror_session;
+use lockgate_services::Services;
+use lockgate_services::mirrors::access::{check_limits, checked_acls, checked_quota, checked_user};
+use lockgate_services::mirrors::mirror_session;
 
 use super::FollowError;
 use super::limits::{ACCESS_AT_ONCE, NAMED_ITEMS};

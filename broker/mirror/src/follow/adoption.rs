@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use lockgate_catalog::mirrors::{Mirror, TopicMirror, TopicMirrorState};
 use lockgate_catalog::{CatalogError, CatalogRecord, ChangeError, Topic};
-use lockgate_handlers::Services;
 use lockgate_log::store::PartitionId;
+use lockgate_services::Services;
 use uuid::Uuid;
 
 use super::configs::overrides;

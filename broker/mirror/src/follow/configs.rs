@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use lockgate_catalog::topic_config::{self, ConfigDefinition, TOPIC_CONFIGS, TopicDefaults, acknowledge, normalize};
 use lockgate_common::extensions::MirrorSpec;
-use lockgate_handlers::schemas::{CLEANUP_POLICY, COMPACT, SCHEMAS_TOPIC};
+use lockgate_services::schemas::{CLEANUP_POLICY, COMPACT, SCHEMAS_TOPIC};
 
 use super::limits::MAX_CONFIG_VALUE_BYTES;
 use crate::source::{SourceConfig, printable};

@@ -7,8 +7,10 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::mirrors::{CopyHistory, Findings, Mirror, TopicMirror};
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_common::extensions::{MirrorProblem, MirrorRequest, MirrorState, MirrorTopicStatus};
-use lockgate_handlers::schemas::{CLEANUP_POLICY, SCHEMAS_TOPIC};
-use lockgate_handlers::{NewTopic, Services, TopicError, create_mirrored_topics};
+use lockgate_services::Services;
+use lockgate_services::mirrors::create_mirrored_topics;
+use lockgate_services::schemas::{CLEANUP_POLICY, SCHEMAS_TOPIC};
+use lockgate_services::topics::{NewTopic, TopicError};
 use uuid::Uuid;
 
 use super::configs::{ConfigRules, SourceConfigs};

@@ -10,8 +10,8 @@ use lockgate_catalog::mirrors::{Findings, Mirror, TopicMirror};
 use lockgate_common::extensions::{MirrorProblem, matches_pattern};
 use lockgate_coordinator::group::MirroredOffset;
 use lockgate_coordinator::group::limits::MAX_OFFSET_METADATA_BYTES;
-use lockgate_handlers::Services;
 use lockgate_log::store::PartitionId;
+use lockgate_services::Services;
 use uuid::Uuid;
 
 use super::limits::{GROUPS_AT_ONCE, MAX_GROUPS, OFFSET_BATCH_BYTES};

@@ -3,7 +3,7 @@
 use lockgate_catalog::{TopicName, topic_config};
 use lockgate_common::extensions::{MirrorSpec, matches_pattern};
 use lockgate_coordinator::group::limits::MAX_NAME_BYTES;
-use lockgate_handlers::schemas::SCHEMAS_TOPIC;
+use lockgate_services::schemas::SCHEMAS_TOPIC;
 
 use super::limits::MAX_PATTERNS;
 use crate::source::printable;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use lockgate_catalog::mirrors::Mirror;
-use lockgate_handlers::Services;
+use lockgate_services::Services;
 use uuid::Uuid;
 
 use super::FollowError;

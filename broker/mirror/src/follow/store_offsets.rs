@@ -8,7 +8,8 @@ use kafka_protocol::ResponseError;
 use lockgate_cluster_state::Address;
 use lockgate_common::features::Feature;
 use lockgate_coordinator::group::MirroredOffset;
-use lockgate_handlers::{LeaderLocation, Services};
+use lockgate_services::Services;
+use lockgate_services::cluster::LeaderLocation;
 use serde::{Deserialize, Serialize};
 
 use super::limits::OFFSET_REQUEST_BYTES;

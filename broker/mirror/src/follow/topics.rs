@@ -7,9 +7,9 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::mirrors::{Findings, Mirror, TopicMirror};
 use lockgate_catalog::{Topic, TopicName};
 use lockgate_common::extensions::{MirrorState, MirrorTopicStatus};
-use lockgate_handlers::mirrors::mirror_session;
-use lockgate_handlers::schemas::SCHEMAS_TOPIC;
-use lockgate_handlers::{Services, add_mirrored_partitions};
+use lockgate_services::Services;
+use lockgate_services::mirrors::{add_mirrored_partitions, mirror_session};
+use lockgate_services::schemas::SCHEMAS_TOPIC;
 use uuid::Uuid;
 
 use super::configs::{ConfigRules, Configs, overrides};

@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use lockgate_catalog::Topic;
 use lockgate_catalog::mirrors::{Mirror, TopicMirrorState};
 use lockgate_common::extensions::{DivergedTopic, MirrorStatus, MirrorTopicStatus, OffsetRange};
-use lockgate_handlers::schemas::SCHEMAS_TOPIC;
 use lockgate_log::LogConfig;
+use lockgate_services::schemas::SCHEMAS_TOPIC;
 
 use crate::source::SourceTopic;
 

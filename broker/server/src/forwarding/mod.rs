@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lockgate_cluster_state::{BrokerId, ListenerAddress};
-use lockgate_handlers::Services;
 use lockgate_log::descriptors::ConnectionDescriptor;
 use lockgate_monitoring::metrics::Counter;
+use lockgate_services::Services;
 use rustls::server::Acceptor;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

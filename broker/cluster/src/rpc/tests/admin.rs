@@ -2,8 +2,8 @@ use bytes::Bytes;
 use lockgate_auth::quota::{QuotaShare, QuotaUsage};
 use lockgate_auth::{Principal, Session};
 use lockgate_cluster_state::Incarnation;
-use lockgate_handlers::RelayedRequest;
 use lockgate_log::store::PartitionId;
+use lockgate_services::peers::RelayedRequest;
 use uuid::Uuid;
 
 use super::Cluster;

@@ -1,5 +1,5 @@
-use lockgate_handlers::ControlError;
 use lockgate_log::PartitionTraffic;
+use lockgate_services::control::ControlError;
 
 use super::*;
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
-use lockgate_handlers::ControlError;
 use lockgate_log::PartitionTraffic;
 use lockgate_log::store::PartitionId;
+use lockgate_services::control::ControlError;
 
 use super::{MalformedMessage, WireFormat, list, proto, uuid, uuid_bytes};
 use crate::limits::REPORTED_PARTITIONS;

@@ -3,7 +3,7 @@
 use lockgate_auth::limits::MAX_TOKEN_GROUPS;
 use lockgate_auth::{Principal, Session};
 use lockgate_common::limits;
-use lockgate_handlers::RelayedRequest;
+use lockgate_services::peers::RelayedRequest;
 
 use super::{MalformedMessage, PROTOCOL, WireFormat, proto, text};
 

@@ -1,6 +1,6 @@
 //! Encoding of reads and appends at the leader of the schema registry's topic.
 
-use lockgate_handlers::schemas::{SchemaLogRequest, SchemaLogResponse};
+use lockgate_services::schemas::{SchemaLogRequest, SchemaLogResponse};
 use uuid::Uuid;
 
 use super::{MalformedMessage, PROTOCOL, WireFormat, proto};

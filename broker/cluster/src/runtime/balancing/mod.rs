@@ -15,7 +15,9 @@ use lockgate_cluster_state::balancer::{Balancer, BalancerTiming, Cluster, Decisi
 use lockgate_cluster_state::{Epoch, Event};
 use lockgate_common::clock::Clock;
 use lockgate_common::features::Feature;
-use lockgate_handlers::{ClusterServices, ControlError, MoveError};
+use lockgate_services::cluster::ClusterServices;
+use lockgate_services::cluster::moves::MoveError;
+use lockgate_services::control::ControlError;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedMutexGuard};
 use tokio::time::{Instant, MissedTickBehavior, interval};

@@ -2,8 +2,8 @@
 
 use lockgate_auth::Access;
 use lockgate_catalog::acl::Operation;
-use lockgate_handlers::Services;
 use lockgate_log::LogError;
+use lockgate_services::Services;
 use serde::{Deserialize, Serialize};
 
 use super::reader::{RecordReader, StoredRecord};

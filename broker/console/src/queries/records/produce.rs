@@ -7,10 +7,11 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::protocol::StrBytes;
-use lockgate_auth::Session;
+use lockgate_auth::{ConnectionId, Session};
 use lockgate_catalog::quota::QuotaKey;
-use lockgate_handlers::{ConnectionId, ProduceProgress, RequestContext, Services, produce};
+use lockgate_handlers::{ProduceProgress, RequestContext, produce};
 use lockgate_log::owned_record::OwnedRecord;
+use lockgate_services::Services;
 use serde::{Deserialize, Serialize};
 
 /// It has the names of topics, and the reason of a refusal.

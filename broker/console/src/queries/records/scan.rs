@@ -11,8 +11,8 @@ use lockgate_auth::Access;
 use lockgate_catalog::Topic;
 use lockgate_catalog::acl::Operation;
 use lockgate_client::Partitioner;
-use lockgate_handlers::Services;
 use lockgate_log::{LogError, Partition};
+use lockgate_services::Services;
 use serde::{Deserialize, Serialize};
 
 use super::decoder::Decoders;

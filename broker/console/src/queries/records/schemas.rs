@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use lockgate_auth::Access;
-use lockgate_handlers::Services;
 use lockgate_log::records::RecordView;
 use lockgate_schema_formats::framing::{self, KEY_HEADER, SchemaId, VALUE_HEADER};
 use lockgate_schema_formats::{Schema, numbers};
 use lockgate_schema_registry::{RecordSchemas, Replica};
+use lockgate_services::Services;
 use tokio::runtime::Handle;
 
 use super::decoder::{Decoder, Decoders};

@@ -8,7 +8,7 @@ use lockgate_catalog::{Catalog, CatalogRecord};
 use lockgate_cluster_state::view::Membership;
 use lockgate_common::clock::ManualClock;
 use lockgate_common::extensions::MirrorSpec;
-use lockgate_handlers::testing;
+use lockgate_services::testing;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::*;

@@ -13,9 +13,10 @@ use lockgate_catalog::{Catalog, CatalogRecord, Topic};
 use lockgate_cluster_state::view::Membership;
 use lockgate_common::clock::ManualClock;
 use lockgate_common::extensions::MirrorSpec;
-use lockgate_handlers::{NewTopic, Services, create_topics, testing};
 use lockgate_log::records::NewRecord;
 use lockgate_log::{LogError, Partition};
+use lockgate_services::topics::{NewTopic, create_topics};
+use lockgate_services::{Services, testing};
 use uuid::Uuid;
 
 use super::Follower;

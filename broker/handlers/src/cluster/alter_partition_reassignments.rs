@@ -1,0 +1,187 @@
+//! AlterPartitionReassignments: moves each partition to a shard of the first broker of its replicas. The others are only
+//! checked, because partitions have no replicas.
+
+use std::cmp::Reverse;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use kafka_protocol::messages::alter_partition_reassignments_response::{
+    ReassignablePartitionResponse, ReassignableTopicResponse,
+};
+use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::CatalogImage;
+use lockgate_catalog::moves::{MoveCause, MoveRefusal, MoveRequest};
+use lockgate_cluster_state::view::Membership;
+use lockgate_cluster_state::{BrokerId, View};
+use lockgate_log::store::PartitionId;
+use lockgate_services::cluster::moves::MoveError;
+use lockgate_services::control::damage;
+use lockgate_services::{Services, topics};
+
+use crate::{RequestContext, RequestHandler};
+
+/// Characters of a principal that the catalog stores with a move.
+const PRINCIPAL_CHARACTERS: usize = 256;
+
+/// Why a partition is not reassigned.
+type Refusal = (ResponseError, String);
+
+#[derive(Clone, Copy)]
+struct Reassignment {
+    partition: PartitionId,
+    /// `None` cancels the move in progress.
+    broker: Option<BrokerId>,
+}
+
+impl RequestHandler for AlterPartitionReassignmentsRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> AlterPartitionReassignmentsResponse {
+        let (request, (), access) = request.into_parts();
+        let membership = &services.cluster.membership;
+        let mut checked = Vec::new();
+        for topic in &request.topics {
+            checked
+                .extend(topic.partitions.iter().map(|partition| check(membership, access.image(), topic, partition)));
+        }
+        if membership.is_single_broker() {
+            // The only valid target has the partition already.
+            let result = |one: Reassignment| one.broker.map(drop).ok_or_else(|| refusal(MoveRefusal::NotInProgress));
+            return response(&request, checked.into_iter().map(|one| one.and_then(result)));
+        }
+        let reassigned = reassign(services, context, &checked).await;
+        let requested = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
+        for (at, (topic, partition)) in requested.enumerate() {
+            let to = partition.replicas.iter().flatten().next().map_or("cancel".to_owned(), |id| id.0.to_string());
+            let resource = format!("Topic:{} partition={} broker={to}", topic.name.as_str(), partition.partition_index);
+            let error = match &reassigned {
+                Ok(results) => results.get(at).and_then(|result| result.as_ref().err()).map(|(code, _)| *code),
+                Err(error) => Some(error.code()),
+            };
+            services.audit().log_result(&context.session, "AlterPartitionReassignments", &resource, error);
+        }
+        match reassigned {
+            Ok(results) => response(&request, results.into_iter()),
+            Err(error) => request_error(&request, (error.code(), error.to_string())),
+        }
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> AlterPartitionReassignmentsResponse {
+        request_error(request, (refusal.0, refusal.0.to_string()))
+    }
+}
+
+fn check(
+    membership: &Membership,
+    image: &CatalogImage,
+    topic: &ReassignableTopic,
+    requested: &ReassignablePartition,
+) -> Result<Reassignment, Refusal> {
+    let name = &*topic.name;
+    let index = requested.partition_index;
+    let unknown = |message| (ResponseError::UnknownTopicOrPartition, message);
+    let topic = image.topic(name).ok_or_else(|| unknown(format!("topic '{name}' does not exist")))?;
+    if !(0..topic.partitions).contains(&index) {
+        return Err(unknown(format!("topic '{name}' has no partition {index}")));
+    }
+    let partition = PartitionId { topic: topic.id, index };
+    let Some(replicas) = &requested.replicas else { return Ok(Reassignment { partition, broker: None }) };
+    let invalid = |message| (ResponseError::InvalidReplicaAssignment, message);
+    topics::check_replicas(replicas, &membership.ids()).map_err(|message| {
+        if membership.is_single_broker() {
+            invalid(format!("{message}; {}", MoveError::SingleBroker))
+        } else {
+            invalid(message)
+        }
+    })?;
+    let broker = replicas[0].0;
+    if membership.view().is_some_and(|view| view.brokers.get(&broker).is_some_and(|broker| broker.draining)) {
+        return Err(invalid(format!("broker {broker} is draining; resume it, or choose another one")));
+    }
+    Ok(Reassignment { partition, broker: Some(broker) })
+}
+
+/// Starts the valid reassignments in one catalog change.
+async fn reassign(
+    services: &Services,
+    context: &RequestContext,
+    checked: &[Result<Reassignment, Refusal>],
+) -> Result<Vec<Result<(), Refusal>>, MoveError> {
+    let brokers = checked.iter().flatten().filter_map(|one| one.broker).collect();
+    let view = services.cluster.provide_shards(&brokers).await?;
+    let principal: String = context.session.principal.as_str().chars().take(PRINCIPAL_CHARACTERS).collect();
+    let reason = format!("requested by {principal}");
+    let start_move = services.cluster.admit_moves(checked.iter().flatten().map(|one| one.partition).collect()).await;
+    let offline = damage::offline_shards(services, &view).await;
+    let planned = services.cluster.plan_moves(services.clock.now_ms(), |image, plan| {
+        let start = |one: &Result<Reassignment, Refusal>| {
+            let Reassignment { partition, broker } = one.clone()?;
+            let reason = reason.clone();
+            let Some(broker) = broker else { return plan.cancel(partition, reason).map_err(refusal) };
+            if let Some(damage) = image.shard_of(partition).and_then(|shard| offline.get(&shard)) {
+                return Err(refusal(MoveRefusal::Damaged(damage.clone())));
+            }
+            let to = choose_shard(image, &view, partition, broker).ok_or_else(|| {
+                let message =
+                    format!("broker {broker} got no shard in time; see `lockgate cluster status`, and try again");
+                (ResponseError::BrokerNotAvailable, message)
+            })?;
+            start_move(plan, &MoveRequest { partition, to, cause: MoveCause::Reassignment, reason }).map_err(refusal)
+        };
+        checked.iter().map(start).collect()
+    });
+    planned.await
+}
+
+/// The broker's shard that needs no further move, or else its fullest one: every busy shard costs requests to the bucket.
+fn choose_shard(image: &CatalogImage, view: &View, partition: PartitionId, broker: BrokerId) -> Option<u32> {
+    let current = image.moves.running.get(&partition).map(|running| running.to).or_else(|| image.shard_of(partition));
+    let own = view.shards.iter().filter(|(_, shard)| shard.owner == broker).map(|(number, _)| *number);
+    own.max_by_key(|shard| (Some(*shard) == current, image.shard_loads.get(shard), Reverse(*shard)))
+}
+
+fn refusal(refusal: MoveRefusal) -> Refusal {
+    let code = match refusal {
+        MoveRefusal::UnknownPartition => ResponseError::UnknownTopicOrPartition,
+        MoveRefusal::NotInProgress => ResponseError::NoReassignmentInProgress,
+        MoveRefusal::Damaged(_) => ResponseError::KafkaStorageError,
+        MoveRefusal::InProgress => ResponseError::ReassignmentInProgress,
+        MoveRefusal::UnknownShard(_) | MoveRefusal::Pinned | MoveRefusal::TooManyMoves => {
+            ResponseError::InvalidReplicaAssignment
+        }
+    };
+    (code, refusal.to_string())
+}
+
+/// As in Kafka, each partition has the error, too.
+fn request_error(request: &AlterPartitionReassignmentsRequest, error: Refusal) -> AlterPartitionReassignmentsResponse {
+    response(request, std::iter::repeat(Err(error.clone())))
+        .with_error_code(error.0.code())
+        .with_error_message(Some(StrBytes::from_string(error.1)))
+}
+
+/// `results` are in the order of the request's partitions.
+fn response(
+    request: &AlterPartitionReassignmentsRequest,
+    mut results: impl Iterator<Item = Result<(), Refusal>>,
+) -> AlterPartitionReassignmentsResponse {
+    let partition = |(requested, result): (&ReassignablePartition, Result<(), Refusal>)| {
+        let (code, message) = result.err().map(|(code, message)| (code.code(), StrBytes::from_string(message))).unzip();
+        ReassignablePartitionResponse::default()
+            .with_partition_index(requested.partition_index)
+            .with_error_code(code.unwrap_or(0))
+            .with_error_message(message)
+    };
+    let topics = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().zip(results.by_ref()).map(partition).collect();
+        ReassignableTopicResponse::default().with_name(topic.name.clone()).with_partitions(partitions)
+    });
+    AlterPartitionReassignmentsResponse::default()
+        .with_allow_replication_factor_change(request.allow_replication_factor_change)
+        .with_error_message(None)
+        .with_responses(topics.collect())
+}

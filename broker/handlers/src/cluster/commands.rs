@@ -1,0 +1,102 @@
+//! Runs Lockgate's own [`Command`]s. A handler gets only those that have passed their guard.
+
+use std::future::ready;
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+use lockgate_auth::Access;
+use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
+use lockgate_common::extensions::{
+    BACKUP_TAG, CREDENTIALS_TAG, Command, DAMAGE_TAG, DEAD_LETTER_CHECK_TAG, DELETED_TOPICS_TAG, FREE_TAG, Guard,
+    IDENTITY_TAG, IdentityQuery, LOGS_TAG, MIRROR_TAG, NAMESPACE_TAG, USAGE_TAG, UsageQuery, WAITING_LETTERS_TAG,
+};
+use lockgate_services::control::{ControlError, damage, invalid, restore_points, stored_logs, to_json};
+use lockgate_services::{Services, deleted_topics, mirrors, namespaces};
+
+/// `None` if the tagged field is no command of this release.
+pub(crate) async fn respond(
+    services: &Services,
+    access: &Access,
+    tag: i32,
+    field: &[u8],
+) -> Option<Result<Bytes, ControlError>> {
+    let session = &access.session().clone().into();
+    let logs = services.admin.stored_logs.as_ref();
+    Some(match tag {
+        LOGS_TAG => run(access, field, |query| stored_logs::read_page(logs, query)).await,
+        MIRROR_TAG => run(access, field, |request| services.mirrors.respond(access, request)).await,
+        DELETED_TOPICS_TAG => run(access, field, |request| deleted_topics::respond(services, session, request)).await,
+        DAMAGE_TAG => run(access, field, |request| damage::respond(services, session, request)).await,
+        BACKUP_TAG => run(access, field, |request| restore_points::respond(services, session, request)).await,
+        CREDENTIALS_TAG => {
+            run(access, field, |query| ready(mirrors::access::credentials(services, access, &query))).await
+        }
+        DEAD_LETTER_CHECK_TAG => {
+            run(access, field, |check| ready(Ok(services.dead_letter_warnings(access, check)))).await
+        }
+        WAITING_LETTERS_TAG => run(access, field, |query| services.waiting_letters(access, query)).await,
+        NAMESPACE_TAG => run(access, field, |request| namespaces::respond(services, access, request)).await,
+        IDENTITY_TAG => run(access, field, |_: IdentityQuery| ready(Ok(namespaces::identity(access)))).await,
+        USAGE_TAG => run(access, field, |_: UsageQuery| services.usage(access)).await,
+        FREE_TAG => run(access, field, |request| services.free(access, request)).await,
+        _ => return None,
+    })
+}
+
+async fn run<C: Command, F>(access: &Access, field: &[u8], handle: impl FnOnce(C) -> F) -> Result<Bytes, ControlError>
+where
+    F: Future<Output = Result<C::Response, ControlError>>,
+{
+    // Like Kafka's own requests, it is refused without a message.
+    check(access, C::GUARD, C::SUBJECT).map_err(|error| ControlError { reason: String::new(), ..error })?;
+    let command: C = parse(field)?;
+    check(access, command.further_guard(), C::SUBJECT)?;
+    Ok(to_json(&handle(command).await?))
+}
+
+fn check(access: &Access, guard: Guard, subject: &str) -> Result<(), ControlError> {
+    let lacks = |operation| {
+        let is_denied = !access.allows(operation, ResourceType::Cluster, CLUSTER_NAME);
+        is_denied.then(|| format!("this request about {subject} needs {operation:?} on the cluster"))
+    };
+    let refusal = match guard {
+        Guard::Authenticated => None,
+        Guard::DescribeCluster => lacks(Operation::Describe),
+        Guard::AlterCluster => lacks(Operation::Alter),
+        Guard::SuperUser => (!access.is_super_user()).then(|| {
+            access.log_denied(Operation::All, ResourceType::Cluster, CLUSTER_NAME);
+            "not a super user".to_owned()
+        }),
+    };
+    refusal.map_or(Ok(()), |reason| Err(ControlError { code: ResponseError::ClusterAuthorizationFailed, reason }))
+}
+
+fn parse<C: Command>(field: &[u8]) -> Result<C, ControlError> {
+    serde_json::from_slice(field).map_err(|error| {
+        // Other messages quote the value, which may be a secret.
+        let text = error.to_string();
+        let detail = if ["unknown field", "missing field"].iter().any(|start| text.starts_with(start)) {
+            text
+        } else {
+            format!("unexpected value at line {} column {}", error.line(), error.column())
+        };
+        invalid(format!("tagged field {} is not a valid request for this release: {detail}", C::TAG))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_common::extensions::MirrorRequest;
+
+    use super::*;
+
+    #[test]
+    fn invalid_request_is_not_quoted() {
+        let error = parse::<MirrorRequest>(br#"{"update": {"name": "m", "spec": {}, "secrets": "hunter2"}}"#)
+            .expect_err("no object");
+        assert!(error.reason.contains("line 1 column") && !error.reason.contains("hunter2"), "{}", error.reason);
+        let error = parse::<MirrorRequest>(br#"{"update": {"spec": {"source": {"command": "x"}}}}"#)
+            .expect_err("no such field");
+        assert!(error.reason.contains("unknown field `command`"), "{}", error.reason);
+    }
+}

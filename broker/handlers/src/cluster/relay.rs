@@ -1,0 +1,88 @@
+//! Administrators may send a request that only one broker can answer to any broker, for example through a load balancer. The broker
+//! relays it to the right one.
+//!
+//! Such a request is in a tagged field of DescribeCluster: the broker's id (4 bytes), the API key and version (2 bytes each), and the
+//! body. The same field of the response has the body of the response. Applications ask the right broker themselves.
+
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::DescribeClusterRequest;
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::{ConnectionId, Session};
+use lockgate_common::extensions::RELAY_TAG;
+use lockgate_common::limits;
+use lockgate_protocol::EncodedRequest;
+use lockgate_protocol::api::{APIS, Relay};
+use lockgate_services::Services;
+use lockgate_services::control::{ControlError, invalid};
+use lockgate_services::peers::{PeerApi, RelayedRequest};
+
+use crate::RequestContext;
+use crate::dispatch::dispatch;
+
+const TAG: i32 = RELAY_TAG;
+
+/// The tagged field with the request to relay.
+pub(crate) fn relay_field(request: &DescribeClusterRequest) -> Option<Bytes> {
+    request.unknown_tagged_fields.get(&TAG).cloned()
+}
+
+/// Relays the request to the broker that the field names, which may be this one. Returns the body of its response.
+pub(crate) async fn relay(
+    services: &Services,
+    context: &RequestContext,
+    mut field: Bytes,
+) -> Result<Bytes, ControlError> {
+    let short = |_| invalid(format!("tagged field {TAG} is too short for a broker id and a request"));
+    let broker = field.try_get_i32().map_err(short)?;
+    let api_key = field.try_get_i16().map_err(short)?;
+    let version = field.try_get_i16().map_err(short)?;
+    if !PeerApi::may_be_relayed(api_key) {
+        return Err(invalid(format!("API key {api_key} is only for requests between brokers")));
+    }
+    // The session needs room in the message, too.
+    if field.len() > limits::PEER_REQUEST_BYTES / 2 {
+        return Err(invalid(format!("a request of {} bytes is too large to relay to another broker", field.len())));
+    }
+    let Some((peers, address)) = services.cluster.peers.as_ref().zip(services.cluster.membership.address(broker))
+    else {
+        // In a cluster, the broker may have left since the client read the metadata. Clients retry that error.
+        let code = if services.cluster.peers.is_some() {
+            ResponseError::BrokerNotAvailable
+        } else {
+            ResponseError::InvalidRequest
+        };
+        return Err(ControlError { code, reason: format!("cannot relay the request: broker {broker} not found") });
+    };
+    let request = RelayedRequest { session: Session::clone(&context.session), api_key, version, body: field };
+    let response = peers.answer(address, request).await;
+    response.map_err(|error| ControlError { code: ResponseError::BrokerNotAvailable, reason: error.to_string() })
+}
+
+/// Answers a request that came to another broker as if its client were connected to this one. Returns the body of the
+/// response, or why there is none.
+pub async fn answer_relayed(services: Arc<Services>, request: RelayedRequest) -> Result<Bytes, String> {
+    if let Some(api) = PeerApi::from_key(request.api_key) {
+        return services.answer_peer(api, request).await;
+    }
+    let RelayedRequest { session, api_key, version, body } = request;
+    let known = APIS.iter().find(|api| api.key as i16 == api_key && api.relay == Relay::Allowed);
+    let Some(api) = known.filter(|api| api.supports(version)) else {
+        return Err(format!("API key {api_key} version {version} cannot be relayed"));
+    };
+    let request = EncodedRequest { api, version, correlation_id: 0, client_id: None, body };
+    let context = RequestContext {
+        version,
+        client_id: None,
+        listener: session.listener.clone(),
+        session: Arc::new(session),
+        connection: ConnectionId::unique(),
+        // Responses to these requests have no addresses of brokers.
+        advertised: (StrBytes::default(), 0),
+    };
+    let throttled = dispatch(services, context, request, None::<()>).await.map_err(|error| error.to_string())?;
+    let header_version = api.key.response_header_version(version);
+    throttled.response.into_body(header_version).ok_or_else(|| "a file-backed response cannot be relayed".to_owned())
+}

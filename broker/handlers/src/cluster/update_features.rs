@@ -1,0 +1,50 @@
+//! UpdateFeatures: every feature has its highest level, so only a request for the level in force succeeds.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
+use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
+use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_protocol::features::FEATURES;
+use lockgate_services::Services;
+
+use crate::conversions::error_message;
+use crate::{RequestContext, RequestHandler};
+
+/// First version without a result for each feature.
+const WITHOUT_RESULTS: i16 = 2;
+
+impl RequestHandler for UpdateFeaturesRequest {
+    async fn handle(
+        _: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> UpdateFeaturesResponse {
+        let updates = request.into_parts().0.feature_updates;
+        if let Some(message) = updates.iter().find_map(refusal) {
+            return error_response(ResponseError::InvalidUpdateVersion).with_error_message(Some(message.into()));
+        }
+        let updated = updates.into_iter().filter(|_| context.version < WITHOUT_RESULTS);
+        let results = updated.map(|update| UpdatableFeatureResult::default().with_feature(update.feature));
+        UpdateFeaturesResponse::default().with_error_message(None).with_results(results.collect())
+    }
+
+    fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> UpdateFeaturesResponse {
+        error_response(refusal.0)
+    }
+}
+
+fn refusal(update: &FeatureUpdateKey) -> Option<String> {
+    let name = update.feature.as_str();
+    let wanted = update.max_version_level;
+    let reason = match FEATURES.iter().find(|feature| feature.name == name) {
+        Some(feature) if feature.max == wanted => return None,
+        Some(feature) => format!("Its level is {} and cannot be changed", feature.max),
+        None => "The cluster has no such feature".to_owned(),
+    };
+    Some(format!("Invalid update version {wanted} for feature {name}. {reason}."))
+}
+
+fn error_response(error: ResponseError) -> UpdateFeaturesResponse {
+    UpdateFeaturesResponse::default().with_error_code(error.code()).with_error_message(Some(error_message(error)))
+}

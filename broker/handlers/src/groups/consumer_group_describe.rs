@@ -1,0 +1,156 @@
+//! ConsumerGroupDescribe: the epochs and members of consumer groups, with their current and target assignments (KIP-848).
+
+use std::collections::HashSet;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions};
+use kafka_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, GroupId};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::CatalogImage;
+use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_coordinator::group::{
+    ConsumerGroupDescription, ConsumerGroupMemberDescription, GroupError, TopicIdPartitions,
+};
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+
+use crate::conversions::{wire_optional_str, wire_str, wire_topic};
+use crate::{RequestContext, RequestHandler};
+
+/// First version with the protocol of each member.
+const MEMBER_TYPE: i16 = 1;
+const CLASSIC: i8 = 0;
+const CONSUMER: i8 = 1;
+
+impl RequestHandler for ConsumerGroupDescribeRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> ConsumerGroupDescribeResponse {
+        let (request, denied, access) = request.into_parts();
+        let mut seen = HashSet::new();
+        let named = request.group_ids.into_iter().filter(|group| seen.insert(group.clone()));
+        let described_groups = named.map(|group| {
+            let describe = || services.groups.describe_consumer_group(&group);
+            let described = match services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), describe) {
+                Ok(description) => group_description(group, description, &access, context.version),
+                Err(error) => group_error(group, error),
+            };
+            if request.include_authorized_operations && described.error_code == 0 {
+                let operations = access.authorized_operations(ResourceType::Group, &described.group_id);
+                return described.with_authorized_operations(operations);
+            }
+            described
+        });
+        let refused =
+            denied.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed.into()));
+        ConsumerGroupDescribeResponse::default().with_groups(described_groups.chain(refused).collect())
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> ConsumerGroupDescribeResponse {
+        let groups = request.group_ids.iter().map(|group| group_error(group.clone(), refusal.0.into()));
+        ConsumerGroupDescribeResponse::default().with_groups(groups.collect())
+    }
+}
+
+fn group_description(
+    group: GroupId,
+    description: ConsumerGroupDescription,
+    access: &Access,
+    version: i16,
+) -> DescribedGroup {
+    let image = access.image();
+    let members: Vec<_> = description.members.into_iter().map(|found| member(found, image, version)).collect();
+    let assigned = members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
+    let assigned = assigned.flat_map(|assignment| &assignment.topic_partitions).map(|topic| &topic.topic_name);
+    let topics = members.iter().flat_map(|member| &member.subscribed_topic_names).chain(assigned);
+    if let Err(error) = check_described_topics(access, topics.map(|topic| &topic.0)) {
+        return group_error(group, error);
+    }
+    DescribedGroup::default()
+        .with_group_id(group)
+        .with_group_state(StrBytes::from_static_str(description.state.name()))
+        .with_group_epoch(description.epoch)
+        .with_assignment_epoch(description.assignment_epoch)
+        .with_assignor_name(StrBytes::from_static_str(description.assignor))
+        .with_members(members)
+}
+
+/// A description must not show topics that the client may not describe.
+pub(crate) fn check_described_topics<'a>(
+    access: &Access,
+    mut topics: impl Iterator<Item = &'a StrBytes>,
+) -> Result<(), GroupError> {
+    if topics.all(|topic| access.allows_unaudited(Operation::Describe, ResourceType::Topic, topic)) {
+        return Ok(());
+    }
+    let message = "The group has described topic(s) that the client is not authorized to describe.";
+    Err(GroupError { code: ResponseError::TopicAuthorizationFailed, message: message.to_owned() })
+}
+
+fn member(found: ConsumerGroupMemberDescription, image: &CatalogImage, version: i16) -> Member {
+    let kind = if found.is_classic { CLASSIC } else { CONSUMER };
+    Member::default()
+        .with_member_id(wire_str(&found.id))
+        .with_instance_id(wire_optional_str(&found.instance))
+        .with_rack_id(wire_optional_str(&found.rack))
+        .with_member_epoch(found.epoch)
+        .with_client_id(wire_str(&found.client_id))
+        .with_client_host(wire_str(&found.client_host))
+        .with_subscribed_topic_names(found.names.iter().map(|name| wire_topic(name)).collect())
+        .with_subscribed_topic_regex(wire_optional_str(&found.regex))
+        .with_assignment(assignment(found.assignment, image))
+        .with_target_assignment(assignment(found.target, image))
+        .with_member_type(if version >= MEMBER_TYPE { kind } else { -1 })
+}
+
+/// Without deleted topics, which have no name.
+fn assignment(partitions: TopicIdPartitions, image: &CatalogImage) -> Assignment {
+    let named = partitions.into_iter().filter_map(|(id, partitions)| {
+        let name = image.topic_names.get(&id)?;
+        let topic = TopicPartitions::default().with_topic_id(id).with_topic_name(wire_topic(name.as_str()));
+        Some(topic.with_partitions(partitions))
+    });
+    Assignment::default().with_topic_partitions(named.collect())
+}
+
+fn group_error(group: GroupId, error: GroupError) -> DescribedGroup {
+    DescribedGroup::default()
+        .with_group_id(group)
+        .with_error_code(error.code.code())
+        .with_error_message(Some(wire_str(&error.message)))
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use kafka_protocol::protocol::{Encodable, Message};
+
+    use super::*;
+
+    #[test]
+    fn consumer_group_description_fits_every_version() {
+        let versions = ConsumerGroupDescribeRequest::VERSIONS;
+        for version in versions.min..=versions.max {
+            let found = ConsumerGroupMemberDescription {
+                id: "m".into(),
+                instance: None,
+                rack: None,
+                epoch: 1,
+                client_id: "c".into(),
+                client_host: "/::1".into(),
+                names: vec!["t".into()],
+                regex: Some("t.*".into()),
+                assignment: Vec::new(),
+                target: Vec::new(),
+                is_classic: true,
+            };
+            let group = DescribedGroup::default().with_members(vec![member(found, &CatalogImage::default(), version)]);
+            let missing = group_error(GroupId::default(), ResponseError::GroupIdNotFound.into());
+            let response = ConsumerGroupDescribeResponse::default().with_groups(vec![group, missing]);
+            response.encode(&mut BytesMut::new(), version).expect("an answer");
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! DeleteGroups: deletes groups without members, and their offsets. The response waits until that is durable.
+
+use std::collections::HashSet;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
+use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+
+use crate::conversions::{error_code, owned_str};
+use crate::{RequestContext, RequestHandler};
+
+impl RequestHandler for DeleteGroupsRequest {
+    newest_codec!();
+
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> DeleteGroupsResponse {
+        let (request, denied, _) = request.into_parts();
+        let refused = denied.into_iter().map(|group| group_result(group, Err(ResponseError::GroupAuthorizationFailed)));
+        let mut results: Vec<_> = refused.collect();
+        let mut seen = HashSet::new();
+        for group in request.groups_names.into_iter().filter(|group| seen.insert(group.clone())) {
+            let id = owned_str(&group);
+            let entry = services.audit().begin(&context.session, "DeleteGroups", format!("Group:{id}"));
+            let deleted =
+                services.cluster.as_coordinator(CoordinatorKey::Group(&id), services.groups.delete_group(&id)).await;
+            entry.end(deleted.err());
+            results.push(group_result(group, deleted));
+        }
+        DeleteGroupsResponse::default().with_results(results)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> DeleteGroupsResponse {
+        let results = request.groups_names.iter().map(|group| group_result(group.clone(), Err(refusal.0)));
+        DeleteGroupsResponse::default().with_results(results.collect())
+    }
+}
+
+fn group_result(group: GroupId, result: Result<(), ResponseError>) -> DeletableGroupResult {
+    DeletableGroupResult::default().with_group_id(group).with_error_code(error_code(&result))
+}

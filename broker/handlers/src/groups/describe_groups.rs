@@ -1,0 +1,84 @@
+//! DescribeGroups: the state, members and assignments of classic groups.
+
+use std::collections::HashSet;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::acl::ResourceType;
+use lockgate_coordinator::group::{GroupDescription, GroupState};
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+
+use crate::conversions::{wire_optional_str, wire_str};
+use crate::{RequestContext, RequestHandler};
+
+/// First version with an error for groups that do not exist. Before, they are described as dead.
+const NOT_FOUND: i16 = 6;
+
+impl RequestHandler for DescribeGroupsRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> DescribeGroupsResponse {
+        let (request, denied, access) = request.into_parts();
+        let mut seen = HashSet::new();
+        let named = request.groups.into_iter().filter(|group| seen.insert(group.clone()));
+        let described_groups = named.map(|group| {
+            let described = match services
+                .cluster
+                .as_coordinator_sync(CoordinatorKey::Group(&group), || services.groups.describe(&group))
+            {
+                Ok(description) => group_description(group, description),
+                Err(ResponseError::GroupIdNotFound) => not_found(group, context.version),
+                Err(error) => group_error(group, error),
+            };
+            if request.include_authorized_operations && described.error_code == 0 {
+                let operations = access.authorized_operations(ResourceType::Group, &described.group_id);
+                return described.with_authorized_operations(operations);
+            }
+            described
+        });
+        let refused = denied.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed));
+        DescribeGroupsResponse::default().with_groups(described_groups.chain(refused).collect())
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> DescribeGroupsResponse {
+        let groups = request.groups.iter().map(|group| group_error(group.clone(), refusal.0));
+        DescribeGroupsResponse::default().with_groups(groups.collect())
+    }
+}
+
+fn group_description(group: GroupId, description: GroupDescription) -> DescribedGroup {
+    let members = description.members.into_iter().map(|member| {
+        DescribedGroupMember::default()
+            .with_member_id(wire_str(&member.id))
+            .with_group_instance_id(wire_optional_str(&member.instance))
+            .with_client_id(wire_str(&member.client_id))
+            .with_client_host(wire_str(&member.client_host))
+            .with_member_metadata(member.metadata)
+            .with_member_assignment(member.assignment)
+    });
+    DescribedGroup::default()
+        .with_group_id(group)
+        .with_group_state(StrBytes::from_static_str(description.state.name()))
+        .with_protocol_type(wire_str(&description.protocol_type))
+        .with_protocol_data(wire_str(&description.protocol))
+        .with_members(members.collect())
+}
+
+fn not_found(group: GroupId, version: i16) -> DescribedGroup {
+    let message = (version >= NOT_FOUND).then(|| wire_str(&format!("Group {} not found.", group.as_str())));
+    DescribedGroup::default()
+        .with_group_id(group)
+        .with_group_state(StrBytes::from_static_str(GroupState::Dead.name()))
+        .with_error_code(if version >= NOT_FOUND { ResponseError::GroupIdNotFound.code() } else { 0 })
+        .with_error_message(message)
+}
+
+fn group_error(group: GroupId, error: ResponseError) -> DescribedGroup {
+    DescribedGroup::default().with_group_id(group).with_error_code(error.code())
+}

@@ -1,0 +1,149 @@
+//! DescribeShareGroupOffsets: the start offsets of share groups, with their lag.
+
+use std::collections::{HashMap, HashSet};
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::GroupId;
+use kafka_protocol::messages::describe_share_group_offsets_request::{
+    DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
+};
+use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_coordinator::group::ShareOffset;
+use lockgate_log::store::PartitionId;
+use lockgate_messages::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponseGroup as ResponseGroup,
+    DescribeShareGroupOffsetsResponsePartition as ResponsePartition,
+    DescribeShareGroupOffsetsResponseTopic as ResponseTopic,
+};
+use lockgate_messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+
+use super::end_offsets::{EndOffsets, end_offsets};
+use crate::conversions::{error_message, wire_topic};
+use crate::{RequestContext, RequestHandler};
+
+/// The start offset of a partition from which the group has not fetched.
+const NO_OFFSET: i64 = -1;
+
+impl RequestHandler for DescribeShareGroupOffsetsRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> DescribeShareGroupOffsetsResponse {
+        let (request, denied, access) = request.into_parts();
+        let refused =
+            denied.groups.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed));
+        let mut groups: Vec<_> = refused.collect();
+        let mut denied_topics: HashMap<_, _> = denied.topics.into_iter().collect();
+        let mut seen = HashSet::new();
+        for group in request.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
+            let id = group.group_id.clone();
+            groups.push(match describe(services, context, &access, group).await {
+                Ok(mut topics) => {
+                    topics.extend(denied_topics.remove(&id).into_iter().flatten().map(denied_topic));
+                    ResponseGroup::default().with_group_id(id).with_topics(topics)
+                }
+                Err(error) => group_error(id, error),
+            });
+        }
+        DescribeShareGroupOffsetsResponse::default().with_groups(groups)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> DescribeShareGroupOffsetsResponse {
+        let groups = request.groups.iter().map(|group| group_error(group.group_id.clone(), refusal.0));
+        DescribeShareGroupOffsetsResponse::default().with_groups(groups.collect())
+    }
+}
+
+async fn describe(
+    services: &Services,
+    context: &RequestContext,
+    access: &Access,
+    group: DescribeShareGroupOffsetsRequestGroup,
+) -> Result<Vec<ResponseTopic>, ResponseError> {
+    let id = &group.group_id;
+    let image = access.image();
+    let offsets = services.cluster.as_coordinator(CoordinatorKey::Group(id), services.groups.share_offsets(id)).await?;
+    let topics = group.topics.unwrap_or_else(|| visible_topics(&offsets, access));
+    let offsets: HashMap<_, _> =
+        offsets.iter().map(|offset| (PartitionId { topic: offset.topic, index: offset.partition }, offset)).collect();
+    let known = topics.iter().filter_map(|topic| Some((image.topic(&topic.topic_name)?.id, &topic.partitions)));
+    let named = known.flat_map(|(topic, indexes)| indexes.iter().map(move |&index| PartitionId { topic, index }));
+    let started = named.filter(|id| offsets.get(id).is_some_and(|offset| offset.snapshot.is_some())).collect();
+    let ends = end_offsets(&services.cluster, image, &context.session, started).await;
+    let described = topics.into_iter().map(|topic| {
+        let id = image.topic(&topic.topic_name).map(|known| known.id).unwrap_or_default();
+        let partitions = topic.partitions.iter().map(|&index| {
+            let partition = PartitionId { topic: id, index };
+            partition_response(partition, offsets.get(&partition).copied(), &ends)
+        });
+        ResponseTopic::default()
+            .with_partitions(partitions.collect())
+            .with_topic_name(topic.topic_name)
+            .with_topic_id(id)
+    });
+    Ok(described.collect())
+}
+
+/// What a request without topics stands for.
+fn visible_topics(offsets: &[ShareOffset], access: &Access) -> Vec<DescribeShareGroupOffsetsRequestTopic> {
+    let topic = |offsets: &[ShareOffset]| {
+        let name = access.image().topic_names.get(&offsets.first()?.topic)?.as_str();
+        access.allows_unaudited(Operation::Describe, ResourceType::Topic, name).then(|| {
+            DescribeShareGroupOffsetsRequestTopic::default()
+                .with_topic_name(wire_topic(name))
+                .with_partitions(offsets.iter().map(|offset| offset.partition).collect())
+        })
+    };
+    offsets.chunk_by(|a, b| a.topic == b.topic).filter_map(topic).collect()
+}
+
+fn partition_response(id: PartitionId, offset: Option<&ShareOffset>, ends: &EndOffsets) -> ResponsePartition {
+    let response = without_offset(id.index).with_leader_epoch(offset.map_or(0, |offset| offset.leader_epoch));
+    let Some(snapshot) = offset.and_then(|offset| offset.snapshot.as_ref()) else { return response };
+    let response = response.with_start_offset(snapshot.start_offset());
+    // Clients drop a partition with an error, so without its leader only the lag is missing.
+    let Some(&end) = ends.get(&id) else { return response };
+    // As in Kafka, deleted records count until the group has fetched again.
+    response.with_lag(snapshot.lag(0..end))
+}
+
+fn without_offset(index: i32) -> ResponsePartition {
+    ResponsePartition::default().with_partition_index(index).with_start_offset(NO_OFFSET)
+}
+
+fn denied_topic(topic: DescribeShareGroupOffsetsRequestTopic) -> ResponseTopic {
+    let error = ResponseError::TopicAuthorizationFailed;
+    let refused =
+        |index| without_offset(index).with_error_code(error.code()).with_error_message(Some(error_message(error)));
+    ResponseTopic::default()
+        .with_topic_name(topic.topic_name)
+        .with_partitions(topic.partitions.into_iter().map(refused).collect())
+}
+
+fn group_error(group: GroupId, error: ResponseError) -> ResponseGroup {
+    ResponseGroup::default()
+        .with_group_id(group)
+        .with_error_code(error.code())
+        .with_error_message(Some(error_message(error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_share_groups::state::Snapshot;
+
+    use super::*;
+
+    #[test]
+    fn partition_without_leader_has_its_start_offset_and_no_lag() {
+        let id = PartitionId { topic: uuid::Uuid::from_u128(1), index: 0 };
+        let offset = ShareOffset { topic: id.topic, partition: 0, leader_epoch: 0, snapshot: Some(Snapshot::at(5)) };
+        for (ends, lag) in [(EndOffsets::new(), -1), ([(id, 7)].into(), 2), ([(id, 3)].into(), 0)] {
+            let response = partition_response(id, Some(&offset), &ends);
+            assert_eq!((response.error_code, response.start_offset, response.lag), (0, 5, lag));
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! FindCoordinator: the coordinator of a group or transactional id, which is the leader of the partition with its state.
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::find_coordinator_response::Coordinator;
+use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_cluster_state::view::Node;
+use lockgate_coordinator::CoordinatorKind;
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+
+use crate::{RequestContext, RequestHandler};
+
+/// First version with several keys.
+const BATCHED: i16 = 4;
+/// The key type of a share group's partition, and the first version that has it.
+const SHARE_KEY: i8 = 2;
+const SHARE_KEYS: i16 = 6;
+
+impl RequestHandler for FindCoordinatorRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> FindCoordinatorResponse {
+        let (request, denied, _) = request.into_parts();
+        let found = |key: StrBytes| {
+            let wanted = match request.key_type {
+                SHARE_KEY if context.version >= SHARE_KEYS => group_of_share_key(&key).map(CoordinatorKey::Group),
+                other => CoordinatorKind::from_key_type(other).map(|kind| CoordinatorKey::new(kind, &key)),
+            };
+            let Some(wanted) = wanted else {
+                return coordinator_error(key, ResponseError::InvalidRequest);
+            };
+            match coordinator_node(services, context, wanted) {
+                Some(node) => Coordinator::default()
+                    .with_node_id(BrokerId(node.id))
+                    .with_host(node.host)
+                    .with_port(node.port)
+                    .with_key(key),
+                None => coordinator_error(key, ResponseError::CoordinatorNotAvailable),
+            }
+        };
+        if context.version < BATCHED {
+            return unbatched_response(found(request.key));
+        }
+        let refused = denied.into_iter().map(|(key, error)| coordinator_error(key, error));
+        let coordinators = request.coordinator_keys.into_iter().map(found).chain(refused).collect();
+        FindCoordinatorResponse::default().with_coordinators(coordinators)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, context: &RequestContext) -> FindCoordinatorResponse {
+        if context.version < BATCHED {
+            return unbatched_response(coordinator_error(request.key.clone(), refusal.0));
+        }
+        let coordinators = request.coordinator_keys.iter().map(|key| coordinator_error(key.clone(), refusal.0));
+        FindCoordinatorResponse::default().with_coordinators(coordinators.collect())
+    }
+}
+
+/// The key is `group:topic id:partition`. The group's coordinator stores the state of all its partitions.
+fn group_of_share_key(key: &str) -> Option<&str> {
+    let (rest, partition) = key.rsplit_once(':')?;
+    let (group, topic) = rest.rsplit_once(':')?;
+    let is_id = BASE64_URL_SAFE_NO_PAD.decode(topic).is_ok_and(|id| uuid::Uuid::from_slice(&id).is_ok());
+    (is_id && partition.parse::<i32>().is_ok() && !group.trim().is_empty()).then_some(group)
+}
+
+fn coordinator_node(
+    services: &Services,
+    context: &RequestContext,
+    coordinator_key: CoordinatorKey<'_>,
+) -> Option<Node> {
+    let leader = services.cluster.coordinator_of(coordinator_key)?;
+    services.cluster.membership.node(leader.id, &context.listener, &context.advertised)
+}
+
+fn coordinator_error(key: StrBytes, error: ResponseError) -> Coordinator {
+    Coordinator::default()
+        .with_key(key)
+        .with_node_id(BrokerId(-1))
+        .with_port(-1)
+        .with_error_code(error.code())
+        .with_error_message(Some(StrBytes::from_string(error.to_string())))
+}
+
+/// The response of versions before `BATCHED`.
+fn unbatched_response(found: Coordinator) -> FindCoordinatorResponse {
+    FindCoordinatorResponse::default()
+        .with_error_code(found.error_code)
+        .with_error_message(found.error_message)
+        .with_node_id(found.node_id)
+        .with_host(found.host)
+        .with_port(found.port)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use kafka_protocol::protocol::{Encodable, Message};
+
+    use super::*;
+
+    #[test]
+    fn share_key_names_its_group() {
+        assert_eq!(group_of_share_key("a:b:AAAAAAAAAAAAAAAAAAAAAQ:3"), Some("a:b"));
+        for invalid in ["g", "g:topic:3", "g:AAAAAAAAAAAAAAAAAAAAAQ:x", ":AAAAAAAAAAAAAAAAAAAAAQ:3"] {
+            assert_eq!(group_of_share_key(invalid), None, "{invalid}");
+        }
+    }
+
+    #[test]
+    fn coordinator_errors_fit_every_version() {
+        let versions = FindCoordinatorRequest::VERSIONS;
+        for version in versions.min..=versions.max {
+            let refused = coordinator_error(StrBytes::from_static_str("g"), ResponseError::GroupAuthorizationFailed);
+            let response = if version < BATCHED {
+                unbatched_response(refused)
+            } else {
+                FindCoordinatorResponse::default().with_coordinators(vec![refused])
+            };
+            response.encode(&mut BytesMut::new(), version).expect("a refusal");
+        }
+    }
+}

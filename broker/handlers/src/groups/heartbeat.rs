@@ -1,0 +1,23 @@
+//! Heartbeat: keeps a member of a classic group alive, and tells it about rebalances.
+
+use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+
+use crate::conversions::{error_code, identity};
+use crate::{RequestContext, RequestHandler};
+
+impl RequestHandler for HeartbeatRequest {
+    async fn handle(services: &Services, _: &RequestContext, request: AuthorizedRequest<Self>) -> HeartbeatResponse {
+        let (request, (), _) = request.into_parts();
+        let member = identity(&request.group_id, request.generation_id, &request.member_id, &request.group_instance_id);
+        let group = CoordinatorKey::Group(&request.group_id);
+        let result = services.cluster.as_coordinator_sync(group, || services.groups.heartbeat(&member));
+        HeartbeatResponse::default().with_error_code(error_code(&result))
+    }
+
+    fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> HeartbeatResponse {
+        HeartbeatResponse::default().with_error_code(refusal.0.code())
+    }
+}

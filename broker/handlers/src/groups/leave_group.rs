@@ -1,0 +1,54 @@
+//! LeaveGroup: removes members from a classic group.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::leave_group_response::MemberResponse;
+use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+
+use crate::conversions::{error_code, owned_optional_str, owned_str};
+use crate::{RequestContext, RequestHandler};
+
+/// First version with several members.
+const BATCHED: i16 = 3;
+
+impl RequestHandler for LeaveGroupRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> LeaveGroupResponse {
+        let (request, (), _) = request.into_parts();
+        let members: Vec<_> = if context.version < BATCHED {
+            vec![(owned_str(&request.member_id), None)]
+        } else {
+            let named = request.members.iter();
+            named.map(|member| (owned_str(&member.member_id), owned_optional_str(&member.group_instance_id))).collect()
+        };
+        let group = CoordinatorKey::Group(&request.group_id);
+        let leave = || services.groups.leave(&owned_str(&request.group_id), &members);
+        let results = match services.cluster.as_coordinator_sync(group, leave) {
+            Ok(results) => results,
+            Err(error) => return error_response(error),
+        };
+        if context.version < BATCHED {
+            return LeaveGroupResponse::default().with_error_code(results.first().map_or(0, error_code));
+        }
+        let members = request.members.into_iter().zip(&results).map(|(member, result)| {
+            MemberResponse::default()
+                .with_member_id(member.member_id)
+                .with_group_instance_id(member.group_instance_id)
+                .with_error_code(error_code(result))
+        });
+        LeaveGroupResponse::default().with_members(members.collect())
+    }
+
+    fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> LeaveGroupResponse {
+        error_response(refusal.0)
+    }
+}
+
+fn error_response(error: ResponseError) -> LeaveGroupResponse {
+    LeaveGroupResponse::default().with_error_code(error.code())
+}

@@ -1,0 +1,49 @@
+//! ListGroups: the groups of this coordinator that the client may describe.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::list_groups_response::ListedGroup;
+use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
+use lockgate_coordinator::CoordinatorKind;
+use lockgate_services::Services;
+
+use crate::conversions::wire_str;
+use crate::{RequestContext, RequestHandler};
+
+impl RequestHandler for ListGroupsRequest {
+    async fn handle(services: &Services, _: &RequestContext, request: AuthorizedRequest<Self>) -> ListGroupsResponse {
+        let (request, (), access) = request.into_parts();
+        let sees_all = access.allows_unaudited(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME);
+        let taking_over = services
+            .cluster
+            .has_moving_partitions(CoordinatorKind::Group)
+            .then_some(ResponseError::CoordinatorLoadInProgress);
+        let (mut groups, error) = services.groups.list();
+        groups.retain(|group| {
+            matches_filter(&request.states_filter, group.state.name())
+                && matches_filter(&request.types_filter, group.kind.name())
+                && (sees_all || access.allows_unaudited(Operation::Describe, ResourceType::Group, &group.group))
+        });
+        let listed = groups.iter().map(|group| {
+            ListedGroup::default()
+                .with_group_id(GroupId(wire_str(&group.group)))
+                .with_protocol_type(wire_str(&group.protocol_type))
+                .with_group_state(StrBytes::from_static_str(group.state.name()))
+                .with_group_type(StrBytes::from_static_str(group.kind.name()))
+        });
+        ListGroupsResponse::default()
+            .with_error_code(error.or(taking_over).map_or(0, |error| error.code()))
+            .with_groups(listed.collect())
+    }
+
+    fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> ListGroupsResponse {
+        ListGroupsResponse::default().with_error_code(refusal.0.code())
+    }
+}
+
+/// An empty filter matches all names. Case does not matter.
+fn matches_filter(filter: &[StrBytes], name: &str) -> bool {
+    filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(name))
+}

@@ -1,0 +1,122 @@
+//! OffsetCommit: commits the offsets of a group. The response waits until they are durable.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
+use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::Topic;
+use lockgate_coordinator::group::OffsetCommitValue;
+use lockgate_coordinator::group::limits::MAX_OFFSET_METADATA_BYTES;
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+
+use crate::conversions::{error_code, identity, owned_str};
+use crate::{RequestContext, RequestHandler};
+
+/// First version in which members of consumer groups commit offsets, with their member epoch.
+const MEMBER_EPOCHS: i16 = 9;
+/// First version with topic ids, so that a late commit cannot land on a recreated topic.
+const TOPIC_IDS: i16 = 10;
+/// Offsets that an audit entry names.
+const AUDITED_OFFSETS: usize = 20;
+
+impl RequestHandler for OffsetCommitRequest {
+    newest_codec!();
+
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> OffsetCommitResponse {
+        let (request, denied, access) = request.into_parts();
+        let now_ms = services.clock.now_ms();
+        let expire_timestamp =
+            (request.retention_time_ms >= 0).then(|| now_ms.saturating_add(request.retention_time_ms));
+        let mut offsets = Vec::new();
+        // The topics with their partitions, and the errors of those that are not committed.
+        let mut checked_topics = Vec::with_capacity(request.topics.len());
+        for topic in request.topics {
+            let known = access.image().topic(&topic.name);
+            let name = owned_str(&topic.name);
+            let mut partitions = Vec::with_capacity(topic.partitions.len());
+            for partition in topic.partitions {
+                let checked = match known {
+                    None if context.version >= TOPIC_IDS => Err(ResponseError::UnknownTopicId),
+                    _ => check_partition(known.map(|topic| &**topic), &partition),
+                };
+                if checked.is_ok() {
+                    let value = OffsetCommitValue {
+                        offset: partition.committed_offset,
+                        leader_epoch: partition.committed_leader_epoch,
+                        metadata: owned_str(partition.committed_metadata.as_deref().unwrap_or_default()),
+                        commit_timestamp: now_ms,
+                        expire_timestamp,
+                        topic_id: known.map(|topic| topic.id),
+                    };
+                    offsets.push(((name.clone(), partition.partition_index), value));
+                }
+                partitions.push((partition.partition_index, checked));
+            }
+            checked_topics.push((topic.name, topic.topic_id, partitions));
+        }
+        let generation = request.generation_id_or_member_epoch;
+        let member = &request.member_id;
+        let committer = identity(&request.group_id, generation, member, &request.group_instance_id);
+        // Tools reset offsets in this way, but consumers that assign partitions themselves also commit so.
+        let is_audited = generation < 0
+            && !offsets.is_empty()
+            && services.audit().is_routine_change_due(&context.session, &request.group_id);
+        let entry = is_audited.then(|| {
+            let first = offsets
+                .iter()
+                .take(AUDITED_OFFSETS)
+                .map(|((topic, index), it)| format!(" {topic}:{index}={}", it.offset));
+            let resource =
+                format!("Group:{} partitions={}{}", committer.group, offsets.len(), String::from_iter(first));
+            services.audit().begin(&context.session, "OffsetCommit", resource)
+        });
+        let commit = async {
+            services.groups.check_commit_version(&committer, context.version >= MEMBER_EPOCHS)?;
+            if offsets.is_empty() { Ok(()) } else { services.groups.commit_offsets(&committer, offsets).await }
+        };
+        let outcome = services.cluster.as_coordinator(CoordinatorKey::Group(&request.group_id), commit).await;
+        if let Some(entry) = entry {
+            entry.end(outcome.err());
+        }
+        let committed = checked_topics.into_iter().map(|(name, id, partitions)| {
+            let partitions =
+                partitions.into_iter().map(|(index, checked)| partition_response(index, checked.and(outcome)));
+            OffsetCommitResponseTopic::default().with_name(name).with_topic_id(id).with_partitions(partitions.collect())
+        });
+        let refused = denied.iter().map(|topic| topic_error(topic, ResponseError::TopicAuthorizationFailed));
+        OffsetCommitResponse::default().with_topics(committed.chain(refused).collect())
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> OffsetCommitResponse {
+        let topics = request.topics.iter().map(|topic| topic_error(topic, refusal.0));
+        OffsetCommitResponse::default().with_topics(topics.collect())
+    }
+}
+
+fn check_partition(topic: Option<&Topic>, partition: &OffsetCommitRequestPartition) -> Result<(), ResponseError> {
+    if topic.is_none_or(|topic| !(0..topic.partitions).contains(&partition.partition_index)) {
+        return Err(ResponseError::UnknownTopicOrPartition);
+    }
+    if partition.committed_metadata.as_ref().is_some_and(|metadata| metadata.len() > MAX_OFFSET_METADATA_BYTES) {
+        return Err(ResponseError::OffsetMetadataTooLarge);
+    }
+    Ok(())
+}
+
+fn partition_response(index: i32, result: Result<(), ResponseError>) -> OffsetCommitResponsePartition {
+    OffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(error_code(&result))
+}
+
+fn topic_error(topic: &OffsetCommitRequestTopic, error: ResponseError) -> OffsetCommitResponseTopic {
+    let partitions = topic.partitions.iter().map(|partition| partition_response(partition.partition_index, Err(error)));
+    OffsetCommitResponseTopic::default()
+        .with_name(topic.name.clone())
+        .with_topic_id(topic.topic_id)
+        .with_partitions(partitions.collect())
+}

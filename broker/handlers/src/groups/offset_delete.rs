@@ -1,0 +1,65 @@
+//! OffsetDelete: deletes committed offsets of a group.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
+use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
+use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+
+use crate::conversions::{error_code, owned_str};
+use crate::{RequestContext, RequestHandler};
+
+impl RequestHandler for OffsetDeleteRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> OffsetDeleteResponse {
+        let (request, denied, _) = request.into_parts();
+        if request.group_id.is_empty() {
+            return OffsetDeleteResponse::default().with_error_code(ResponseError::InvalidGroupId.code());
+        }
+        let mut partitions = Vec::new();
+        for topic in &request.topics {
+            let name = owned_str(&topic.name);
+            partitions.extend(topic.partitions.iter().map(|partition| (name.clone(), partition.partition_index)));
+        }
+        let group = owned_str(&request.group_id);
+        let deleted = services.groups.delete_offsets(&group, partitions);
+        let topics: Vec<_> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
+        let entry =
+            services.audit().begin(&context.session, "OffsetDelete", format!("Group:{group} topics={topics:?}"));
+        let deleted = services.cluster.as_coordinator(CoordinatorKey::Group(&group), deleted).await;
+        entry.end(match &deleted {
+            Ok(results) => results.iter().max_by_key(|result| result.is_ok()).and_then(|result| result.err()),
+            Err(error) => Some(*error),
+        });
+        let results = match deleted {
+            Ok(results) => results,
+            Err(error) => return OffsetDeleteResponse::default().with_error_code(error.code()),
+        };
+        let mut results = results.into_iter();
+        let deleted_topics: Vec<_> =
+            request.topics.iter().map(|topic| topic_response(topic, || results.next().unwrap_or(Ok(())))).collect();
+        let refused = denied.iter().map(|topic| topic_response(topic, || Err(ResponseError::TopicAuthorizationFailed)));
+        OffsetDeleteResponse::default().with_topics(deleted_topics.into_iter().chain(refused).collect())
+    }
+
+    fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> OffsetDeleteResponse {
+        OffsetDeleteResponse::default().with_error_code(refusal.0.code())
+    }
+}
+
+fn topic_response(
+    topic: &OffsetDeleteRequestTopic,
+    mut result: impl FnMut() -> Result<(), ResponseError>,
+) -> OffsetDeleteResponseTopic {
+    let partitions = topic.partitions.iter().map(|partition| {
+        OffsetDeleteResponsePartition::default()
+            .with_partition_index(partition.partition_index)
+            .with_error_code(error_code(&result()))
+    });
+    OffsetDeleteResponseTopic::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
+}

@@ -1,0 +1,271 @@
+//! OffsetFetch: the committed offsets of groups, if they are durable. Clients that require stable offsets have to retry while an open
+//! transaction may change them (KIP-447).
+
+use std::collections::{HashMap, HashSet};
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestTopic, OffsetFetchRequestTopics};
+use kafka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
+    OffsetFetchResponseTopics,
+};
+use kafka_protocol::messages::{GroupId, OffsetFetchRequest, OffsetFetchResponse, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::CatalogImage;
+use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_coordinator::group::{GroupOffsets, OffsetCommitValue};
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+
+use crate::conversions::{wire_str, wire_topic};
+use crate::{RequestContext, RequestHandler};
+
+/// First version with several groups.
+const BATCHED: i16 = 8;
+/// First version with topic ids in place of names.
+const TOPIC_IDS: i16 = 10;
+/// First version with an error for the whole group.
+const GROUP_ERROR: i16 = 2;
+/// The offset of partitions without a committed offset.
+const NONE: i64 = -1;
+
+/// Topics with partition indexes. `None` means all.
+type RequestedTopics = Option<Vec<(TopicName, Vec<i32>)>>;
+
+impl RequestHandler for OffsetFetchRequest {
+    newest_codec!();
+
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> OffsetFetchResponse {
+        let (request, denied, access) = request.into_parts();
+        if context.version < BATCHED {
+            let requested = request.topics.map(|topics| topics.into_iter().map(topic_indexes).collect());
+            let stable = request.require_stable;
+            let group = CoordinatorKey::Group(&request.group_id);
+            let read_offsets = fetch_offsets(services, &access, &request.group_id, requested.clone(), stable);
+            let mut answer = services.cluster.as_coordinator(group, read_offsets).await;
+            if let (Err(error), true) = (&answer, context.version < GROUP_ERROR) {
+                answer = Ok(topic_errors(requested.unwrap_or_default(), *error));
+            }
+            let refused = denied.topics.into_iter().map(topic_indexes).collect();
+            return match answer {
+                Ok(mut topics) => {
+                    topics.extend(topic_errors(refused, ResponseError::TopicAuthorizationFailed));
+                    OffsetFetchResponse::default().with_topics(topics.into_iter().map(unbatched_topic).collect())
+                }
+                Err(error) => OffsetFetchResponse::default().with_error_code(error.code()),
+            };
+        }
+        let stable = request.require_stable;
+        let mut denied_topics: HashMap<_, _> = denied.group_topics.into_iter().collect();
+        let mut seen = HashSet::new();
+        let mut groups = Vec::new();
+        for mut group in request.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
+            // The guard has named the topics whose ids it knows.
+            let has_ids = context.version >= TOPIC_IDS;
+            let unknown =
+                group.topics.iter_mut().flat_map(|it| it.extract_if(.., |topic| has_ids && topic.name.is_empty()));
+            let unknown: Vec<_> = unknown.map(unknown_topic).collect();
+            let requested = group.topics.map(|topics| topics.into_iter().map(batched_topic_indexes).collect());
+            let refused = denied_topics
+                .remove(&group.group_id)
+                .unwrap_or_default()
+                .into_iter()
+                .map(batched_topic_indexes)
+                .collect();
+            let member = group.member_id.as_deref();
+            let read_offsets = async {
+                services.groups.check_fetch(&group.group_id, member, group.member_epoch)?;
+                fetch_offsets(services, &access, &group.group_id, requested, stable).await
+            };
+            groups.push(
+                match services.cluster.as_coordinator(CoordinatorKey::Group(&group.group_id), read_offsets).await {
+                    Ok(mut topics) => {
+                        topics.extend(topic_errors(refused, ResponseError::TopicAuthorizationFailed));
+                        if has_ids {
+                            topics = with_ids(topics, access.image()).chain(unknown).collect();
+                        }
+                        OffsetFetchResponseGroup::default().with_group_id(group.group_id).with_topics(topics)
+                    }
+                    Err(error) => group_error(group.group_id, error),
+                },
+            );
+        }
+        groups
+            .extend(denied.groups.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed)));
+        OffsetFetchResponse::default().with_groups(groups)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, context: &RequestContext) -> OffsetFetchResponse {
+        let response = OffsetFetchResponse::default();
+        if context.version >= BATCHED {
+            let groups = request.groups.iter().map(|group| group_error(group.group_id.clone(), refusal.0));
+            return response.with_groups(groups.collect());
+        }
+        if context.version >= GROUP_ERROR {
+            return response.with_error_code(refusal.0.code());
+        }
+        let requested = request.topics.clone().unwrap_or_default().into_iter().map(topic_indexes).collect();
+        response.with_topics(topic_errors(requested, refusal.0).into_iter().map(unbatched_topic).collect())
+    }
+}
+
+async fn fetch_offsets(
+    services: &Services,
+    access: &Access,
+    group: &GroupId,
+    requested: RequestedTopics,
+    stable: bool,
+) -> Result<Vec<OffsetFetchResponseTopics>, ResponseError> {
+    let image = access.image();
+    let read_offsets = |offsets: &GroupOffsets| match requested {
+        Some(topics) => topics
+            .into_iter()
+            .map(|(name, indexes)| {
+                let found = |index| offsets.get(&name, index).filter(|value| value.is_current(image, &name));
+                let partitions = indexes.into_iter().map(|index| {
+                    if stable && offsets.is_unstable(&name, index) {
+                        unstable_partition(index)
+                    } else {
+                        partition_response(index, found(index))
+                    }
+                });
+                topic_response(name.clone(), partitions.collect())
+            })
+            .collect(),
+        None => all_offsets(offsets, image, access, stable),
+    };
+    services.groups.read_offsets(group, read_offsets).await
+}
+
+/// All committed offsets of topics that the client may describe.
+fn all_offsets(
+    offsets: &GroupOffsets,
+    image: &CatalogImage,
+    access: &Access,
+    stable: bool,
+) -> Vec<OffsetFetchResponseTopics> {
+    let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
+    let mut last = None;
+    for (name, index, value) in offsets.iter().filter(|(name, _, value)| value.is_current(image, name)) {
+        // Offsets are sorted by topic, so each topic is authorized once.
+        let visible = match last {
+            Some((decided, visible)) if decided == name => visible,
+            _ => {
+                let visible = access.allows_unaudited(Operation::Describe, ResourceType::Topic, name);
+                if visible {
+                    topics.push(topic_response(wire_topic(name), Vec::new()));
+                }
+                last = Some((name, visible));
+                visible
+            }
+        };
+        if let (true, Some(topic)) = (visible, topics.last_mut()) {
+            topic.partitions.push(if stable && offsets.is_unstable(name, index) {
+                unstable_partition(index)
+            } else {
+                partition_response(index, Some(value))
+            });
+        }
+    }
+    topics
+}
+
+/// Omits topics that this broker does not know yet.
+fn with_ids(
+    topics: Vec<OffsetFetchResponseTopics>,
+    image: &CatalogImage,
+) -> impl Iterator<Item = OffsetFetchResponseTopics> {
+    topics.into_iter().filter_map(|topic| image.topic(&topic.name).map(|known| topic.with_topic_id(known.id)))
+}
+
+fn unknown_topic(topic: OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
+    let failed = |index| partition_response(index, None).with_error_code(ResponseError::UnknownTopicId.code());
+    topic_response(topic.name, topic.partition_indexes.into_iter().map(failed).collect()).with_topic_id(topic.topic_id)
+}
+
+fn topic_response(name: TopicName, partitions: Vec<OffsetFetchResponsePartitions>) -> OffsetFetchResponseTopics {
+    OffsetFetchResponseTopics::default().with_name(name).with_partitions(partitions)
+}
+
+fn partition_response(index: i32, value: Option<&OffsetCommitValue>) -> OffsetFetchResponsePartitions {
+    OffsetFetchResponsePartitions::default()
+        .with_partition_index(index)
+        .with_committed_offset(value.map_or(NONE, |value| value.offset))
+        .with_committed_leader_epoch(value.map_or(-1, |value| value.leader_epoch))
+        .with_metadata(Some(value.map_or_else(StrBytes::default, |value| wire_str(&value.metadata))))
+}
+
+fn unstable_partition(index: i32) -> OffsetFetchResponsePartitions {
+    partition_response(index, None).with_error_code(ResponseError::UnstableOffsetCommit.code())
+}
+
+fn topic_errors(requested: Vec<(TopicName, Vec<i32>)>, error: ResponseError) -> Vec<OffsetFetchResponseTopics> {
+    let failed = |index| partition_response(index, None).with_error_code(error.code());
+    requested
+        .into_iter()
+        .map(|(name, indexes)| topic_response(name, indexes.into_iter().map(failed).collect()))
+        .collect()
+}
+
+fn group_error(group: GroupId, error: ResponseError) -> OffsetFetchResponseGroup {
+    OffsetFetchResponseGroup::default().with_group_id(group).with_error_code(error.code())
+}
+
+fn topic_indexes(topic: OffsetFetchRequestTopic) -> (TopicName, Vec<i32>) {
+    (topic.name, topic.partition_indexes)
+}
+
+fn batched_topic_indexes(topic: OffsetFetchRequestTopics) -> (TopicName, Vec<i32>) {
+    (topic.name, topic.partition_indexes)
+}
+
+/// The topic in versions before `BATCHED`.
+fn unbatched_topic(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
+    let partitions = topic.partitions.into_iter().map(|partition| {
+        OffsetFetchResponsePartition::default()
+            .with_partition_index(partition.partition_index)
+            .with_committed_offset(partition.committed_offset)
+            .with_committed_leader_epoch(partition.committed_leader_epoch)
+            .with_metadata(partition.metadata)
+            .with_error_code(partition.error_code)
+    });
+    OffsetFetchResponseTopic::default().with_name(topic.name).with_partitions(partitions.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use kafka_protocol::protocol::{Encodable, Message};
+
+    use super::*;
+
+    #[test]
+    fn offset_fetch_response_fits_every_version() {
+        let value = OffsetCommitValue {
+            offset: 7,
+            leader_epoch: 1,
+            metadata: "m".into(),
+            commit_timestamp: 0,
+            expire_timestamp: None,
+            topic_id: None,
+        };
+        let versions = OffsetFetchRequest::VERSIONS;
+        for version in versions.min..=versions.max {
+            let found = vec![topic_response(
+                wire_topic("t"),
+                vec![partition_response(0, Some(&value)), partition_response(1, None)],
+            )];
+            let response = if version < BATCHED {
+                OffsetFetchResponse::default().with_topics(found.into_iter().map(unbatched_topic).collect())
+            } else {
+                OffsetFetchResponse::default().with_groups(vec![OffsetFetchResponseGroup::default().with_topics(found)])
+            };
+            response.encode(&mut BytesMut::new(), version).expect("an answer");
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! StreamsGroupDescribe: the topologies and members of streams groups, with their current and target tasks (KIP-1071).
+
+use std::collections::HashSet;
+
+use kafka_protocol::ResponseError;
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::acl::ResourceType;
+use lockgate_coordinator::group::GroupError;
+use lockgate_messages::streams::{DescribedGroup, DescribedSubtopology};
+use lockgate_messages::{GroupId, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+
+use super::consumer_group_describe::check_described_topics;
+use crate::{RequestContext, RequestHandler};
+
+/// The status of a topology's full description, which only a plugin of Kafka's broker stores.
+const NOT_STORED: i8 = 1;
+
+impl RequestHandler for StreamsGroupDescribeRequest {
+    async fn handle(
+        services: &Services,
+        _: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> StreamsGroupDescribeResponse {
+        let (request, denied, access) = request.into_parts();
+        let describe = |id: &GroupId| -> Result<DescribedGroup, GroupError> {
+            let describe = || services.groups.describe_streams_group(id);
+            let mut group = services.cluster.as_coordinator_sync(CoordinatorKey::Group(id), describe)?;
+            let subtopologies = group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten());
+            check_described_topics(&access, subtopologies.flat_map(DescribedSubtopology::topics))?;
+            if request.include_authorized_operations {
+                group.authorized_operations = access.authorized_operations(ResourceType::Group, id);
+            }
+            if request.include_topology_description {
+                group.topology_description_status = NOT_STORED;
+            }
+            Ok(group)
+        };
+        let mut seen = HashSet::new();
+        let named = request.group_ids.iter().filter(|id| seen.insert(*id));
+        let described = named.map(|id| describe(id).unwrap_or_else(|error| group_error(id, error)));
+        let refused = denied.iter().map(|id| group_error(id, ResponseError::GroupAuthorizationFailed.into()));
+        StreamsGroupDescribeResponse::default().with_groups(described.chain(refused).collect())
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> StreamsGroupDescribeResponse {
+        let groups = request.group_ids.iter().map(|id| group_error(id, refusal.0.into()));
+        StreamsGroupDescribeResponse::default().with_groups(groups.collect())
+    }
+}
+
+fn group_error(id: &GroupId, error: GroupError) -> DescribedGroup {
+    let error_code = error.code.code();
+    let error_message = Some(error.message.into());
+    DescribedGroup { group_id: id.clone(), error_code, error_message, ..Default::default() }
+}

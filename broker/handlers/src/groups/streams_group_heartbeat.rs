@@ -1,0 +1,108 @@
+//! StreamsGroupHeartbeat: members of streams groups join, get their tasks and leave with it (KIP-1071). It also creates
+//! the internal topics of their topology.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::CreateTopicsRequest;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::protocol::Message;
+use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest, authorize};
+use lockgate_common::features::Feature;
+use lockgate_coordinator::group::{GroupError, StreamsHeartbeat, StreamsHeartbeatResult, StreamsStatus};
+use lockgate_messages::streams::{KeyValue, TopicInfo};
+use lockgate_messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+
+use crate::conversions::owned_str;
+use crate::{RequestContext, RequestHandler};
+
+/// Failed topics that a status names.
+const NAMED_FAILURES: usize = 3;
+
+impl RequestHandler for StreamsGroupHeartbeatRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> StreamsGroupHeartbeatResponse {
+        let (request, has_hidden_topics, access) = request.into_parts();
+        if has_hidden_topics {
+            return error_response(ResponseError::TopicAuthorizationFailed.into());
+        }
+        let result = tokio::select! {
+            result = heartbeat(services, context, &request) => result,
+            // When the broker stops, members look up their new coordinator.
+            () = services.stopping.cancelled() => Err(ResponseError::NotCoordinator.into()),
+        };
+        let StreamsHeartbeatResult { mut response, missing_topics } = match result {
+            Ok(result) => result,
+            Err(error) => return error_response(error),
+        };
+        let mut statuses = response.status.iter_mut().flatten();
+        if let Some(status) = statuses.find(|status| status.status_code == StreamsStatus::MissingInternalTopics as i8) {
+            let failures = create_topics(services, context, access, missing_topics).await;
+            if !failures.is_empty() {
+                let detail = format!("{}; Creation failed: {}", status.status_detail, failures.join(", "));
+                status.status_detail = detail.into();
+            }
+        }
+        response
+    }
+
+    fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> StreamsGroupHeartbeatResponse {
+        error_response(refusal.0.into())
+    }
+}
+
+async fn heartbeat(
+    services: &Services,
+    context: &RequestContext,
+    request: &StreamsGroupHeartbeatRequest,
+) -> Result<StreamsHeartbeatResult, GroupError> {
+    let client_id = owned_str(context.client_id.as_deref().unwrap_or_default());
+    let heartbeat =
+        StreamsHeartbeat::new(request, context.version, client_id, format!("/{}", context.session.host).into())?;
+    let cluster = &services.cluster;
+    let group = CoordinatorKey::Group(&request.group_id);
+    // The format rules out a downgrade, so a request for another kind of group, or at the wrong broker, does not switch to it.
+    if heartbeat.is_joining() && !cluster.catalog.image().has_format(Feature::StreamsGroups) {
+        cluster.as_coordinator_sync(group, || services.groups.check_streams_group_id(&request.group_id))?;
+        let required = cluster.require_feature(Feature::StreamsGroups).await;
+        required.map_err(|error| GroupError { code: error.code, message: error.reason })?;
+    }
+    cluster.as_coordinator(group, services.groups.streams_heartbeat(&heartbeat)).await
+}
+
+/// Creates topics as if the client had asked for them: with its rights and quota, and in the audit log. Returns failures.
+async fn create_topics(
+    services: &Services,
+    context: &RequestContext,
+    access: Access,
+    topics: Vec<TopicInfo>,
+) -> Vec<String> {
+    let config = |it: KeyValue| CreatableTopicConfig::default().with_name(it.key).with_value(Some(it.value));
+    let topics = topics.into_iter().map(|topic| {
+        CreatableTopic::default()
+            .with_name(topic.name.into())
+            .with_num_partitions(topic.partitions)
+            .with_replication_factor(if topic.replication_factor == 0 { -1 } else { topic.replication_factor })
+            .with_configs(topic.topic_configs.into_iter().map(config).collect())
+    });
+    let context = RequestContext { version: CreateTopicsRequest::VERSIONS.max, ..context.clone() };
+    let response = match authorize(CreateTopicsRequest::default().with_topics(topics.collect()), access) {
+        Ok(request) => CreateTopicsRequest::handle(services, &context, request).await,
+        Err((refusal, request)) => CreateTopicsRequest::refuse(refusal, &request, &context),
+    };
+    // Another member may have been first.
+    let failed =
+        response.topics.iter().filter(|it| ![0, ResponseError::TopicAlreadyExists.code()].contains(&it.error_code));
+    let failures =
+        failed.map(|topic| format!("{} ({})", topic.name.0, topic.error_message.as_deref().unwrap_or_default()));
+    failures.take(NAMED_FAILURES).collect()
+}
+
+fn error_response(error: GroupError) -> StreamsGroupHeartbeatResponse {
+    let error_code = error.code.code();
+    let error_message = Some(error.message.into());
+    StreamsGroupHeartbeatResponse { error_code, error_message, ..Default::default() }
+}

@@ -1,0 +1,482 @@
+//! Fetch: reads whole batches from many partitions, and waits for new records as long as the client allows. Responses refer to
+//! records in files.
+//!
+//! No read waits for a bucket. A fetch returns what is in memory and starts the loads of the rest, which run concurrently and
+//! outlive it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{FutureExt, StreamExt};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::FetchRequest;
+use lockgate_auth::{Access, AuthorizationError, AuthorizeRequest, authorize};
+use lockgate_catalog::Topic;
+use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_catalog::quota::QuotaKey;
+use lockgate_cluster_state::view::Node;
+use lockgate_common::limits;
+use lockgate_log::limits::STORED_RECORDS_WAIT;
+use lockgate_log::read_ahead::{ColdPartition, linger, start_loads};
+use lockgate_log::store::{ColdRead, Offset};
+use lockgate_log::{IsolationLevel, LogBounds, LogError, Partition};
+use lockgate_monitoring::metrics::ClientZone;
+use lockgate_protocol::fetch::{FetchResponse, FetchedPartition, FetchedTopic, NodeEndpoint};
+use lockgate_services::Services;
+use lockgate_services::clients::fetch_sessions::{FetchKey, FetchPlan, FetchPosition, Subscriptions};
+use lockgate_services::clients::zones;
+use lockgate_services::usage::Direction;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use crate::RequestContext;
+
+const QUOTA_KEY: QuotaKey = QuotaKey::ConsumerByteRate;
+/// First version with topic ids instead of names.
+const TOPIC_IDS: i16 = 13;
+/// First version with the epoch of the client's last record, by which it learns that its log diverges (KIP-320).
+const LAST_FETCHED_EPOCH: i16 = 12;
+
+/// Answers a fetch request. `frame` is the memory of its frame, and is released before the request waits.
+pub async fn fetch<F>(services: &Services, context: &RequestContext, request: FetchRequest, frame: F) -> FetchResponse {
+    if let Some(response) = throttled_response(services, context, &request) {
+        return response;
+    }
+    let version = services.cluster.catalog.image().version;
+    let (plan, subscriptions) =
+        match services.clients.fetch_sessions.plan(&request, &context.session.principal, version) {
+            Ok(planned) => planned,
+            Err(error) => return FetchResponse { error_code: error.code(), ..FetchResponse::default() },
+        };
+    let reader = FetchReader::new(services, context, &request, plan);
+    drop((request, frame));
+    reader.run(subscriptions).await
+}
+
+/// The empty response to a client that has used up its quota (KIP-219).
+fn throttled_response(services: &Services, context: &RequestContext, request: &FetchRequest) -> Option<FetchResponse> {
+    let throttle_time_ms = services.clients.quotas.debt_ms(QUOTA_KEY, context.client());
+    if throttle_time_ms == 0 {
+        return None;
+    }
+    let session = services.clients.fetch_sessions.continue_throttled(request, &context.session.principal);
+    let (session_id, error_code) = match session {
+        Ok(session_id) => (session_id, 0),
+        Err(error) => (0, error.code()),
+    };
+    Some(FetchResponse { throttle_time_ms, error_code, session_id, ..FetchResponse::default() })
+}
+
+/// Partitions of a fetch with their topics. Those that the client may not read get errors.
+struct FetchTargets<'a> {
+    keys: &'a indexmap::map::Slice<FetchKey, FetchPosition>,
+    by_id: bool,
+    topics: Vec<Result<Arc<Topic>, ResponseError>>,
+}
+
+impl AuthorizeRequest for FetchTargets<'_> {
+    type Denied = ();
+
+    fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
+        let image = access.image();
+        let resolve = |key: &FetchKey| {
+            let topic = if self.by_id { image.topic_by_id(key.id) } else { image.topic(&key.name) };
+            let readable = |name: &str| access.allows(Operation::Read, ResourceType::Topic, name);
+            match topic {
+                Some(topic) if readable(topic.name.as_str()) => Ok(topic.clone()),
+                Some(_) => Err(ResponseError::TopicAuthorizationFailed),
+                None if self.by_id => Err(ResponseError::UnknownTopicId),
+                None if readable(&key.name) => Err(ResponseError::UnknownTopicOrPartition),
+                None => Err(ResponseError::TopicAuthorizationFailed),
+            }
+        };
+        let mut previous = None;
+        for key in self.keys.keys() {
+            let topic = match self.topics.last() {
+                Some(topic) if previous == Some((key.id, &key.name)) => topic.clone(),
+                _ => resolve(key),
+            };
+            self.topics.push(topic);
+            previous = Some((key.id, &key.name));
+        }
+        Ok(())
+    }
+}
+
+struct FetchReader<'a> {
+    services: &'a Services,
+    context: &'a RequestContext,
+    plan: FetchPlan,
+    /// The topic of each partition, if it exists.
+    topics: Vec<Option<Arc<Topic>>>,
+    partitions: Vec<Result<Arc<Partition>, LogError>>,
+    isolation: IsolationLevel,
+    max_bytes: usize,
+    min_bytes: usize,
+    deadline: Instant,
+    /// Applies instead while records are being loaded.
+    load_deadline: Instant,
+    /// Notified when a load has ended.
+    loaded: Arc<Notify>,
+    /// `None` if this broker has no zone.
+    client_zone: Option<ClientZone>,
+}
+
+/// The result of reading the partitions of a plan.
+#[derive(Default)]
+struct ReadResult {
+    partitions: Vec<FetchedPartition>,
+    bytes: usize,
+    has_errors: bool,
+    /// The next fetch of the session starts after this partition.
+    last_served: Option<usize>,
+    cold: Vec<ColdPartition>,
+}
+
+impl<'a> FetchReader<'a> {
+    fn new(services: &'a Services, context: &'a RequestContext, request: &FetchRequest, plan: FetchPlan) -> Self {
+        // At most the bytes of one second, so that throttle times stay short. Kafka limits them to its quota windows.
+        let allowance =
+            services.clients.quotas.rate(QUOTA_KEY, context.client()).map_or(usize::MAX, |rate| rate as usize);
+        let wait = Duration::from_millis(request.max_wait_ms.clamp(0, limits::FETCH_WAIT_MS) as u64);
+        let now = Instant::now();
+        Self {
+            services,
+            context,
+            plan,
+            topics: Vec::new(),
+            partitions: Vec::new(),
+            isolation: if request.isolation_level == 1 {
+                IsolationLevel::ReadCommitted
+            } else {
+                IsolationLevel::ReadUncommitted
+            },
+            max_bytes: (request.max_bytes.max(0) as usize).min(limits::FETCH_BYTES).min(allowance),
+            min_bytes: (request.min_bytes.max(0) as usize).min(allowance),
+            deadline: now + wait,
+            load_deadline: now + if wait.is_zero() { STORED_RECORDS_WAIT } else { wait },
+            loaded: Arc::default(),
+            client_zone: zones::consumer_zone(services, &context.session, &request.rack_id),
+        }
+    }
+
+    async fn run(mut self, mut subscriptions: Subscriptions) -> FetchResponse {
+        self.add_changed(None, &mut subscriptions);
+        let mut result = self.read_partitions(ReadResult::default()).await;
+        while !self.is_complete(&result) {
+            self.subscribe(&result, &mut subscriptions);
+            let changed = tokio::select! {
+                changed = timeout_at(self.deadline(&result), subscriptions.next()) => changed.ok().flatten().map(Some),
+                () = self.loaded.notified() => Some(None),
+                () = self.services.stopping.cancelled() => None,
+            };
+            let Some(changed) = changed else {
+                self.recheck_leases(&mut result);
+                break;
+            };
+            self.add_changed(changed, &mut subscriptions);
+            result = self.read_partitions(result).await;
+        }
+        if result.bytes == 0 && !self.plan.is_full {
+            self.services.clients.fetch_sessions.add_all(&mut self.plan);
+            result = self.read_partitions(result).await;
+        }
+        let linger = linger(&result.cold, result.bytes, self.max_bytes);
+        if !linger.is_zero() && !result.has_errors {
+            tokio::time::sleep_until(self.deadline.min(Instant::now() + linger)).await;
+        }
+        self.into_response(result, subscriptions)
+    }
+
+    /// Finds the partitions that were added to the plan.
+    fn find_partitions(&mut self) {
+        let keys = &self.plan.partitions[self.partitions.len()..];
+        let targets = FetchTargets { keys, by_id: self.context.version >= TOPIC_IDS, topics: Vec::new() };
+        let topics = match authorize(targets, self.services.access(&self.context.session)) {
+            Ok(targets) => targets.into_parts().0.topics,
+            Err((refusal, _)) => vec![Err(refusal.0); keys.len()],
+        };
+        for (topic, key) in topics.into_iter().zip(keys.keys()) {
+            let refused = |code: &ResponseError| LogError::Refused { code: *code, message: code.to_string() };
+            let find = |topic: &Arc<Topic>| self.services.cluster.partition(topic, key.index);
+            self.partitions.push(topic.as_ref().map_err(refused).and_then(find));
+            self.topics.push(topic.ok());
+        }
+    }
+
+    fn is_complete(&self, result: &ReadResult) -> bool {
+        // Records in the bucket count towards `min_bytes`, like those of older segments in Kafka.
+        let min_bytes = if result.cold.is_empty() { self.min_bytes } else { 1 };
+        result.has_errors || result.bytes >= min_bytes || Instant::now() >= self.deadline(result)
+    }
+
+    fn deadline(&self, result: &ReadResult) -> Instant {
+        if result.cold.is_empty() { self.deadline } else { self.load_deadline }
+    }
+
+    /// Subscribes to the partitions that were read and have no subscription.
+    fn subscribe(&mut self, result: &ReadResult, subscriptions: &mut Subscriptions) {
+        let read = self.partitions.iter().zip(&result.partitions);
+        for ((key, position), (partition, fetched)) in self.plan.partitions.iter_mut().zip(read) {
+            if let Ok(partition) = partition
+                && fetched.error_code == 0
+                && !std::mem::replace(&mut position.is_subscribed, true)
+            {
+                let mut durable = partition.watch();
+                let key = key.clone();
+                let seen = fetched.high_watermark;
+                subscriptions.push(Box::pin(async move {
+                    let _ = durable.wait_for(|durable| durable.end != seen || durable.failed.is_some()).await;
+                    key
+                }));
+            }
+        }
+    }
+
+    fn add_changed(&mut self, first: Option<FetchKey>, subscriptions: &mut Subscriptions) {
+        let ready = std::iter::from_fn(|| tokio::task::unconstrained(subscriptions.next()).now_or_never()?);
+        let changed: Vec<_> = first.into_iter().chain(ready).collect();
+        if !changed.is_empty() {
+            self.services.clients.fetch_sessions.add_changed(&mut self.plan, &changed);
+        }
+    }
+
+    /// Whether nothing can be read from a partition until it changes.
+    fn is_at_end(&self, at: usize, fetched: &FetchedPartition) -> bool {
+        is_empty(fetched) && self.plan.partitions[at].offset >= fetched.high_watermark
+    }
+
+    /// Reads all partitions of the plan, except those that were at their end in `previous` and have not changed.
+    async fn read_partitions(&mut self, previous: ReadResult) -> ReadResult {
+        self.find_partitions();
+        let mut result = ReadResult { partitions: Vec::with_capacity(self.partitions.len()), ..ReadResult::default() };
+        let mut previous = previous.partitions.into_iter();
+        for (at, (partition, (key, position))) in self.partitions.iter().zip(&self.plan.partitions).enumerate() {
+            if let Some(fetched) =
+                previous.next().filter(|fetched| position.is_subscribed && self.is_at_end(at, fetched))
+            {
+                result.partitions.push(fetched);
+                continue;
+            }
+            let left = self.max_bytes.saturating_sub(result.bytes);
+            let fetched = match partition {
+                Ok(partition) => {
+                    let read = self.read_partition(partition, key, position, left, result.bytes == 0).await;
+                    match self.check_lease(at).and(read) {
+                        Ok((fetched, cold)) => {
+                            let next_offset = fetched.records.next_offset;
+                            let has_records = !fetched.records.is_empty();
+                            result.cold.extend(cold.map(|read| ColdPartition { at, next_offset, has_records, read }));
+                            fetched
+                        }
+                        Err(error) => self.partition_error(at, &error),
+                    }
+                }
+                // For partitions that it does not have, Kafka returns an empty list of aborted transactions instead of none.
+                Err(error) => FetchedPartition { aborted: Some(Vec::new()), ..self.partition_error(at, error) },
+            };
+            result.has_errors |= fetched.error_code != 0 || fetched.diverging.is_some();
+            if !fetched.records.is_empty() {
+                result.bytes += fetched.records.len();
+                result.last_served = Some(at);
+            }
+            result.partitions.push(fetched);
+        }
+        self.read_ahead(&mut result);
+        result
+    }
+
+    fn read_ahead(&self, result: &mut ReadResult) {
+        let start = |cold: &ColdPartition, bytes| {
+            let partition = self.partitions[cold.at].as_ref();
+            partition.map_or(0, |partition| partition.read_ahead(cold.next_offset, bytes, &self.loaded))
+        };
+        // A partition without a load must not be passed over, but records that did not fit come first.
+        if let Some(first_without_load) = start_loads(&result.cold, self.max_bytes, start)
+            && !self.has_omitted_records(result)
+        {
+            result.last_served = result.last_served.min(first_without_load.checked_sub(1));
+        }
+    }
+
+    /// Whether a partition after the last served one has records in memory, for which the response had no room.
+    fn has_omitted_records(&self, result: &ReadResult) -> bool {
+        let later = result.last_served.map_or(0, |at| at + 1);
+        result.partitions.iter().enumerate().skip(later).any(|(at, fetched)| {
+            let end = match self.isolation {
+                IsolationLevel::ReadUncommitted => fetched.high_watermark,
+                IsolationLevel::ReadCommitted => fetched.last_stable,
+            };
+            let cold = result.cold.binary_search_by_key(&at, |cold| cold.at);
+            self.plan.partitions[at].offset < end && !cold.is_ok_and(|found| result.cold[found].is_waiting())
+        })
+    }
+
+    async fn read_partition(
+        &self,
+        partition: &Partition,
+        key: &FetchKey,
+        position: &FetchPosition,
+        left: usize,
+        at_least_one: bool,
+    ) -> Result<(FetchedPartition, Option<ColdRead>), LogError> {
+        partition.check_epoch(position.current_epoch)?;
+        if let Some(diverging) = self.diverging_epoch(partition, position)? {
+            let bounds = partition.bounds();
+            let fetched = FetchedPartition {
+                high_watermark: bounds.high_watermark,
+                last_stable: bounds.last_stable,
+                log_start: bounds.log_start,
+                diverging: Some(diverging),
+                ..FetchedPartition::error(key.index, 0)
+            };
+            return Ok((fetched, None));
+        }
+        let max_bytes = (position.max_bytes.max(0) as usize).min(left);
+        let (fetched, cold) =
+            partition.fetch_buffered(position.offset, max_bytes, at_least_one, self.isolation, &self.loaded).await?;
+        let fetched = FetchedPartition {
+            index: key.index,
+            error_code: 0,
+            high_watermark: fetched.bounds.high_watermark,
+            last_stable: fetched.bounds.last_stable,
+            log_start: fetched.bounds.log_start,
+            aborted: (self.isolation == IsolationLevel::ReadCommitted).then_some(fetched.aborted),
+            diverging: None,
+            current_leader: None,
+            records: fetched.slice,
+        };
+        Ok((fetched, cold))
+    }
+
+    /// The epoch and end offset from which the client's log diverges: the epoch of its last record ended earlier in this log.
+    fn diverging_epoch(
+        &self,
+        partition: &Partition,
+        position: &FetchPosition,
+    ) -> Result<Option<(i32, Offset)>, LogError> {
+        if self.context.version < LAST_FETCHED_EPOCH || position.last_fetched_epoch < 0 {
+            return Ok(None);
+        }
+        let Some(end) = partition.epoch_end(position.last_fetched_epoch) else {
+            // A partition that has just failed has no epochs, and `check_epoch` returns its error.
+            partition.check_epoch(-1)?;
+            return Err(LogError::Refused {
+                code: ResponseError::OffsetOutOfRange,
+                message: format!("the end offset of leader epoch {} is unknown", position.last_fetched_epoch),
+            });
+        };
+        // Deleted records cannot be compared.
+        let LogBounds { log_start, log_end, .. } = partition.bounds();
+        if position.offset < log_start {
+            return Err(LogError::OffsetOutOfRange { wanted: position.offset, start: log_start, end: log_end });
+        }
+        let differs = end.leader_epoch < position.last_fetched_epoch || end.end_offset < position.offset;
+        Ok(differs.then_some((end.leader_epoch, end.end_offset)))
+    }
+
+    fn key(&self, at: usize) -> &FetchKey {
+        self.plan.partitions.get_index(at).expect("the partition is in the plan").0
+    }
+
+    /// Checked after every read: another broker may have taken over while this one was suspended.
+    fn check_lease(&self, at: usize) -> Result<(), LogError> {
+        let topic = self.topics[at].as_ref().ok_or(LogError::UnknownPartition)?;
+        self.services.cluster.check_lease(topic, self.key(at).index)
+    }
+
+    /// Leases may have expired during a wait without new records.
+    fn recheck_leases(&self, result: &mut ReadResult) {
+        let partitions = result.partitions.iter_mut().enumerate();
+        for (at, fetched) in partitions.filter(|(_, fetched)| fetched.error_code == 0) {
+            if let Err(error) = self.check_lease(at) {
+                *fetched = self.partition_error(at, &error);
+            }
+        }
+    }
+
+    fn partition_error(&self, at: usize, error: &LogError) -> FetchedPartition {
+        let index = self.key(at).index;
+        let topic = self.topics[at].as_ref().filter(|_| error.code() == ResponseError::NotLeaderOrFollower);
+        let leader = topic.and_then(|topic| self.services.cluster.leader_hint(topic, index));
+        let current_leader = leader.map(|leader| (leader.id, leader.epoch));
+        FetchedPartition { current_leader, ..FetchedPartition::error(index, error.code().code()) }
+    }
+
+    fn into_response(mut self, result: ReadResult, mut subscriptions: Subscriptions) -> FetchResponse {
+        let quotas = &self.services.clients.quotas;
+        let mut throttle_time_ms = 0;
+        if quotas.is_set(QUOTA_KEY) {
+            // Other connections of the same client may have used up the quota during the wait.
+            throttle_time_ms = quotas.debt_ms(QUOTA_KEY, self.context.client());
+            if throttle_time_ms > 0 && result.bytes > 0 {
+                let principal = &self.context.session.principal;
+                let session_id = self.services.clients.fetch_sessions.end_if_new(&self.plan, principal);
+                return FetchResponse { throttle_time_ms, session_id, ..FetchResponse::default() };
+            }
+            throttle_time_ms = quotas.charge(QUOTA_KEY, self.context.client(), result.bytes as f64);
+        }
+        let count = result.partitions.len();
+        let first = result.last_served.map_or(0, |at| at + 1);
+        let unfinished = (first..count).chain(0..first).filter(|at| !self.is_at_end(*at, &result.partitions[*at]));
+        let unfinished = match self.plan.session_id {
+            0 => None,
+            _ => Some(unfinished.map(|at| self.key(at).clone()).collect()),
+        };
+        if unfinished.is_some() {
+            self.subscribe(&result, &mut subscriptions);
+        }
+        let mut topics: Vec<FetchedTopic> = Vec::new();
+        let mut leaders = Vec::new();
+        let mut bytes = 0;
+        for (at, fetched) in result.partitions.into_iter().enumerate() {
+            let sent = (fetched.error_code == 0).then_some((fetched.high_watermark, fetched.log_start));
+            let last_sent = std::mem::replace(&mut self.plan.partitions[at].last_sent, sent);
+            if self.plan.incremental && is_empty(&fetched) && last_sent == sent {
+                continue;
+            }
+            if let Some(partition) = self.partitions[at].as_ref().ok().filter(|_| !fetched.records.is_empty()) {
+                partition.count_sent(fetched.records.len());
+            }
+            leaders.extend(fetched.current_leader.map(|(id, _)| id));
+            if let Some(topic) = self.topics[at].as_ref().filter(|_| !fetched.records.is_empty()) {
+                self.services.metrics.count_fetched(topic.name.as_str(), fetched.records.len() as u64);
+                self.services.count_traffic(
+                    &self.context.session,
+                    topic.id,
+                    Direction::Fetched,
+                    fetched.records.len() as u64,
+                );
+                bytes += fetched.records.len() as u64;
+            }
+            let key = self.key(at);
+            match topics.last_mut() {
+                Some(topic) if topic.id == key.id && topic.name == key.name => topic.partitions.push(fetched),
+                _ => topics.push(FetchedTopic { name: key.name.clone(), id: key.id, partitions: vec![fetched] }),
+            }
+        }
+        if let Some(unfinished) = unfinished {
+            self.services.clients.fetch_sessions.record_response(&self.plan, unfinished, subscriptions);
+        }
+        if let Some((traffic, client)) = self.services.metrics.zone_traffic().zip(self.client_zone.as_ref()) {
+            traffic.count_fetched(client, bytes);
+        }
+        FetchResponse {
+            throttle_time_ms,
+            session_id: self.plan.session_id,
+            topics,
+            leaders: self.leader_endpoints(leaders),
+            ..FetchResponse::default()
+        }
+    }
+
+    fn leader_endpoints(&self, leaders: Vec<i32>) -> Vec<NodeEndpoint> {
+        let endpoint =
+            |node: Node| NodeEndpoint { node_id: node.id, host: node.host, port: node.port, rack: node.rack };
+        self.context.nodes(self.services, leaders).into_iter().map(endpoint).collect()
+    }
+}
+
+fn is_empty(fetched: &FetchedPartition) -> bool {
+    fetched.error_code == 0 && fetched.diverging.is_none() && fetched.records.is_empty()
+}

@@ -1,0 +1,221 @@
+//! ListOffsets: the offset for a timestamp or for one of Kafka's special timestamps.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::CatalogImage;
+use lockgate_log::{LogError, Partition, TimestampOffset};
+use lockgate_services::Services;
+
+use crate::{RequestContext, RequestHandler};
+
+/// The high watermark, or with read_committed the last stable offset.
+pub(crate) const LATEST: i64 = -1;
+/// The log start offset.
+const EARLIEST: i64 = -2;
+/// The record with the largest timestamp.
+const MAX_TIMESTAMP: i64 = -3;
+/// The first offset on local disk, which is the log start offset.
+const EARLIEST_LOCAL: i64 = -4;
+/// The last offset in tiered storage, which does not exist.
+const LATEST_TIERED: i64 = -5;
+/// The first offset that waits for its upload to tiered storage.
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
+
+const READ_COMMITTED: i8 = 1;
+/// First version with leader epochs in request and response.
+const LEADER_EPOCH: i16 = 4;
+
+impl RequestHandler for ListOffsetsRequest {
+    newest_codec!();
+
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> ListOffsetsResponse {
+        let (request, denied, access) = request.into_parts();
+        let refuse = |topic: &ListOffsetsTopic| topic_error(topic, ResponseError::TopicAuthorizationFailed);
+        let mut responses: Vec<_> = denied.iter().map(refuse).collect();
+        let committed = request.isolation_level == READ_COMMITTED;
+        for topic in merge_topics(request.topics) {
+            let mut partitions = Vec::with_capacity(topic.partitions.len());
+            for (requested, repeated) in deduplicate_partitions(&topic.partitions) {
+                let found = if repeated {
+                    Err(ResponseError::InvalidRequest)
+                } else {
+                    find_offset(services, access.image(), &topic.name, requested, committed, context.version).await
+                };
+                let index = requested.partition_index;
+                let for_version = |found: TimestampOffset| {
+                    if context.version >= LEADER_EPOCH { found } else { TimestampOffset { leader_epoch: -1, ..found } }
+                };
+                partitions.push(match found {
+                    Ok(Some(found)) => partition_response(index, 0, for_version(found)),
+                    Ok(None) => partition_response(index, 0, NOT_FOUND),
+                    Err(error) => partition_response(index, error.code(), NOT_FOUND),
+                });
+            }
+            responses.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
+        }
+        ListOffsetsResponse::default().with_topics(responses)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> ListOffsetsResponse {
+        let topics = request.topics.iter().map(|topic| topic_error(topic, refusal.0));
+        ListOffsetsResponse::default().with_topics(topics.collect())
+    }
+}
+
+/// Each topic once, with all of its partitions in the request.
+fn merge_topics(topics: Vec<ListOffsetsTopic>) -> Vec<ListOffsetsTopic> {
+    let mut places: HashMap<_, usize> = HashMap::with_capacity(topics.len());
+    let mut merged: Vec<ListOffsetsTopic> = Vec::with_capacity(topics.len());
+    for topic in topics {
+        match places.entry(topic.name.clone()) {
+            Entry::Occupied(place) => merged[*place.get()].partitions.extend(topic.partitions),
+            Entry::Vacant(place) => {
+                place.insert(merged.len());
+                merged.push(topic);
+            }
+        }
+    }
+    merged
+}
+
+/// Each partition once, and whether the request has it more than once.
+fn deduplicate_partitions(partitions: &[ListOffsetsPartition]) -> Vec<(&ListOffsetsPartition, bool)> {
+    let mut places: HashMap<_, usize> = HashMap::with_capacity(partitions.len());
+    let mut unique: Vec<(&ListOffsetsPartition, bool)> = Vec::with_capacity(partitions.len());
+    for partition in partitions {
+        match places.entry(partition.partition_index) {
+            Entry::Occupied(place) => unique[*place.get()].1 = true,
+            Entry::Vacant(place) => {
+                place.insert(unique.len());
+                unique.push((partition, false));
+            }
+        }
+    }
+    unique
+}
+
+const NOT_FOUND: TimestampOffset = TimestampOffset { timestamp: -1, offset: -1, leader_epoch: -1 };
+
+async fn find_offset(
+    services: &Services,
+    image: &CatalogImage,
+    topic: &str,
+    requested: &ListOffsetsPartition,
+    committed: bool,
+    version: i16,
+) -> Result<Option<TimestampOffset>, ResponseError> {
+    if first_version(requested.timestamp).is_none_or(|first| version < first) {
+        return Err(ResponseError::UnsupportedVersion);
+    }
+    let topic = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
+    let code = |error: LogError| error.code();
+    let partition = services.cluster.partition(topic, requested.partition_index).map_err(code)?;
+    let found = offset_in_partition(&partition, requested, committed, version).await;
+    services.cluster.check_lease(topic, requested.partition_index).and(found).map_err(code)
+}
+
+async fn offset_in_partition(
+    partition: &Partition,
+    requested: &ListOffsetsPartition,
+    committed: bool,
+    version: i16,
+) -> Result<Option<TimestampOffset>, LogError> {
+    if version >= LEADER_EPOCH {
+        partition.check_epoch(requested.current_leader_epoch)?;
+    }
+    let bounds = partition.bounds();
+    let latest = if committed { bounds.last_stable } else { bounds.high_watermark };
+    match requested.timestamp {
+        LATEST => Ok(Some(at(partition, latest))),
+        EARLIEST | EARLIEST_LOCAL => Ok(Some(at(partition, bounds.log_start))),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
+        MAX_TIMESTAMP => Ok(partition.offset_of_max_timestamp().await?.filter(|found| found.offset < latest)),
+        timestamp => {
+            let found = partition.offset_for_time(timestamp).await?;
+            Ok(found.filter(|found| found.offset < latest))
+        }
+    }
+}
+
+/// The first version with a special timestamp. `None` for invalid ones.
+fn first_version(timestamp: i64) -> Option<i16> {
+    match timestamp {
+        0.. | LATEST | EARLIEST => Some(0),
+        MAX_TIMESTAMP => Some(7),
+        EARLIEST_LOCAL => Some(8),
+        LATEST_TIERED => Some(9),
+        EARLIEST_PENDING_UPLOAD => Some(11),
+        _ => None,
+    }
+}
+
+fn at(partition: &Partition, offset: i64) -> TimestampOffset {
+    TimestampOffset { timestamp: -1, offset, leader_epoch: partition.epoch_of(offset) }
+}
+
+fn partition_response(index: i32, error_code: i16, found: TimestampOffset) -> ListOffsetsPartitionResponse {
+    ListOffsetsPartitionResponse::default()
+        .with_partition_index(index)
+        .with_error_code(error_code)
+        .with_timestamp(found.timestamp)
+        .with_offset(found.offset)
+        .with_leader_epoch(found.leader_epoch)
+}
+
+fn topic_error(topic: &ListOffsetsTopic, error: ResponseError) -> ListOffsetsTopicResponse {
+    let partitions =
+        topic.partitions.iter().map(|partition| partition_response(partition.partition_index, error.code(), NOT_FOUND));
+    ListOffsetsTopicResponse::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::TopicName;
+    use kafka_protocol::protocol::StrBytes;
+
+    use super::*;
+
+    #[test]
+    fn duplicate_partitions_are_answered_once() {
+        let topic = |name: &'static str, partitions: &[i32]| {
+            let partition = |index: &i32| ListOffsetsPartition::default().with_partition_index(*index);
+            ListOffsetsTopic::default()
+                .with_name(TopicName(StrBytes::from_static_str(name)))
+                .with_partitions(partitions.iter().map(partition).collect())
+        };
+        let merged = merge_topics(vec![topic("a", &[0, 1]), topic("b", &[0]), topic("a", &[2, 0])]);
+        let partitions = |topic: &ListOffsetsTopic| {
+            let unique = deduplicate_partitions(&topic.partitions).into_iter();
+            (topic.name.to_string(), unique.map(|(one, twice)| (one.partition_index, twice)).collect::<Vec<_>>())
+        };
+        let actual: Vec<_> = merged.iter().map(partitions).collect();
+        let expected = [("a", vec![(0, true), (1, false), (2, false)]), ("b", vec![(0, false)])];
+        assert_eq!(actual, expected.map(|(name, partitions)| (name.to_owned(), partitions)));
+    }
+
+    #[test]
+    fn special_timestamps_have_first_version() {
+        for (timestamp, first) in [
+            (5, Some(0)),
+            (-1, Some(0)),
+            (-2, Some(0)),
+            (-3, Some(7)),
+            (-4, Some(8)),
+            (-5, Some(9)),
+            (-6, Some(11)),
+            (-7, None),
+        ] {
+            assert_eq!(first_version(timestamp), first, "{timestamp}");
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! OffsetForLeaderEpoch: the end offset of a leader epoch, by which clients detect truncation.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use kafka_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
+use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::CatalogImage;
+use lockgate_log::EpochEnd;
+use lockgate_services::Services;
+
+use crate::{RequestContext, RequestHandler};
+
+impl RequestHandler for OffsetForLeaderEpochRequest {
+    async fn handle(
+        services: &Services,
+        _: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> OffsetForLeaderEpochResponse {
+        let (request, denied, access) = request.into_parts();
+        let refuse = |topic: &OffsetForLeaderTopic| topic_error(topic, ResponseError::TopicAuthorizationFailed);
+        let mut responses: Vec<_> = denied.iter().map(refuse).collect();
+        for topic in request.topics {
+            let find_epoch_end = |requested: &OffsetForLeaderPartition| match epoch_end(
+                services,
+                access.image(),
+                &topic.topic,
+                requested,
+            ) {
+                Ok(end) => partition_response(requested.partition, 0, end),
+                Err(error) => partition_response(requested.partition, error.code(), None),
+            };
+            let partitions = topic.partitions.iter().map(find_epoch_end).collect();
+            responses.push(OffsetForLeaderTopicResult::default().with_topic(topic.topic).with_partitions(partitions));
+        }
+        OffsetForLeaderEpochResponse::default().with_topics(responses)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> OffsetForLeaderEpochResponse {
+        let topics = request.topics.iter().map(|topic| topic_error(topic, refusal.0));
+        OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
+    }
+}
+
+fn epoch_end(
+    services: &Services,
+    image: &CatalogImage,
+    topic: &str,
+    requested: &OffsetForLeaderPartition,
+) -> Result<Option<EpochEnd>, ResponseError> {
+    let topic = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
+    let partition = services.cluster.partition(topic, requested.partition).map_err(|error| error.code())?;
+    let end = partition.check_epoch(requested.current_leader_epoch).and_then(|()| {
+        let end = partition.epoch_end(requested.leader_epoch);
+        // A partition that has just failed has no epochs. Clients would take that for a truncated log.
+        if end.is_none() { partition.check_epoch(-1).map(|()| None) } else { Ok(end) }
+    });
+    services.cluster.check_lease(topic, requested.partition).and(end).map_err(|error| error.code())
+}
+
+fn partition_response(partition: i32, error_code: i16, end: Option<EpochEnd>) -> EpochEndOffset {
+    let end = end.unwrap_or(EpochEnd { leader_epoch: -1, end_offset: -1 });
+    EpochEndOffset::default()
+        .with_partition(partition)
+        .with_error_code(error_code)
+        .with_leader_epoch(end.leader_epoch)
+        .with_end_offset(end.end_offset)
+}
+
+fn topic_error(topic: &OffsetForLeaderTopic, error: ResponseError) -> OffsetForLeaderTopicResult {
+    let partitions =
+        topic.partitions.iter().map(|partition| partition_response(partition.partition, error.code(), None));
+    OffsetForLeaderTopicResult::default().with_topic(topic.topic.clone()).with_partitions(partitions.collect())
+}

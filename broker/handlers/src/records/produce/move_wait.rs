@@ -1,0 +1,87 @@
+//! Makes a produce request wait while one of its partitions is between two shards, so that the response names the new leader.
+
+use std::time::Duration;
+
+use kafka_protocol::messages::ProduceRequest;
+use lockgate_catalog::CatalogImage;
+use lockgate_log::store::PartitionId;
+use lockgate_services::Services;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::topic_of;
+
+/// Time after the start of a move in which produce requests for its partition wait for the new leader. Clients that are refused
+/// pause twice as long each time, and would return long after the move has finished.
+pub(crate) const MOVE_WAIT: Duration = Duration::from_secs(2);
+/// Interval at which a partition is looked for that this broker is about to open.
+const OPEN_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The partitions that a request waits for.
+pub(crate) struct MoveWait {
+    partitions: Vec<PartitionId>,
+    deadline: Instant,
+}
+
+impl MoveWait {
+    /// `None` if the request may go on.
+    pub(crate) fn of(
+        services: &Services,
+        image: &CatalogImage,
+        request: &ProduceRequest,
+        version: i16,
+    ) -> Option<Self> {
+        if image.moves.running.is_empty() {
+            time_left(services, image.moves.history.back()?.finished_ms)?;
+        }
+        let mut partitions = Vec::new();
+        let mut longest = None;
+        for data in &request.topic_data {
+            let Ok(topic) = topic_of(image, data, version) else { continue };
+            for id in data.partition_data.iter().map(|data| PartitionId { topic: topic.id, index: data.index }) {
+                if let Some(left) = wait_time(services, image, id) {
+                    partitions.push(id);
+                    longest = longest.max(Some(left));
+                }
+            }
+        }
+        let client_timeout = Duration::from_millis(request.timeout_ms.max(0) as u64);
+        longest.map(|longest| Self { partitions, deadline: Instant::now() + longest.min(client_timeout) })
+    }
+
+    pub(crate) async fn wait(mut self, services: &Services) {
+        let mut changes = services.cluster.catalog.watch();
+        let arrived = async {
+            loop {
+                let image = services.cluster.catalog.image();
+                self.partitions.retain(|id| wait_time(services, &image, *id).is_some());
+                if self.partitions.is_empty() {
+                    return;
+                }
+                if !self.partitions.iter().any(|id| image.moves.running.contains_key(id)) {
+                    sleep(OPEN_CHECK_INTERVAL).await;
+                } else if changes.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        // Afterwards the request is refused, as during a failover.
+        let _ = timeout_at(self.deadline, arrived).await;
+    }
+}
+
+/// How long to wait for a partition that is moving from or to this broker, and is not open here.
+fn wait_time(services: &Services, image: &CatalogImage, id: PartitionId) -> Option<Duration> {
+    let cluster = &services.cluster;
+    let is_own = |shard| cluster.membership.may_read(shard);
+    let since_ms = match image.moves.running.get(&id) {
+        Some(running) => (is_own(running.from) || is_own(running.to)).then_some(running.started_ms)?,
+        None => image.moves.placed(id).filter(|placed| is_own(placed.shard))?.moved_ms,
+    };
+    time_left(services, since_ms).filter(|_| cluster.logs.get(id).is_err())
+}
+
+/// `since_ms` is from another broker's clock, which may be ahead.
+fn time_left(services: &Services, since_ms: i64) -> Option<Duration> {
+    let age = Duration::from_millis(services.clock.now_ms().abs_diff(since_ms));
+    MOVE_WAIT.checked_sub(age)
+}

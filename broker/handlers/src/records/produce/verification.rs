@@ -1,0 +1,129 @@
+//! Verification of transactional batches (KIP-890). A batch may start a transaction in its partition only if the coordinator knows that
+//! the partition belongs to it, because nothing else would end the transaction there. For clients of transaction version 2, the
+//! broker also adds the partition.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::ProduceRequest;
+use lockgate_catalog::CatalogImage;
+use lockgate_coordinator::txn::{ProducerIdAndEpoch, TransactionPartitions, VerifyPartitionsRequest};
+use lockgate_log::VerificationGuard;
+use lockgate_log::header::BatchHeader;
+use lockgate_log::store::PartitionId;
+use lockgate_services::Services;
+use uuid::Uuid;
+
+use super::topic_of;
+
+/// First version whose clients know TRANSACTION_ABORTABLE.
+const ABORTABLE: i16 = 11;
+/// First version whose clients leave adding partitions to the broker.
+const IMPLICIT: i16 = 12;
+
+/// Topic id and partition index.
+type PartitionKey = (Uuid, i32);
+
+/// The coordinator's answer for each partition that it was asked about.
+#[derive(Default)]
+pub(crate) struct VerifiedPartitions(HashMap<PartitionKey, Result<Option<VerificationGuard>, ResponseError>>);
+
+impl VerifiedPartitions {
+    /// The guard for the append. `None` when the transaction is already open in the partition, or the batch has none.
+    pub(crate) fn guard(&self, topic: Uuid, index: i32) -> Result<Option<VerificationGuard>, ResponseError> {
+        self.0.get(&(topic, index)).copied().unwrap_or(Ok(None))
+    }
+}
+
+/// The partitions of a request in which a transaction starts.
+pub(crate) struct TransactionVerification {
+    transactional_id: String,
+    producer: ProducerIdAndEpoch,
+    /// With the names of their topics.
+    partitions: HashMap<PartitionKey, Arc<str>>,
+    version: i16,
+}
+
+impl TransactionVerification {
+    /// `None` when no transaction starts with this request.
+    pub(crate) fn needed_for(
+        services: &Services,
+        image: &CatalogImage,
+        request: &ProduceRequest,
+        version: i16,
+    ) -> Option<Self> {
+        let transactional_id = request.transactional_id.as_ref()?;
+        let mut producer = None;
+        let mut partitions = HashMap::new();
+        for data in &request.topic_data {
+            let Ok(topic) = topic_of(image, data, version) else { continue };
+            // The log refuses the batch. A transaction with a sealed partition could not be aborted.
+            if topic.active_mirror().is_some() {
+                continue;
+            }
+            for partition in &data.partition_data {
+                let header = partition.records.as_deref().and_then(|records| BatchHeader::parse(records).ok());
+                let Some(header) = header.filter(|header| header.attributes.transactional()) else { continue };
+                let batch_producer = (header.producer_id, header.producer_epoch);
+                // A request has one producer. Batches of others are not verified, so the log refuses them.
+                if *producer.get_or_insert(batch_producer) != batch_producer {
+                    continue;
+                }
+                let Ok(log) = services.cluster.partition(topic, partition.index) else { continue };
+                if let Ok(Some(_)) = log.begin_verification(batch_producer.0, batch_producer.1) {
+                    partitions.insert((topic.id, partition.index), Arc::from(topic.name.as_str()));
+                }
+            }
+        }
+        let producer = producer.filter(|_| !partitions.is_empty())?;
+        Some(Self { transactional_id: transactional_id.to_string(), producer, partitions, version })
+    }
+
+    pub(crate) async fn ask_coordinator(self, services: &Services) -> VerifiedPartitions {
+        let guard = |(topic, index): PartitionKey| {
+            let partition = services.cluster.logs.get(PartitionId { topic, index }).ok()?;
+            partition.begin_verification(self.producer.0, self.producer.1).ok()?
+        };
+        let guards = || Ok(self.partitions.keys().map(|key| (*key, guard(*key))).collect::<HashMap<_, _>>());
+        let answer = services.verify_transaction(self.verify_request(), guards).await;
+        let version = self.version;
+        let result = |(key, topic): (&PartitionKey, &Arc<str>)| {
+            let result = match &answer {
+                Ok((_, missing)) if missing.get(topic).is_some_and(|missing| missing.contains(&key.1)) => {
+                    Err(match version {
+                        ABORTABLE.. => ResponseError::TransactionAbortable,
+                        _ => ResponseError::InvalidTxnState,
+                    })
+                }
+                Ok((guards, _)) => Ok(guards.get(key).copied().flatten()),
+                Err(error) => Err(produce_error(*error, version)),
+            };
+            (*key, result)
+        };
+        VerifiedPartitions(self.partitions.iter().map(result).collect())
+    }
+
+    fn verify_request(&self) -> VerifyPartitionsRequest {
+        let mut partitions = TransactionPartitions::new();
+        for ((_, index), topic) in &self.partitions {
+            partitions.entry(Arc::clone(topic)).or_default().insert(*index);
+        }
+        let id = Arc::from(self.transactional_id.as_str());
+        VerifyPartitionsRequest { id, producer: self.producer, partitions, add: self.version >= IMPLICIT }
+    }
+}
+
+/// Replaces coordinator errors, which producers do not expect, as Kafka does. Temporary ones become NOT_ENOUGH_REPLICAS, so that
+/// clients retry.
+fn produce_error(error: ResponseError, version: i16) -> ResponseError {
+    match error {
+        ResponseError::ProducerFenced => ResponseError::InvalidProducerEpoch,
+        ResponseError::ConcurrentTransactions if version >= IMPLICIT => error,
+        ResponseError::ConcurrentTransactions
+        | ResponseError::CoordinatorLoadInProgress
+        | ResponseError::CoordinatorNotAvailable
+        | ResponseError::NotCoordinator => ResponseError::NotEnoughReplicas,
+        other => other,
+    }
+}

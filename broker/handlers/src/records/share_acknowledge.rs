@@ -1,0 +1,86 @@
+//! ShareAcknowledge: accepts, releases or rejects records, or renews their locks.
+
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_log::store::PartitionId;
+use lockgate_messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
+use lockgate_services::Services;
+use lockgate_share_groups::leader::{
+    Applied, FINAL_EPOCH, INITIAL_EPOCH, Outcomes, SessionChange, SessionKey, ShareError, ShareSession, acknowledge,
+};
+
+use super::share_response::acknowledge_response;
+use crate::{RequestContext, RequestHandler};
+
+/// The acknowledgements of a ShareFetch or ShareAcknowledge, whose types have the same fields.
+macro_rules! acknowledgements_of {
+    ($request:expr) => {
+        $request
+            .topics
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, partition)))
+            .map(|(topic, partition)| {
+                let batches = partition.acknowledgement_batches.iter().map(|batch| {
+                    lockgate_share_groups::state::Acknowledgement {
+                        first_offset: batch.first_offset,
+                        last_offset: batch.last_offset,
+                        types: &batch.acknowledge_types,
+                    }
+                });
+                (PartitionId { topic, index: partition.partition_index }, batches.collect())
+            })
+            .collect::<lockgate_share_groups::leader::Acknowledgements<'_>>()
+    };
+}
+pub(super) use acknowledgements_of;
+
+impl RequestHandler for ShareAcknowledgeRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> ShareAcknowledgeResponse {
+        let (request, (), access) = request.into_parts();
+        let session = match find_session(services, context, &request) {
+            Ok(session) => session,
+            Err(error) => return refusal(error),
+        };
+        let rules = session.group.refresh_rules(services);
+        let applied = acknowledge(services, &access, &session, acknowledgements_of!(request), request.is_renew_ack);
+        if request.share_session_epoch == FINAL_EPOCH {
+            session.close(services);
+        }
+        let mut response = acknowledge_response(confirm(services, applied).await, services, context);
+        response.acquisition_lock_timeout_ms = rules.lock_duration_ms();
+        response
+    }
+
+    fn refuse(error: AuthorizationError, _: &Self, _: &RequestContext) -> ShareAcknowledgeResponse {
+        refusal(error.0.into())
+    }
+}
+
+fn refusal(error: ShareError) -> ShareAcknowledgeResponse {
+    ShareAcknowledgeResponse::default().with_error_code(error.code.code()).with_error_message(error.message)
+}
+
+fn find_session(
+    services: &Services,
+    context: &RequestContext,
+    request: &ShareAcknowledgeRequest,
+) -> Result<Arc<ShareSession>, ShareError> {
+    let group = request.group_id.as_ref().map(|group| group.as_str());
+    let key = SessionKey::new(&context.session.principal, group, request.member_id.as_deref())?;
+    if request.share_session_epoch == INITIAL_EPOCH {
+        return Err(ShareError::new(ResponseError::InvalidShareSessionEpoch, "only ShareFetch opens a share session"));
+    }
+    Ok(services.share.continue_session(&key, request.share_session_epoch, &SessionChange::default())?.0)
+}
+
+pub(crate) async fn confirm(services: &Services, applied: Applied) -> Outcomes {
+    let written = applied.wait_for_coordinator().await;
+    let leases = if written.has_writes() { services.cluster.confirm_leases().await } else { Default::default() };
+    leases.sync_scope(|| written.confirm(services))
+}

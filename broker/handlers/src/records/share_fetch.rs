@@ -1,0 +1,145 @@
+//! ShareFetch: applies the request's acknowledgements, and then acquires records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use lockgate_auth::{Access, authorize};
+use lockgate_catalog::quota::QuotaKey;
+use lockgate_common::limits::{FETCH_BYTES, FETCH_WAIT_MS};
+use lockgate_log::limits::STORED_RECORDS_WAIT;
+use lockgate_log::store::PartitionId;
+use lockgate_messages::ShareFetchRequest;
+use lockgate_protocol::share_fetch::ShareFetchResponse;
+use lockgate_services::Services;
+use lockgate_services::clients::zones;
+use lockgate_services::usage::Direction;
+use lockgate_share_groups::leader::{
+    Applied, Broker, FINAL_EPOCH, FetchLimits, INITIAL_EPOCH, SessionChange, SessionKey, ShareError, ShareFetch,
+    ShareSession, acknowledge,
+};
+use lockgate_share_groups::state::AcquireMode;
+use tokio::time::{Instant, sleep_until};
+
+use super::share_acknowledge::{acknowledgements_of, confirm};
+use super::share_response::fetch_response;
+use crate::RequestContext;
+
+const QUOTA_KEY: QuotaKey = QuotaKey::ConsumerByteRate;
+
+/// Answers a ShareFetch. `frame` is the memory of its frame, and is released before the request waits.
+pub(crate) async fn share_fetch<F>(
+    services: &Arc<Services>,
+    context: &RequestContext,
+    request: ShareFetchRequest,
+    frame: F,
+) -> ShareFetchResponse {
+    let (request, (), access) = match authorize(request, services.access(&context.session)) {
+        Ok(request) => request.into_parts(),
+        Err((error, _)) => return refusal(error.0.into()),
+    };
+    let limits = limits(services, context, &request);
+    let broker: Arc<dyn Broker> = services.clone();
+    let started = start(&broker, context, &access, &request);
+    drop((request, frame));
+    let (session, added, applied) = match started {
+        Ok(started) => started,
+        Err(error) => {
+            // Clients try again at once.
+            if error.code == ResponseError::ShareSessionLimitReached {
+                services.stopping.run_until_cancelled(sleep_until(limits.deadline)).await;
+            }
+            return refusal(error);
+        }
+    };
+    // Records that were acquired first would be locked during the write, while other members wait for them.
+    let mut outcomes = confirm(services, applied).await;
+    if limits.max_records > 0 && limits.max_bytes > 0 {
+        for id in added {
+            outcomes.of(id);
+        }
+        let is_throttled = || services.clients.quotas.debt_ms(QUOTA_KEY, context.client()) > 0;
+        ShareFetch::new(&broker, &is_throttled, &access, &session, limits, &mut outcomes).run().await;
+    }
+    let mut response = fetch_response(outcomes, services, context);
+    let bytes = response.records_len();
+    for topic in &response.topics {
+        let bytes = topic.partitions.iter().map(|partition| partition.records.len() as u64).sum();
+        services.count_traffic(&context.session, topic.id, Direction::Fetched, bytes);
+    }
+    response.acquisition_lock_timeout_ms = session.group.rules().lock_duration_ms();
+    response.throttle_time_ms = services.clients.quotas.charge(QUOTA_KEY, context.client(), bytes as f64);
+    if let Some((traffic, client)) =
+        services.metrics.zone_traffic().zip(zones::consumer_zone(services, &context.session, ""))
+    {
+        traffic.count_fetched(&client, bytes as u64);
+    }
+    response
+}
+
+fn refusal(error: ShareError) -> ShareFetchResponse {
+    ShareFetchResponse { error_code: error.code.code(), error_message: error.message, ..ShareFetchResponse::default() }
+}
+
+/// Returns the session, its new partitions, and the acknowledgements.
+fn start(
+    broker: &Arc<dyn Broker>,
+    context: &RequestContext,
+    access: &Access,
+    request: &ShareFetchRequest,
+) -> Result<(Arc<ShareSession>, Vec<PartitionId>, Applied), ShareError> {
+    let invalid = |message| Err(ShareError::new(ResponseError::InvalidRequest, message));
+    let group = request.group_id.as_ref().map(|group| group.as_str());
+    let key = SessionKey::new(&context.session.principal, group, request.member_id.as_deref())?;
+    if request.is_renew_ack
+        && [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms] != [0; 4]
+    {
+        return invalid("MaxBytes, MinBytes, MaxRecords and MaxWaitMs must be 0 with IsRenewAck");
+    }
+    let acknowledgements = acknowledgements_of!(request);
+    let has_acknowledgements = acknowledgements.values().any(|batches| !batches.is_empty());
+    let forgotten = request
+        .forgotten_topics_data
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|index| PartitionId { topic: topic.topic_id, index: *index }));
+    let added = acknowledgements.keys().copied().collect();
+    let (session, added) = match request.share_session_epoch {
+        INITIAL_EPOCH if has_acknowledgements => {
+            return invalid("the request that opens a share session cannot have acknowledgements");
+        }
+        INITIAL_EPOCH => {
+            let change = SessionChange { added, forgotten: Vec::new() };
+            broker.leader().open_session(broker, key, context.connection, &change)?
+        }
+        epoch => {
+            broker.leader().continue_session(&key, epoch, &SessionChange { added, forgotten: forgotten.collect() })?
+        }
+    };
+    session.group.refresh_rules(&**broker);
+    let applied = if has_acknowledgements {
+        acknowledge(&**broker, access, &session, acknowledgements, request.is_renew_ack)
+    } else {
+        Applied::default()
+    };
+    if request.share_session_epoch == FINAL_EPOCH {
+        session.close(&**broker);
+    }
+    Ok((session, added, applied))
+}
+
+fn limits(services: &Services, context: &RequestContext, request: &ShareFetchRequest) -> FetchLimits {
+    let rate = services.clients.quotas.rate(QUOTA_KEY, context.client());
+    let allowance = rate.map_or(usize::MAX, |rate| (rate as usize).max(1));
+    let max_bytes = (request.max_bytes.max(0) as usize).min(FETCH_BYTES).min(allowance);
+    let now = Instant::now();
+    let wait = Duration::from_millis(request.max_wait_ms.clamp(0, FETCH_WAIT_MS) as u64);
+    FetchLimits {
+        mode: if request.share_acquire_mode == 1 { AcquireMode::RecordLimit } else { AcquireMode::BatchOptimized },
+        batch_size: request.batch_size,
+        max_records: request.max_records,
+        max_bytes,
+        min_bytes: (request.min_bytes.max(0) as usize).min(max_bytes),
+        deadline: now + wait,
+        load_deadline: now + if wait.is_zero() { STORED_RECORDS_WAIT } else { wait },
+    }
+}

@@ -1,0 +1,103 @@
+//! Turns what happened to the partitions of a ShareFetch or ShareAcknowledge into its response.
+
+use indexmap::IndexMap;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::share_acknowledge_response::{
+    LeaderIdAndEpoch, NodeEndpoint as AcknowledgeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_cluster_state::view::Node;
+use lockgate_log::store::PartitionId;
+use lockgate_messages::ShareAcknowledgeResponse;
+use lockgate_protocol::fetch::NodeEndpoint;
+use lockgate_protocol::share_fetch::{AcquiredRecords, ShareFetchResponse, SharedPartition, SharedTopic};
+use lockgate_services::Services;
+use lockgate_share_groups::leader::{Outcome, Outcomes, ShareError};
+use uuid::Uuid;
+
+use crate::RequestContext;
+
+/// Id and epoch of a partition's leader.
+type LeaderHint = Option<(i32, i32)>;
+
+pub(crate) fn fetch_response(outcomes: Outcomes, services: &Services, context: &RequestContext) -> ShareFetchResponse {
+    let (topics, leaders) = by_topic(outcomes, services, context, |index, outcome, current_leader| {
+        let (error_code, error_message) = fields(outcome.error);
+        let (acknowledge_error_code, acknowledge_error_message) = fields(outcome.acknowledge_error);
+        let acquired = outcome.acquired.into_iter().map(|range| AcquiredRecords {
+            first_offset: range.first_offset,
+            last_offset: range.last_offset,
+            delivery_count: range.delivery_count,
+        });
+        SharedPartition {
+            index,
+            error_code,
+            error_message,
+            acknowledge_error_code,
+            acknowledge_error_message,
+            current_leader,
+            records: outcome.records,
+            acquired: acquired.collect(),
+        }
+    });
+    let endpoint = |node: Node| NodeEndpoint { node_id: node.id, host: node.host, port: node.port, rack: node.rack };
+    ShareFetchResponse {
+        topics: topics.into_iter().map(|(id, partitions)| SharedTopic { id, partitions }).collect(),
+        leaders: leaders.into_iter().map(endpoint).collect(),
+        ..ShareFetchResponse::default()
+    }
+}
+
+pub(crate) fn acknowledge_response(
+    outcomes: Outcomes,
+    services: &Services,
+    context: &RequestContext,
+) -> ShareAcknowledgeResponse {
+    let (topics, leaders) = by_topic(outcomes, services, context, |index, outcome, leader| {
+        let (code, message) = fields(outcome.acknowledge_error);
+        let (id, epoch) = leader.unwrap_or_default();
+        PartitionData::default()
+            .with_partition_index(index)
+            .with_error_code(code)
+            .with_error_message(message)
+            .with_current_leader(LeaderIdAndEpoch::default().with_leader_id(id).with_leader_epoch(epoch))
+    });
+    let topic =
+        |(id, partitions)| ShareAcknowledgeTopicResponse::default().with_topic_id(id).with_partitions(partitions);
+    let endpoint = |node: Node| {
+        let endpoint = AcknowledgeEndpoint::default().with_node_id(node.id.into());
+        endpoint.with_host(node.host).with_port(node.port).with_rack(node.rack)
+    };
+    ShareAcknowledgeResponse::default()
+        .with_responses(topics.into_iter().map(topic).collect())
+        .with_node_endpoints(leaders.into_iter().map(endpoint).collect())
+}
+
+/// Also returns the leaders that the partitions refer to.
+fn by_topic<P>(
+    outcomes: Outcomes,
+    services: &Services,
+    context: &RequestContext,
+    partition: impl Fn(i32, Outcome, LeaderHint) -> P,
+) -> (IndexMap<Uuid, Vec<P>>, Vec<Node>) {
+    let mut topics = IndexMap::<_, Vec<_>>::new();
+    let mut leaders = Vec::new();
+    for (id, outcome) in outcomes.0 {
+        let mut errors = outcome.error.iter().chain(&outcome.acknowledge_error);
+        let has_moved = errors.any(|error| error.code == ResponseError::NotLeaderOrFollower);
+        let hint = has_moved.then(|| leader_hint(services, id).unwrap_or((-1, -1)));
+        leaders.extend(hint.map(|(id, _)| id).filter(|id| *id >= 0));
+        topics.entry(id.topic).or_default().push(partition(id.index, outcome, hint));
+    }
+    (topics, context.nodes(services, leaders))
+}
+
+fn leader_hint(services: &Services, id: PartitionId) -> LeaderHint {
+    let image = services.cluster.catalog.image();
+    let leader = services.cluster.leader_hint(image.topic_by_id(id.topic)?, id.index)?;
+    Some((leader.id, leader.epoch))
+}
+
+fn fields(error: Option<ShareError>) -> (i16, Option<StrBytes>) {
+    error.map_or((0, None), |error| (error.code.code(), error.message))
+}

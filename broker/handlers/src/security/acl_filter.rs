@@ -1,0 +1,192 @@
+//! Filters of DescribeAcls and DeleteAcls, like Kafka's AclBindingFilter.
+
+use kafka_protocol::protocol::StrBytes;
+use lockgate_catalog::acl::{AclBinding, Operation, PatternType, Permission, ResourceType};
+
+/// The code for any value, in all enums of a filter.
+const ANY: i8 = 1;
+/// The code for all patterns that cover the name.
+const MATCH: i8 = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PatternFilter {
+    Any,
+    Match,
+    Only(PatternType),
+}
+
+/// A filter. `None` matches everything.
+#[derive(Clone, Debug)]
+pub(crate) struct AclFilter {
+    resource_type: Option<ResourceType>,
+    pattern: PatternFilter,
+    name: Option<StrBytes>,
+    principal: Option<StrBytes>,
+    host: Option<StrBytes>,
+    operation: Option<Operation>,
+    permission: Option<Permission>,
+    knows_subjects: bool,
+}
+
+/// A filter with the codes of the request.
+pub(crate) struct WireFilter<'a> {
+    pub(crate) resource_type: i8,
+    pub(crate) pattern_type: i8,
+    pub(crate) name: &'a Option<StrBytes>,
+    pub(crate) principal: &'a Option<StrBytes>,
+    pub(crate) host: &'a Option<StrBytes>,
+    pub(crate) operation: i8,
+    pub(crate) permission: i8,
+    /// Kafka's tools fail on resource types that they do not know.
+    pub(crate) knows_subjects: bool,
+}
+
+fn parse_code<T>(code: i8, from_code: fn(i8) -> Option<T>, what: &str) -> Result<Option<T>, String> {
+    match code {
+        ANY => Ok(None),
+        code => from_code(code).map(Some).ok_or_else(|| format!("Unknown {what} {code} in the ACL filter.")),
+    }
+}
+
+impl AclFilter {
+    pub(crate) fn parse(wire: WireFilter<'_>) -> Result<Self, String> {
+        let pattern = match wire.pattern_type {
+            MATCH => PatternFilter::Match,
+            code => parse_code(code, PatternType::from_code, "pattern type")?
+                .map_or(PatternFilter::Any, PatternFilter::Only),
+        };
+        Ok(Self {
+            resource_type: parse_code(wire.resource_type, ResourceType::from_code, "resource type")?,
+            pattern,
+            name: wire.name.clone(),
+            principal: wire.principal.clone(),
+            host: wire.host.clone(),
+            operation: parse_code(wire.operation, Operation::from_code, "operation")?,
+            permission: parse_code(wire.permission, Permission::from_code, "permission type")?,
+            knows_subjects: wire.knows_subjects,
+        })
+    }
+
+    /// The only binding that can match, if all fields are set.
+    pub(crate) fn exact_binding(&self) -> Option<AclBinding> {
+        let PatternFilter::Only(pattern_type) = self.pattern else { return None };
+        Some(AclBinding {
+            resource_type: self.resource_type?,
+            pattern_type,
+            resource_name: self.name.as_ref()?.to_string(),
+            principal: self.principal.as_ref()?.to_string(),
+            host: self.host.as_ref()?.to_string(),
+            operation: self.operation?,
+            permission: self.permission?,
+        })
+    }
+
+    pub(crate) fn matches(&self, binding: &AclBinding) -> bool {
+        let is = |wanted: &Option<StrBytes>, found: &str| wanted.as_ref().is_none_or(|wanted| &**wanted == found);
+        let is_known = self.knows_subjects || binding.resource_type != ResourceType::Subject;
+        self.resource_type.map_or(is_known, |wanted| wanted == binding.resource_type)
+            && self.matches_pattern(binding)
+            && is(&self.principal, &binding.principal)
+            && is(&self.host, &binding.host)
+            && self.operation.is_none_or(|wanted| wanted == binding.operation)
+            && self.permission.is_none_or(|wanted| wanted == binding.permission)
+    }
+
+    fn matches_pattern(&self, binding: &AclBinding) -> bool {
+        let found = binding.resource_name.as_str();
+        match (self.pattern, self.name.as_deref(), binding.pattern_type) {
+            (PatternFilter::Only(wanted), _, pattern) if wanted != pattern => false,
+            (_, None, _) => true,
+            (PatternFilter::Match, Some(name), _) => binding.covers(name),
+            (_, Some(name), _) => name == found,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn binding(pattern_type: PatternType, name: &str) -> AclBinding {
+        AclBinding {
+            resource_type: ResourceType::Topic,
+            pattern_type,
+            resource_name: name.to_owned(),
+            principal: "User:alice".to_owned(),
+            host: "*".to_owned(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        }
+    }
+
+    const ANY_BINDING: WireFilter<'_> = WireFilter {
+        knows_subjects: false,
+        resource_type: ANY,
+        pattern_type: ANY,
+        name: &None,
+        principal: &None,
+        host: &None,
+        operation: ANY,
+        permission: ANY,
+    };
+
+    fn matches(wire: WireFilter<'_>, binding: &AclBinding) -> bool {
+        AclFilter::parse(wire).expect("a valid filter").matches(binding)
+    }
+
+    /// The table of Kafka's ResourcePatternFilter.
+    #[test]
+    fn pattern_filters_match_like_kafka() {
+        let cases = [
+            // filter, name, binding's pattern, its name, fits
+            (ANY, None, PatternType::Literal, "orders", true),
+            (ANY, Some("orders"), PatternType::Literal, "orders", true),
+            (ANY, Some("orders"), PatternType::Prefixed, "orders", true),
+            (ANY, Some("orders"), PatternType::Literal, "*", false),
+            (ANY, Some("orders-eu"), PatternType::Prefixed, "orders", false),
+            (MATCH, Some("orders"), PatternType::Literal, "orders", true),
+            (MATCH, Some("orders"), PatternType::Literal, "*", true),
+            (MATCH, Some("orders-eu"), PatternType::Prefixed, "orders", true),
+            (MATCH, Some("order"), PatternType::Prefixed, "orders", false),
+            (MATCH, Some("orders-eu"), PatternType::Literal, "orders", false),
+            (MATCH, None, PatternType::Prefixed, "x", true),
+            (3, Some("orders"), PatternType::Literal, "orders", true),
+            (3, Some("orders"), PatternType::Prefixed, "orders", false),
+            (3, Some("orders"), PatternType::Literal, "*", false),
+            (3, None, PatternType::Prefixed, "orders", false),
+            (4, Some("orders"), PatternType::Prefixed, "orders", true),
+            (4, Some("orders-eu"), PatternType::Prefixed, "orders", false),
+        ];
+        for (pattern_type, name, pattern, found, expected) in cases {
+            let wanted = name.map(StrBytes::from_static_str);
+            let wire = WireFilter { pattern_type, name: &wanted, ..ANY_BINDING };
+            assert_eq!(
+                matches(wire, &binding(pattern, found)),
+                expected,
+                "{pattern_type} {name:?} {pattern:?} {found}"
+            );
+        }
+    }
+
+    #[test]
+    fn every_field_restricts_filter() {
+        let orders = binding(PatternType::Literal, "orders");
+        let text = |value: &'static str| Some(StrBytes::from_static_str(value));
+        assert!(matches(ANY_BINDING, &orders));
+        assert!(matches(WireFilter { principal: &text("User:alice"), ..ANY_BINDING }, &orders));
+        assert!(!matches(WireFilter { principal: &text("User:*"), ..ANY_BINDING }, &orders));
+        assert!(matches(WireFilter { host: &text("*"), ..ANY_BINDING }, &orders));
+        assert!(!matches(WireFilter { host: &text("10.0.0.1"), ..ANY_BINDING }, &orders));
+        assert!(!matches(WireFilter { resource_type: ResourceType::Group.code(), ..ANY_BINDING }, &orders));
+        assert!(!matches(WireFilter { operation: Operation::All.code(), ..ANY_BINDING }, &orders));
+        assert!(!matches(WireFilter { permission: Permission::Deny.code(), ..ANY_BINDING }, &orders));
+    }
+
+    #[test]
+    fn unknown_filter_codes_are_refused() {
+        assert!(AclFilter::parse(WireFilter { resource_type: 0, ..ANY_BINDING }).is_err());
+        assert!(AclFilter::parse(WireFilter { pattern_type: 5, ..ANY_BINDING }).is_err());
+        assert!(AclFilter::parse(WireFilter { operation: -1, ..ANY_BINDING }).is_err());
+        assert!(AclFilter::parse(WireFilter { permission: 2 + 9, ..ANY_BINDING }).is_err());
+    }
+}

@@ -1,0 +1,281 @@
+//! AlterUserScramCredentials: creates, replaces and deletes credentials in one catalog change. A user with an error keeps all
+//! credentials; the others change. An upsertion with [`LOCKGATE_TAG`] only creates.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
+use kafka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, ScramCredential, ScramMechanism};
+use lockgate_common::extensions::LOCKGATE_TAG;
+use lockgate_services::Services;
+use lockgate_services::access::users::{MAX_ITERATIONS, MAX_NAME, MAX_SALT, MAX_USERS, MIN_ITERATIONS};
+
+use crate::{RequestContext, RequestHandler};
+
+type CredentialError = (ResponseError, String);
+/// The catalog records of each user in the request, or the error.
+type UserChanges = BTreeMap<StrBytes, Result<Vec<CatalogRecord>, CredentialError>>;
+
+impl RequestHandler for AlterUserScramCredentialsRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> AlterUserScramCredentialsResponse {
+        let (request, (), _access) = request.into_parts();
+        let changed = services.cluster.catalog.change::<_, Infallible>(|image| {
+            let mut changes = decide(image, &request);
+            let records = changes.values_mut().filter_map(|change| change.as_mut().ok()).flat_map(std::mem::take);
+            Ok((records.collect(), changes))
+        });
+        let results: Vec<_> = match changed.await {
+            Ok(changes) => changes.into_iter().map(|(user, change)| result(user, change.err())).collect(),
+            Err(ChangeError::Catalog(error)) => {
+                let failed = || Some((error.code(), error.to_string()));
+                users(&request).into_iter().map(|user| result(user, failed())).collect()
+            }
+        };
+        let with_password: BTreeSet<_> = request.upsertions.iter().map(|upsertion| &upsertion.name).collect();
+        for result in &results {
+            let operation = if with_password.contains(&result.user) { "SetCredentials" } else { "DeleteCredentials" };
+            let error = ResponseError::try_from_code(result.error_code);
+            services.audit().log_result(&context.session, operation, &format!("User:{}", result.user.as_str()), error);
+        }
+        AlterUserScramCredentialsResponse::default().with_results(results)
+    }
+
+    fn refuse(
+        refusal: AuthorizationError,
+        request: &Self,
+        _context: &RequestContext,
+    ) -> AlterUserScramCredentialsResponse {
+        let refused = |user| result(user, Some((refusal.0, refusal.0.to_string())));
+        AlterUserScramCredentialsResponse::default().with_results(users(request).into_iter().map(refused).collect())
+    }
+}
+
+fn users(request: &AlterUserScramCredentialsRequest) -> BTreeSet<StrBytes> {
+    let deleted = request.deletions.iter().map(|deletion| deletion.name.clone());
+    deleted.chain(request.upsertions.iter().map(|upsertion| upsertion.name.clone())).collect()
+}
+
+fn result(user: StrBytes, invalid: Option<CredentialError>) -> AlterUserScramCredentialsResult {
+    let result = AlterUserScramCredentialsResult::default().with_user(user).with_error_message(None);
+    match invalid {
+        None => result,
+        Some((error, message)) => result.with_error_code(error.code()).with_error_message(Some(message.into())),
+    }
+}
+
+fn decide(image: &CatalogImage, request: &AlterUserScramCredentialsRequest) -> UserChanges {
+    let deletions =
+        request.deletions.iter().map(|deletion| (&deletion.name, deletion.mechanism, delete(image, deletion)));
+    let upsertions =
+        request.upsertions.iter().map(|upsertion| (&upsertion.name, upsertion.mechanism, upsert(image, upsertion)));
+    let mut changes = UserChanges::new();
+    let mut mentioned = BTreeSet::new();
+    let mut users = image.users.len();
+    for (name, mechanism, record) in deletions.chain(upsertions) {
+        let is_new = !image.users.contains_key(&**name) && !changes.contains_key(name);
+        let change = changes.entry(name.clone()).or_insert_with(|| Ok(Vec::new()));
+        let record = match (mentioned.insert((name, mechanism)), record) {
+            (false, _) => Err(duplicate()),
+            (true, Ok(_)) if is_new && users >= MAX_USERS => Err(too_many_users()),
+            (true, record) => record,
+        };
+        users += usize::from(is_new && record.is_ok());
+        match (change, record) {
+            (Ok(records), Ok(record)) => records.push(record),
+            (change @ Ok(_), Err(invalid)) => *change = Err(invalid),
+            (Err(_), _) => {}
+        }
+    }
+    changes
+}
+
+fn duplicate() -> CredentialError {
+    (ResponseError::DuplicateResource, "A user credential cannot be altered twice in the same request".to_owned())
+}
+
+fn too_many_users() -> CredentialError {
+    (ResponseError::PolicyViolation, format!("User limit reached: a cluster can have at most {MAX_USERS} users."))
+}
+
+fn mechanism_of(name: &str, code: i8) -> Result<ScramMechanism, CredentialError> {
+    let unacceptable = |message: String| Err((ResponseError::UnacceptableCredential, message));
+    if name.is_empty() {
+        return unacceptable("Username must not be empty".to_owned());
+    }
+    if name.len() > MAX_NAME {
+        return unacceptable(format!("The user name is longer than {MAX_NAME} bytes"));
+    }
+    let mechanism = [ScramMechanism::Sha256, ScramMechanism::Sha512].into_iter().find(|known| *known as i8 == code);
+    mechanism.ok_or_else(|| (ResponseError::UnsupportedSaslMechanism, "Unknown SCRAM mechanism".to_owned()))
+}
+
+fn delete(image: &CatalogImage, deletion: &ScramCredentialDeletion) -> Result<CatalogRecord, CredentialError> {
+    let mechanism = mechanism_of(&deletion.name, deletion.mechanism)?;
+    let user = deletion.name.to_string();
+    if image.users.get(&user).is_some_and(|credentials| credentials.contains_key(&mechanism)) {
+        Ok(CatalogRecord::UserCredentialDeleted { user, mechanism })
+    } else {
+        Err((ResponseError::ResourceNotFound, "Attempt to delete a user credential that does not exist".to_owned()))
+    }
+}
+
+fn upsert(image: &CatalogImage, upsertion: &ScramCredentialUpsertion) -> Result<CatalogRecord, CredentialError> {
+    let mechanism = mechanism_of(&upsertion.name, upsertion.mechanism)?;
+    let unacceptable = |message: String| Err((ResponseError::UnacceptableCredential, message));
+    if upsertion.iterations < MIN_ITERATIONS {
+        return unacceptable(format!("Too few iterations: the minimum is {MIN_ITERATIONS}"));
+    }
+    if upsertion.iterations > MAX_ITERATIONS {
+        return unacceptable(format!("Too many iterations: the maximum is {MAX_ITERATIONS}"));
+    }
+    if upsertion.salt.is_empty() || upsertion.salt.len() > MAX_SALT {
+        return unacceptable(format!("The salt must be 1 to {MAX_SALT} bytes long"));
+    }
+    if upsertion.salted_password.len() != mechanism.octets() {
+        return unacceptable(format!(
+            "The salted password must be {} bytes long for this mechanism",
+            mechanism.octets()
+        ));
+    }
+    let iterations = upsertion.iterations as u32;
+    let salt = upsertion.salt.to_vec();
+    let credential = ScramCredential::from_salted(mechanism, &upsertion.salted_password, salt, iterations);
+    let present = image.users.get(upsertion.name.as_str()).and_then(|credentials| credentials.get(&mechanism));
+    // An equal credential has this request's salt: the change is being repeated.
+    if upsertion.unknown_tagged_fields.contains_key(&LOCKGATE_TAG) && present.is_some_and(|own| *own != credential) {
+        return Err((
+            ResponseError::DuplicateResource,
+            "The user already has a password for this mechanism".to_owned(),
+        ));
+    }
+    Ok(CatalogRecord::UserCredential { user: upsertion.name.to_string(), mechanism, credential })
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    fn upsertion(user: &'static str) -> ScramCredentialUpsertion {
+        ScramCredentialUpsertion::default()
+            .with_name(user.into())
+            .with_mechanism(ScramMechanism::Sha256 as i8)
+            .with_iterations(4096)
+            .with_salt(Bytes::from_static(b"salt"))
+            .with_salted_password(vec![7; 32].into())
+    }
+
+    fn deletion(user: &'static str) -> ScramCredentialDeletion {
+        ScramCredentialDeletion::default().with_name(user.into()).with_mechanism(ScramMechanism::Sha256 as i8)
+    }
+
+    fn request(
+        deletions: Vec<ScramCredentialDeletion>,
+        upsertions: Vec<ScramCredentialUpsertion>,
+    ) -> AlterUserScramCredentialsRequest {
+        AlterUserScramCredentialsRequest::default().with_deletions(deletions).with_upsertions(upsertions)
+    }
+
+    fn errors(changes: &UserChanges) -> Vec<(&str, Option<ResponseError>)> {
+        changes.iter().map(|(user, change)| (user.as_str(), change.as_ref().err().map(|(error, _)| *error))).collect()
+    }
+
+    fn apply(image: &mut CatalogImage, changes: UserChanges) {
+        for record in changes.into_values().flatten().flatten() {
+            image.apply(&record);
+        }
+    }
+
+    #[test]
+    fn credentials_are_created_replaced_and_deleted() {
+        let mut image = CatalogImage::default();
+        let created = decide(&image, &request(vec![], vec![upsertion("alice")]));
+        apply(&mut image, created);
+        let stored = &image.users["alice"][&ScramMechanism::Sha256];
+        assert_eq!(*stored, ScramCredential::from_salted(ScramMechanism::Sha256, &[7; 32], b"salt".to_vec(), 4096));
+        let replaced = decide(&image, &request(vec![], vec![upsertion("alice").with_iterations(8192)]));
+        apply(&mut image, replaced);
+        assert_eq!(image.users["alice"][&ScramMechanism::Sha256].iterations, 8192);
+        let deleted = decide(&image, &request(vec![deletion("alice")], vec![]));
+        apply(&mut image, deleted);
+        assert!(image.users.is_empty());
+    }
+
+    #[test]
+    fn invalid_credentials_are_refused_with_kafkas_error() {
+        use ResponseError::*;
+        let cases = [
+            (upsertion("u").with_iterations(4095), UnacceptableCredential),
+            (upsertion("u").with_iterations(16385), UnacceptableCredential),
+            (upsertion("u").with_iterations(-1), UnacceptableCredential),
+            (upsertion("u").with_salt(Bytes::new()), UnacceptableCredential),
+            (upsertion("u").with_salted_password(vec![7; 31].into()), UnacceptableCredential),
+            (upsertion("u").with_mechanism(ScramMechanism::Sha512 as i8), UnacceptableCredential),
+            (upsertion("u").with_mechanism(0), UnsupportedSaslMechanism),
+            (upsertion("u").with_mechanism(3), UnsupportedSaslMechanism),
+            (upsertion("").with_iterations(4096), UnacceptableCredential),
+        ];
+        for (upsertion, error) in cases {
+            let changes = decide(&CatalogImage::default(), &request(vec![], vec![upsertion.clone()]));
+            assert_eq!(errors(&changes), [(upsertion.name.as_str(), Some(error))], "{upsertion:?}");
+        }
+        for iterations in [4096, 16384] {
+            assert!(upsert(&CatalogImage::default(), &upsertion("u").with_iterations(iterations)).is_ok());
+        }
+    }
+
+    #[test]
+    fn invalid_user_does_not_affect_others() {
+        let wanted = request(vec![deletion("missing")], vec![upsertion("alice"), upsertion("bob"), upsertion("bob")]);
+        let mut image = CatalogImage::default();
+        let changes = decide(&image, &wanted);
+        let expected = [
+            ("alice", None),
+            ("bob", Some(ResponseError::DuplicateResource)),
+            ("missing", Some(ResponseError::ResourceNotFound)),
+        ];
+        assert_eq!(errors(&changes), expected);
+        apply(&mut image, changes);
+        assert_eq!(image.users.keys().collect::<Vec<_>>(), ["alice"]);
+    }
+
+    #[test]
+    fn same_credential_twice_is_duplicate() {
+        let mut image = CatalogImage::default();
+        let created = decide(&image, &request(vec![], vec![upsertion("alice")]));
+        apply(&mut image, created);
+        let both = decide(&image, &request(vec![deletion("alice")], vec![upsertion("alice")]));
+        assert_eq!(errors(&both), [("alice", Some(ResponseError::DuplicateResource))]);
+        let other =
+            upsertion("alice").with_mechanism(ScramMechanism::Sha512 as i8).with_salted_password(vec![7; 64].into());
+        let moved = decide(&image, &request(vec![deletion("alice")], vec![other]));
+        assert_eq!(errors(&moved), [("alice", None)]);
+        apply(&mut image, moved);
+        assert_eq!(image.users["alice"].keys().collect::<Vec<_>>(), [&ScramMechanism::Sha512]);
+    }
+
+    #[test]
+    fn creation_does_not_replace_a_password() {
+        let creation = |key| {
+            let upsertion = upsertion("alice").with_salted_password(vec![key; 32].into());
+            request(vec![], vec![upsertion.with_unknown_tagged_field(LOCKGATE_TAG, Bytes::new())])
+        };
+        let mut image = CatalogImage::default();
+        let first = decide(&image, &creation(1));
+        apply(&mut image, first);
+        assert_eq!(errors(&decide(&image, &creation(1))), [("alice", None)]);
+        assert_eq!(errors(&decide(&image, &creation(2))), [("alice", Some(ResponseError::DuplicateResource))]);
+    }
+}

@@ -1,0 +1,204 @@
+//! DeleteAcls: deletes all bindings that match one of the filters, in one catalog change. For owners of namespaces,
+//! only those inside them match, and a Deny stays.
+
+use std::collections::BTreeSet;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
+use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
+use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::acl::{AclBinding, CLUSTER_NAME, Operation, Permission, ResourceType};
+use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError};
+use lockgate_common::extensions::SUBJECT_ACLS_TAG;
+use lockgate_services::Services;
+
+use super::acl_filter::{AclFilter, WireFilter};
+use crate::{RequestContext, RequestHandler};
+
+/// Maximum number of filters per request: each one that is not exact is compared with all ACLs.
+const MAX_FILTERS: usize = 1000;
+
+impl RequestHandler for DeleteAclsRequest {
+    async fn handle(
+        services: &Services,
+        _context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> DeleteAclsResponse {
+        let (request, (), access) = request.into_parts();
+        let owner = Some(&access).filter(|access| !access.allows_on_cluster(Operation::Alter));
+        let has_too_many = request.filters.len() > MAX_FILTERS;
+        let parsed = request.filters.iter().map(|filter| {
+            if has_too_many {
+                Err(format!("The request has more than {MAX_FILTERS} filters."))
+            } else {
+                parse_filter(filter)
+            }
+        });
+        let filters: Vec<_> = parsed.collect();
+        let mut planned = Vec::new();
+        let deleted = services
+            .cluster
+            .catalog
+            .change::<_, std::convert::Infallible>(|image| {
+                let (records, results) = find_matches(image, &filters, owner);
+                planned.clone_from(&records);
+                Ok((records, results))
+            })
+            .await;
+        let error = if let Err(ChangeError::Catalog(error)) = &deleted { Some(error.code()) } else { None };
+        for record in &planned {
+            let CatalogRecord::AclDeleted(acl) = record else { continue };
+            services.audit().log_result(access.session(), "DeleteAcls", &acl.to_string(), error);
+        }
+        let results = match deleted {
+            Ok(matches) => matches,
+            Err(ChangeError::Catalog(error)) => {
+                let failed = filter_error(error.code(), error.to_string());
+                vec![failed; filters.len()]
+            }
+        };
+        DeleteAclsResponse::default().with_filter_results(results)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _context: &RequestContext) -> DeleteAclsResponse {
+        let refused = DeleteAclsFilterResult::default()
+            .with_error_code(refusal.0.code())
+            .with_error_message(Some(refusal.0.to_string().into()));
+        DeleteAclsResponse::default().with_filter_results(vec![refused; request.filters.len()])
+    }
+}
+
+fn parse_filter(filter: &DeleteAclsFilter) -> Result<AclFilter, String> {
+    AclFilter::parse(WireFilter {
+        resource_type: filter.resource_type_filter,
+        pattern_type: filter.pattern_type_filter,
+        name: &filter.resource_name_filter,
+        principal: &filter.principal_filter,
+        host: &filter.host_filter,
+        operation: filter.operation,
+        permission: filter.permission_type,
+        knows_subjects: filter.unknown_tagged_fields.contains_key(&SUBJECT_ACLS_TAG),
+    })
+}
+
+/// A binding that matches several filters is reported for each of them, and deleted once.
+fn find_matches(
+    image: &CatalogImage,
+    filters: &[Result<AclFilter, String>],
+    owner: Option<&Access>,
+) -> (Vec<CatalogRecord>, Vec<DeleteAclsFilterResult>) {
+    let mut deleted_bindings = BTreeSet::new();
+    let results = filters.iter().map(|filter| match filter {
+        Err(message) => filter_error(ResponseError::InvalidRequest, message.clone()),
+        // It would look like an ACL that is gone.
+        Ok(filter)
+            if let Some(owner) = owner
+                && filter.exact_binding().is_some_and(|acl| !owner.owns_acl(&acl)) =>
+        {
+            filter_error(ResponseError::ClusterAuthorizationFailed, denial(owner, "is outside of your namespaces"))
+        }
+        Ok(filter) => {
+            let found: Vec<_> = match filter.exact_binding() {
+                Some(binding) => image.acls.get(&binding).into_iter().collect(),
+                None => image.acls.iter().filter(|binding| filter.matches(binding)).collect(),
+            };
+            let visible = found.into_iter().filter(|binding| owner.is_none_or(|owner| owner.owns_acl(binding)));
+            let matches = visible.map(|binding| match owner.filter(|_| binding.permission == Permission::Deny) {
+                Some(owner) => matching(binding)
+                    .with_error_code(ResponseError::ClusterAuthorizationFailed.code())
+                    .with_error_message(Some(denial(owner, "denies").into())),
+                None => {
+                    deleted_bindings.insert(binding);
+                    matching(binding)
+                }
+            });
+            let matches = matches.collect();
+            DeleteAclsFilterResult::default().with_error_message(None).with_matching_acls(matches)
+        }
+    });
+    let results = results.collect();
+    let records = deleted_bindings.into_iter().map(|binding| CatalogRecord::AclDeleted(AclBinding::clone(binding)));
+    (records.collect(), results)
+}
+
+fn denial(owner: &Access, reason: &str) -> String {
+    owner.log_denied(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
+    format!("Deleting an ACL that {reason} needs Alter on the cluster.")
+}
+
+fn filter_error(error: ResponseError, message: String) -> DeleteAclsFilterResult {
+    DeleteAclsFilterResult::default().with_error_code(error.code()).with_error_message(Some(message.into()))
+}
+
+fn matching(binding: &AclBinding) -> DeleteAclsMatchingAcl {
+    DeleteAclsMatchingAcl::default()
+        .with_error_message(None)
+        .with_resource_type(binding.resource_type.code())
+        .with_resource_name(binding.resource_name.clone().into())
+        .with_pattern_type(binding.pattern_type.code())
+        .with_principal(binding.principal.clone().into())
+        .with_host(binding.host.clone().into())
+        .with_operation(binding.operation.code())
+        .with_permission_type(binding.permission.code())
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_catalog::acl::{Operation, PatternType, Permission, ResourceType};
+
+    use super::*;
+
+    fn binding(name: &str, operation: Operation) -> AclBinding {
+        AclBinding {
+            resource_type: ResourceType::Topic,
+            pattern_type: PatternType::Literal,
+            resource_name: name.to_owned(),
+            principal: "User:alice".to_owned(),
+            host: "*".to_owned(),
+            operation,
+            permission: Permission::Allow,
+        }
+    }
+
+    fn filter(name: &'static str) -> DeleteAclsFilter {
+        DeleteAclsFilter::default()
+            .with_resource_type_filter(1)
+            .with_pattern_type_filter(1)
+            .with_resource_name_filter(Some(name.into()))
+            .with_principal_filter(None)
+            .with_host_filter(None)
+            .with_operation(1)
+            .with_permission_type(1)
+    }
+
+    #[test]
+    fn filters_report_matches_and_bindings_are_deleted_once() {
+        let mut image = CatalogImage::default();
+        for binding in [binding("a", Operation::Read), binding("a", Operation::Write), binding("b", Operation::Read)] {
+            image.apply(&CatalogRecord::Acl(binding));
+        }
+        let reading = filter("a").with_operation(Operation::Read.code());
+        let broken = filter("a").with_operation(0);
+        let exact = reading
+            .clone()
+            .with_resource_type_filter(2)
+            .with_pattern_type_filter(3)
+            .with_principal_filter(Some("User:alice".into()))
+            .with_host_filter(Some("*".into()))
+            .with_permission_type(3);
+        let other = exact.clone().with_host_filter(Some("10.0.0.1".into()));
+        let filters =
+            [filter("a"), reading, broken, filter("none"), exact, other].iter().map(parse_filter).collect::<Vec<_>>();
+        let (records, results) = find_matches(&image, &filters, None);
+        let counts: Vec<_> = results.iter().map(|result| result.matching_acls.len()).collect();
+        assert_eq!(counts, [2, 1, 0, 0, 1, 0]);
+        let errors: Vec<_> = results.iter().map(|result| result.error_code).collect();
+        assert_eq!(errors, [0, 0, ResponseError::InvalidRequest.code(), 0, 0, 0]);
+        assert_eq!(records.len(), 2);
+        for record in &records {
+            image.apply(record);
+        }
+        assert_eq!(image.acls.iter().map(AsRef::as_ref).collect::<Vec<_>>(), [&binding("b", Operation::Read)]);
+    }
+}

@@ -1,0 +1,115 @@
+//! DescribeAcls: the bindings that match a filter, grouped by resource pattern. Owners of namespaces see those inside them.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
+use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::acl::{AclBinding, Operation};
+use lockgate_common::extensions::SUBJECT_ACLS_TAG;
+use lockgate_services::Services;
+
+use super::acl_filter::{AclFilter, WireFilter};
+use crate::{RequestContext, RequestHandler};
+
+impl RequestHandler for DescribeAclsRequest {
+    async fn handle(
+        _services: &Services,
+        _context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> DescribeAclsResponse {
+        let (request, (), access) = request.into_parts();
+        match parse_filter(&request) {
+            Ok(filter) => {
+                let found = access.image().acls.iter().map(AsRef::as_ref).filter(|binding| filter.matches(binding));
+                let sees_all = access.allows_on_cluster(Operation::Describe);
+                let found = found.filter(|binding| sees_all || access.owns_acl(binding));
+                DescribeAclsResponse::default().with_error_message(None).with_resources(group_by_pattern(found))
+            }
+            Err(message) => DescribeAclsResponse::default()
+                .with_error_code(ResponseError::InvalidRequest.code())
+                .with_error_message(Some(message.into())),
+        }
+    }
+
+    fn refuse(refusal: AuthorizationError, _request: &Self, _context: &RequestContext) -> DescribeAclsResponse {
+        DescribeAclsResponse::default()
+            .with_error_code(refusal.0.code())
+            .with_error_message(Some(refusal.0.to_string().into()))
+    }
+}
+
+fn parse_filter(request: &DescribeAclsRequest) -> Result<AclFilter, String> {
+    AclFilter::parse(WireFilter {
+        resource_type: request.resource_type_filter,
+        pattern_type: request.pattern_type_filter,
+        name: &request.resource_name_filter,
+        principal: &request.principal_filter,
+        host: &request.host_filter,
+        operation: request.operation,
+        permission: request.permission_type,
+        knows_subjects: request.unknown_tagged_fields.contains_key(&SUBJECT_ACLS_TAG),
+    })
+}
+
+/// Bindings are sorted by pattern, so those with the same pattern are adjacent.
+fn group_by_pattern<'a>(bindings: impl Iterator<Item = &'a AclBinding>) -> Vec<DescribeAclsResource> {
+    let mut resources: Vec<DescribeAclsResource> = Vec::new();
+    for binding in bindings {
+        let acl = AclDescription::default()
+            .with_principal(binding.principal.clone().into())
+            .with_host(binding.host.clone().into())
+            .with_operation(binding.operation.code())
+            .with_permission_type(binding.permission.code());
+        let same = |resource: &&mut DescribeAclsResource| {
+            resource.resource_type == binding.resource_type.code()
+                && resource.pattern_type == binding.pattern_type.code()
+                && *resource.resource_name == *binding.resource_name
+        };
+        match resources.last_mut().filter(same) {
+            Some(resource) => resource.acls.push(acl),
+            None => resources.push(
+                DescribeAclsResource::default()
+                    .with_resource_type(binding.resource_type.code())
+                    .with_resource_name(binding.resource_name.clone().into())
+                    .with_pattern_type(binding.pattern_type.code())
+                    .with_acls(vec![acl]),
+            ),
+        }
+    }
+    resources
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use lockgate_catalog::acl::{Operation, PatternType, Permission, ResourceType};
+
+    use super::*;
+
+    #[test]
+    fn acls_are_grouped_by_pattern() {
+        let binding = |pattern_type, name: &str, principal: &str| AclBinding {
+            resource_type: ResourceType::Topic,
+            pattern_type,
+            resource_name: name.to_owned(),
+            principal: principal.to_owned(),
+            host: "*".to_owned(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        };
+        let acls = BTreeSet::from([
+            binding(PatternType::Literal, "a", "User:alice"),
+            binding(PatternType::Prefixed, "a", "User:alice"),
+            binding(PatternType::Literal, "b", "User:alice"),
+            binding(PatternType::Literal, "a", "User:bob"),
+        ]);
+        let resources = group_by_pattern(acls.iter());
+        let shape: Vec<_> = resources
+            .iter()
+            .map(|found| (found.pattern_type, found.resource_name.as_str(), found.acls.len()))
+            .collect();
+        assert_eq!(shape, [(3, "a", 2), (3, "b", 1), (4, "a", 1)]);
+        assert_eq!(resources[0].acls[1].principal.as_str(), "User:bob");
+    }
+}

@@ -1,0 +1,184 @@
+//! DescribeClientQuotas: the quotas of all entities that match a filter.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
+use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
+use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::quota::{EntityType, QuotaEntity, QuotaValues};
+use lockgate_services::Services;
+
+use crate::{RequestContext, RequestHandler};
+
+/// Codes of match types.
+const EXACT: i8 = 0;
+const DEFAULT: i8 = 1;
+const SPECIFIED: i8 = 2;
+
+impl RequestHandler for DescribeClientQuotasRequest {
+    async fn handle(
+        _: &Services,
+        _: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> DescribeClientQuotasResponse {
+        let (request, (), access) = request.into_parts();
+        match QuotaFilter::new(&request.components, request.strict) {
+            Ok(filter) => {
+                let quotas = access.image().quotas.iter();
+                let entries =
+                    quotas.filter(|(entity, _)| filter.matches(entity)).map(|(entity, values)| entry(entity, values));
+                DescribeClientQuotasResponse::default().with_error_message(None).with_entries(Some(entries.collect()))
+            }
+            Err((error, message)) => error_response(error, Some(message)),
+        }
+    }
+
+    fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> DescribeClientQuotasResponse {
+        error_response(refusal.0, Some(refusal.0.to_string()))
+    }
+}
+
+fn error_response(error: ResponseError, message: Option<String>) -> DescribeClientQuotasResponse {
+    DescribeClientQuotasResponse::default()
+        .with_error_code(error.code())
+        .with_error_message(message.map(StrBytes::from_string))
+        .with_entries(None)
+}
+
+fn entry(entity: &QuotaEntity, values: &QuotaValues) -> EntryData {
+    let entity = entity.0.iter().map(|(kind, name)| {
+        let name = name.clone().map(StrBytes::from_string);
+        EntityData::default().with_entity_type(StrBytes::from_static_str(kind.name())).with_entity_name(name)
+    });
+    let values = values
+        .iter()
+        .map(|(key, value)| ValueData::default().with_key(StrBytes::from_static_str(key.name())).with_value(value.0));
+    EntryData::default().with_entity(entity.collect()).with_values(values.collect())
+}
+
+/// The required name of an entity type.
+enum NameFilter {
+    Name(Option<String>),
+    Any,
+}
+
+struct QuotaFilter {
+    wanted: BTreeMap<EntityType, NameFilter>,
+    /// Entities with other types do not match.
+    strict: bool,
+}
+
+impl QuotaFilter {
+    /// Checks the filter in the same order and with the same messages as Kafka.
+    fn new(components: &[ComponentData], strict: bool) -> Result<Self, (ResponseError, String)> {
+        let invalid = |message: String| (ResponseError::InvalidRequest, message);
+        let mut wanted = BTreeMap::new();
+        for component in components {
+            let name = &*component.entity_type;
+            if name.is_empty() {
+                return Err(invalid("Invalid empty entity type.".to_owned()));
+            }
+            let Some(kind) = EntityType::parse(name) else {
+                return Err((ResponseError::UnsupportedVersion, format!("Unsupported entity type {name}")));
+            };
+            if wanted.contains_key(&kind) {
+                return Err(invalid(format!("Entity type {name} cannot appear more than once in the filter.")));
+            }
+            let name_filter = match (component.match_type, component._match.as_deref()) {
+                (EXACT, Some(name)) => NameFilter::Name(Some(name.to_owned())),
+                (EXACT, None) => {
+                    let message = "Request specified MATCH_TYPE_EXACT, but set match string to null.";
+                    return Err(invalid(message.to_owned()));
+                }
+                (DEFAULT, None) => NameFilter::Name(None),
+                (SPECIFIED, None) => NameFilter::Any,
+                (code @ (DEFAULT | SPECIFIED), Some(_)) => {
+                    let name = if code == DEFAULT { "DEFAULT" } else { "SPECIFIED" };
+                    let message = format!("Request specified MATCH_TYPE_{name}, but also specified a match string.");
+                    return Err(invalid(message));
+                }
+                (code, _) => return Err(invalid(format!("Unknown match type {code}"))),
+            };
+            wanted.insert(kind, name_filter);
+        }
+        if wanted.contains_key(&EntityType::Ip) && wanted.len() > 1 {
+            let message = "Invalid entity filter component combination. IP filter component should not be used with \
+                           user or clientId filter component.";
+            return Err(invalid(message.to_owned()));
+        }
+        Ok(Self { wanted, strict })
+    }
+
+    fn matches(&self, entity: &QuotaEntity) -> bool {
+        if self.strict && entity.0.len() != self.wanted.len() {
+            return false;
+        }
+        self.wanted.iter().all(|(kind, wanted)| match (entity.0.get(kind), wanted) {
+            (Some(name), NameFilter::Name(wanted)) => name == wanted,
+            (Some(_), NameFilter::Any) => true,
+            (None, _) => false,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn component(kind: &str, match_type: i8, name: Option<&str>) -> ComponentData {
+        let name = name.map(|name| StrBytes::from_string(name.to_owned()));
+        let component = ComponentData::default().with_entity_type(StrBytes::from_string(kind.to_owned()));
+        component.with_match_type(match_type).with_match(name)
+    }
+
+    fn entity(parts: &[(EntityType, Option<&str>)]) -> QuotaEntity {
+        QuotaEntity(parts.iter().map(|(kind, name)| (*kind, name.map(str::to_owned))).collect())
+    }
+
+    #[test]
+    fn quota_filters_match_like_kafka() {
+        use EntityType::*;
+        let alice = entity(&[(User, Some("alice"))]);
+        let pair = entity(&[(User, Some("alice")), (ClientId, None)]);
+        let cases = [
+            (vec![], false, true, true),
+            (vec![], true, false, false),
+            (vec![component("user", EXACT, Some("alice"))], false, true, true),
+            (vec![component("user", EXACT, Some("alice"))], true, true, false),
+            (vec![component("user", EXACT, Some("bob"))], false, false, false),
+            (vec![component("user", DEFAULT, None)], false, false, false),
+            (vec![component("client-id", DEFAULT, None)], false, false, true),
+            (vec![component("user", SPECIFIED, None), component("client-id", SPECIFIED, None)], true, false, true),
+        ];
+        for (components, strict, matches_alice, matches_pair) in cases {
+            let filter = QuotaFilter::new(&components, strict).unwrap_or_else(|_| panic!("{components:?} is valid"));
+            assert_eq!(
+                (filter.matches(&alice), filter.matches(&pair)),
+                (matches_alice, matches_pair),
+                "{components:?} {strict}"
+            );
+        }
+    }
+
+    #[test]
+    fn invalid_quota_filters_are_refused() {
+        let invalid = [
+            vec![component("", EXACT, Some("a"))],
+            vec![component("user", EXACT, None)],
+            vec![component("user", DEFAULT, Some("a"))],
+            vec![component("user", SPECIFIED, Some("a"))],
+            vec![component("user", 3, None)],
+            vec![component("user", DEFAULT, None), component("user", SPECIFIED, None)],
+            vec![component("ip", DEFAULT, None), component("user", SPECIFIED, None)],
+        ];
+        for components in invalid {
+            let error = QuotaFilter::new(&components, false).err().map(|error| error.0);
+            assert_eq!(error, Some(ResponseError::InvalidRequest), "{components:?}");
+        }
+        let unknown = QuotaFilter::new(&[component("group", DEFAULT, None)], false).err().map(|error| error.0);
+        assert_eq!(unknown, Some(ResponseError::UnsupportedVersion));
+    }
+}

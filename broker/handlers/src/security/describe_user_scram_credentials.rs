@@ -1,0 +1,95 @@
+//! DescribeUserScramCredentials: the SCRAM mechanisms of users, without their secrets.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_user_scram_credentials_response::{
+    CredentialInfo, DescribeUserScramCredentialsResult,
+};
+use kafka_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::{CatalogImage, UserCredentials};
+use lockgate_services::Services;
+
+use crate::{RequestContext, RequestHandler};
+
+impl RequestHandler for DescribeUserScramCredentialsRequest {
+    async fn handle(
+        _services: &Services,
+        _context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> DescribeUserScramCredentialsResponse {
+        let (request, (), access) = request.into_parts();
+        let image = access.image();
+        // Both no list and an empty list mean all users.
+        let named = request.users.unwrap_or_default();
+        let results = if named.is_empty() {
+            image.users.iter().map(|(name, user)| user_result(name.clone().into(), user)).collect()
+        } else {
+            let mut mentions: BTreeMap<StrBytes, usize> = BTreeMap::new();
+            for user in named {
+                *mentions.entry(user.name).or_default() += 1;
+            }
+            mentions.into_iter().map(|(name, count)| describe_user(image, name, count)).collect()
+        };
+        DescribeUserScramCredentialsResponse::default().with_error_message(None).with_results(results)
+    }
+
+    fn refuse(
+        refusal: AuthorizationError,
+        _request: &Self,
+        _context: &RequestContext,
+    ) -> DescribeUserScramCredentialsResponse {
+        DescribeUserScramCredentialsResponse::default()
+            .with_error_code(refusal.0.code())
+            .with_error_message(Some(refusal.0.to_string().into()))
+    }
+}
+
+fn describe_user(image: &CatalogImage, name: StrBytes, mentions: usize) -> DescribeUserScramCredentialsResult {
+    let failed = |error: ResponseError, message: String| {
+        let result = DescribeUserScramCredentialsResult::default().with_user(name.clone());
+        result.with_error_code(error.code()).with_error_message(Some(message.into()))
+    };
+    if mentions > 1 {
+        let message = format!("Cannot describe SCRAM credentials for the same user twice in a single request: {name}");
+        return failed(ResponseError::DuplicateResource, message);
+    }
+    match image.users.get(&*name) {
+        Some(user) => user_result(name, user),
+        None => {
+            let message = format!("Attempt to describe a user credential that does not exist: {name}");
+            failed(ResponseError::ResourceNotFound, message)
+        }
+    }
+}
+
+fn user_result(name: StrBytes, user: &UserCredentials) -> DescribeUserScramCredentialsResult {
+    let infos = user.iter().map(|(mechanism, credential)| {
+        CredentialInfo::default().with_mechanism(*mechanism as i8).with_iterations(credential.iterations as i32)
+    });
+    let result = DescribeUserScramCredentialsResult::default().with_user(name).with_error_message(None);
+    result.with_credential_infos(infos.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_catalog::{CatalogRecord, ScramCredential, ScramMechanism};
+
+    use super::*;
+
+    #[test]
+    fn existing_missing_and_duplicate_users_have_different_results() {
+        let mut image = CatalogImage::default();
+        for mechanism in [ScramMechanism::Sha256, ScramMechanism::Sha512] {
+            let credential = ScramCredential::from_salted(mechanism, b"salted", b"salt".to_vec(), 4096);
+            image.apply(&CatalogRecord::UserCredential { user: "alice".to_owned(), mechanism, credential });
+        }
+        let alice = describe_user(&image, "alice".into(), 1);
+        let infos: Vec<_> = alice.credential_infos.iter().map(|info| (info.mechanism, info.iterations)).collect();
+        assert_eq!((alice.error_code, infos), (0, vec![(1, 4096), (2, 4096)]));
+        assert_eq!(describe_user(&image, "bob".into(), 1).error_code, ResponseError::ResourceNotFound.code());
+        assert_eq!(describe_user(&image, "alice".into(), 2).error_code, ResponseError::DuplicateResource.code());
+    }
+}

@@ -1,0 +1,100 @@
+//! CreatePartitions: adds partitions to topics.
+
+use std::collections::HashMap;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
+use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::CatalogImage;
+use lockgate_services::{Services, topics};
+
+use crate::{RequestContext, RequestHandler};
+
+/// First version that is refused when a quota is used up, instead of only being throttled (KIP-599).
+const STRICT_QUOTA: i16 = 3;
+
+impl RequestHandler for CreatePartitionsRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> CreatePartitionsResponse {
+        let (request, denied, access) = request.into_parts();
+        let code = ResponseError::TopicAuthorizationFailed;
+        let mut results: Vec<_> = denied.into_iter().map(|name| topic_error(name, code, code.to_string())).collect();
+        let mut quota = services.clients.quotas.topic_mutations(context.client(), context.version >= STRICT_QUOTA);
+        let (topics, duplicates) = split_duplicates(request.topics);
+        let message = "Duplicate topic name.".to_owned();
+        results.extend(
+            duplicates.into_iter().map(|name| topic_error(name, ResponseError::InvalidRequest, message.clone())),
+        );
+        for topic in topics {
+            if let Err(message) = check_assignments(services, access.image(), &topic) {
+                results.push(topic_error(topic.name, ResponseError::InvalidReplicaAssignment, message));
+                continue;
+            }
+            let current = access.image().topic(&topic.name).map_or(topic.count, |found| found.partitions);
+            let more = if request.validate_only { 0 } else { topic.count.saturating_sub(current).max(0) };
+            if more > 0 && !quota.take(more) {
+                let error = ResponseError::ThrottlingQuotaExceeded;
+                results.push(topic_error(topic.name, error, error.to_string()));
+                continue;
+            }
+            let result =
+                topics::add_partitions(services, &context.session, &topic.name, topic.count, request.validate_only)
+                    .await;
+            if result.is_err() && more > 0 {
+                quota.refund(more);
+            }
+            results.push(match result {
+                Ok(_) => CreatePartitionsTopicResult::default().with_name(topic.name),
+                Err(error) => topic_error(topic.name, error.code(), error.to_string()),
+            });
+        }
+        CreatePartitionsResponse::default().with_throttle_time_ms(quota.throttle_ms()).with_results(results)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> CreatePartitionsResponse {
+        let results =
+            request.topics.iter().map(|topic| topic_error(topic.name.clone(), refusal.0, refusal.0.to_string()));
+        CreatePartitionsResponse::default().with_results(results.collect())
+    }
+}
+
+/// Topics that the request has once, and the names of the others.
+fn split_duplicates(topics: Vec<CreatePartitionsTopic>) -> (Vec<CreatePartitionsTopic>, Vec<TopicName>) {
+    let mut counts: HashMap<TopicName, usize> = HashMap::new();
+    for topic in &topics {
+        *counts.entry(topic.name.clone()).or_default() += 1;
+    }
+    let unique = topics.into_iter().filter(|topic| counts.get(&topic.name) == Some(&1)).collect();
+    counts.retain(|_, counts| *counts > 1);
+    (unique, counts.into_keys().collect())
+}
+
+/// A manual assignment has the brokers of each added partition. [`topics::add_partitions`] checks topics and counts.
+fn check_assignments(services: &Services, image: &CatalogImage, topic: &CreatePartitionsTopic) -> Result<(), String> {
+    let (Some(assignments), Some(found)) = (&topic.assignments, image.topic(&topic.name)) else { return Ok(()) };
+    let more = topic.count - found.partitions;
+    if more > 0 && assignments.len() != more as usize {
+        let specified = assignments.len();
+        return Err(format!(
+            "attempted to add {more} additional partition(s), but {specified} assignment(s) were specified"
+        ));
+    }
+    let brokers = services.cluster.membership.ids();
+    for assignment in assignments {
+        topics::check_replicas(&assignment.broker_ids, &brokers)?;
+    }
+    Ok(())
+}
+
+fn topic_error(name: TopicName, error: ResponseError, message: String) -> CreatePartitionsTopicResult {
+    CreatePartitionsTopicResult::default()
+        .with_name(name)
+        .with_error_code(error.code())
+        .with_error_message(Some(StrBytes::from_string(message)))
+}

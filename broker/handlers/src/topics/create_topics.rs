@@ -1,0 +1,219 @@
+//! CreateTopics: validates the topics of a request, charges the quota, and creates them together.
+
+use std::collections::{BTreeMap, HashMap};
+
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
+use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
+use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::{ResponseError, messages};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_catalog::topic_config::{TopicDefaults, min_insync};
+use lockgate_catalog::{Topic, topic_config};
+use lockgate_services::topics::{self, NewTopic};
+use lockgate_services::{Services, acknowledgement};
+
+use crate::{RequestContext, RequestHandler};
+
+/// First version that is refused when a quota is used up, instead of only being throttled (KIP-599).
+const STRICT_QUOTA: i16 = 6;
+
+impl RequestHandler for CreateTopicsRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> CreateTopicsResponse {
+        let (request, denied, access) = request.into_parts();
+        let mut results: Vec<_> = denied.into_iter().map(|name| topic_error(name, denied_error())).collect();
+        let mut times_named: HashMap<&str, usize> = HashMap::new();
+        for topic in &request.topics {
+            *times_named.entry(&topic.name).or_default() += 1;
+        }
+        let duplicates: Vec<_> =
+            times_named.into_iter().filter(|(_, times)| *times > 1).map(|(name, _)| name.to_owned()).collect();
+        let mut quota = services.clients.quotas.topic_mutations(context.client(), context.version >= STRICT_QUOTA);
+        let brokers = services.cluster.membership.ids();
+        let mut names = Vec::new();
+        let mut wanted = Vec::new();
+        for topic in request.topics {
+            let name = topic.name.clone();
+            if duplicates.iter().any(|other| **other == **name) {
+                if !results.iter().any(|result| result.name == name) {
+                    let message = format!("duplicate topic '{}' in the request", &**name);
+                    results.push(topic_error(name, (ResponseError::InvalidRequest, message)));
+                }
+                continue;
+            }
+            match new_topic(topic, &brokers) {
+                Ok(topic) => {
+                    let partitions = partition_count(services, &topic);
+                    if !request.validate_only && !quota.take(partitions) {
+                        let error = ResponseError::ThrottlingQuotaExceeded;
+                        results.push(topic_error(name, (error, error.to_string())));
+                        continue;
+                    }
+                    names.push((name, partitions));
+                    wanted.push(topic);
+                }
+                Err(reason) => results.push(topic_error(name, reason)),
+            }
+        }
+        let created = topics::create_topics(services, &context.session, wanted, request.validate_only).await;
+        for ((name, partitions), created) in names.into_iter().zip(created) {
+            results.push(match created {
+                Ok(topic) => {
+                    let may_see_configs =
+                        access.allows_unaudited(Operation::DescribeConfigs, ResourceType::Topic, &name);
+                    let configs = may_see_configs.then(|| effective_configs(services, &topic));
+                    topic_result(name, &topic, configs, request.validate_only)
+                }
+                Err(error) => {
+                    if !request.validate_only {
+                        quota.refund(partitions);
+                    }
+                    topic_error(name, (error.code(), error.to_string()))
+                }
+            });
+        }
+        CreateTopicsResponse::default().with_throttle_time_ms(quota.throttle_ms()).with_topics(results)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> CreateTopicsResponse {
+        let results =
+            request.topics.iter().map(|topic| topic_error(topic.name.clone(), (refusal.0, refusal.0.to_string())));
+        CreateTopicsResponse::default().with_topics(results.collect())
+    }
+}
+
+/// The number of partitions that the quota is charged for.
+fn partition_count(services: &Services, topic: &NewTopic) -> i32 {
+    if topic.partitions > 0 { topic.partitions } else { services.config.default_partitions }
+}
+
+fn denied_error() -> (ResponseError, String) {
+    (ResponseError::TopicAuthorizationFailed, "not authorized to create this topic".to_owned())
+}
+
+/// A manual assignment determines the number of partitions and replicas. Its brokers have to exist.
+fn new_topic(topic: CreatableTopic, brokers: &[i32]) -> Result<NewTopic, (ResponseError, String)> {
+    let mut configs = BTreeMap::new();
+    for config in &topic.configs {
+        let Some(value) = &config.value else {
+            let message = format!("config '{}' has no value", &*config.name);
+            return Err((ResponseError::InvalidConfig, message));
+        };
+        configs.insert(config.name.to_string(), value.to_string());
+    }
+    let mut wanted = NewTopic {
+        name: topic.name.to_string(),
+        partitions: topic.num_partitions,
+        replication_factor: topic.replication_factor,
+        configs,
+    };
+    if !topic.assignments.is_empty() {
+        if topic.num_partitions != -1 || topic.replication_factor != -1 {
+            let message = "with a manual assignment, partitions and replication factor must be -1".to_owned();
+            return Err((ResponseError::InvalidRequest, message));
+        }
+        let mut indexes: Vec<_> = topic.assignments.iter().map(|assignment| assignment.partition_index).collect();
+        indexes.sort_unstable();
+        let replicas = topic.assignments[0].broker_ids.len();
+        let consecutive = indexes.iter().enumerate().all(|(at, index)| at as i32 == *index);
+        let even = replicas > 0 && topic.assignments.iter().all(|assignment| assignment.broker_ids.len() == replicas);
+        if !consecutive || !even {
+            let message =
+                "a manual assignment must list partitions 0, 1, 2 … once each, with the same number of replicas"
+                    .to_owned();
+            return Err((ResponseError::InvalidReplicaAssignment, message));
+        }
+        for assignment in &topic.assignments {
+            topics::check_replicas(&assignment.broker_ids, brokers)
+                .map_err(|message| (ResponseError::InvalidReplicaAssignment, message))?;
+        }
+        wanted.partitions = indexes.len() as i32;
+        wanted.replication_factor = replicas as i16;
+    }
+    Ok(wanted)
+}
+
+/// The configs in effect, for the response.
+fn effective_configs(services: &Services, topic: &Topic) -> Vec<CreatableTopicConfigs> {
+    let image = services.cluster.catalog.image();
+    let file = acknowledgement::file_defaults(&services.config);
+    let defaults = TopicDefaults { file: &file, dynamic: &image.broker_configs };
+    let configs = topic_config::effective_configs(&topic.configs, &defaults).map(|effective| {
+        let setting = services.config.mask_min_insync_replicas;
+        let is_masked = min_insync::is_masked(effective.config.name, effective.value, setting, &image);
+        let value = if is_masked { min_insync::MASKED_VALUE } else { effective.value };
+        CreatableTopicConfigs::default()
+            .with_name(StrBytes::from_static_str(effective.config.name))
+            .with_value(Some(StrBytes::from_string(value.to_owned())))
+            .with_read_only(false)
+            .with_config_source(effective.source as i8)
+            .with_is_sensitive(false)
+    });
+    configs.collect()
+}
+
+/// Without permission to describe the topic's configs, a client does not see the broker's defaults (KIP-525).
+fn topic_result(
+    name: messages::TopicName,
+    topic: &Topic,
+    configs: Option<Vec<CreatableTopicConfigs>>,
+    validate_only: bool,
+) -> CreatableTopicResult {
+    let id = if validate_only { uuid::Uuid::nil() } else { topic.id };
+    let result = CreatableTopicResult::default().with_name(name).with_topic_id(id).with_error_message(None);
+    match configs {
+        Some(configs) => result
+            .with_num_partitions(topic.partitions)
+            .with_replication_factor(topic.replication_factor)
+            .with_configs(Some(configs)),
+        None => result
+            .with_topic_config_error_code(ResponseError::TopicAuthorizationFailed.code())
+            .with_num_partitions(-1)
+            .with_replication_factor(-1)
+            .with_configs(Some(Vec::new())),
+    }
+}
+
+fn topic_error(name: messages::TopicName, (error, message): (ResponseError, String)) -> CreatableTopicResult {
+    CreatableTopicResult::default()
+        .with_name(name)
+        .with_error_code(error.code())
+        .with_error_message(Some(StrBytes::from_string(message)))
+        .with_num_partitions(-1)
+        .with_replication_factor(-1)
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_catalog::TopicName;
+
+    use super::*;
+
+    #[test]
+    fn create_topics_response_hides_defaults_without_permission() {
+        let topic = Topic {
+            id: uuid::Uuid::from_u128(1),
+            name: TopicName::parse("orders").expect("a valid name"),
+            partitions: 3,
+            replication_factor: 1,
+            configs: BTreeMap::new(),
+            shards: Vec::new(),
+            holder: None,
+            mirror: None,
+        };
+        let name = || messages::TopicName(StrBytes::from_static_str("orders"));
+        let hidden = topic_result(name(), &topic, None, false);
+        assert_eq!(hidden.error_code, 0, "the topic is created");
+        assert_eq!(hidden.topic_config_error_code, ResponseError::TopicAuthorizationFailed.code());
+        assert_eq!((hidden.num_partitions, hidden.replication_factor), (-1, -1));
+        assert_eq!((hidden.topic_id, hidden.configs), (topic.id, Some(Vec::new())));
+        let visible = topic_result(name(), &topic, Some(vec![CreatableTopicConfigs::default()]), true);
+        assert_eq!((visible.topic_config_error_code, visible.num_partitions, visible.replication_factor), (0, 3, 1));
+        assert_eq!((visible.topic_id, visible.configs.map(|configs| configs.len())), (uuid::Uuid::nil(), Some(1)));
+    }
+}

@@ -1,0 +1,130 @@
+//! DeleteTopics: deletes topics by name or by id.
+
+use std::collections::{HashMap, HashSet};
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
+use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::CatalogImage;
+use lockgate_services::Services;
+use lockgate_services::topics::{self, TopicError};
+use uuid::Uuid;
+
+use crate::{RequestContext, RequestHandler};
+
+/// First version that is refused when a quota is used up, instead of only being throttled (KIP-599).
+const STRICT_QUOTA: i16 = 5;
+const DUPLICATE_TOPIC: &str = "Duplicate topic in the request, by name or by id.";
+
+impl RequestHandler for DeleteTopicsRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> DeleteTopicsResponse {
+        let (request, denied, access) = request.into_parts();
+        let mut results: Vec<_> =
+            denied.into_iter().map(|(topic, error)| topic_error(topic, error, error.to_string())).collect();
+        let mut quota = services.clients.quotas.topic_mutations(context.client(), context.version >= STRICT_QUOTA);
+        let (topics, invalid) = split_invalid(request.topics, access.image());
+        results.extend(invalid.into_iter().map(|(topic, why)| topic_error(topic, ResponseError::InvalidRequest, why)));
+        for topic in topics {
+            let found = match &topic.name {
+                Some(name) => access.image().topic(name).map(|found| found.id),
+                None => Some(topic.topic_id),
+            };
+            let known = found.and_then(|id| access.image().topic_by_id(id));
+            let partitions = known.map_or(0, |topic| topic.partitions);
+            if partitions > 0 && !quota.take(partitions) {
+                let error = ResponseError::ThrottlingQuotaExceeded;
+                results.push(topic_error(topic, error, error.to_string()));
+                continue;
+            }
+            let deleted = match found {
+                Some(id) => topics::delete_topic(services, id, &context.session).await,
+                None => Err(TopicError::Unknown),
+            };
+            let name = known.map(|known| known.name.as_str()).or(topic.name.as_ref().map(|name| name.as_str()));
+            let resource = format!("Topic:{}", name.map_or(topic.topic_id.to_string(), str::to_owned));
+            let error = deleted.as_ref().err().map(TopicError::code);
+            services.audit().log_result(&context.session, "DeleteTopics", &resource, error);
+            if deleted.is_err() && partitions > 0 {
+                quota.refund(partitions);
+            }
+            results.push(match deleted {
+                Ok(()) => {
+                    let name = known.map(|known| TopicName(StrBytes::from_string(known.name.as_str().to_owned())));
+                    topic_result(topic)
+                        .with_name(name)
+                        .with_topic_id(found.unwrap_or_default())
+                        .with_error_message(None)
+                }
+                Err(TopicError::Unknown) if topic.name.is_none() => {
+                    topic_error(topic, ResponseError::UnknownTopicId, "this topic id does not exist".to_owned())
+                }
+                Err(error) => topic_error(topic, error.code(), error.to_string()),
+            });
+        }
+        DeleteTopicsResponse::default().with_throttle_time_ms(quota.throttle_ms()).with_responses(results)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> DeleteTopicsResponse {
+        let results = request.topics.iter().map(|topic| topic_error(topic.clone(), refusal.0, refusal.0.to_string()));
+        DeleteTopicsResponse::default().with_responses(results.collect())
+    }
+}
+
+/// Topics that the request has once, by name or by id, and the others with their error.
+fn split_invalid(
+    topics: Vec<DeleteTopicState>,
+    image: &CatalogImage,
+) -> (Vec<DeleteTopicState>, Vec<(DeleteTopicState, String)>) {
+    let id = |topic: &DeleteTopicState| match &topic.name {
+        Some(name) => image.topic(name).map(|found| found.id),
+        None => Some(topic.topic_id),
+    };
+    let mut ids: HashMap<Uuid, usize> = HashMap::new();
+    let mut names: HashMap<TopicName, usize> = HashMap::new();
+    for topic in &topics {
+        if let Some(id) = id(topic) {
+            *ids.entry(id).or_default() += 1;
+        }
+        if let Some(name) = &topic.name {
+            *names.entry(name.clone()).or_default() += 1;
+        }
+    }
+    let wrong = |topic: &DeleteTopicState| match &topic.name {
+        Some(_) if !topic.topic_id.is_nil() => Some("You may not specify both topic name and topic id."),
+        None if topic.topic_id.is_nil() => Some("Neither topic name nor id were specified."),
+        Some(name) if names.get(name) > Some(&1) => Some("Duplicate topic name."),
+        _ if id(topic).is_some_and(|id| ids.get(&id) > Some(&1)) => Some(DUPLICATE_TOPIC),
+        _ => None,
+    };
+    let mut valid = Vec::new();
+    let mut invalid = Vec::new();
+    let mut reported = HashSet::new();
+    for topic in topics {
+        match wrong(&topic) {
+            None => valid.push(topic),
+            // One error per topic, as in Kafka.
+            Some(why) if reported.insert(id(&topic).ok_or_else(|| topic.name.clone())) => {
+                let by_id = why == DUPLICATE_TOPIC;
+                let topic_id = id(&topic).filter(|_| by_id).unwrap_or(topic.topic_id);
+                invalid.push((topic.with_topic_id(topic_id), why.to_owned()));
+            }
+            Some(_) => {}
+        }
+    }
+    (valid, invalid)
+}
+
+fn topic_result(topic: DeleteTopicState) -> DeletableTopicResult {
+    DeletableTopicResult::default().with_name(topic.name).with_topic_id(topic.topic_id)
+}
+
+fn topic_error(topic: DeleteTopicState, error: ResponseError, message: String) -> DeletableTopicResult {
+    topic_result(topic).with_error_code(error.code()).with_error_message(Some(StrBytes::from_string(message)))
+}

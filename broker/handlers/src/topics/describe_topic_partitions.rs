@@ -1,0 +1,236 @@
+//! DescribeTopicPartitions: topics sorted by name, in pages (KIP-966).
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_topic_partitions_response::{
+    Cursor, DescribeTopicPartitionsResponsePartition as PartitionResponse,
+    DescribeTopicPartitionsResponseTopic as TopicResponse,
+};
+use kafka_protocol::messages::{
+    BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName as WireName,
+};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_catalog::{CatalogImage, Topic, TopicName};
+use lockgate_common::limits;
+use lockgate_services::clients::zones;
+use lockgate_services::{Services, topics};
+
+use crate::{RequestContext, RequestHandler};
+
+impl RequestHandler for DescribeTopicPartitionsRequest {
+    async fn handle(
+        services: &Services,
+        _: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> DescribeTopicPartitionsResponse {
+        let (request, denied, access) = request.into_parts();
+        let cursor = request.cursor.as_ref().map(|cursor| (&**cursor.topic_name, cursor.partition_index));
+        let mut named: BTreeSet<&str> = request.topics.iter().map(|topic| &**topic.name).collect();
+        let mut denied: BTreeSet<&str> = denied.iter().map(|name| &***name).collect();
+        let all = named.is_empty() && denied.is_empty();
+        if let Some((topic, partition)) = cursor {
+            // An error of the whole request is returned for each of its topics, as in Kafka.
+            if partition < 0 || !(all || named.contains(topic) || denied.contains(topic)) {
+                let names = named.iter().chain(&denied);
+                let refused = names.map(|name| topic_error(name, ResponseError::InvalidRequest)).collect();
+                return DescribeTopicPartitionsResponse::default().with_topics(refused);
+            }
+            named.retain(|name| *name >= topic);
+            denied.retain(|name| *name >= topic);
+        }
+        let limit = request.response_partition_limit.clamp(1, limits::PARTITIONS_PER_PAGE);
+        let page = if all {
+            let sees = |name: &&str| access.allows_unaudited(Operation::Describe, ResourceType::Topic, name);
+            let names = access.image().topics.keys().map(TopicName::as_str);
+            let from = cursor.map_or("", |(topic, _)| topic);
+            fill_page(access.image(), names.filter(|name| *name >= from).filter(sees), cursor, limit)
+        } else {
+            fill_page(access.image(), named.into_iter(), cursor, limit)
+        };
+        let described = page.topics.into_iter().map(|described| match described {
+            Ok((topic, partitions)) => describe(services, &access, &topic, partitions),
+            Err((name, error)) => topic_error(name, error)
+                .with_topic_authorized_operations(access.authorized_operations(ResourceType::Topic, name)),
+        });
+        let refused = denied.into_iter().map(|name| topic_error(name, ResponseError::TopicAuthorizationFailed));
+        let next = page.next.map(|(topic, partition)| {
+            Cursor::default().with_topic_name(wire_name(topic)).with_partition_index(partition)
+        });
+        DescribeTopicPartitionsResponse::default()
+            .with_topics(described.chain(refused).collect())
+            .with_next_cursor(next)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> DescribeTopicPartitionsResponse {
+        let topics = request.topics.iter().map(|topic| topic_error(&topic.name, refusal.0));
+        DescribeTopicPartitionsResponse::default().with_topics(topics.collect())
+    }
+}
+
+/// A topic with the partitions to describe, or the name and error of another one.
+type TopicOrError<'a> = Result<(Arc<Topic>, Range<i32>), (&'a str, ResponseError)>;
+
+/// The topics of one response, and the cursor of the next one.
+struct TopicPage<'a> {
+    topics: Vec<TopicOrError<'a>>,
+    next: Option<(&'a str, i32)>,
+}
+
+/// Fills a page with up to `limit` partitions from the cursor on. `names` are sorted.
+fn fill_page<'a>(
+    image: &CatalogImage,
+    names: impl Iterator<Item = &'a str>,
+    cursor: Option<(&str, i32)>,
+    limit: i32,
+) -> TopicPage<'a> {
+    let mut left = limit;
+    let mut topics = Vec::new();
+    for name in names {
+        if left == 0 {
+            return TopicPage { topics, next: Some((name, 0)) };
+        }
+        let Some(topic) = image.topic(name) else {
+            let error = match TopicName::parse(name) {
+                Ok(_) => ResponseError::UnknownTopicOrPartition,
+                Err(_) => ResponseError::InvalidTopicException,
+            };
+            topics.push(Err((name, error)));
+            continue;
+        };
+        let start = cursor.filter(|(at, _)| *at == name).map_or(0, |(_, partition)| partition);
+        let end = topic.partitions.min(start.saturating_add(left));
+        topics.push(Ok((topic.clone(), start..end)));
+        if end < topic.partitions {
+            return TopicPage { topics, next: Some((name, end)) };
+        }
+        left -= (end - start).max(0);
+    }
+    TopicPage { topics, next: None }
+}
+
+fn describe(services: &Services, access: &Access, topic: &Topic, partitions: Range<i32>) -> TopicResponse {
+    let name = topic.name.as_str();
+    TopicResponse::default()
+        .with_name(Some(wire_name(name)))
+        .with_topic_id(topic.id)
+        .with_is_internal(topics::is_internal(name))
+        .with_partitions(partitions.map(|index| partition(services, topic, index)).collect())
+        .with_topic_authorized_operations(access.authorized_operations(ResourceType::Topic, name))
+}
+
+fn partition(services: &Services, topic: &Topic, index: i32) -> PartitionResponse {
+    // All replicas are in sync, so none is only eligible.
+    let answer = PartitionResponse::default()
+        .with_partition_index(index)
+        .with_eligible_leader_replicas(Some(Vec::new()))
+        .with_last_known_elr(Some(Vec::new()));
+    match services.cluster.leader_of(topic, index) {
+        Some(leader) => answer
+            .with_leader_id(BrokerId(leader.id))
+            .with_leader_epoch(leader.epoch)
+            .with_replica_nodes(vec![BrokerId(leader.id)])
+            .with_isr_nodes(vec![BrokerId(leader.id)]),
+        None => {
+            let replicas = zones::replicas_without_leader(services, topic, index);
+            answer
+                .with_error_code(ResponseError::LeaderNotAvailable.code())
+                .with_leader_id(BrokerId(-1))
+                .with_leader_epoch(-1)
+                .with_replica_nodes(replicas.clone())
+                .with_offline_replicas(replicas)
+        }
+    }
+}
+
+/// Without the topic id, which would reveal that the topic exists.
+fn topic_error(name: &str, error: ResponseError) -> TopicResponse {
+    TopicResponse::default().with_name(Some(wire_name(name))).with_error_code(error.code())
+}
+
+fn wire_name(name: &str) -> WireName {
+    WireName(StrBytes::from_string(name.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use lockgate_catalog::CatalogRecord;
+
+    use super::*;
+
+    /// Topics a, b, c with 3, 1 and 2 partitions.
+    fn image() -> CatalogImage {
+        let mut image = CatalogImage::default();
+        for (id, name, partitions) in [(1, "a", 3), (2, "b", 1), (3, "c", 2)] {
+            image.apply(&CatalogRecord::Topic(Topic {
+                id: uuid::Uuid::from_u128(id),
+                name: TopicName::parse(name).expect("a valid name"),
+                partitions,
+                replication_factor: 1,
+                configs: BTreeMap::new(),
+                shards: Vec::new(),
+                holder: None,
+                mirror: None,
+            }));
+        }
+        image
+    }
+
+    fn described(page: &TopicPage) -> Vec<(String, Range<i32>)> {
+        let known = page.topics.iter().flatten();
+        known.map(|(topic, partitions)| (topic.name.to_string(), partitions.clone())).collect()
+    }
+
+    #[test]
+    fn pages_of_any_size_have_each_partition_once() {
+        let image = image();
+        for limit in 1..8 {
+            let mut seen = Vec::new();
+            let mut cursor: Option<(String, i32)> = None;
+            for round in 0.. {
+                assert!(round < 8, "pages of {limit} do not end");
+                let at = cursor.as_ref().map(|(topic, partition)| (topic.as_str(), *partition));
+                let from = at.map_or("", |(topic, _)| topic);
+                let page = fill_page(&image, ["a", "b", "c"].into_iter().filter(|name| *name >= from), at, limit);
+                let rows = described(&page);
+                let rows: Vec<_> = rows
+                    .into_iter()
+                    .flat_map(|(topic, range)| range.map(move |index| (topic.clone(), index)))
+                    .collect();
+                assert!(rows.len() <= limit as usize, "{} partitions on a page of {limit}", rows.len());
+                seen.extend(rows);
+                let Some((topic, partition)) = page.next else { break };
+                cursor = Some((topic.to_owned(), partition));
+            }
+            let expected = [("a", 0), ("a", 1), ("a", 2), ("b", 0), ("c", 0), ("c", 1)];
+            assert_eq!(seen, expected.map(|(topic, index)| (topic.to_owned(), index)), "pages of {limit}");
+        }
+    }
+
+    #[test]
+    fn cursor_behind_last_partition_continues_with_next_topic() {
+        let image = image();
+        for partition in [1, 2, i32::MAX] {
+            let page = fill_page(&image, ["b", "c"].into_iter(), Some(("b", partition)), 10);
+            assert_eq!(page.next, None);
+            let rows = described(&page);
+            assert!(rows[0].1.is_empty(), "{rows:?}");
+            assert_eq!(rows[1], ("c".to_owned(), 0..2));
+        }
+    }
+
+    #[test]
+    fn unknown_and_invalid_names_have_different_errors() {
+        let page = fill_page(&image(), ["a b", "d"].into_iter(), None, 1);
+        let errors: Vec<_> = page.topics.iter().filter_map(|topic| topic.as_ref().err().copied()).collect();
+        let expected = [("a b", ResponseError::InvalidTopicException), ("d", ResponseError::UnknownTopicOrPartition)];
+        assert_eq!(errors, expected);
+        assert_eq!(page.next, None);
+    }
+}

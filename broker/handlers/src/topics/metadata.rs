@@ -1,0 +1,216 @@
+//! Metadata: the brokers, and topics with their partitions. Missing topics are created if `auto_create_topics` is set.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName as WireName};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
+use lockgate_catalog::{CatalogImage, Topic, TopicName};
+use lockgate_services::Services;
+use lockgate_services::clients::zones;
+use lockgate_services::topics::{self, NewTopic, TopicError};
+use uuid::Uuid;
+
+use crate::{RequestContext, RequestHandler};
+
+/// The value of authorized operations that were not requested.
+const NOT_REQUESTED: i32 = i32::MIN;
+
+impl RequestHandler for MetadataRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> MetadataResponse {
+        let (request, denied, access) = request.into_parts();
+        let all = match &request.topics {
+            None => true,
+            Some(topics) => context.version == 0 && topics.is_empty() && denied.is_empty(),
+        };
+        let describer = TopicDescriber {
+            services,
+            context,
+            access: &access,
+            operations: request.include_topic_authorized_operations,
+        };
+        let mut found: Vec<_> = denied.into_iter().map(|topic| describer.denied_topic(topic)).collect();
+        if all {
+            found.extend(describer.visible_topics());
+        } else {
+            let wanted = request.topics.unwrap_or_default();
+            // Versions 0 to 3 have no such field and always allow it.
+            let expects_creation = context.version < 4 || request.allow_auto_topic_creation;
+            found.extend(describer.requested_topics(wanted, expects_creation).await);
+        }
+        let brokers =
+            services.cluster.membership.nodes(&context.listener, &context.advertised).into_iter().map(|node| {
+                MetadataResponseBroker::default()
+                    .with_node_id(BrokerId(node.id))
+                    .with_host(node.host)
+                    .with_port(node.port)
+                    .with_rack(node.rack)
+            });
+        let cluster_operations =
+            if request.include_cluster_authorized_operations { access.cluster_operations() } else { NOT_REQUESTED };
+        MetadataResponse::default()
+            .with_brokers(brokers.collect())
+            .with_cluster_id(Some(StrBytes::from_string(services.cluster.id.to_string())))
+            .with_controller_id(BrokerId(services.cluster.membership.controller(&context.listener)))
+            .with_topics(found)
+            .with_cluster_authorized_operations(cluster_operations)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> MetadataResponse {
+        let topics =
+            request.topics.iter().flatten().map(|topic| topic_error(topic.name.clone(), topic.topic_id, refusal.0));
+        MetadataResponse::default().with_topics(topics.collect())
+    }
+}
+
+/// Describes topics for one client.
+struct TopicDescriber<'a> {
+    services: &'a Services,
+    context: &'a RequestContext,
+    access: &'a Access,
+    operations: bool,
+}
+
+impl TopicDescriber<'_> {
+    /// A topic that the client may not describe. An id must not reveal its name.
+    fn denied_topic(&self, topic: MetadataRequestTopic) -> MetadataResponseTopic {
+        match topic.name {
+            Some(name) => topic_error(Some(name), Uuid::nil(), ResponseError::TopicAuthorizationFailed),
+            None => topic_error(None, topic.topic_id, ResponseError::UnknownTopicId),
+        }
+    }
+
+    /// All topics that the client may describe.
+    fn visible_topics(&self) -> Vec<MetadataResponseTopic> {
+        let image = self.access.image();
+        let seen = image.topics.values().filter(|topic| {
+            self.access.allows_unaudited(Operation::Describe, ResourceType::Topic, topic.name.as_str())
+        });
+        seen.map(|topic| self.describe_topic(topic)).collect()
+    }
+
+    async fn requested_topics(
+        &self,
+        wanted: Vec<MetadataRequestTopic>,
+        expects_creation: bool,
+    ) -> Vec<MetadataResponseTopic> {
+        let mut found = Vec::with_capacity(wanted.len());
+        let mut missing = Vec::new();
+        let mut seen = HashSet::new();
+        for topic in wanted {
+            if !seen.insert((topic.name.clone(), topic.topic_id)) {
+                continue;
+            }
+            match (find_topic(self.access.image(), &topic), topic.name) {
+                (Some(known), _) => found.push(self.describe_topic(&known)),
+                (None, Some(name)) => missing.push(name),
+                (None, None) => found.push(topic_error(None, topic.topic_id, ResponseError::UnknownTopicId)),
+            }
+        }
+        if expects_creation && self.services.config.auto_create_topics {
+            found.extend(self.create_topics(missing).await);
+        } else {
+            found.extend(missing.into_iter().map(|name| {
+                if expects_creation {
+                    let reason = "`auto_create_topics` is false; create the topic, or change the setting";
+                    self.services.clients.missing_topics.log(&name, &self.context.session, reason);
+                }
+                let error = match TopicName::parse(&name) {
+                    Ok(_) => ResponseError::UnknownTopicOrPartition,
+                    Err(_) => ResponseError::InvalidTopicException,
+                };
+                topic_error(Some(name), Uuid::nil(), error)
+            }));
+        }
+        found
+    }
+
+    /// Creates the missing topics that the client may create.
+    async fn create_topics(&self, missing: Vec<WireName>) -> Vec<MetadataResponseTopic> {
+        let cluster = self.access.allows_unaudited(Operation::Create, ResourceType::Cluster, CLUSTER_NAME);
+        let may_create_topic =
+            |name: &WireName| cluster || self.access.allows(Operation::Create, ResourceType::Topic, name);
+        let (allowed, refused): (Vec<_>, Vec<_>) = missing.into_iter().partition(may_create_topic);
+        let refused = refused
+            .into_iter()
+            .map(|name| topic_error(Some(name), Uuid::nil(), ResponseError::TopicAuthorizationFailed));
+        let wanted = allowed.iter().map(|name| NewTopic {
+            name: name.to_string(),
+            partitions: -1,
+            replication_factor: -1,
+            configs: BTreeMap::new(),
+        });
+        let created = topics::create_topics(self.services, &self.context.session, wanted.collect(), false).await;
+        let created = allowed.into_iter().zip(created).map(|(name, created)| match created {
+            Ok(topic) => self.describe_topic(&topic),
+            // Another request created it at the same time: the client retries and finds it.
+            Err(TopicError::Exists(_)) => topic_error(Some(name), Uuid::nil(), ResponseError::LeaderNotAvailable),
+            Err(error) => {
+                self.services.clients.missing_topics.log(&name, &self.context.session, &error);
+                topic_error(Some(name), Uuid::nil(), error.code())
+            }
+        });
+        created.chain(refused).collect()
+    }
+
+    fn describe_topic(&self, topic: &Topic) -> MetadataResponseTopic {
+        let partitions = (0..topic.partitions).map(|index| self.describe_partition(topic, index));
+        let operations = if self.operations {
+            self.access.authorized_operations(ResourceType::Topic, topic.name.as_str())
+        } else {
+            NOT_REQUESTED
+        };
+        MetadataResponseTopic::default()
+            .with_name(Some(WireName(StrBytes::from_string(topic.name.as_str().to_owned()))))
+            .with_topic_id(topic.id)
+            .with_is_internal(topics::is_internal(topic.name.as_str()))
+            .with_partitions(partitions.collect())
+            .with_topic_authorized_operations(operations)
+    }
+
+    fn describe_partition(&self, topic: &Topic, index: i32) -> MetadataResponsePartition {
+        let partition = MetadataResponsePartition::default().with_partition_index(index);
+        match self.services.cluster.leader_of(topic, index) {
+            Some(leader) => partition
+                .with_leader_id(BrokerId(leader.id))
+                .with_leader_epoch(leader.epoch)
+                .with_replica_nodes(vec![BrokerId(leader.id)])
+                .with_isr_nodes(vec![BrokerId(leader.id)]),
+            None => {
+                let replicas = zones::replicas_without_leader(self.services, topic, index);
+                partition
+                    .with_error_code(ResponseError::LeaderNotAvailable.code())
+                    .with_leader_id(BrokerId(-1))
+                    .with_leader_epoch(-1)
+                    .with_replica_nodes(replicas.clone())
+                    .with_offline_replicas(replicas)
+            }
+        }
+    }
+}
+
+fn find_topic(image: &CatalogImage, topic: &MetadataRequestTopic) -> Option<Arc<Topic>> {
+    match &topic.name {
+        Some(name) => image.topic(name).cloned(),
+        None => image.topic_by_id(topic.topic_id).cloned(),
+    }
+}
+
+fn topic_error(name: Option<WireName>, id: Uuid, error: ResponseError) -> MetadataResponseTopic {
+    MetadataResponseTopic::default()
+        .with_error_code(error.code())
+        .with_name(name)
+        .with_topic_id(id)
+        .with_topic_authorized_operations(NOT_REQUESTED)
+}

@@ -1,0 +1,36 @@
+//! AddOffsetsToTxn: adds the partition with a group's offsets to a transaction.
+
+use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+use lockgate_services::transactions::offsets_partition;
+
+use super::error_for_version;
+use crate::{RequestContext, RequestHandler};
+
+/// First version whose clients know PRODUCER_FENCED.
+const FENCED: i16 = 2;
+
+impl RequestHandler for AddOffsetsToTxnRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> AddOffsetsToTxnResponse {
+        let (request, (), _) = request.into_parts();
+        let producer = (request.producer_id.0, request.producer_epoch);
+        let add = async {
+            let offsets = offsets_partition(&request.group_id, &services.groups)?;
+            services.transactions.add_partitions(&request.transactional_id, producer, offsets, 1).await
+        };
+        let id = CoordinatorKey::TransactionalId(&request.transactional_id);
+        let added = services.cluster.as_coordinator(id, add).await;
+        let code = added.err().map_or(0, |error| error_for_version(error, context.version, FENCED).code());
+        AddOffsetsToTxnResponse::default().with_error_code(code)
+    }
+
+    fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> AddOffsetsToTxnResponse {
+        AddOffsetsToTxnResponse::default().with_error_code(refusal.0.code())
+    }
+}

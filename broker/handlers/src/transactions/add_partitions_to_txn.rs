@@ -1,0 +1,127 @@
+//! AddPartitionsToTxn: adds partitions to a transaction. Clients before transaction version 2 send it before they produce. The batched
+//! form is for brokers, and can also verify without adding.
+
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
+use kafka_protocol::messages::add_partitions_to_txn_response::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
+};
+use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_coordinator::txn::{TRANSACTION_VERSION_2, TransactionPartitions};
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+
+use super::error_for_version;
+use crate::conversions::owned_str;
+use crate::{RequestContext, RequestHandler};
+
+/// First version with several transactions.
+const BATCHED: i16 = 4;
+/// First version whose clients know PRODUCER_FENCED.
+const FENCED: i16 = 2;
+/// First version whose clients know TRANSACTION_ABORTABLE.
+const ABORTABLE: i16 = 5;
+
+impl RequestHandler for AddPartitionsToTxnRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> AddPartitionsToTxnResponse {
+        let (request, (), access) = request.into_parts();
+        if context.version < BATCHED {
+            let transaction = AddPartitionsToTxnTransaction::default()
+                .with_transactional_id(request.v3_and_below_transactional_id)
+                .with_producer_id(request.v3_and_below_producer_id)
+                .with_producer_epoch(request.v3_and_below_producer_epoch)
+                .with_topics(request.v3_and_below_topics);
+            let results = add_or_verify(services, context, &access, transaction).await;
+            return AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results);
+        }
+        let mut results = Vec::with_capacity(request.transactions.len());
+        for transaction in request.transactions {
+            let id = transaction.transactional_id.clone();
+            let topics = add_or_verify(services, context, &access, transaction).await;
+            results.push(AddPartitionsToTxnResult::default().with_transactional_id(id).with_topic_results(topics));
+        }
+        AddPartitionsToTxnResponse::default().with_results_by_transaction(results)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, context: &RequestContext) -> AddPartitionsToTxnResponse {
+        if context.version < BATCHED {
+            let results = topic_results(&request.v3_and_below_topics, |_, _| Err(refusal.0));
+            return AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results);
+        }
+        AddPartitionsToTxnResponse::default().with_error_code(refusal.0.code())
+    }
+}
+
+async fn add_or_verify(
+    services: &Services,
+    context: &RequestContext,
+    access: &Access,
+    transaction: AddPartitionsToTxnTransaction,
+) -> Vec<AddPartitionsToTxnTopicResult> {
+    let topics = &transaction.topics;
+    // With the batched form, the broker that sent it has authorized the client.
+    let checks_topics = context.version < BATCHED;
+    let check = |topic: &str, index: i32| {
+        if checks_topics && !access.allows(Operation::Write, ResourceType::Topic, topic) {
+            return Err(ResponseError::TopicAuthorizationFailed);
+        }
+        match access.image().topic(topic) {
+            Some(known) if known.active_mirror().is_some() => Err(ResponseError::PolicyViolation),
+            Some(known) if (0..known.partitions).contains(&index) => Ok(()),
+            _ => Err(ResponseError::UnknownTopicOrPartition),
+        }
+    };
+    let is_valid =
+        |topic: &AddPartitionsToTxnTopic| topic.partitions.iter().all(|index| check(&topic.name, *index).is_ok());
+    if !topics.iter().all(is_valid) {
+        return topic_results(topics, |topic, index| match check(topic, index) {
+            Ok(()) => Err(ResponseError::OperationNotAttempted),
+            refused => refused,
+        });
+    }
+    let mut partitions = TransactionPartitions::new();
+    for topic in topics {
+        partitions.entry(owned_str(&topic.name)).or_default().extend(&topic.partitions);
+    }
+    let producer = (transaction.producer_id.0, transaction.producer_epoch);
+    let id = &*transaction.transactional_id;
+    let key = CoordinatorKey::TransactionalId(id);
+    let client_error = |error| error_for_version(error, context.version, FENCED);
+    if transaction.verify_only {
+        let verified = services.transactions.verify_partitions(id, producer, &partitions);
+        let verified = services.cluster.as_coordinator(key, verified).await;
+        return topic_results(topics, |topic, index| match &verified {
+            Ok(missing) if missing.get(&Arc::from(topic)).is_none_or(|missing| !missing.contains(&index)) => Ok(()),
+            Ok(_) if context.version >= ABORTABLE => Err(ResponseError::TransactionAbortable),
+            Ok(_) => Err(ResponseError::InvalidTxnState),
+            Err(error) => Err(client_error(*error)),
+        });
+    }
+    let client_version = if context.version > BATCHED { TRANSACTION_VERSION_2 } else { 1 };
+    let added = services.transactions.add_partitions(id, producer, partitions, client_version);
+    let added = services.cluster.as_coordinator(key, added).await;
+    topic_results(topics, |_, _| added.map_err(client_error))
+}
+
+fn topic_results(
+    topics: &[AddPartitionsToTxnTopic],
+    result: impl Fn(&str, i32) -> Result<(), ResponseError>,
+) -> Vec<AddPartitionsToTxnTopicResult> {
+    let partition = |topic: &str, index: i32| {
+        let code = result(topic, index).err().map_or(0, |error| error.code());
+        AddPartitionsToTxnPartitionResult::default().with_partition_index(index).with_partition_error_code(code)
+    };
+    let topic = |topic: &AddPartitionsToTxnTopic| {
+        let partitions = topic.partitions.iter().map(|index| partition(&topic.name, *index)).collect();
+        AddPartitionsToTxnTopicResult::default().with_name(topic.name.clone()).with_results_by_partition(partitions)
+    };
+    topics.iter().map(topic).collect()
+}

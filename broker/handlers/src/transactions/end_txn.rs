@@ -1,0 +1,43 @@
+//! EndTxn: commits or aborts a transaction. The response waits until the decision is durable, but not for the markers.
+
+use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_coordinator::txn::TRANSACTION_VERSION_2;
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+
+use super::error_for_version;
+use crate::{RequestContext, RequestHandler};
+
+/// First version whose clients know PRODUCER_FENCED.
+const FENCED: i16 = 2;
+/// First version with the producer epoch of the next transaction.
+const EPOCHS: i16 = 5;
+
+impl RequestHandler for EndTxnRequest {
+    async fn handle(services: &Services, context: &RequestContext, request: AuthorizedRequest<Self>) -> EndTxnResponse {
+        let (request, (), _) = request.into_parts();
+        let client_version = if context.version >= EPOCHS { TRANSACTION_VERSION_2 } else { 1 };
+        let producer = (request.producer_id.0, request.producer_epoch);
+        let ended = services.transactions.end_transaction(
+            &request.transactional_id,
+            producer,
+            request.committed,
+            client_version,
+        );
+        let id = CoordinatorKey::TransactionalId(&request.transactional_id);
+        match services.cluster.as_coordinator(id, ended).await {
+            Ok((id, epoch)) if context.version >= EPOCHS => {
+                EndTxnResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(epoch)
+            }
+            Ok(_) => EndTxnResponse::default(),
+            Err(error) => {
+                EndTxnResponse::default().with_error_code(error_for_version(error, context.version, FENCED).code())
+            }
+        }
+    }
+
+    fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> EndTxnResponse {
+        EndTxnResponse::default().with_error_code(refusal.0.code())
+    }
+}

@@ -1,0 +1,75 @@
+//! ListTransactions: the transactions of this coordinator that the client may describe, filtered by state, producer, duration or a pattern.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::list_transactions_response::TransactionState;
+use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_coordinator::CoordinatorKind;
+use lockgate_coordinator::txn::TransactionStatus;
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+use regex::{Regex, RegexBuilder};
+
+use crate::conversions::wire_str;
+use crate::{RequestContext, RequestHandler};
+
+/// Maximum size of a compiled pattern, because clients choose it.
+const PATTERN_BYTES: usize = 1 << 18;
+
+impl RequestHandler for ListTransactionsRequest {
+    async fn handle(
+        services: &Services,
+        _: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> ListTransactionsResponse {
+        let (request, (), access) = request.into_parts();
+        let pattern = match request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty()) {
+            // The pattern has to match the whole id, as in Kafka.
+            Some(pattern) => match RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(PATTERN_BYTES).build() {
+                Ok(pattern) => Some(pattern),
+                Err(_) => return error_response(ResponseError::InvalidRegularExpression),
+            },
+            None => None,
+        };
+        let status_of = |name: &StrBytes| TransactionStatus::ALL.into_iter().find(|status| status.name() == &**name);
+        let wanted: Vec<TransactionStatus> = request.state_filters.iter().filter_map(status_of).collect();
+        let unknown = request.state_filters.iter().filter(|name| status_of(name).is_none()).cloned().collect();
+        let now_ms = services.clock.now_ms();
+        let taking_over = services.cluster.has_moving_partitions(CoordinatorKind::Transaction);
+        let (all, incomplete) = services.transactions.list().await;
+        if incomplete || taking_over {
+            return error_response(ResponseError::CoordinatorLoadInProgress);
+        }
+        let states = all.into_iter().filter(|(id, transaction)| {
+            // A transaction that moved to another broker is listed there.
+            let is_own = services.cluster.check_coordinator(CoordinatorKey::TransactionalId(id)).is_ok();
+            let by_state = request.state_filters.is_empty() || wanted.contains(&transaction.status);
+            let by_producer = request.producer_id_filters.is_empty()
+                || request.producer_id_filters.contains(&ProducerId(transaction.producer_id));
+            let age_ms = now_ms.saturating_sub(transaction.started_ms);
+            let by_age = request.duration_filter < 0 || transaction.started_ms >= 0 && age_ms > request.duration_filter;
+            let by_name = pattern.as_ref().is_none_or(|pattern: &Regex| pattern.is_match(id));
+            let may_see = || access.allows(Operation::Describe, ResourceType::TransactionalId, id);
+            is_own && by_state && by_producer && by_age && by_name && may_see()
+        });
+        let states = states.map(|(id, transaction)| {
+            TransactionState::default()
+                .with_transactional_id(TransactionalId(wire_str(&id)))
+                .with_producer_id(ProducerId(transaction.producer_id))
+                .with_transaction_state(StrBytes::from_static_str(transaction.status.name()))
+        });
+        ListTransactionsResponse::default()
+            .with_unknown_state_filters(unknown)
+            .with_transaction_states(states.collect())
+    }
+
+    fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> ListTransactionsResponse {
+        error_response(refusal.0)
+    }
+}
+
+fn error_response(error: ResponseError) -> ListTransactionsResponse {
+    ListTransactionsResponse::default().with_error_code(error.code())
+}

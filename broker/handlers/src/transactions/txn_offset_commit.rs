@@ -1,0 +1,162 @@
+//! TxnOffsetCommit: offsets that become effective when the producer's transaction is committed.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::Topic;
+use lockgate_coordinator::group::limits::MAX_OFFSET_METADATA_BYTES;
+use lockgate_coordinator::group::{OffsetCommitValue, TransactionalOffsetCommit};
+use lockgate_coordinator::txn::VerifyPartitionsRequest;
+use lockgate_messages::TaggedTopicId;
+use lockgate_services::Services;
+use lockgate_services::cluster::CoordinatorKey;
+use lockgate_services::transactions::offsets_partition;
+
+use crate::conversions::{error_code, identity, owned_str};
+use crate::{RequestContext, RequestHandler};
+
+/// First version with the member of the group (KIP-447).
+const MEMBERS: i16 = 3;
+/// First version whose clients know TRANSACTION_ABORTABLE.
+const ABORTABLE: i16 = 4;
+/// First version whose clients leave adding the group to the broker.
+const IMPLICIT: i16 = 5;
+/// First version with topic ids, and whose clients know STALE_MEMBER_EPOCH.
+const TOPIC_IDS: i16 = 6;
+
+impl RequestHandler for TxnOffsetCommitRequest {
+    newest_codec!();
+
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> TxnOffsetCommitResponse {
+        let (request, denied, access) = request.into_parts();
+        let now_ms = services.clock.now_ms();
+        let mut offsets = Vec::new();
+        let mut checked_topics = Vec::with_capacity(request.topics.len());
+        for topic in &request.topics {
+            let known = access.image().topic(&topic.name).map(|topic| &**topic);
+            let checked_partitions = topic.partitions.iter().map(|partition| {
+                let checked = match known {
+                    None if context.version >= TOPIC_IDS => Err(ResponseError::UnknownTopicId),
+                    _ => check_partition(known, partition),
+                };
+                if checked.is_ok() {
+                    offsets.push((
+                        (owned_str(&topic.name), partition.partition_index),
+                        offset_value(known, partition, now_ms),
+                    ));
+                }
+                (partition.partition_index, checked)
+            });
+            checked_topics.push((topic, checked_partitions.collect::<Vec<_>>()));
+        }
+        let group = CoordinatorKey::Group(&request.group_id);
+        let outcome = if offsets.is_empty() {
+            Ok(())
+        } else {
+            services.cluster.as_coordinator(group, verify_and_commit(services, context, &request, offsets)).await
+        };
+        let committed = checked_topics.into_iter().map(|(topic, partitions)| {
+            let partitions =
+                partitions.into_iter().map(|(index, checked)| partition_response(index, checked.and(outcome)));
+            topic_response(topic).with_partitions(partitions.collect())
+        });
+        let refused = denied.iter().map(|topic| topic_error(topic, ResponseError::TopicAuthorizationFailed));
+        TxnOffsetCommitResponse::default().with_topics(committed.chain(refused).collect())
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> TxnOffsetCommitResponse {
+        let topics = request.topics.iter().map(|topic| topic_error(topic, refusal.0));
+        TxnOffsetCommitResponse::default().with_topics(topics.collect())
+    }
+}
+
+/// Verifies the transaction with its coordinator, and commits the offsets at the group's coordinator.
+async fn verify_and_commit(
+    services: &Services,
+    context: &RequestContext,
+    request: &TxnOffsetCommitRequest,
+    offsets: Vec<(lockgate_coordinator::group::TopicPartition, OffsetCommitValue)>,
+) -> Result<(), ResponseError> {
+    let producer = (request.producer_id.0, request.producer_epoch);
+    let (generation, member, instance) = match context.version {
+        MEMBERS.. => (request.generation_id, request.member_id.clone(), request.group_instance_id.clone()),
+        _ => (-1, Default::default(), None),
+    };
+    let who = identity(&request.group_id, generation, &member, &instance);
+    let begin = || services.groups.begin_verification(&request.group_id, producer);
+    let mut guard = begin()?;
+    if guard.is_some() {
+        let verification = VerifyPartitionsRequest {
+            id: owned_str(&request.transactional_id),
+            producer,
+            partitions: offsets_partition(&request.group_id, &services.groups)?,
+            add: context.version >= IMPLICIT,
+        };
+        let (verified, missing) = services.verify_transaction(verification, begin).await.map_err(client_error)?;
+        if !missing.is_empty() {
+            return Err(match context.version {
+                ABORTABLE.. => ResponseError::TransactionAbortable,
+                _ => ResponseError::InvalidTxnState,
+            });
+        }
+        guard = verified;
+    }
+    let commit = TransactionalOffsetCommit { member: who, producer, guard, offsets };
+    match services.groups.commit_transactional_offsets(commit).await {
+        Err(ResponseError::StaleMemberEpoch) if context.version < TOPIC_IDS => Err(ResponseError::IllegalGeneration),
+        result => result,
+    }
+}
+
+/// TxnOffsetCommit does not return PRODUCER_FENCED.
+fn client_error(error: ResponseError) -> ResponseError {
+    match error {
+        ResponseError::ProducerFenced => ResponseError::InvalidProducerEpoch,
+        other => other,
+    }
+}
+
+fn offset_value(topic: Option<&Topic>, partition: &TxnOffsetCommitRequestPartition, now_ms: i64) -> OffsetCommitValue {
+    OffsetCommitValue {
+        offset: partition.committed_offset,
+        leader_epoch: partition.committed_leader_epoch,
+        metadata: owned_str(partition.committed_metadata.as_deref().unwrap_or_default()),
+        commit_timestamp: now_ms,
+        expire_timestamp: None,
+        topic_id: topic.map(|topic| topic.id),
+    }
+}
+
+fn check_partition(topic: Option<&Topic>, partition: &TxnOffsetCommitRequestPartition) -> Result<(), ResponseError> {
+    if topic.is_none_or(|topic| !(0..topic.partitions).contains(&partition.partition_index)) {
+        return Err(ResponseError::UnknownTopicOrPartition);
+    }
+    if partition.committed_metadata.as_ref().is_some_and(|metadata| metadata.len() > MAX_OFFSET_METADATA_BYTES) {
+        return Err(ResponseError::OffsetMetadataTooLarge);
+    }
+    Ok(())
+}
+
+fn partition_response(index: i32, result: Result<(), ResponseError>) -> TxnOffsetCommitResponsePartition {
+    TxnOffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(error_code(&result))
+}
+
+fn topic_error(topic: &TxnOffsetCommitRequestTopic, error: ResponseError) -> TxnOffsetCommitResponseTopic {
+    let partitions = topic.partitions.iter().map(|partition| partition_response(partition.partition_index, Err(error)));
+    topic_response(topic).with_partitions(partitions.collect())
+}
+
+fn topic_response(topic: &TxnOffsetCommitRequestTopic) -> TxnOffsetCommitResponseTopic {
+    let response = TxnOffsetCommitResponseTopic::default().with_name(topic.name.clone());
+    response.with_topic_id(topic.topic_id())
+}

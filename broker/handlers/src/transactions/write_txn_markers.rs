@@ -1,0 +1,79 @@
+//! WriteTxnMarkers: administrators end hanging transactions in partitions of this broker. Brokers do not use this request among each
+//! other.
+
+use futures_util::future::join_all;
+use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use kafka_protocol::messages::write_txn_markers_response::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+};
+use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_log::EndMarker;
+use lockgate_services::Services;
+use lockgate_services::transactions::LocalMarkerWriter;
+
+use crate::{RequestContext, RequestHandler};
+
+impl RequestHandler for WriteTxnMarkersRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> WriteTxnMarkersResponse {
+        let (request, (), _) = request.into_parts();
+        let markers = services.local_marker_writer();
+        let mut results = Vec::with_capacity(request.markers.len());
+        for marker in &request.markers {
+            let topics = join_all(marker.topics.iter().map(|topic| write_topic_markers(&markers, marker, topic))).await;
+            for (topic, partition) in topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)))
+            {
+                let index = partition.partition_index;
+                let id = marker.producer_id.0;
+                let commit = marker.transaction_result;
+                let resource =
+                    format!("Topic:{} partition={index} producer_id={id} commit={commit}", topic.name.as_str());
+                let error = kafka_protocol::ResponseError::try_from_code(partition.error_code);
+                services.audit().log_result(&context.session, "WriteTxnMarkers", &resource, error);
+            }
+            results.push(WritableTxnMarkerResult::default().with_producer_id(marker.producer_id).with_topics(topics));
+        }
+        WriteTxnMarkersResponse::default().with_markers(results)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> WriteTxnMarkersResponse {
+        let topic = |topic: &WritableTxnMarkerTopic| {
+            let partitions = topic.partition_indexes.iter().map(|index| partition_result(*index, refusal.0.code()));
+            WritableTxnMarkerTopicResult::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
+        };
+        let marker = |marker: &WritableTxnMarker| {
+            let topics = marker.topics.iter().map(topic).collect();
+            WritableTxnMarkerResult::default().with_producer_id(marker.producer_id).with_topics(topics)
+        };
+        WriteTxnMarkersResponse::default().with_markers(request.markers.iter().map(marker).collect())
+    }
+}
+
+async fn write_topic_markers(
+    markers: &LocalMarkerWriter,
+    marker: &WritableTxnMarker,
+    topic: &WritableTxnMarkerTopic,
+) -> WritableTxnMarkerTopicResult {
+    let end = EndMarker {
+        producer_id: marker.producer_id.0,
+        producer_epoch: marker.producer_epoch,
+        coordinator_epoch: marker.coordinator_epoch,
+        commit: marker.transaction_result,
+        attempt: 0,
+        decided_ms: None,
+    };
+    let written = topic.partition_indexes.iter().map(|&index| async move {
+        let written = markers.try_write(&topic.name, index, end).await;
+        partition_result(index, written.err().map_or(0, |error| error.code().code()))
+    });
+    let partitions = join_all(written).await;
+    WritableTxnMarkerTopicResult::default().with_name(topic.name.clone()).with_partitions(partitions)
+}
+
+fn partition_result(index: i32, code: i16) -> WritableTxnMarkerPartitionResult {
+    WritableTxnMarkerPartitionResult::default().with_partition_index(index).with_error_code(code)
+}

@@ -1,0 +1,175 @@
+//! Checks ACL bindings before they are stored, for clients and for mirrors.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use lockgate_auth::acl::WILDCARD;
+use lockgate_auth::supported_operations;
+use lockgate_catalog::CatalogImage;
+use lockgate_catalog::acl::{AclBinding, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+use lockgate_cluster_state::Feature;
+
+use crate::Services;
+
+/// Maximum length of resource and principal names (bytes).
+const MAX_NAME: usize = 1024;
+/// Maximum number of bindings in the cluster: all are in memory, with an index.
+pub const MAX_BINDINGS: usize = 200_000;
+
+pub type AclError = (ResponseError, String);
+
+/// Checks the bindings, and activates the features that they need.
+pub async fn admit(services: &Services, creations: &[AclCreation]) -> Vec<Result<AclBinding, AclError>> {
+    let has_subjects = creations.iter().any(|creation| creation.resource_type == ResourceType::Subject.code());
+    if has_subjects && services.config.schema_registry.enabled {
+        services.cluster.wait_for_feature(Feature::SubjectAcls).await;
+    }
+    let mut bindings: Vec<_> = creations.iter().map(|creation| storable(services, binding(creation)?)).collect();
+    services.cluster.admit_group_acls(&mut bindings).await;
+    bindings
+}
+
+/// Brokers of earlier releases cannot read ACLs of subjects.
+fn supports_subject_acls(services: &Services) -> bool {
+    services.cluster.membership.is_active(Feature::SubjectAcls)
+}
+
+fn storable(services: &Services, binding: AclBinding) -> Result<AclBinding, AclError> {
+    if binding.resource_type == ResourceType::Subject && !supports_subject_acls(services) {
+        return Err((
+            ResponseError::InvalidRequest,
+            "ACLs of subjects need `schema_registry.enabled` on all brokers.".to_owned(),
+        ));
+    }
+    Ok(binding)
+}
+
+/// The ACLs inside each namespace, by its prefix.
+pub fn acls_by_namespace<'a>(image: &CatalogImage, acls: impl Iterator<Item = &'a AclBinding>) -> HashMap<&str, u64> {
+    let mut counts = HashMap::new();
+    for it in acls.filter_map(|acl| image.namespaces.of_acl(acl)) {
+        *counts.entry(&*it.spec.prefix).or_default() += 1;
+    }
+    counts
+}
+
+/// The binding, if it can have an effect.
+pub fn binding(creation: &AclCreation) -> Result<AclBinding, AclError> {
+    let invalid = |message: String| (ResponseError::InvalidRequest, message);
+    let code = |what: &str, code: i8| invalid(format!("Invalid {what} {code}."));
+    let binding = AclBinding {
+        resource_type: ResourceType::from_code(creation.resource_type)
+            .ok_or_else(|| code("resource type", creation.resource_type))?,
+        pattern_type: PatternType::from_code(creation.resource_pattern_type)
+            .ok_or_else(|| code("pattern type", creation.resource_pattern_type))?,
+        resource_name: creation.resource_name.to_string(),
+        principal: creation.principal.to_string(),
+        host: creation.host.to_string(),
+        operation: Operation::from_code(creation.operation).ok_or_else(|| code("operation", creation.operation))?,
+        permission: Permission::from_code(creation.permission_type)
+            .ok_or_else(|| code("permission type", creation.permission_type))?,
+    };
+    check_resource(&binding).and_then(|()| check_principal(&binding.principal)).map_err(invalid)?;
+    if binding.host != WILDCARD && binding.host.parse::<IpAddr>().is_err() {
+        return Err(invalid(format!("The host `{}` is neither an IP address nor *.", binding.host)));
+    }
+    Ok(binding)
+}
+
+fn check_resource(binding: &AclBinding) -> Result<(), String> {
+    let name = &binding.resource_name;
+    if name.is_empty() {
+        return Err("Resource name should not be empty.".to_owned());
+    }
+    if name.len() > MAX_NAME {
+        return Err(format!("The resource name is longer than {MAX_NAME} bytes."));
+    }
+    let is_wildcard = binding.pattern_type == PatternType::Literal && name == WILDCARD;
+    if binding.resource_type == ResourceType::Cluster && name != CLUSTER_NAME && !is_wildcard {
+        return Err(format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}."));
+    }
+    if binding.operation == Operation::All || supported_operations(binding.resource_type).contains(&binding.operation) {
+        return Ok(());
+    }
+    Err(format!("The operation {:?} does not exist on {:?}.", binding.operation, binding.resource_type))
+}
+
+/// `User` is the only type of principal in Kafka without plugins. Groups come from tokens.
+fn check_principal(principal: &str) -> Result<(), String> {
+    match principal.split_once(':') {
+        None => Err(format!(
+            "Could not parse principal from `{principal}` (no colon is present separating the principal type from the \
+             principal name)."
+        )),
+        Some(("User" | "Group", name)) if !name.is_empty() && principal.len() <= MAX_NAME => Ok(()),
+        Some(("User" | "Group", _)) => Err(format!("The principal name must be 1 to {MAX_NAME} bytes long.")),
+        Some((kind, _)) => Err(format!("The principal type `{kind}` is not supported; it must be `User` or `Group`.")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn creation() -> AclCreation {
+        AclCreation::default()
+            .with_resource_type(ResourceType::Topic.code())
+            .with_resource_pattern_type(PatternType::Prefixed.code())
+            .with_resource_name("orders".into())
+            .with_principal("User:alice".into())
+            .with_host("10.0.0.1".into())
+            .with_operation(Operation::Read.code())
+            .with_permission_type(Permission::Allow.code())
+    }
+
+    #[test]
+    fn valid_acl_creation_becomes_binding() {
+        let created = binding(&creation()).expect("valid");
+        let expected = AclBinding {
+            resource_type: ResourceType::Topic,
+            pattern_type: PatternType::Prefixed,
+            resource_name: "orders".to_owned(),
+            principal: "User:alice".to_owned(),
+            host: "10.0.0.1".to_owned(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        };
+        assert_eq!(created, expected);
+    }
+
+    #[test]
+    fn acls_without_effect_are_refused() {
+        let cases = [
+            (creation().with_resource_type(1), "resource type 1"),
+            (creation().with_resource_pattern_type(2), "pattern type 2"),
+            (creation().with_operation(1), "operation 1"),
+            (creation().with_permission_type(1), "permission type 1"),
+            (creation().with_resource_name("".into()), "should not be empty"),
+            (creation().with_resource_name("x".repeat(MAX_NAME + 1).into()), "longer than"),
+            (creation().with_principal("alice".into()), "no colon"),
+            (creation().with_principal("User:".into()), "1 to"),
+            (creation().with_principal("Role:ops".into()), "`Role`"),
+            (creation().with_host("broker.example.com".into()), "neither an IP address"),
+            (creation().with_operation(Operation::ClusterAction.code()), "does not exist on Topic"),
+            (creation().with_resource_type(ResourceType::Cluster.code()).with_operation(7), "kafka-cluster"),
+        ];
+        for (creation, part) in cases {
+            let (error, message) = binding(&creation).expect_err(part);
+            assert_eq!(error, ResponseError::InvalidRequest);
+            assert!(message.contains(part), "{message}");
+        }
+    }
+
+    #[test]
+    fn cluster_acls_have_fixed_name_and_operations() {
+        let cluster = creation()
+            .with_resource_type(ResourceType::Cluster.code())
+            .with_resource_pattern_type(PatternType::Literal.code())
+            .with_resource_name(CLUSTER_NAME.into())
+            .with_operation(Operation::IdempotentWrite.code());
+        assert!(binding(&cluster).is_ok());
+        assert!(binding(&cluster.with_operation(Operation::Read.code())).is_err());
+    }
+}

@@ -1,0 +1,50 @@
+//! ACLs whose principal is a group of a token.
+//!
+//! They need no stored format: earlier releases read them as an Allow that matches no user.
+
+use kafka_protocol::ResponseError;
+use lockgate_auth::GROUP_TYPE;
+use lockgate_auth::acl::WILDCARD;
+use lockgate_catalog::acl::{AclBinding, Permission};
+use lockgate_cluster_state::Feature;
+
+use super::acls::AclError;
+use crate::cluster::ClusterServices;
+
+fn group_of(binding: &AclBinding) -> Option<&str> {
+    binding.principal.strip_prefix(GROUP_TYPE)
+}
+
+fn check(binding: &AclBinding) -> Result<(), AclError> {
+    let message = match (group_of(binding), binding.permission) {
+        (Some(_), Permission::Deny) => {
+            "ACLs of groups can only allow: a Deny would not apply to a token without the claim. Deny the user instead."
+        }
+        (Some(WILDCARD), Permission::Allow) => {
+            "Group:* is not a wildcard; name one group, or use User:* for all users."
+        }
+        (Some(_), Permission::Allow) | (None, _) => return Ok(()),
+    };
+    Err((ResponseError::InvalidRequest, message.to_owned()))
+}
+
+impl ClusterServices {
+    /// Replaces the bindings of groups that cannot be stored with their errors.
+    pub(crate) async fn admit_group_acls(&self, bindings: &mut [Result<AclBinding, AclError>]) {
+        let mut activation = None;
+        for entry in bindings {
+            let Some(binding) = entry.as_ref().ok().filter(|binding| group_of(binding).is_some()) else { continue };
+            let outcome = match (check(binding), &activation) {
+                (Err(invalid), _) => Err(invalid),
+                (Ok(()), Some(outcome)) => Result::clone(outcome),
+                (Ok(()), None) => {
+                    let activated = self.require_feature(Feature::GroupAcls).await;
+                    activation.insert(activated.map_err(|error| (error.code, error.reason))).clone()
+                }
+            };
+            if let Err(error) = outcome {
+                *entry = Err(error);
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Checks quotas before they are stored, for clients and for mirrors. The messages are Kafka's.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use kafka_protocol::messages::alter_client_quotas_request::{EntryData, OpData};
+use lockgate_catalog::quota::{EntityType, QuotaEntity, QuotaKey, QuotaValue};
+use lockgate_catalog::{CatalogImage, CatalogRecord};
+use lockgate_common::limits;
+
+/// The entity, or its error with Kafka's message.
+pub fn entity(entry: &EntryData) -> Result<QuotaEntity, String> {
+    if entry.entity.is_empty() {
+        return Err("Invalid empty client quota entity".to_owned());
+    }
+    let mut entity = BTreeMap::new();
+    for part in &entry.entity {
+        let kind = &*part.entity_type;
+        let name = part.entity_name.as_deref();
+        let Some(known) = EntityType::parse(kind) else {
+            return Err(format!("Unhandled client quota entity type: {kind}"));
+        };
+        if entity.insert(known, name.map(str::to_owned)).is_some() {
+            return Err(format!("Invalid client quota entity, duplicate entity entry {kind}"));
+        }
+        match name {
+            Some("") => return Err(format!("Empty {kind} not supported")),
+            Some(name) if name.len() > limits::QUOTA_NAME => {
+                return Err(format!("The name of a {kind} must be at most {} bytes long", limits::QUOTA_NAME));
+            }
+            _ => {}
+        }
+    }
+    if let Some(address) = entity.get(&EntityType::Ip) {
+        if entity.len() > 1 {
+            let message = "Invalid quota entity combination, IP entity should not be combined with User or ClientId";
+            return Err(message.to_owned());
+        }
+        if let Some(address) = address.as_ref().filter(|address| address.parse::<IpAddr>().is_err()) {
+            return Err(format!("{address} is not a valid IP or resolvable host."));
+        }
+    }
+    Ok(QuotaEntity(entity))
+}
+
+pub fn records(image: &CatalogImage, entity: &QuotaEntity, ops: &[OpData]) -> Result<Vec<CatalogRecord>, String> {
+    let mut named = BTreeSet::new();
+    let mut records = Vec::new();
+    for op in ops {
+        if !named.insert(&*op.key) {
+            return Err(format!("Duplicate quota key {} not updating quota for this entity {entity}", &*op.key));
+        }
+        let current = |key| image.quotas.get(entity).and_then(|values| values.get(&key)).copied();
+        let known = QuotaKey::parse(&op.key).filter(|key| applies_to(*key, entity));
+        let value = match (op.remove, known) {
+            // Removing an unknown quota is not an error in Kafka.
+            (true, None) => continue,
+            (true, Some(_)) => None,
+            (false, None) => return Err(format!("Invalid configuration key {}", &*op.key)),
+            (false, Some(key)) => Some(QuotaValue(check_value(key, op.value)?)),
+        };
+        if let Some(key) = known.filter(|key| current(*key) != value) {
+            records.push(CatalogRecord::ClientQuota { entity: entity.clone(), key, value });
+        }
+    }
+    Ok(records)
+}
+
+/// Addresses have only the connection quota, and other entities have the rest.
+fn applies_to(key: QuotaKey, entity: &QuotaEntity) -> bool {
+    entity.0.contains_key(&EntityType::Ip) == (key == QuotaKey::ConnectionCreationRate)
+}
+
+/// Kafka's checks: byte rates are longs, connections ints, the others doubles.
+fn check_value(key: QuotaKey, value: f64) -> Result<f64, String> {
+    let name = key.name();
+    if value <= 0.0 {
+        return Err(format!("Quota {name} must be greater than 0"));
+    }
+    let (largest, kind) = match key {
+        QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate => (i64::MAX as f64, "LONG"),
+        QuotaKey::ConnectionCreationRate => (f64::from(i32::MAX), "INT"),
+        QuotaKey::RequestPercentage | QuotaKey::ControllerMutationRate => (f64::MAX, "DOUBLE"),
+    };
+    if value.is_nan() || value > largest {
+        return Err(format!("Proposed value for {name} is too large for a {kind}."));
+    }
+    if kind != "DOUBLE" && value % 1.0 > 1e-6 {
+        return Err(format!("{name} cannot be a fractional value."));
+    }
+    Ok(value)
+}

@@ -1,0 +1,143 @@
+//! Finds the topics that would be faster or cheaper with the other value of `acknowledge`, by this broker's partitions.
+
+mod auto;
+mod load;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
+use std::time::Duration;
+
+use lockgate_catalog::{CatalogImage, TopicName};
+use lockgate_cluster_state::View;
+use lockgate_config::Config;
+use serde::{Deserialize, Serialize};
+
+pub use self::load::ProduceLoad;
+pub use self::load::ProduceSample;
+use self::load::{ConnectionLoad, INTERVAL, TopicLoads};
+use super::{is_auto, is_journaled};
+use crate::Services;
+
+/// Average requests in flight of an idempotent producer that always waits: one with librdkafka, five with Java.
+const FULL_PIPELINES: [Range<f64>; 2] = [0.8..1.1, 4.0..5.5];
+/// Batches that are full with about Java's default `batch.size` (bytes). Smaller ones would grow with the load.
+const SMALL_FULL_BATCH: Range<u64> = 8 << 10..64 << 10;
+/// AWS's list prices for a month ($): one write to the bucket per second, and 1 MiB/s to another zone.
+const WRITE_PRICE: f64 = 13.0;
+const TRANSFER_PRICE: f64 = 50.6;
+/// Brokers that get a copy of each record.
+const JOURNAL_MEMBERS: usize = 2;
+/// The other choice is cheaper if it saves this share, and this much in a month ($). Prices and loads vary.
+const MIN_SAVED_SHARE: f64 = 1.0 / 3.0;
+const MIN_SAVING: f64 = 10.0;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Advice {
+    /// A producer waits for the bucket with all the requests that it may send, and these are small.
+    SmallBatches,
+    JournalCheaper,
+    BucketCheaper,
+}
+
+impl Advice {
+    /// The value of the metric's label.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::SmallBatches => "small_batches",
+            Self::JournalCheaper => "journal_cheaper",
+            Self::BucketCheaper => "bucket_cheaper",
+        }
+    }
+}
+
+/// The advice for all topics, sorted. None for a single broker.
+pub fn advise(services: &Services) -> Vec<(TopicName, Advice)> {
+    let Some(view) = services.cluster.membership.view() else { return Vec::new() };
+    advise_on(&services.clients.produce_load.last(), &services.config, &services.cluster.catalog.image(), &view)
+}
+
+/// The shards of this broker whose `auto` partitions have got records, and whether these use the bucket.
+pub fn auto_choices(services: &Services) -> Vec<(u32, bool)> {
+    let choices = services.clients.produce_load.auto.get().map(|auto| auto.lock().choices()).unwrap_or_default();
+    let is_current =
+        |shard, epoch| services.cluster.membership.leader(shard).is_some_and(|leader| leader.epoch == epoch);
+    choices
+        .into_iter()
+        .filter_map(|(shard, epoch, bucket)| is_current(shard, epoch).then_some((shard, bucket)))
+        .collect()
+}
+
+fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &View) -> Vec<(TopicName, Advice)> {
+    let topics: Vec<_> = loads.iter().filter_map(|(id, load)| Some((image.topic_by_id(*id)?, load))).collect();
+    let mut bucket_requests: HashMap<u32, u64> = HashMap::new();
+    for (_, load) in topics.iter().filter(|(topic, _)| !is_journaled(config, topic)) {
+        for (shard, load) in &load.shards {
+            *bucket_requests.entry(*shard).or_default() += load.requests;
+        }
+    }
+    let prices = Prices::of(config, view);
+    let mut advice = Vec::new();
+    for (topic, load) in topics.into_iter().filter(|(topic, _)| !is_auto(config, topic)) {
+        let has_journal = is_journaled(config, topic);
+        let mut bucket_cost = 0.0;
+        let mut journal_cost = 0.0;
+        for (shard, load) in &load.shards {
+            let all = bucket_requests.get(shard).copied().unwrap_or(0) + if has_journal { load.requests } else { 0 };
+            // The topics of a shard share its flushes.
+            bucket_cost += prices.of_flushes(per_second(all)) * load.requests as f64 / all as f64;
+            journal_cost += prices.of_copies(per_second(load.bytes));
+        }
+        // A broker alone has no journal members.
+        let may_choose = view.brokers.len() > 1;
+        let found = [
+            (Advice::SmallBatches, !has_journal && load.connections.iter().any(is_limited)),
+            (Advice::JournalCheaper, may_choose && !has_journal && is_cheaper(journal_cost, bucket_cost)),
+            (Advice::BucketCheaper, may_choose && has_journal && is_cheaper(bucket_cost, journal_cost)),
+        ];
+        advice.extend(found.into_iter().filter(|(_, applies)| *applies).map(|(found, _)| (topic.name.clone(), found)));
+    }
+    advice.sort();
+    advice
+}
+
+fn is_limited(connection: &ConnectionLoad) -> bool {
+    let in_flight = connection.waited.div_duration_f64(INTERVAL);
+    FULL_PIPELINES.iter().any(|full| full.contains(&in_flight)) && SMALL_FULL_BATCH.contains(&connection.batch_bytes())
+}
+
+/// What decides the monthly costs of a shard.
+#[derive(Default)]
+struct Prices {
+    flush_interval: Duration,
+    /// The copies of a journaled record that go to another zone. Azure does not charge for them.
+    copies: usize,
+}
+
+impl Prices {
+    fn of(config: &Config, view: &View) -> Self {
+        let zones: BTreeSet<_> = view.brokers.values().map(|broker| &broker.zone).collect();
+        let is_free = config.cluster.url.as_ref().is_some_and(|url| url.starts_with("az://"));
+        let copies = if is_free { 0 } else { zones.len().saturating_sub(1).min(JOURNAL_MEMBERS) };
+        Self { flush_interval: Duration::from_millis(config.cluster.flush_interval_ms.max(1)), copies }
+    }
+
+    /// For this many requests in a second, beyond the one flush per second of a journal.
+    fn of_flushes(&self, requests: f64) -> f64 {
+        (requests.min(1.0 / self.flush_interval.as_secs_f64()) - 1.0).max(0.0) * WRITE_PRICE
+    }
+
+    /// For this many bytes in a second.
+    fn of_copies(&self, bytes: f64) -> f64 {
+        bytes / f64::from(1 << 20) * self.copies as f64 * TRANSFER_PRICE
+    }
+}
+
+fn per_second(count: u64) -> f64 {
+    count as f64 / INTERVAL.as_secs_f64()
+}
+
+fn is_cheaper(other: f64, current: f64) -> bool {
+    current - other >= MIN_SAVING.max(current * MIN_SAVED_SHARE)
+}

@@ -1,0 +1,116 @@
+//! What acknowledges the records of a topic: its config `acknowledge`, or the setting `cluster.acknowledge`.
+
+pub mod advice;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+use lockgate_catalog::topic_config::acknowledge::{AUTO, BUCKET, JOURNAL, NAME, wants_journal};
+use lockgate_catalog::{CatalogImage, Topic};
+use lockgate_common::features::Feature;
+use lockgate_config::{Acknowledgement, Config};
+
+use crate::Services;
+use crate::configs::{ConfigAlteration, ConfigEdit, TOPIC};
+use crate::topics::TopicError;
+
+/// The synonym under which DescribeConfigs shows the default.
+pub const SETTING: &str = "cluster.acknowledge";
+
+pub fn is_journal_default(config: &Config) -> bool {
+    config.cluster.url.is_some() && config.cluster.acknowledge != Acknowledgement::Bucket
+}
+
+/// Whether topics may have a journal. If the default is the bucket, the operator has to bound the wait for lost journal
+/// members first: otherwise one topic could keep all others of its shard offline forever.
+pub fn allows_journals(config: &Config) -> bool {
+    is_journal_default(config) || config.cluster.url.is_some() && config.cluster.journal_wait_ms.is_some()
+}
+
+/// Whether the journal acknowledges the topic's records on this broker. Internal topics have no config of their own.
+pub fn is_journaled(config: &Config, topic: &Topic) -> bool {
+    allows_journals(config) && wants_journal(&topic.configs).unwrap_or_else(|| is_journal_default(config))
+}
+
+/// Whether the topic's records may go to the bucket alone, although it counts as journaled.
+pub(crate) fn is_auto(config: &Config, topic: &Topic) -> bool {
+    topic.configs.get(NAME).map_or(config.cluster.acknowledge == Acknowledgement::Auto, |value| value == AUTO)
+}
+
+/// The config file's defaults for topics. In a cluster they always include `acknowledge`: tools do not copy static
+/// broker configs to Apache Kafka, which would refuse this one.
+pub fn file_defaults(config: &Config) -> BTreeMap<String, String> {
+    let mut defaults = config.topic_defaults.clone();
+    if config.cluster.url.is_some() {
+        let value = match config.cluster.acknowledge {
+            Acknowledgement::Bucket => BUCKET,
+            Acknowledgement::Journal => JOURNAL,
+            Acknowledgement::Auto => AUTO,
+        };
+        defaults.insert(NAME.to_owned(), value.to_owned());
+    }
+    defaults
+}
+
+/// Replaces new topics that have `auto` with errors, if not all brokers support it.
+pub(crate) async fn admit_topics(services: &Services, topics: &mut [Result<Arc<Topic>, TopicError>]) {
+    let has_auto =
+        |topic: &Result<Arc<Topic>, _>| topic.iter().any(|it| it.configs.get(NAME).is_some_and(|it| it == AUTO));
+    if topics.iter().any(has_auto)
+        && let Err(reason) = require_auto(services).await
+    {
+        for topic in topics.iter_mut().filter(|topic| has_auto(topic)) {
+            *topic = Err(TopicError::Config(reason.clone()));
+        }
+    }
+}
+
+/// The same for changes of topics.
+pub(crate) async fn admit_alterations(services: &Services, alterations: &mut [ConfigAlteration]) {
+    let is_auto =
+        |(name, edit): &(String, _)| name == NAME && matches!(edit, ConfigEdit::Set(value) if value.trim() == AUTO);
+    let has_auto = |one: &ConfigAlteration| one.resource_type == TOPIC && one.edits.iter().flatten().any(is_auto);
+    if alterations.iter().any(has_auto)
+        && let Err(reason) = require_auto(services).await
+    {
+        for alteration in alterations.iter_mut().filter(|one| has_auto(one)) {
+            alteration.edits = Err((ResponseError::InvalidConfig, reason.clone()));
+        }
+    }
+}
+
+async fn require_auto(services: &Services) -> Result<(), String> {
+    // Without journals the value has no effect, or is refused for that reason.
+    if !allows_journals(&services.config) {
+        return Ok(());
+    }
+    let required = services.cluster.require_feature(Feature::AutoAcknowledge).await;
+    required.map_err(|error| format!("Invalid value {AUTO} for configuration {NAME}: {}", error.reason))
+}
+
+/// Refuses a new value of `acknowledge` that would not take effect on all brokers.
+pub(crate) fn check_change(
+    config: &Config,
+    image: &CatalogImage,
+    before: &BTreeMap<String, String>,
+    after: &BTreeMap<String, String>,
+) -> Result<(), TopicError> {
+    let changed = after.get(NAME).filter(|value| config.cluster.url.is_some() && before.get(NAME) != Some(value));
+    let Some(value) = changed else { return Ok(()) };
+    let refuse =
+        |reason: &str| Err(TopicError::Config(format!("Invalid value {value} for configuration {NAME}: {reason}")));
+    if value != BUCKET && !allows_journals(config) {
+        return refuse(
+            "the cluster has no journals; set `cluster.journal_wait_ms` on all brokers, for example to 120000, and \
+             restart them one by one",
+        );
+    }
+    if !image.has_format(Feature::DataObjects) {
+        return refuse(
+            "brokers of an earlier release would ignore it; upgrade all brokers, and retry when the cluster has \
+             switched to format 5, 15 minutes after the last upgrade",
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,452 @@
+//! Fetch sessions (KIP-227): a consumer names its partitions once, then only what changes.
+//!
+//! A session keeps its subscriptions between requests, so that a fetch reads only the partitions that it names, that had more to
+//! read, or that have changed. What no subscription reports, such as a new log start or a lost lease, is found by a full read.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use indexmap::{IndexMap, IndexSet};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::FetchRequest;
+use kafka_protocol::messages::fetch_request::FetchPartition;
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::Principal;
+use lockgate_common::extensions::LimitUsage;
+use lockgate_common::holdings::{SharedLimit, largest};
+use lockgate_common::limits;
+use lockgate_log::store::Offset;
+use parking_lot::Mutex;
+use rand::Rng;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::usage::limit;
+
+/// Sessions that were not used for this long may be evicted for a new one (Kafka's value).
+const MIN_EVICTION_AGE: Duration = Duration::from_secs(120);
+/// Time between full reads of a session that always has records. It grows with the partitions, which bounds their cost.
+const FULL_READ_INTERVAL_PER_PARTITION: Duration = Duration::from_millis(2);
+const MIN_FULL_READ_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_FULL_READ_INTERVAL: Duration = Duration::from_secs(5);
+/// Subscriptions need three times the memory of their sessions, so they end with their request once sessions have this size.
+const MAX_SUBSCRIBED_BYTES: usize = limits::FETCH_SESSION_BYTES / 4;
+/// Epoch of requests without a session, or that end one.
+const FINAL_EPOCH: i32 = -1;
+
+/// A partition as the request names it: by topic name, or since version 13 by topic id.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct FetchKey {
+    pub name: StrBytes,
+    pub id: Uuid,
+    pub index: i32,
+}
+
+/// Where the client reads a partition, and what the last response told it.
+#[derive(Clone, Debug)]
+pub struct FetchPosition {
+    pub offset: Offset,
+    pub max_bytes: i32,
+    pub current_epoch: i32,
+    pub last_fetched_epoch: i32,
+    /// High watermark and log start offset in the last response.
+    pub last_sent: Option<(Offset, Offset)>,
+    pub is_subscribed: bool,
+}
+
+/// Each is ready when its partition has changed.
+pub type Subscriptions = FuturesUnordered<BoxFuture<'static, FetchKey>>;
+
+impl FetchPosition {
+    fn new(partition: &FetchPartition) -> Self {
+        Self {
+            offset: partition.fetch_offset,
+            max_bytes: partition.partition_max_bytes,
+            current_epoch: partition.current_leader_epoch,
+            last_fetched_epoch: partition.last_fetched_epoch,
+            last_sent: None,
+            is_subscribed: false,
+        }
+    }
+}
+
+struct FetchSession {
+    /// Approximate size in memory.
+    bytes: usize,
+    principal: Principal,
+    next_epoch: i32,
+    partitions: IndexMap<FetchKey, FetchPosition>,
+    /// Partitions that the next fetch reads, in an order in which none starves.
+    unfinished: IndexSet<FetchKey>,
+    /// `None` while a fetch has them, and if it has not returned them.
+    subscriptions: Option<Subscriptions>,
+    /// Its time, and the catalog's version.
+    last_full_read: (Instant, u64),
+    last_used: Instant,
+}
+
+/// The partitions of one fetch, in the order in which they are to be read.
+pub struct FetchPlan {
+    pub partitions: IndexMap<FetchKey, FetchPosition>,
+    pub session_id: i32,
+    /// The response leaves out partitions without changes.
+    pub incremental: bool,
+    /// It has all partitions of its session.
+    pub is_full: bool,
+    next_epoch: i32,
+    catalog_version: u64,
+}
+
+/// The fetch sessions of this broker, bounded in number and memory.
+#[derive(Default)]
+pub struct FetchSessions {
+    sessions: Mutex<SessionTable>,
+}
+
+#[derive(Default)]
+struct SessionTable {
+    by_id: HashMap<i32, FetchSession>,
+    /// Approximate size of all sessions in memory.
+    bytes: usize,
+}
+
+impl FetchSessions {
+    /// The partitions that a request reads first, and the subscriptions to the others of its session.
+    pub fn plan(
+        &self,
+        request: &FetchRequest,
+        principal: &Principal,
+        catalog_version: u64,
+    ) -> Result<(FetchPlan, Subscriptions), ResponseError> {
+        let mut sessions = self.sessions.lock();
+        let id = request.session_id;
+        let epoch = request.session_epoch;
+        if epoch == FINAL_EPOCH || epoch == 0 {
+            sessions.end(id, principal);
+            let partitions = requested_partitions(request);
+            let session_id = if epoch == 0 { sessions.start(principal, &partitions, catalog_version) } else { 0 };
+            let plan =
+                FetchPlan { partitions, session_id, incremental: false, is_full: true, next_epoch: 1, catalog_version };
+            return Ok((plan, Subscriptions::new()));
+        }
+        let session = sessions.advance(request, principal)?;
+        let mut plan = FetchPlan {
+            partitions: IndexMap::new(),
+            session_id: id,
+            incremental: true,
+            is_full: false,
+            next_epoch: session.next_epoch,
+            catalog_version,
+        };
+        // Those of forgotten partitions stay until these change.
+        let subscriptions = session.subscriptions.take().filter(|kept| kept.len() <= 2 * session.partitions.len());
+        if subscriptions.is_none() {
+            for position in session.partitions.values_mut() {
+                position.is_subscribed = false;
+            }
+        }
+        for key in &session.unfinished {
+            plan.add(key, &session.partitions);
+        }
+        let (read_at, version) = session.last_full_read;
+        let interval = FULL_READ_INTERVAL_PER_PARTITION * session.partitions.len() as u32;
+        let is_due = read_at.elapsed() >= interval.clamp(MIN_FULL_READ_INTERVAL, MAX_FULL_READ_INTERVAL);
+        if subscriptions.is_none() || version != catalog_version || is_due {
+            session.add_all(&mut plan);
+        }
+        Ok((plan, subscriptions.unwrap_or_default()))
+    }
+
+    /// Adds the partitions whose subscriptions have ended.
+    pub fn add_changed(&self, plan: &mut FetchPlan, changed: &[FetchKey]) {
+        if !plan.is_full
+            && let Some(session) = self.sessions.lock().by_id.get(&plan.session_id)
+        {
+            for key in changed {
+                plan.add(key, &session.partitions);
+            }
+        }
+        for key in changed {
+            if let Some(position) = plan.partitions.get_mut(key) {
+                position.is_subscribed = false;
+            }
+        }
+    }
+
+    pub fn add_all(&self, plan: &mut FetchPlan) {
+        if let Some(session) = self.sessions.lock().by_id.get_mut(&plan.session_id) {
+            session.add_all(plan);
+        }
+    }
+
+    /// Continues the session of a throttled request, which gets an empty response. It starts no session. Returns the session's id, or 0.
+    pub fn continue_throttled(&self, request: &FetchRequest, principal: &Principal) -> Result<i32, ResponseError> {
+        if matches!(request.session_epoch, FINAL_EPOCH | 0) {
+            self.sessions.lock().end(request.session_id, principal);
+            return Ok(0);
+        }
+        self.sessions.lock().advance(request, principal).map(|_| request.session_id)
+    }
+
+    /// Ends the session that was created for this plan, because its response is withheld. Existing sessions continue. Returns the
+    /// session's id, or 0.
+    pub fn end_if_new(&self, plan: &FetchPlan, principal: &Principal) -> i32 {
+        if plan.incremental {
+            return plan.session_id;
+        }
+        self.sessions.lock().end(plan.session_id, principal);
+        0
+    }
+
+    /// Records what the response tells about each partition of the plan, and which ones the next fetch reads.
+    pub fn record_response(&self, plan: &FetchPlan, unfinished: IndexSet<FetchKey>, kept: Subscriptions) {
+        let SessionTable { by_id, bytes } = &mut *self.sessions.lock();
+        let Some(session) = by_id.get_mut(&plan.session_id) else { return };
+        // Otherwise the client has sent its next request without waiting, which has subscriptions of its own.
+        let is_latest = session.next_epoch == plan.next_epoch;
+        for (key, sent) in &plan.partitions {
+            if let Some(position) = session.partitions.get_mut(key) {
+                position.last_sent = sent.last_sent;
+                position.is_subscribed = if is_latest { sent.is_subscribed } else { position.is_subscribed };
+            }
+        }
+        if is_latest {
+            session.unfinished = unfinished;
+            session.subscriptions = (*bytes <= MAX_SUBSCRIBED_BYTES).then_some(kept);
+        }
+    }
+
+    /// Of the sessions, and of their bytes.
+    pub fn usage(&self) -> [LimitUsage; 2] {
+        let table = self.sessions.lock();
+        let mut held = HashMap::<_, [u64; 2]>::new();
+        for session in table.by_id.values() {
+            let [count, bytes] = held.entry(session.principal.shared()).or_default();
+            *count += 1;
+            *bytes += session.bytes as u64;
+        }
+        let holders = |kind: usize| largest(held.iter().map(|(principal, amounts)| (principal, amounts[kind])));
+        let (count, memory) = session_limits();
+        [
+            limit("fetch_sessions", table.by_id.len() as u64, Some(count.0), holders(0)),
+            limit("fetch_session_bytes", table.bytes as u64, Some(memory.0), holders(1)),
+        ]
+    }
+
+    pub fn len(&self) -> usize {
+        self.sessions.lock().by_id.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+}
+
+impl FetchPlan {
+    fn add(&mut self, key: &FetchKey, session: &IndexMap<FetchKey, FetchPosition>) {
+        if let Some(position) = session.get(key) {
+            self.partitions.entry(key.clone()).or_insert_with(|| position.clone());
+        }
+    }
+}
+
+impl FetchSession {
+    fn add_all(&mut self, plan: &mut FetchPlan) {
+        plan.partitions.reserve(self.partitions.len().saturating_sub(plan.partitions.len()));
+        for (key, position) in &self.partitions {
+            plan.partitions.entry(key.clone()).or_insert_with(|| position.clone());
+        }
+        plan.is_full = true;
+        self.last_full_read = (Instant::now(), plan.catalog_version);
+    }
+
+    fn update(&mut self, request: &FetchRequest) {
+        for topic in &request.forgotten_topics_data {
+            for &index in &topic.partitions {
+                let key = FetchKey { name: topic.topic.0.clone(), id: topic.topic_id, index };
+                self.bytes -= self.partitions.swap_remove(&key).map_or(0, |_| estimated_bytes(&key));
+            }
+        }
+        if !request.forgotten_topics_data.is_empty() {
+            self.unfinished.retain(|key| self.partitions.contains_key(key));
+        }
+        for (key, mut position) in requested_partitions(request) {
+            match self.partitions.get(&key) {
+                Some(known) => {
+                    position.last_sent = known.last_sent;
+                    position.is_subscribed = known.is_subscribed;
+                }
+                None if self.partitions.len() >= limits::PARTITIONS_PER_FETCH => continue,
+                None => self.bytes += estimated_bytes(&key),
+            }
+            self.unfinished.insert(key.clone());
+            self.partitions.insert(key, position);
+        }
+    }
+}
+
+fn session_limits() -> (SharedLimit, SharedLimit) {
+    (SharedLimit(limits::FETCH_SESSIONS as u64), SharedLimit(limits::FETCH_SESSION_BYTES as u64))
+}
+
+fn requested_partitions(request: &FetchRequest) -> IndexMap<FetchKey, FetchPosition> {
+    let mut partitions = IndexMap::new();
+    for topic in &request.topics {
+        let name = copy_name(&topic.topic.0);
+        for partition in &topic.partitions {
+            let key = FetchKey { name: name.clone(), id: topic.topic_id, index: partition.partition };
+            partitions.insert(key, FetchPosition::new(partition));
+        }
+    }
+    partitions
+}
+
+/// A copy, because the name in the request would keep the whole frame in memory as long as the session lives.
+fn copy_name(name: &StrBytes) -> StrBytes {
+    StrBytes::from_string(name.to_string())
+}
+
+/// The approximate size of a partition's entry in its session.
+fn estimated_bytes(key: &FetchKey) -> usize {
+    size_of::<(FetchKey, FetchPosition)>() + 2 * size_of::<usize>() + key.name.len()
+}
+
+impl SessionTable {
+    /// Applies an incremental request to its session.
+    fn advance(&mut self, request: &FetchRequest, principal: &Principal) -> Result<&mut FetchSession, ResponseError> {
+        let id = request.session_id;
+        let epoch = request.session_epoch;
+        let session = self.by_id.get_mut(&id).filter(|session| session.principal == *principal);
+        let session = session.ok_or(ResponseError::FetchSessionIdNotFound)?;
+        if session.next_epoch != epoch {
+            return Err(ResponseError::InvalidFetchSessionEpoch);
+        }
+        session.next_epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
+        session.last_used = Instant::now();
+        self.bytes -= session.bytes;
+        session.update(request);
+        self.bytes += session.bytes;
+        if !self.has_room(principal, 0, 0) {
+            // The client continues without a session, or starts a new one when there is room.
+            self.remove(id);
+        }
+        self.by_id.get_mut(&id).ok_or(ResponseError::FetchSessionIdNotFound)
+    }
+
+    /// Whether the sessions are within their limits with these in addition.
+    fn has_room(&self, principal: &Principal, sessions: usize, bytes: usize) -> bool {
+        let own = || self.by_id.values().filter(|session| session.principal == *principal);
+        let (count, memory) = session_limits();
+        let held_bytes = || Some((own().map(|session| session.bytes).sum::<usize>() + bytes) as u64);
+        // A session that has grown is counted already, so its last byte is checked.
+        count.admits(self.by_id.len() as u64, sessions as u64, || Some(own().count() as u64))
+            && memory.admits((self.bytes + bytes).saturating_sub(1) as u64, 1, held_bytes)
+    }
+
+    fn end(&mut self, id: i32, principal: &Principal) {
+        if self.by_id.get(&id).is_some_and(|session| session.principal == *principal) {
+            self.remove(id);
+        }
+    }
+
+    fn remove(&mut self, id: i32) {
+        if let Some(session) = self.by_id.remove(&id) {
+            self.bytes -= session.bytes;
+        }
+    }
+
+    /// Starts a session if there is room or an unused session to evict. Returns its id, or 0.
+    fn start(&mut self, principal: &Principal, partitions: &IndexMap<FetchKey, FetchPosition>, version: u64) -> i32 {
+        let bytes = partitions.keys().map(estimated_bytes).sum();
+        if partitions.is_empty() || partitions.len() > limits::PARTITIONS_PER_FETCH {
+            return 0;
+        }
+        let now = Instant::now();
+        while !self.has_room(principal, 1, bytes) {
+            let oldest = self.by_id.iter().min_by_key(|(_, session)| session.last_used);
+            match oldest.map(|(id, session)| (*id, session.last_used)) {
+                Some((id, last_used)) if now.duration_since(last_used) >= MIN_EVICTION_AGE => self.remove(id),
+                _ => return 0,
+            }
+        }
+        let mut random = rand::rng();
+        let id = loop {
+            let id = random.random_range(1..i32::MAX);
+            if !self.by_id.contains_key(&id) {
+                break id;
+            }
+        };
+        let session = FetchSession {
+            bytes,
+            principal: principal.clone(),
+            next_epoch: 1,
+            partitions: partitions.clone(),
+            unfinished: IndexSet::new(),
+            subscriptions: None,
+            last_full_read: (now, version),
+            last_used: now,
+        };
+        self.bytes += bytes;
+        self.by_id.insert(id, session);
+        id
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::fetch_request::FetchTopic;
+
+    use super::*;
+
+    fn request(partitions: i32, name: &str) -> FetchRequest {
+        let partitions = (0..partitions).map(|index| FetchPartition::default().with_partition(index)).collect();
+        let name = kafka_protocol::messages::TopicName(StrBytes::from_string(name.to_owned()));
+        let topic = FetchTopic::default().with_topic(name).with_partitions(partitions);
+        FetchRequest::default().with_session_id(0).with_session_epoch(0).with_topics(vec![topic])
+    }
+
+    #[test]
+    fn fetch_sessions_end_above_memory_limit() {
+        let sessions = FetchSessions::default();
+        let alice = Principal::user("alice");
+        let large = request(50_000, "a-topic-with-many-partitions");
+        let session_id =
+            |request: &FetchRequest| sessions.plan(request, &alice, 0).map_or(0, |(plan, _)| plan.session_id);
+        let ids: Vec<i32> = (0..50).map(|_| session_id(&large)).take_while(|id| *id != 0).collect();
+        assert!(!ids.is_empty() && ids.len() < 50, "{} sessions", ids.len());
+        assert!(sessions.sessions.lock().bytes <= limits::FETCH_SESSION_BYTES);
+        let more = request(50_000, "another").with_session_id(ids[0]).with_session_epoch(1);
+        assert_eq!(sessions.plan(&more, &alice, 0).err(), Some(ResponseError::FetchSessionIdNotFound));
+        let end = |id| large.clone().with_session_id(id).with_session_epoch(FINAL_EPOCH);
+        for id in &ids {
+            let _ = sessions.plan(&end(*id), &alice, 0);
+        }
+        assert_eq!((sessions.len(), sessions.sessions.lock().bytes), (0, 0));
+    }
+
+    #[test]
+    fn throttled_fetch_continues_session_and_starts_none() {
+        let sessions = FetchSessions::default();
+        let alice = Principal::user("alice");
+        assert_eq!(sessions.continue_throttled(&request(1, "t"), &alice), Ok(0));
+        assert!(sessions.is_empty());
+        let (plan, _) = sessions.plan(&request(1, "t"), &alice, 0).unwrap_or_else(|error| panic!("{error}"));
+        let next = FetchRequest::default().with_session_id(plan.session_id).with_session_epoch(1);
+        assert_eq!(sessions.continue_throttled(&next, &alice), Ok(plan.session_id));
+        assert_eq!(sessions.continue_throttled(&next, &alice), Err(ResponseError::InvalidFetchSessionEpoch));
+        let (new, _) = sessions.plan(&request(1, "t"), &alice, 0).unwrap_or_else(|error| panic!("{error}"));
+        assert_eq!((sessions.end_if_new(&new, &alice), sessions.len()), (0, 1));
+    }
+
+    #[test]
+    fn another_principal_gets_a_session_when_one_has_all() {
+        let sessions = FetchSessions::default();
+        let request = request(1, "orders");
+        let start = |user| sessions.plan(&request, &Principal::user(user), 0).expect("a plan").0.session_id;
+        while start("greedy") != 0 {}
+        assert_eq!(sessions.len(), limits::FETCH_SESSIONS);
+        assert_ne!(start("other"), 0);
+    }
+}

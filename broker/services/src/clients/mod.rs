@@ -1,0 +1,6 @@
+//! What the broker remembers about its clients between their requests.
+
+pub mod fetch_sessions;
+pub mod missing_topics;
+pub mod refused_batches;
+pub mod zones;

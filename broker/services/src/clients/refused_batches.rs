@@ -1,0 +1,199 @@
+//! Batches of idempotent producers that this broker has refused with a retriable error.
+//!
+//! Producers have several batches in flight. If one were appended while an earlier one is on its way again, that one could
+//! never be written. Clients retry from their oldest batch on, so a sequence that does not advance has nothing before it.
+//! The broker keeps this, because the partition may not exist yet and the client may reconnect.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use lockgate_log::header::BatchHeader;
+use lockgate_log::{EarlierBatches, RETRY_WINDOW};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// For so long, even retries wait for an earlier batch that was refused: some clients retry each request on its own.
+const REORDER_WINDOW: Duration = Duration::from_secs(10);
+/// Partitions of producers in one generation. Both generations take 7 MiB at most.
+const MAX_ENTRIES: usize = 50_000;
+
+/// A batch as the client has addressed it.
+#[derive(Clone, Copy)]
+pub struct SentBatch<'a> {
+    /// Empty if the request has an unknown topic id.
+    pub topic: &'a str,
+    /// Nil if the topic does not exist.
+    pub topic_id: Uuid,
+    pub partition: i32,
+    pub records: &'a [u8],
+}
+
+#[derive(Clone, Copy)]
+struct Refusals {
+    topic_id: Uuid,
+    last_sequence: i32,
+    lowest_sequence: i32,
+    lowest_refused_at: Instant,
+}
+
+impl Refusals {
+    /// A batch for a deleted topic of the same name may have been written there, by another broker.
+    fn awaits_lower_than(&self, sequence: i32, topic_id: Uuid) -> bool {
+        is_before(self.lowest_sequence, sequence)
+            && self.lowest_refused_at.elapsed() < REORDER_WINDOW
+            && (self.topic_id.is_nil() || self.topic_id == topic_id)
+    }
+}
+
+/// Sequences wrap around after `i32::MAX`.
+fn is_before(earlier: i32, later: i32) -> bool {
+    (1..1 << 30).contains(&(later.wrapping_sub(earlier) & i32::MAX))
+}
+
+/// Entries expire a generation at a time, so a full table still accepts new ones.
+#[derive(Default)]
+struct Generations {
+    current: HashMap<u64, Refusals>,
+    previous: HashMap<u64, Refusals>,
+    rotated_at: Option<Instant>,
+}
+
+impl Generations {
+    fn get(&self, key: u64) -> Option<Refusals> {
+        self.current.get(&key).or_else(|| self.previous.get(&key)).copied()
+    }
+}
+
+#[derive(Default)]
+pub struct RefusedBatches {
+    generations: Mutex<Generations>,
+    /// Spares appends the lock while nothing is refused.
+    has_entries: AtomicBool,
+    hasher: RandomState,
+}
+
+impl RefusedBatches {
+    pub fn earlier_than(&self, batch: SentBatch<'_>) -> EarlierBatches {
+        let Some((key, sequence)) = self.key_if_any(batch) else { return EarlierBatches::Unknown };
+        // The client may have sent its earlier batches with the id of a deleted topic of this name.
+        let unnamed = self.key(SentBatch { topic: "", ..batch });
+        self.update(|entries| match entries.get(key) {
+            Some(refused) if is_before(refused.last_sequence, sequence) => EarlierBatches::Pending,
+            Some(refused) if refused.awaits_lower_than(sequence, batch.topic_id) => EarlierBatches::Pending,
+            Some(_) => EarlierBatches::Completed,
+            None if unnamed.is_some_and(|(key, _)| entries.get(key).is_some()) => EarlierBatches::Pending,
+            None => EarlierBatches::Unknown,
+        })
+    }
+
+    pub fn note_refused(&self, batch: SentBatch<'_>) {
+        let Some((key, sequence)) = self.key(batch) else { return };
+        self.update(|entries| {
+            let refusals = match entries.get(key) {
+                Some(refused) if refused.awaits_lower_than(sequence, batch.topic_id) => {
+                    Refusals { last_sequence: sequence, ..refused }
+                }
+                _ => Refusals {
+                    topic_id: batch.topic_id,
+                    last_sequence: sequence,
+                    lowest_sequence: sequence,
+                    lowest_refused_at: Instant::now(),
+                },
+            };
+            entries.current.insert(key, refusals);
+        });
+    }
+
+    pub fn note_appended(&self, batch: SentBatch<'_>) {
+        if let Some((key, _)) = self.key_if_any(batch) {
+            self.update(|entries| (entries.current.remove(&key), entries.previous.remove(&key)));
+        }
+    }
+
+    fn key_if_any(&self, batch: SentBatch<'_>) -> Option<(u64, i32)> {
+        self.has_entries.load(Ordering::Acquire).then(|| self.key(batch)).flatten()
+    }
+
+    /// The key and the first sequence; `None` unless the producer is idempotent.
+    fn key(&self, batch: SentBatch<'_>) -> Option<(u64, i32)> {
+        let header = BatchHeader::parse(batch.records).ok().filter(|header| header.producer_id >= 0)?;
+        let key = (header.producer_id, header.producer_epoch, batch.topic, batch.partition);
+        Some((self.hasher.hash_one(key), header.base_sequence))
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut Generations) -> T) -> T {
+        let entries = &mut *self.generations.lock();
+        if entries.current.len() >= MAX_ENTRIES || entries.rotated_at.is_none_or(|at| at.elapsed() >= RETRY_WINDOW) {
+            entries.previous = std::mem::take(&mut entries.current);
+            entries.rotated_at = Some(Instant::now());
+        }
+        let result = change(entries);
+        let is_empty = entries.current.is_empty() && entries.previous.is_empty();
+        if is_empty {
+            *entries = Generations::default();
+        }
+        self.has_entries.store(!is_empty, Ordering::Release);
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use EarlierBatches::{Completed, Pending, Unknown};
+
+    use super::*;
+
+    /// The header of a batch of producer 0.
+    fn batch(sequence: i32) -> SentBatch<'static> {
+        let mut header = vec![0; 61];
+        header[11] = 49;
+        header[16] = 2;
+        header[53..57].copy_from_slice(&sequence.to_be_bytes());
+        SentBatch { topic: "orders", topic_id: Uuid::from_u128(1), partition: 0, records: header.leak() }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn batches_wait_for_a_refused_one_until_the_client_has_given_it_up() {
+        for (first, second) in [(0, 1), (i32::MAX, 3)] {
+            let refused = RefusedBatches::default();
+            refused.note_refused(SentBatch { topic_id: Uuid::nil(), ..batch(first) });
+            assert_eq!(refused.earlier_than(SentBatch { partition: 1, ..batch(second) }), Unknown);
+            for _ in 0..2 {
+                assert_eq!(refused.earlier_than(batch(second)), Pending);
+                refused.note_refused(batch(second));
+            }
+            assert_eq!(refused.earlier_than(batch(first)), Completed);
+            tokio::time::advance(REORDER_WINDOW).await;
+            assert_eq!(refused.earlier_than(batch(second)), Completed);
+            assert_eq!(refused.earlier_than(batch(second + 1)), Pending);
+            refused.note_appended(batch(second));
+            assert_eq!(refused.earlier_than(batch(second + 1)), Unknown);
+        }
+    }
+
+    #[test]
+    fn refusal_for_a_deleted_topic_costs_one_retry() {
+        for (topic, topic_id) in [("orders", Uuid::from_u128(2)), ("", Uuid::nil())] {
+            let refused = RefusedBatches::default();
+            refused.note_refused(SentBatch { topic, topic_id, ..batch(4) });
+            assert_eq!(refused.earlier_than(batch(5)), Pending);
+            refused.note_refused(batch(5));
+            assert_eq!(refused.earlier_than(batch(5)), Completed);
+        }
+    }
+
+    #[test]
+    fn full_table_forgets_its_oldest_entries() {
+        let refused = RefusedBatches::default();
+        let first = batch(0);
+        let last = 2 * MAX_ENTRIES as i32;
+        for partition in 0..=last {
+            refused.note_refused(SentBatch { partition, ..first });
+        }
+        assert_eq!(refused.earlier_than(batch(1)), Unknown);
+        assert_eq!(refused.earlier_than(SentBatch { partition: last, ..batch(1) }), Pending);
+    }
+}

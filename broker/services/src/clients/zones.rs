@@ -1,0 +1,49 @@
+//! Zones as clients see them (KIP-881, KIP-1123), and the zones of clients for the metrics.
+
+use std::sync::Arc;
+
+use kafka_protocol::messages::BrokerId;
+use lockgate_auth::Session;
+use lockgate_catalog::Topic;
+use lockgate_config::ZoneSubnet;
+use lockgate_monitoring::metrics::{ClientZone, ZoneTraffic};
+
+use crate::Services;
+
+/// The replicas that clients see for a partition without a leader. The leader of a classic group starts a rebalance when
+/// their racks change, so they stay in the zone of the last leader.
+pub fn replicas_without_leader(services: &Services, topic: &Topic, index: i32) -> Vec<BrokerId> {
+    let membership = &services.cluster.membership;
+    let in_zone = topic.shard(index).and_then(|shard| membership.broker_in_zone_of(shard));
+    in_zone.or_else(|| membership.replica_without_leader(index)).map(BrokerId).into_iter().collect()
+}
+
+/// Counts the bytes that a produce request has appended. It has no rack.
+pub fn count_produced(services: &Services, session: &Session, bytes: u64) {
+    if let Some(traffic) = services.metrics.zone_traffic().filter(|_| bytes > 0) {
+        traffic.count_produced(&client_zone(services, traffic, session, ""), bytes);
+    }
+}
+
+/// The zone of a consumer; `None` if this broker has no zone.
+pub fn consumer_zone(services: &Services, session: &Session, rack: &str) -> Option<ClientZone> {
+    Some(client_zone(services, services.metrics.zone_traffic()?, session, rack))
+}
+
+/// The address comes first: it shows where the bytes go, also if the rack is wrong.
+fn client_zone(services: &Services, traffic: &ZoneTraffic, session: &Session, rack: &str) -> ClientZone {
+    let subnets = &services.config.cluster.zone_subnets;
+    if let Some(zone) = ZoneSubnet::zone_of(subnets, session.host) {
+        return ClientZone::Named(Arc::clone(zone));
+    }
+    if rack.is_empty() {
+        return ClientZone::Unknown;
+    }
+    let is_rack = |zone: &&Arc<str>| ***zone == *rack;
+    let mut configured = std::iter::once(traffic.broker_zone()).chain(subnets.iter().map(|subnet| &subnet.zone));
+    let of_broker = || {
+        let view = services.cluster.membership.view()?;
+        view.brokers.values().map(|broker| &broker.zone).find(is_rack).cloned()
+    };
+    configured.find(is_rack).cloned().or_else(of_broker).map_or(ClientZone::Other, ClientZone::Named)
+}

@@ -1,0 +1,232 @@
+//! Which broker leads a partition or coordinates a group or transaction: this one, another one, or none at the moment.
+//!
+//! Partitions are read and coordinators answer under a lease. Without it another broker may have taken over, and this one would
+//! return stale state.
+
+mod features;
+mod leases;
+pub mod moves;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use lockgate_catalog::{Catalog, Topic};
+use lockgate_cluster_state::view::{Leader, Membership};
+use lockgate_cluster_state::{Address, Feature};
+use lockgate_coordinator::CoordinatorKind;
+use lockgate_coordinator::runtime::partition_for;
+use lockgate_log::store::PartitionId;
+use lockgate_log::{LogError, LogManager, Partition};
+
+use crate::peers::PeerBrokers;
+
+/// Twice the time of a failover.
+const FEATURE_TIMEOUT: Duration = Duration::from_secs(12);
+const FEATURE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The cluster as this broker knows it, and the logs of the partitions that this broker leads.
+#[derive(Clone)]
+pub struct ClusterServices {
+    pub id: Arc<str>,
+    pub catalog: Arc<Catalog>,
+    pub membership: Arc<Membership>,
+    pub logs: Arc<LogManager>,
+    /// None for a single broker.
+    pub peers: Option<Arc<dyn PeerBrokers>>,
+}
+
+/// The key that FindCoordinator looks up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CoordinatorKey<'a> {
+    Group(&'a str),
+    TransactionalId(&'a str),
+}
+
+impl<'a> CoordinatorKey<'a> {
+    pub fn new(kind: CoordinatorKind, key: &'a str) -> Self {
+        match kind {
+            CoordinatorKind::Group => Self::Group(key),
+            CoordinatorKind::Transaction => Self::TransactionalId(key),
+        }
+    }
+
+    /// The coordinator, and the name that selects the partition of its topic.
+    fn parts(self) -> (CoordinatorKind, &'a str) {
+        match self {
+            Self::Group(group) => (CoordinatorKind::Group, group),
+            Self::TransactionalId(id) => (CoordinatorKind::Transaction, id),
+        }
+    }
+}
+
+/// Where brokers reach the leader of a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LeaderLocation {
+    ThisBroker,
+    Peer(Address),
+    /// There is no leader now, or its address is not known.
+    Unavailable,
+}
+
+impl ClusterServices {
+    /// Waits for a limited time. A new controller activates features only when all brokers have had the time to register.
+    pub(crate) async fn wait_for_feature(&self, feature: Feature) {
+        let activated = async {
+            while !self.membership.is_active(feature) {
+                tokio::time::sleep(FEATURE_CHECK_INTERVAL).await;
+            }
+        };
+        let _ = tokio::time::timeout(FEATURE_TIMEOUT, activated).await;
+    }
+
+    /// A partition that the catalog has and this broker leads. Check the lease before returning what was read from it, see
+    /// [`Self::check_lease`].
+    pub fn partition(&self, topic: &Topic, index: i32) -> Result<Arc<Partition>, LogError> {
+        // LogManager may have partitions that are being created, or were left by a change that failed.
+        if !(0..topic.partitions).contains(&index) {
+            return Err(LogError::UnknownPartition);
+        }
+        match self.logs.get(PartitionId { topic: topic.id, index }) {
+            Err(LogError::UnknownPartition) if !self.membership.is_single_broker() => Err(LogError::NotLeader),
+            // A move has come between the caller's catalog and the partition: the wrong lease would be checked.
+            Ok(partition) if is_in_other_shard(&partition, topic, index) => Err(LogError::NotLeader),
+            found => found,
+        }
+    }
+
+    /// Whether this broker still leads a partition, so that clients may be told what was read from it, errors included.
+    /// `topic` has to be the one that was passed to [`Self::partition`]: it names the shard that was read.
+    pub fn check_lease(&self, topic: &Topic, index: i32) -> Result<(), LogError> {
+        if self.membership.is_single_broker() {
+            return Ok(());
+        }
+        let leased =
+            topic.shard(index).is_some_and(|shard| self.membership.may_read(shard) || self.is_confirmed(shard));
+        if leased { Ok(()) } else { Err(LogError::NotLeader) }
+    }
+
+    /// Whether a coordinator may answer from the state of this partition of its topic.
+    pub(crate) fn has_state_lease(&self, topic: &Topic, index: i32) -> bool {
+        let open = self.logs.get(PartitionId { topic: topic.id, index });
+        !open.is_ok_and(|partition| is_in_other_shard(&partition, topic, index))
+            && self.check_lease(topic, index).is_ok()
+    }
+
+    /// By the newest catalog, because `topic` may be from before a move.
+    pub fn leader_of(&self, topic: &Topic, index: i32) -> Option<Leader> {
+        let id = PartitionId { topic: topic.id, index };
+        let Some(placed) = self.catalog.image().moves.placed(id) else {
+            let epoch = self.partition(topic, index).ok().map(|partition| partition.leader_epoch());
+            return self.membership.leader_of(topic.shard(index), epoch);
+        };
+        let open = self.logs.get(id).ok().filter(|partition| partition.shard() == Some(placed.shard));
+        let writer_epoch = open.map(|partition| partition.leader_epoch() - placed.epoch_offset);
+        let owner = self.membership.leader_of(Some(placed.shard), writer_epoch)?;
+        Some(Leader { epoch: owner.epoch.checked_add(placed.epoch_offset)?, ..owner })
+    }
+
+    pub fn leader_location(&self, topic: &Topic, index: i32) -> LeaderLocation {
+        match self.leader_of(topic, index) {
+            Some(leader) if leader.id == self.membership.id() => LeaderLocation::ThisBroker,
+            Some(leader) => {
+                self.membership.address(leader.id).map_or(LeaderLocation::Unavailable, LeaderLocation::Peer)
+            }
+            None => LeaderLocation::Unavailable,
+        }
+    }
+
+    /// The leader that a response names along with NOT_LEADER_OR_FOLLOWER. In a cluster never this broker; a single broker opens
+    /// the partition again.
+    pub fn leader_hint(&self, topic: &Topic, index: i32) -> Option<Leader> {
+        if self.membership.is_single_broker() {
+            return Some(Leader { id: self.membership.id(), epoch: -1 });
+        }
+        self.leader_of(topic, index).filter(|leader| leader.id != self.membership.id())
+    }
+
+    pub fn coordinator_of(&self, key: CoordinatorKey<'_>) -> Option<Leader> {
+        if self.membership.is_single_broker() {
+            return Some(Leader { id: self.membership.id(), epoch: 0 });
+        }
+        let (topic, index) = self.state_partition(key)?;
+        self.leader_of(&topic, index)
+    }
+
+    pub(crate) fn coordinator_location(&self, key: CoordinatorKey<'_>) -> LeaderLocation {
+        if self.membership.is_single_broker() {
+            return LeaderLocation::ThisBroker;
+        }
+        match self.state_partition(key) {
+            Some((topic, index)) => self.leader_location(&topic, index),
+            None => LeaderLocation::Unavailable,
+        }
+    }
+
+    fn state_partition(&self, key: CoordinatorKey<'_>) -> Option<(Arc<Topic>, i32)> {
+        let (kind, name) = key.parts();
+        let topic = self.catalog.image().topic(kind.topic().name).cloned()?;
+        let index = partition_for(name, topic.partitions);
+        Some((topic, index))
+    }
+
+    /// Whether partitions of a coordinator's topic are moving between brokers or shards: they have no leader, or this broker
+    /// is still opening them. No broker lists their groups or transactions now.
+    pub fn has_moving_partitions(&self, kind: CoordinatorKind) -> bool {
+        if self.membership.is_single_broker() {
+            return false;
+        }
+        let image = self.catalog.image();
+        let Some(topic) = image.topic(kind.topic().name) else { return false };
+        let leader = |index| topic.shard(index).and_then(|shard| self.membership.leader(shard));
+        let is_led_by_peer = |index| leader(index).is_some_and(|leader| leader.id != self.membership.id());
+        image.moves.has_running(topic.id)
+            || (0..topic.partitions).any(|index| !is_led_by_peer(index) && self.partition(topic, index).is_err())
+    }
+
+    /// Whether this broker is the coordinator, under a lease. Returns a check of the same shard's lease, for after a read.
+    pub fn check_coordinator(
+        &self,
+        key: CoordinatorKey<'_>,
+    ) -> Result<impl Fn() -> Result<(), ResponseError> + use<'_>, ResponseError> {
+        let state = if self.membership.is_single_broker() {
+            None
+        } else {
+            Some(self.state_partition(key).ok_or(ResponseError::CoordinatorNotAvailable)?)
+        };
+        let check = move || match &state {
+            Some((topic, index)) if !self.has_state_lease(topic, *index) => Err(ResponseError::NotCoordinator),
+            _ => Ok(()),
+        };
+        check().map(|()| check)
+    }
+
+    /// The result of a coordinator of this broker, if this broker is the coordinator before and after.
+    pub async fn as_coordinator<T, E: From<ResponseError>>(
+        &self,
+        key: CoordinatorKey<'_>,
+        result: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let confirmed = self.confirm_leases_once().await;
+        let check_again = confirmed.sync_scope(|| self.check_coordinator(key))?;
+        let result = result.await;
+        confirmed.sync_scope(check_again)?;
+        result
+    }
+
+    /// [`Self::as_coordinator`] for calls that do not wait.
+    pub fn as_coordinator_sync<T, E: From<ResponseError>>(
+        &self,
+        key: CoordinatorKey<'_>,
+        result: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        let check_again = self.check_coordinator(key)?;
+        let result = result();
+        check_again()?;
+        result
+    }
+}
+
+fn is_in_other_shard(partition: &Partition, topic: &Topic, index: i32) -> bool {
+    partition.shard().is_some_and(|shard| topic.shard(index) != Some(shard))
+}

@@ -1,0 +1,89 @@
+//! Limits the configs of groups that do not exist. They stay in the catalog until they are deleted.
+
+use std::collections::{BTreeMap, HashMap};
+
+use kafka_protocol::ResponseError;
+use lockgate_auth::Access;
+use lockgate_catalog::CatalogImage;
+use lockgate_common::holdings::SharedLimit;
+
+use super::{ConfigAlteration, ConfigEdit, ConfigsError, GROUP};
+use crate::Services;
+
+/// Groups with configs beyond which only existing ones get some.
+const GROUPS_WITH_CONFIGS: usize = 20_000;
+/// The same for all groups, because one can be deleted after it got its configs.
+const MAX_GROUPS_WITH_CONFIGS: usize = 250_000;
+/// Has the principal that gave a group its first config, once there are many. No request shows or changes it.
+const HOLDER_CONFIG: &str = "lockgate.holder";
+
+type Configs = BTreeMap<String, String>;
+
+pub(crate) fn limit() -> SharedLimit {
+    SharedLimit::fixed(GROUPS_WITH_CONFIGS)
+}
+
+pub(crate) fn holder_of(configs: &Configs) -> Option<&str> {
+    configs.get(HOLDER_CONFIG).map(String::as_str)
+}
+
+pub(crate) fn by_holder(image: &CatalogImage) -> HashMap<&str, u64> {
+    let mut held = HashMap::new();
+    for holder in image.group_configs.values().filter_map(holder_of) {
+        *held.entry(holder).or_default() += 1;
+    }
+    held
+}
+
+/// Refuses alterations that give a missing group its first configs beyond the limit.
+pub(crate) async fn check(services: &Services, access: &Access, alterations: &mut [ConfigAlteration]) {
+    let image = access.image();
+    let principal = access.session().principal.as_str();
+    let is_first = |alteration: &&mut ConfigAlteration| {
+        alteration.resource_type == GROUP
+            && !image.group_configs.contains_key(alteration.resource_name.as_str())
+            && alteration.edits.iter().flatten().any(|(_, edit)| *edit != ConfigEdit::Delete)
+    };
+    let mut added = 0;
+    let mut held = None;
+    for alteration in Vec::from_iter(alterations.iter_mut().filter(is_first)) {
+        let held = || Some(*held.get_or_insert_with(|| by_holder(image).get(principal).copied().unwrap_or(0)) + added);
+        let exists = if limit().admits(image.group_configs.len() as u64 + added, 1, held) {
+            Ok(true)
+        } else {
+            services.has_group(&alteration.resource_name).await
+        };
+        match exists {
+            Ok(true) => added += 1,
+            Ok(false) => alteration.edits = Err(refusal(limit().0, "groups that do not exist")),
+            Err(reason) => {
+                let message = format!("cannot check whether the group exists ({reason}); try again");
+                alteration.edits = Err((ResponseError::RequestTimedOut, message));
+            }
+        }
+    }
+}
+
+/// Keeps or adds the holder in the configs that a group has after a change.
+pub(crate) fn admit(
+    image: &CatalogImage,
+    access: &Access,
+    before: &Configs,
+    after: &mut Configs,
+) -> Result<(), ConfigsError> {
+    after.remove(HOLDER_CONFIG);
+    let groups = image.group_configs.len() as u64;
+    let most = SharedLimit::fixed(MAX_GROUPS_WITH_CONFIGS).0;
+    if before.is_empty() && !after.is_empty() && groups >= most {
+        return Err(refusal(most, "further groups"));
+    }
+    let new = (before.is_empty() && groups >= limit().little()).then(|| access.session().principal.as_str());
+    let holder = holder_of(before).or(new).filter(|_| !after.is_empty());
+    after.extend(holder.map(|holder| (HOLDER_CONFIG.to_owned(), holder.to_owned())));
+    Ok(())
+}
+
+fn refusal(limit: u64, which: &str) -> ConfigsError {
+    let advice = "delete unused ones with `lockgate limit free --group-configs`";
+    (ResponseError::PolicyViolation, format!("{limit} groups have configs, so {which} get none; {advice}"))
+}

@@ -1,0 +1,35 @@
+//! Checks and repairs of the bucket, in a tagged field of DescribeCluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use lockgate_auth::Session;
+use lockgate_cluster_state::View;
+use lockgate_common::extensions::{ClusterStatus, DamageProgress, DamageRequest, NoticedDamage};
+
+use super::ControlError;
+use crate::Services;
+
+pub async fn respond(
+    services: &Services,
+    session: &Arc<Session>,
+    request: DamageRequest,
+) -> Result<DamageProgress, ControlError> {
+    let audit = services.clients.authorizer.audit().clone();
+    let session = session.clone();
+    if request.start.is_some() {
+        audit.log_read(&session, "CheckCluster");
+    }
+    let audit = Box::new(move |resource: &str| audit.log_change(&session, "RepairShard", resource));
+    services.admin.control.check_or_repair(request, audit).await
+}
+
+/// The shards that are offline because they are damaged, with the reasons.
+pub async fn offline_shards(services: &Services, view: &View) -> BTreeMap<u32, String> {
+    if view.shards.len() >= services.cluster.catalog.image().data_shards as usize {
+        return BTreeMap::new();
+    }
+    let status = services.admin.control.status().await.unwrap_or_default();
+    let damage = serde_json::from_slice::<ClusterStatus>(&status).into_iter().flat_map(|status| status.damage);
+    damage.filter(|one| one.kind == NoticedDamage::OFFLINE).map(|one| (one.shard, one.detail)).collect()
+}

@@ -1,0 +1,162 @@
+//! Which topics may take dead letters, and who may send a share group's dead letters there.
+//!
+//! The broker writes dead letters with its own rights, so the rights of the user who sets the configs are checked instead. That user is
+//! stored with them, because the group can subscribe to more topics later.
+
+mod sources;
+mod status;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+use lockgate_auth::{Access, Principal, Session};
+use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_catalog::share_config::{ACCEPTS_DEAD_LETTERS, DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC, DeadLetterConfig};
+use lockgate_catalog::{CatalogImage, Topic, TopicName};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::Services;
+use crate::configs::{ConfigAlteration, ConfigEdit, ConfigsError};
+use crate::schemas::SCHEMAS_TOPIC;
+
+/// Has the [`CopyAuthor`] as JSON. It is stored as a group config that no request shows or changes.
+const AUTHOR_CONFIG: &str = "lockgate.dead.letter.author";
+
+/// The session that has switched on copies of records.
+#[derive(Serialize, Deserialize)]
+struct CopyAuthor {
+    user: String,
+    /// Those of the user's token at that time.
+    groups: Vec<String>,
+    host: IpAddr,
+    listener: String,
+}
+
+impl CopyAuthor {
+    fn of(session: &Session) -> Self {
+        Self {
+            user: session.principal.name().to_owned(),
+            groups: session.principal.groups().iter().map(|group| group.to_string()).collect(),
+            host: session.host,
+            listener: session.listener.to_string(),
+        }
+    }
+
+    fn into_session(self) -> Session {
+        let principal = Principal::user(&self.user).with_groups(self.groups);
+        Session { principal, host: self.host, listener: self.listener.into() }
+    }
+}
+
+/// Why a topic takes no dead letters.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum DeadLetterTopicError {
+    /// A topic with this name could take them.
+    #[error("the dead letter topic does not exist; create it with {ACCEPTS_DEAD_LETTERS}=true")]
+    Missing,
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl Services {
+    /// The topic with this name, if it takes dead letters.
+    pub fn dead_letter_topic(&self, image: &CatalogImage, name: &str) -> Result<Arc<Topic>, DeadLetterTopicError> {
+        check_writable(image, name).map_err(DeadLetterTopicError::Refused)?;
+        let prefix = self.config.share_groups.dead_letter_prefix(image);
+        if !name.starts_with(prefix) {
+            return Err(DeadLetterTopicError::Refused(format!(
+                "the name of dead letter topic '{name}' does not begin with '{prefix}'; choose another topic, or change \
+                 the broker config errors.deadletterqueue.topic.name.prefix"
+            )));
+        }
+        let topic = image.topic(name).ok_or(DeadLetterTopicError::Missing)?;
+        let accepts =
+            [&topic.configs, &self.config.topic_defaults].into_iter().find_map(|set| set.get(ACCEPTS_DEAD_LETTERS));
+        if !accepts.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+            return Err(DeadLetterTopicError::Refused(format!(
+                "topic '{name}' does not accept dead letters; set its config {ACCEPTS_DEAD_LETTERS}=true"
+            )));
+        }
+        Ok(topic.clone())
+    }
+
+    /// Whether the user who has switched on the group's copies may read this topic, by the current ACLs.
+    pub fn may_copy_dead_letters(&self, group: &str, source_topic: &str) -> bool {
+        let image = self.cluster.catalog.image();
+        let stored = image.group_configs.get(group).and_then(|configs| configs.get(AUTHOR_CONFIG));
+        let Some(author) = stored.and_then(|json| serde_json::from_str::<CopyAuthor>(json).ok()) else { return false };
+        self.access(&Arc::new(author.into_session())).without_ownership_through_groups().allows(
+            Operation::Read,
+            ResourceType::Topic,
+            source_topic,
+        )
+    }
+}
+
+/// Refuses topics whose records only the broker may choose.
+fn check_writable(image: &CatalogImage, name: &str) -> Result<(), String> {
+    if name.starts_with("__") {
+        return Err(format!("{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"));
+    }
+    TopicName::parse(name).map_err(|error| format!("{DEAD_LETTER_TOPIC}: {error}"))?;
+    let reason = match image.topic(name).and_then(|topic| topic.active_mirror()) {
+        _ if name == SCHEMAS_TOPIC => "belongs to the schema registry",
+        Some(_) => "is written by a mirror",
+        None => return Ok(()),
+    };
+    Err(format!("{DEAD_LETTER_TOPIC}: topic '{name}' {reason}; choose another topic"))
+}
+
+/// Whether the edits choose the topic or switch on copies, even if they repeat the stored values.
+fn is_chosen(edits: &[(String, ConfigEdit)], config: &DeadLetterConfig) -> bool {
+    let is_set = |wanted: &str| edits.iter().any(|(name, edit)| name == wanted && matches!(edit, ConfigEdit::Set(_)));
+    is_set(DEAD_LETTER_TOPIC) || config.copies_records && is_set(DEAD_LETTER_COPIES)
+}
+
+/// Whether an alteration of a group switches on copies, or chooses their topic.
+pub(crate) fn chooses_copies(image: &CatalogImage, alteration: &ConfigAlteration) -> bool {
+    let Ok(edits) = &alteration.edits else { return false };
+    let stored = image.group_configs.get(alteration.resource_name.as_str()).filter(|_| !alteration.replace);
+    let mut configs = stored.cloned().unwrap_or_default();
+    for (name, edit) in edits {
+        match edit {
+            ConfigEdit::Set(value) => configs.insert(name.clone(), value.trim().to_owned()),
+            _ => configs.remove(name),
+        };
+    }
+    DeadLetterConfig::of(&configs).is_some_and(|config| config.copies_records && is_chosen(edits, &config))
+}
+
+/// Checks the dead letter topic in the `configs` that a group has after the edits, and adds the author of its copies.
+pub fn admit(
+    image: &CatalogImage,
+    access: &Access,
+    edits: &[(String, ConfigEdit)],
+    configs: &mut BTreeMap<String, String>,
+) -> Result<(), ConfigsError> {
+    let config = DeadLetterConfig::of(configs);
+    if !config.as_ref().is_some_and(|config| config.copies_records) {
+        configs.remove(AUTHOR_CONFIG);
+    }
+    let Some(config) = config.filter(|config| is_chosen(edits, config)) else { return Ok(()) };
+    if !access.allows(Operation::Write, ResourceType::Topic, &config.topic) {
+        let message =
+            format!("setting {DEAD_LETTER_TOPIC} or {DEAD_LETTER_COPIES} needs Write on the dead letter topic");
+        return Err((ResponseError::TopicAuthorizationFailed, message));
+    }
+    check_writable(image, &config.topic).map_err(|message| (ResponseError::InvalidConfig, message))?;
+    if config.copies_records {
+        if !access.without_ownership_through_groups().allows(Operation::Write, ResourceType::Topic, &config.topic) {
+            let message = format!(
+                "{DEAD_LETTER_COPIES} would outlast your membership in the group that owns the namespace; set it as an \
+                 owner that is a user"
+            );
+            return Err((ResponseError::TopicAuthorizationFailed, message));
+        }
+        configs.insert(AUTHOR_CONFIG.to_owned(), serde_json::json!(CopyAuthor::of(access.session())).to_string());
+    }
+    Ok(())
+}

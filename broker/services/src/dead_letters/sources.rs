@@ -1,0 +1,65 @@
+//! Refuses copies of records in dead letters if the user may not read the topics that the group has. Only the group's coordinator knows
+//! them. Later topics are checked when their records are copied, see [`Services::may_copy_dead_letters`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+use lockgate_auth::Access;
+use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_catalog::share_config::DEAD_LETTER_COPIES;
+use lockgate_common::features::Feature;
+
+use crate::Services;
+use crate::cluster::{CoordinatorKey, LeaderLocation};
+use crate::configs::ConfigsError;
+use crate::peers::{PeerApi, PeerFailure, RelayedRequest};
+
+/// The answer to [`PeerApi::CopiedTopics`] if the session may read the topics. Otherwise the answer is empty.
+const MAY_READ: &[u8] = &[1];
+
+impl Services {
+    pub(crate) async fn check_copied_topics(&self, access: &Access, group: &str) -> Result<(), ConfigsError> {
+        if !self.cluster.catalog.image().has_format(Feature::ShareGroups) {
+            return Ok(());
+        }
+        let may_read = match self.group_coordinator_location(group) {
+            LeaderLocation::ThisBroker => self.may_read_topics_of(access, group).await.map_err(PeerFailure::Refused),
+            LeaderLocation::Peer(address) => {
+                let body = Bytes::from(group.to_owned());
+                let answer = self.cluster.send_to_peer(address, access.session(), PeerApi::CopiedTopics, body).await;
+                answer.map(|answer| answer == MAY_READ)
+            }
+            LeaderLocation::Unavailable => Err(PeerFailure::NoResponse("it has no coordinator".into())),
+        };
+        match may_read {
+            Ok(true) => Ok(()),
+            Ok(false) => {
+                let message = format!("{DEAD_LETTER_COPIES} needs Read on all topics that the group reads");
+                Err((ResponseError::TopicAuthorizationFailed, message))
+            }
+            Err(reason) => {
+                Err((ResponseError::RequestTimedOut, format!("cannot check the group's topics ({reason}); try again")))
+            }
+        }
+    }
+
+    pub(crate) async fn answer_copied_topics(&self, request: RelayedRequest) -> Result<Bytes, String> {
+        let group = std::str::from_utf8(&request.body).map_err(|_| "the group id is not UTF-8")?;
+        let access = self.access(&Arc::new(request.session));
+        // Clients can relay this request themselves.
+        let is_allowed = access.allows(Operation::AlterConfigs, ResourceType::Group, group)
+            && self.may_read_topics_of(&access, group).await?;
+        Ok(if is_allowed { Bytes::from_static(MAY_READ) } else { Bytes::new() })
+    }
+
+    async fn may_read_topics_of(&self, access: &Access, group: &str) -> Result<bool, String> {
+        let offsets = self.cluster.as_coordinator(CoordinatorKey::Group(group), self.groups.share_offsets(group)).await;
+        let ids: BTreeSet<_> = offsets.map_err(|code| code.to_string())?.iter().map(|offset| offset.topic).collect();
+        let image = self.cluster.catalog.image();
+        let access = access.without_ownership_through_groups();
+        let mut topics = ids.into_iter().filter_map(|id| image.topic_by_id(id));
+        Ok(topics.all(|topic| access.allows(Operation::Read, ResourceType::Topic, topic.name.as_str())))
+    }
+}

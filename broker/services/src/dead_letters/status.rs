@@ -1,0 +1,168 @@
+//! Tells administrators which dead letters wait and why, and warns them of changes that would make letters wait.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+use lockgate_auth::Access;
+use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_catalog::share_config::{DEAD_LETTER_TOPIC, DeadLetterConfig};
+use lockgate_catalog::topic_config::log_config;
+use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
+use lockgate_common::extensions::{DeadLetterCheck, WaitingLetters, WaitingLettersQuery};
+use lockgate_coordinator::group::ShareOffset;
+
+use super::DeadLetterTopicError;
+use crate::Services;
+use crate::cluster::{CoordinatorKey, LeaderLocation};
+use crate::control::{ControlError, to_json};
+use crate::peers::{PeerApi, RelayedRequest};
+
+/// The coordinator has the stored states, but does not know what the leaders are doing.
+const OTHER_REASON: &str = "they are being written, or wait for a worker's first fetch after a restart or failover; \
+                            otherwise the partition's leader logs \"dead letters not stored\"";
+
+fn dead_letter_topic_of(image: &CatalogImage, group: &str) -> Option<String> {
+    Some(DeadLetterConfig::of(image.group_configs.get(group)?)?.topic)
+}
+
+fn may_describe(access: &Access, topic: &str) -> bool {
+    access.allows_unaudited(Operation::Describe, ResourceType::Topic, topic)
+}
+
+/// The catalog as it is after the change.
+fn image_after(image: &CatalogImage, check: DeadLetterCheck) -> CatalogImage {
+    let mut image = image.clone();
+    let records: Vec<_> = match check {
+        DeadLetterCheck::Group { name: group, configs } => {
+            let record = |(name, value)| CatalogRecord::GroupConfig { group: group.clone(), name, value };
+            configs.into_iter().map(record).collect()
+        }
+        DeadLetterCheck::Brokers { configs } => {
+            configs.into_iter().map(|(name, value)| CatalogRecord::BrokerConfig { name, value }).collect()
+        }
+        DeadLetterCheck::Topic { name, configs } => Vec::from_iter(image.topic(&name).map(|topic| {
+            let mut topic = Topic::clone(topic);
+            topic.configs.retain(|name, _| !configs.contains_key(name));
+            topic.configs.extend(configs.into_iter().filter_map(|(name, value)| Some((name, value?))));
+            CatalogRecord::Topic(topic)
+        })),
+        DeadLetterCheck::DeletedTopics(names) => names
+            .iter()
+            .filter_map(|name| image.topic(name))
+            .map(|topic| CatalogRecord::TopicDeleted { id: topic.id })
+            .collect(),
+    };
+    for record in &records {
+        image.apply(record);
+    }
+    image
+}
+
+impl Services {
+    /// What in the catalog keeps all or some of the group's dead letters from being stored.
+    pub fn dead_letter_problem(&self, image: &CatalogImage, group: &str) -> Option<String> {
+        let name = dead_letter_topic_of(image, group)?;
+        match self.dead_letter_topic(image, &name) {
+            Err(DeadLetterTopicError::Missing) if self.config.share_groups.creates_dead_letter_topics(image) => None,
+            Err(error) => Some(error.to_string()),
+            Ok(topic) => log_config(&topic.configs, &self.topic_defaults(image), false).cleanup.compact.then(|| {
+                "the dead letter topic is compacted, so it refuses letters without a key; set its config \
+                 cleanup.policy=delete"
+                    .to_owned()
+            }),
+        }
+    }
+
+    pub fn dead_letter_warnings(&self, access: &Access, check: DeadLetterCheck) -> Vec<String> {
+        let sees_group = |group: &str| {
+            let mut operations = [Operation::Describe, Operation::DescribeConfigs].into_iter();
+            operations.any(|operation| access.allows_unaudited(operation, ResourceType::Group, group))
+        };
+        let users = |is_changed: &dyn Fn(&String) -> bool| -> Vec<String> {
+            let groups = access.image().group_configs.iter();
+            let groups = groups.filter(|(_, configs)| configs.get(DEAD_LETTER_TOPIC).is_some_and(is_changed));
+            groups.map(|(group, _)| group.clone()).collect()
+        };
+        let groups = match &check {
+            DeadLetterCheck::Group { name, .. } => Vec::from_iter(sees_group(name).then(|| name.clone())),
+            DeadLetterCheck::Topic { name, .. } => users(&|topic| topic == name),
+            DeadLetterCheck::Brokers { .. } => users(&|_| true),
+            DeadLetterCheck::DeletedTopics(names) => {
+                let names = BTreeSet::from_iter(names);
+                users(&|topic| names.contains(topic))
+            }
+        };
+        if groups.is_empty() {
+            return Vec::new();
+        }
+        let image = image_after(access.image(), check);
+        let warning = |group: &String| {
+            let topic = dead_letter_topic_of(&image, group).filter(|topic| may_describe(access, topic))?;
+            let problem = self.dead_letter_problem(&image, group)?;
+            let who = if sees_group(group) { format!("The share group {group}") } else { "A share group".to_owned() };
+            Some(format!(
+                "{who} sends its dead letters to {topic}, and a letter that is not stored stalls its partition. After \
+                 this change {problem}."
+            ))
+        };
+        groups.iter().filter_map(warning).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    pub async fn waiting_letters(
+        &self,
+        access: &Access,
+        WaitingLettersQuery { group }: WaitingLettersQuery,
+    ) -> Result<Vec<WaitingLetters>, ControlError> {
+        if !access.allows(Operation::Describe, ResourceType::Group, &group) {
+            return Err(ControlError { code: ResponseError::GroupAuthorizationFailed, reason: String::new() });
+        }
+        if dead_letter_topic_of(access.image(), &group).is_none() {
+            return Ok(Vec::new());
+        }
+        let letters = match self.group_coordinator_location(&group) {
+            LeaderLocation::Peer(address) => {
+                let answer =
+                    self.cluster.send_to_peer(address, access.session(), PeerApi::WaitingLetters, group.into()).await;
+                let letters = answer.and_then(|json| Ok(serde_json::from_slice(&json)?));
+                letters.map_err(|error| error.to_string())
+            }
+            LeaderLocation::ThisBroker | LeaderLocation::Unavailable => {
+                self.stored_waiting_letters(access, &group).await
+            }
+        };
+        letters.map_err(|reason| ControlError { code: ResponseError::CoordinatorNotAvailable, reason })
+    }
+
+    pub(crate) async fn answer_waiting_letters(&self, request: RelayedRequest) -> Result<Bytes, String> {
+        let group = std::str::from_utf8(&request.body).map_err(|_| "the group id is not UTF-8")?;
+        let access = self.access(&Arc::new(request.session));
+        // Clients can relay this request themselves.
+        if !access.allows(Operation::Describe, ResourceType::Group, group) {
+            return Err("this request needs Describe on the group".to_owned());
+        }
+        Ok(to_json(&self.stored_waiting_letters(&access, group).await?))
+    }
+
+    async fn stored_waiting_letters(&self, access: &Access, group: &str) -> Result<Vec<WaitingLetters>, String> {
+        let offsets = self.cluster.as_coordinator(CoordinatorKey::Group(group), self.groups.share_offsets(group)).await;
+        let image = access.image();
+        let reason = match dead_letter_topic_of(image, group) {
+            Some(topic) if !may_describe(access, &topic) => {
+                Some("hidden without Describe on the dead letter topic".to_owned())
+            }
+            _ => self.dead_letter_problem(image, group),
+        };
+        let waiting = |offset: ShareOffset| {
+            let records = offset.snapshot?.awaiting_dead_letter();
+            let topic = image
+                .topic_names
+                .get(&offset.topic)
+                .filter(|topic| records > 0 && may_describe(access, topic.as_str()))?;
+            let reason = reason.as_deref().unwrap_or(OTHER_REASON).to_owned();
+            Some(WaitingLetters { topic: topic.to_string(), partition: offset.partition, records, reason })
+        };
+        Ok(offsets.map_err(|code| code.to_string())?.into_iter().filter_map(waiting).collect())
+    }
+}

@@ -1,0 +1,150 @@
+//! Purges deleted topics: at the end of their grace period, and before a single broker's disk is full.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use lockgate_catalog::retained::RetainedTopic;
+use lockgate_catalog::{CatalogImage, CatalogRecord};
+use lockgate_common::clock::Clock;
+use lockgate_log::store::StorageSpace;
+use uuid::Uuid;
+
+use super::find;
+use crate::cluster::ClusterServices;
+use crate::control::ControlError;
+use crate::limits::{PURGE_CHECK_INTERVAL, PURGE_HEADROOM_BYTES, PURGE_HEADROOM_DIVISOR, PURGE_RETRY_PAUSE};
+use crate::{Services, topics};
+
+/// Runs on every broker, and acts on the controller. `clock` is that of retention, so that one broker's wrong clock
+/// purges nothing early.
+pub async fn purge_deleted_topics(services: Arc<Services>, clock: Arc<dyn Clock>) {
+    let catalog = &services.cluster.catalog;
+    let mut changes = catalog.watch();
+    loop {
+        if catalog.image().retained.is_empty() {
+            if changes.changed().await.is_err() {
+                return;
+            }
+            continue;
+        }
+        if catalog.leads()
+            && let Err(error) = purge_due(&services, &*clock).await
+        {
+            tracing::warn!(reason = error.reason, "deleted topic not purged, retrying");
+            tokio::time::sleep(PURGE_RETRY_PAUSE).await;
+        }
+        tokio::time::sleep(PURGE_CHECK_INTERVAL).await;
+    }
+}
+
+async fn purge_due(services: &Services, clock: &dyn Clock) -> Result<(), ControlError> {
+    let cluster = &services.cluster;
+    let now_ms = clock.expiry_now_ms();
+    let is_expired = |retained: &RetainedTopic| retained.deletion.purge_ms <= now_ms;
+    for retained in cluster.catalog.image().retained.values() {
+        if is_expired(retained) {
+            finish(services, retained, "grace period").await?;
+        }
+    }
+    if !cluster.membership.is_single_broker() {
+        return Ok(());
+    }
+    let missing = missing_bytes(cluster.logs.space(), services.config.reserve_bytes);
+    if missing > 0 {
+        let mut sizes = HashMap::new();
+        for (id, bytes) in cluster.logs.sizes() {
+            *sizes.entry(id.topic).or_default() += bytes;
+        }
+        for retained in oldest_with(&cluster.catalog.image(), &sizes, missing) {
+            finish(services, retained, "disk space").await?;
+            tracing::warn!(topic = %retained.topic.name, "deleted topic purged early: the data volume is almost full");
+        }
+    }
+    Ok(())
+}
+
+/// Purges a topic unless it was restored and deleted again. A broker that stops completes that first.
+async fn finish(services: &Services, retained: &RetainedTopic, cause: &'static str) -> Result<(), ControlError> {
+    let cluster = services.cluster.clone();
+    let id = retained.topic.id;
+    let deletion = retained.deletion.clone();
+    let purged = async move { purge(&cluster, id, cause, |now| now.deletion == deletion).await.map(drop) };
+    services.cluster.logs.run_to_completion(purged).await.unwrap_or(Ok(()))
+}
+
+/// Bytes to free, so that producers do not reach the reserve before the next check. A total of 0 means unknown.
+fn missing_bytes(space: StorageSpace, reserve_bytes: u64) -> u64 {
+    let headroom = PURGE_HEADROOM_BYTES.min(space.total / PURGE_HEADROOM_DIVISOR);
+    if space.total == 0 { 0 } else { reserve_bytes.saturating_add(headroom).saturating_sub(space.free) }
+}
+
+/// The topics that were deleted first and together have `bytes`. Empty ones would free nothing.
+fn oldest_with<'a>(image: &'a CatalogImage, sizes: &HashMap<Uuid, u64>, mut bytes: u64) -> Vec<&'a RetainedTopic> {
+    let mut oldest: Vec<_> = image.retained.values().collect();
+    oldest.sort_by_key(|retained| retained.deletion.deleted_ms);
+    oldest.retain(|retained| {
+        let size = sizes.get(&retained.topic.id).copied().unwrap_or(0);
+        let is_needed = bytes > 0 && size > 0;
+        bytes = bytes.saturating_sub(size);
+        is_needed
+    });
+    oldest
+}
+
+/// Ends the grace period of a topic that `is_meant`. In a cluster, the owners of its shards then delete its partitions.
+pub(super) async fn purge(
+    cluster: &ClusterServices,
+    id: Uuid,
+    cause: &'static str,
+    is_meant: impl Fn(&RetainedTopic) -> bool + Sync,
+) -> Result<RetainedTopic, ControlError> {
+    let changed = cluster.catalog.change(|image| match find(image, id)? {
+        retained if is_meant(retained) => Ok((vec![CatalogRecord::TopicDeleted { id }], retained.clone())),
+        _ => Err(super::invalid("the topic was restored and deleted again".to_owned())),
+    });
+    let purged = changed.await?;
+    if cluster.membership.is_single_broker() {
+        topics::delete_partitions(cluster, &purged.topic, 0).await;
+    }
+    tracing::info!(topic = %purged.topic.name, %id, cause, "deleted topic purged");
+    Ok(purged)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn space_is_missing_before_the_reserve_is_reached() {
+        const GIB: u64 = 1 << 30;
+        let missing = |free, total| missing_bytes(StorageSpace { free, total }, GIB);
+        assert_eq!(missing(2 * GIB, 100 * GIB), 0);
+        assert_eq!(missing(2 * GIB - 7, 100 * GIB), 7);
+        assert_eq!(missing(GIB, 10 * GIB), GIB / 2, "a small disk has less headroom");
+        assert_eq!(missing(0, 0), 0, "the free space could not be read");
+    }
+
+    #[test]
+    fn oldest_deletions_are_purged_until_enough_is_free() {
+        let mut image = CatalogImage::default();
+        let mut sizes = HashMap::new();
+        for (id, name, deleted_ms, size) in
+            [(1, "last", 4, 10), (2, "empty", 1, 0), (3, "second", 3, 10), (4, "first", 2, 10)]
+        {
+            let id = Uuid::from_u128(id);
+            let topic = json!({"id": id, "name": name, "partitions": 1, "replication_factor": 1, "configs": {}});
+            let deletion = json!({"deleted_ms": deleted_ms, "deleted_by": "User:a", "purge_ms": 9});
+            let record = json!({"type": "topic-retained", "topic": topic, "deletion": deletion});
+            image.apply(&serde_json::from_value(record).expect("a record"));
+            sizes.insert(id, size);
+        }
+        let names = |bytes| -> Vec<_> {
+            oldest_with(&image, &sizes, bytes).iter().map(|retained| retained.topic.name.to_string()).collect()
+        };
+        assert_eq!(names(10), ["first"]);
+        assert_eq!(names(11), ["first", "second"]);
+        assert_eq!(names(u64::MAX), ["first", "second", "last"]);
+    }
+}

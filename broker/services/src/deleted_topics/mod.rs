@@ -1,0 +1,130 @@
+//! Lists, restores and purges deleted topics in their grace period, in a tagged field of DescribeCluster.
+
+mod expiry;
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use kafka_protocol::ResponseError;
+use lockgate_auth::Session;
+use lockgate_catalog::retained::RetainedTopic;
+use lockgate_catalog::{CatalogImage, CatalogRecord, Topic, TopicName};
+use lockgate_common::extensions::{DeletedTopicStatus, DeletedTopicsRequest};
+use uuid::Uuid;
+
+pub use self::expiry::purge_deleted_topics;
+use crate::control::{ControlError, invalid};
+use crate::topics::{self, TopicError};
+use crate::{Services, configs};
+
+/// The topics that the request concerned.
+pub async fn respond(
+    services: &Services,
+    session: &Arc<Session>,
+    request: DeletedTopicsRequest,
+) -> Result<Vec<DeletedTopicStatus>, ControlError> {
+    let audit = services.clients.authorizer.audit().clone();
+    Ok(match request {
+        DeletedTopicsRequest::List => {
+            audit.log_read(session, "ListDeletedTopics");
+            let mut all: Vec<_> = services.cluster.catalog.image().retained.values().map(status).collect();
+            all.sort_by(|a, b| (&a.name, a.deleted_ms).cmp(&(&b.name, b.deleted_ms)));
+            all
+        }
+        DeletedTopicsRequest::Restore { id, name } => vec![restore(services, session, &id, name.as_deref()).await?],
+        DeletedTopicsRequest::Purge { id } => {
+            let id = parse_id(&id)?;
+            let cluster = services.cluster.clone();
+            let session = session.clone();
+            let purged = finish(services, async move {
+                let purged = status(&expiry::purge(&cluster, id, "request", |_| true).await?);
+                audit.log_change(&session, "PurgeTopic", &format!("Topic:{} with id {}", purged.name, purged.id));
+                Ok(purged)
+            });
+            vec![purged.await?]
+        }
+    })
+}
+
+async fn restore(
+    services: &Services,
+    session: &Arc<Session>,
+    id: &str,
+    name: Option<&str>,
+) -> Result<DeletedTopicStatus, ControlError> {
+    let id = parse_id(id)?;
+    let name = name.map(TopicName::parse).transpose().map_err(TopicError::from)?;
+    let cluster = services.cluster.clone();
+    let session = session.clone();
+    let audit = services.clients.authorizer.audit().clone();
+    let config = services.config.clone();
+    let image = cluster.catalog.image();
+    let deleted = &find(&image, id)?.topic;
+    if let Some(name) = name.clone().filter(|name| *name != deleted.name) {
+        let renamed = Topic { name, ..Topic::clone(deleted) };
+        topics::TopicAdmission::new(services, &image, true).admit_renamed(&renamed, deleted.name.as_str())?;
+    }
+    finish(services, async move {
+        let changed = cluster.catalog.change(|image| {
+            let retained = find(image, id)?;
+            let name = name.clone().unwrap_or_else(|| retained.topic.name.clone());
+            topics::check_name_is_free(image, &name)?;
+            let topic = Topic { name: name.clone(), ..Topic::clone(&retained.topic) };
+            Ok::<_, ControlError>((vec![CatalogRecord::Topic(topic)], (status(retained), name)))
+        });
+        let (deleted, name) = changed.await?;
+        configs::configure_stored_topic(&cluster, &config, id);
+        audit.log_change(&session, "RestoreTopic", &format!("Topic:{} with id {} as {name}", deleted.name, deleted.id));
+        tracing::info!(topic = %name, %id, "deleted topic restored");
+        Ok(DeletedTopicStatus { name: name.to_string(), ..deleted })
+    })
+    .await
+}
+
+/// Completes a change and its audit entry even if the client disconnects.
+async fn finish(
+    services: &Services,
+    change: impl Future<Output = Result<DeletedTopicStatus, ControlError>> + Send + 'static,
+) -> Result<DeletedTopicStatus, ControlError> {
+    services.admin.running_changes.spawn(change).await.unwrap_or_else(|error| {
+        let reason = format!("outcome unknown ({error}); check before retrying");
+        Err(ControlError { code: ResponseError::UnknownServerError, reason })
+    })
+}
+
+fn find(image: &CatalogImage, id: Uuid) -> Result<&RetainedTopic, ControlError> {
+    image.retained.get(&id).ok_or_else(|| {
+        let reason = match image.topic_by_id(id) {
+            Some(topic) => format!("the topic with id {} is not deleted: its name is '{}'", format_id(id), topic.name),
+            None => format!("no deleted topic has the id {}; it may have been purged", format_id(id)),
+        };
+        ControlError { code: ResponseError::ResourceNotFound, reason }
+    })
+}
+
+fn status(RetainedTopic { topic, deletion }: &RetainedTopic) -> DeletedTopicStatus {
+    DeletedTopicStatus {
+        id: format_id(topic.id),
+        name: topic.name.to_string(),
+        partitions: topic.partitions,
+        deleted_ms: deletion.deleted_ms,
+        deleted_by: deletion.deleted_by.clone(),
+        purge_ms: deletion.purge_ms,
+    }
+}
+
+fn format_id(id: Uuid) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(id)
+}
+
+fn parse_id(text: &str) -> Result<Uuid, ControlError> {
+    let id = BASE64_URL_SAFE_NO_PAD.decode(text).ok().and_then(|bytes| Uuid::from_slice(&bytes).ok());
+    id.ok_or_else(|| invalid("invalid topic id: it has 22 characters, see `lockgate topic list --deleted`".to_owned()))
+}
+
+impl From<TopicError> for ControlError {
+    fn from(error: TopicError) -> Self {
+        Self { code: error.code(), reason: error.to_string() }
+    }
+}

@@ -1,0 +1,49 @@
+//! What groups need from the broker beyond their coordinator.
+
+mod share_broker;
+
+use std::time::Duration;
+
+use lockgate_common::features::Feature;
+use lockgate_coordinator::group::GroupError;
+
+use crate::Services;
+use crate::cluster::{CoordinatorKey, LeaderLocation};
+
+/// librdkafka remembers a coordinator for 15 minutes after its last use.
+const REMEMBERED_COORDINATOR: Duration = Duration::from_secs(20 * 60);
+/// A transaction counts as stalled after this many checks in a row.
+const STALL_CHECKS: u32 = 3;
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Services {
+    pub fn group_coordinator_location(&self, group: &str) -> LeaderLocation {
+        self.cluster.coordinator_location(CoordinatorKey::Group(group))
+    }
+
+    /// Returns when a client that has not ended its transaction since AddOffsetsToTxn may be waiting for a group coordinator that has
+    /// left the cluster, and the group has a new one. librdkafka looks that up only when one of its connections opens or
+    /// closes, and otherwise waits for ever.
+    pub async fn wait_for_stalled_offset_commit(&self, group: &str) {
+        let mut checks = 0;
+        while checks < STALL_CHECKS {
+            tokio::time::sleep(STALL_CHECK_INTERVAL).await;
+            let has_coordinator = self.cluster.coordinator_of(CoordinatorKey::Group(group)).is_some();
+            let may_have_left = self.cluster.membership.had_departure_within(REMEMBERED_COORDINATOR);
+            checks = if has_coordinator && may_have_left { checks + 1 } else { 0 };
+        }
+    }
+
+    /// Comes before a request that may create a share group, whose records need format 8. That rules out a downgrade,
+    /// so a request for another kind of group, or at the wrong broker, does not switch to it.
+    pub async fn prepare_share_group(&self, group: &str) -> Result<(), GroupError> {
+        if self.cluster.catalog.image().has_format(Feature::ShareGroups) {
+            return Ok(());
+        }
+        self.cluster.as_coordinator_sync(CoordinatorKey::Group(group), || self.groups.check_share_group_id(group))?;
+        self.cluster
+            .require_feature(Feature::ShareGroups)
+            .await
+            .map_err(|error| GroupError { code: error.code, message: error.reason })
+    }
+}

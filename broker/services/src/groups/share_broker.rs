@@ -1,0 +1,147 @@
+//! Connects the leader of share partitions with this broker, and with coordinators and dead letter topics on others.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use kafka_protocol::ResponseError;
+use lockgate_catalog::Topic;
+use lockgate_catalog::share_config::ACCEPTS_DEAD_LETTERS;
+use lockgate_catalog::topic_config::log_config;
+use lockgate_log::store::PartitionId;
+use lockgate_log::{Acks, LogError, Partition};
+use lockgate_share_groups::leader::{
+    Broker, BrokerParts, ShareLeader, SharePeerRequest, SharePeerResponse, TopicRefusal,
+};
+
+use crate::Services;
+use crate::cluster::{CoordinatorKey, LeaderLocation};
+use crate::dead_letters::DeadLetterTopicError;
+use crate::topics::{NewTopic, create_topics};
+
+impl Broker for Services {
+    fn leader(&self) -> &ShareLeader {
+        &self.share
+    }
+
+    fn parts(&self) -> BrokerParts<'_> {
+        let Self { cluster, config, metrics, clock, stopping, .. } = self;
+        BrokerParts { catalog: &cluster.catalog, settings: &config.share_groups, metrics, clock, stopping }
+    }
+
+    fn partition(&self, topic: &Topic, index: i32) -> Result<Arc<Partition>, LogError> {
+        self.cluster.partition(topic, index)
+    }
+
+    fn check_lease(&self, topic: &Topic, index: i32) -> Result<(), LogError> {
+        self.cluster.check_lease(topic, index)
+    }
+
+    fn ask_coordinator<'a>(
+        &'a self,
+        group: &'a str,
+        request: SharePeerRequest,
+    ) -> BoxFuture<'a, Result<SharePeerResponse, ResponseError>> {
+        Box::pin(async move {
+            match (self.cluster.coordinator_location(CoordinatorKey::Group(group)), &self.cluster.peers) {
+                (LeaderLocation::ThisBroker, _) => self.answer_share_request(request).await,
+                (LeaderLocation::Peer(address), Some(peers)) => peers.exchange_share(address, request).await,
+                _ => Err(ResponseError::CoordinatorNotAvailable),
+            }
+        })
+    }
+
+    fn may_copy(&self, group: &str, source_topic: &str) -> bool {
+        self.may_copy_dead_letters(group, source_topic)
+    }
+
+    fn dead_letter_target(self: Arc<Self>, name: &str) -> BoxFuture<'_, Result<(Arc<Topic>, usize), TopicRefusal>> {
+        Box::pin(async move {
+            let topic = self.find_or_create_dead_letter_topic(name).await?;
+            let config = log_config(&topic.configs, &self.topic_defaults(&self.cluster.catalog.image()), false);
+            Ok((topic, config.max_message_bytes))
+        })
+    }
+
+    fn append<'a>(&'a self, target: &'a Topic, index: i32, batch: Bytes) -> BoxFuture<'a, Result<(), ResponseError>> {
+        Box::pin(async move {
+            let cluster = &self.cluster;
+            let partition = PartitionId { topic: target.id, index };
+            match (cluster.leader_location(target, index), &cluster.peers) {
+                (LeaderLocation::Peer(address), Some(peers)) => {
+                    match peers.exchange_share(address, SharePeerRequest::DeadLetters { partition, batch }).await? {
+                        SharePeerResponse::DeadLettersStored => Ok(()),
+                        _ => Err(ResponseError::UnknownServerError),
+                    }
+                }
+                (LeaderLocation::ThisBroker, _) => self.append_dead_letters(partition, batch).await,
+                _ => Err(ResponseError::LeaderNotAvailable),
+            }
+        })
+    }
+}
+
+impl Services {
+    pub fn answer_share_request(
+        &self,
+        request: SharePeerRequest,
+    ) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>> {
+        Box::pin(async move {
+            match request {
+                SharePeerRequest::Load { group, loads } => {
+                    let load = self.groups.load_share_states(&group, &loads);
+                    self.cluster
+                        .as_coordinator(CoordinatorKey::Group(&group), load)
+                        .await
+                        .map(SharePeerResponse::Loaded)
+                }
+                SharePeerRequest::Write { group, writes } => {
+                    let write = self.groups.write_share_states(&group, writes);
+                    let written = self.cluster.as_coordinator(CoordinatorKey::Group(&group), write).await;
+                    written.map(SharePeerResponse::Written)
+                }
+                SharePeerRequest::DeadLetters { partition, batch } => {
+                    self.append_dead_letters(partition, batch).await.map(|()| SharePeerResponse::DeadLettersStored)
+                }
+            }
+        })
+    }
+
+    async fn find_or_create_dead_letter_topic(self: &Arc<Self>, name: &str) -> Result<Arc<Topic>, TopicRefusal> {
+        let image = self.cluster.catalog.image();
+        let found = self.dead_letter_topic(&image, name);
+        let creates = self.config.share_groups.creates_dead_letter_topics(&image);
+        if !(creates && matches!(found, Err(DeadLetterTopicError::Missing))) {
+            return Ok(found?);
+        }
+        let configs = BTreeMap::from([
+            (ACCEPTS_DEAD_LETTERS.to_owned(), "true".to_owned()),
+            ("message.timestamp.type".to_owned(), "CreateTime".to_owned()),
+        ]);
+        let wanted = NewTopic { name: name.to_owned(), partitions: -1, replication_factor: -1, configs };
+        // A task of its own, because a creation must not be cancelled halfway.
+        let services = Arc::clone(self);
+        let session = lockgate_auth::Session::internal("Broker:dead-letters", "broker");
+        let create = async move { create_topics(&services, &session, vec![wanted], false).await.pop() };
+        let created = self.admin.running_changes.spawn(create).await.ok().flatten();
+        Ok(created
+            .ok_or(DeadLetterTopicError::Missing)?
+            .map_err(|error| format!("cannot create the topic: {error}"))?)
+    }
+
+    /// Stores a batch in a partition that this broker leads, as a producer with `acks=all` would.
+    async fn append_dead_letters(&self, id: PartitionId, batch: Bytes) -> Result<(), ResponseError> {
+        let image = self.cluster.catalog.image();
+        let topic = image.topic_by_id(id.topic).ok_or(ResponseError::UnknownTopicId)?;
+        self.dead_letter_topic(&image, topic.name.as_str()).map_err(|_| ResponseError::InvalidTopicException)?;
+        let partition = self.cluster.partition(topic, id.index).map_err(|error| error.code())?;
+        if let Some(turn) = partition.throttle(batch.len()) {
+            turn.await;
+        }
+        let bytes = batch.len() as u64;
+        let mut appended = partition.append(batch, Acks::All).map_err(|error| error.code())?;
+        self.metrics.count_produced(topic.name.as_str(), bytes);
+        appended.wait_until_durable().await.map_err(|error| error.code())
+    }
+}

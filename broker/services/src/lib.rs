@@ -1,0 +1,124 @@
+//! The state of a running broker and the operations on it, with one module for each feature.
+//!
+//! Nothing here knows the version of a request. Kafka's handlers, the cluster, mirrors, the schema registry and the console
+//! all build on [`Services`]. Where it needs one of them, it defines a trait, and the server connects the two.
+
+pub mod access;
+pub mod acknowledgement;
+pub mod clients;
+pub mod cluster;
+pub mod configs;
+pub mod console;
+pub mod control;
+pub mod dead_letters;
+pub mod deleted_topics;
+mod groups;
+mod limits;
+pub mod mirrors;
+pub mod namespaces;
+pub mod peers;
+pub mod schemas;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod topics;
+pub mod transactions;
+pub mod usage;
+
+use std::sync::Arc;
+
+use lockgate_auth::audit::AuditLog;
+use lockgate_auth::quota::ClientQuotas;
+use lockgate_auth::sasl::SaslAuthenticator;
+use lockgate_auth::{Access, Authorizer, Session};
+use lockgate_catalog::CatalogImage;
+use lockgate_catalog::topic_config::TopicDefaults;
+use lockgate_common::clock::Clock;
+use lockgate_common::holdings::Holdings;
+use lockgate_config::Config;
+use lockgate_coordinator::runtime::DynCoordinator;
+use lockgate_coordinator::{CoordinatorKind, group, txn};
+use lockgate_monitoring::metrics::Metrics;
+use lockgate_share_groups::leader::ShareLeader;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use self::acknowledgement::advice::ProduceLoad;
+use self::clients::fetch_sessions::FetchSessions;
+use self::clients::missing_topics::MissingTopicLog;
+use self::clients::refused_batches::RefusedBatches;
+use self::cluster::ClusterServices;
+use self::control::ClusterControl;
+use self::topics::FormerShards;
+use self::transactions::{LocalMarkerWriter, ProducerIdAllocator};
+
+/// The state of a running broker, which requests and background tasks share.
+pub struct Services {
+    pub config: Arc<Config>,
+    pub clock: Arc<dyn Clock>,
+    pub metrics: Arc<Metrics>,
+    /// Cancelled when the broker stops. Requests that wait, such as Fetch, are answered then.
+    pub stopping: CancellationToken,
+    pub cluster: ClusterServices,
+    pub groups: Arc<group::GroupCoordinator>,
+    pub share: Arc<ShareLeader>,
+    pub transactions: Arc<txn::TransactionCoordinator>,
+    pub producer_ids: Arc<ProducerIdAllocator>,
+    pub schemas: Arc<dyn schemas::SchemaService>,
+    pub console: Arc<dyn console::ConsoleService>,
+    pub mirrors: Arc<dyn mirrors::MirrorService>,
+    pub clients: ClientServices,
+    pub admin: AdminServices,
+}
+
+/// What the broker knows about its clients.
+pub struct ClientServices {
+    pub authenticator: Arc<SaslAuthenticator>,
+    pub authorizer: Authorizer,
+    pub quotas: Arc<ClientQuotas>,
+    pub fetch_sessions: FetchSessions,
+    pub missing_topics: MissingTopicLog,
+    pub refused_batches: RefusedBatches,
+    pub produce_load: Arc<ProduceLoad>,
+    pub connections: Arc<Holdings>,
+    /// Bytes of large requests.
+    pub request_memory: Arc<Holdings>,
+    pub traffic: usage::Traffic,
+}
+
+/// Changes by administrators.
+pub struct AdminServices {
+    pub control: Arc<dyn ClusterControl>,
+    /// Held by a single broker while it creates, grows or deletes topics, so that its partitions and its catalog stay consistent.
+    pub topic_lock: tokio::sync::Mutex<()>,
+    pub former_shards: FormerShards,
+    /// Changes that are finished even if their client disconnects.
+    pub running_changes: TaskTracker,
+    /// The logs in the bucket; `None` for a single broker.
+    pub stored_logs: Option<lockgate_monitoring::logs::LogReader>,
+}
+
+impl Services {
+    /// The permissions of a session, with the ACLs as they are now.
+    pub fn access(&self, session: &Arc<Session>) -> Access {
+        self.clients.authorizer.access(session.clone(), self.cluster.catalog.image())
+    }
+
+    pub fn audit(&self) -> &AuditLog {
+        self.clients.authorizer.audit()
+    }
+
+    pub fn coordinator(&self, kind: CoordinatorKind) -> Arc<dyn DynCoordinator> {
+        match kind {
+            CoordinatorKind::Group => self.groups.clone(),
+            CoordinatorKind::Transaction => self.transactions.clone(),
+        }
+    }
+
+    pub fn local_marker_writer(&self) -> LocalMarkerWriter {
+        LocalMarkerWriter { cluster: self.cluster.clone(), groups: self.groups.clone() }
+    }
+
+    pub fn topic_defaults<'a>(&'a self, image: &'a CatalogImage) -> TopicDefaults<'a> {
+        TopicDefaults { file: &self.config.topic_defaults, dynamic: &image.broker_configs }
+    }
+}

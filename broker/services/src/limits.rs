@@ -1,0 +1,27 @@
+//! Fixed limits of the services, with their reasons.
+
+use std::time::Duration;
+
+/// Minimum time between two messages about one topic. Clients ask several times per second.
+pub(crate) const MISSING_TOPIC_LOG_INTERVAL: Duration = Duration::from_secs(300);
+/// Topics that are logged in this time. Clients can invent names.
+pub(crate) const MISSING_TOPICS_LOGGED: usize = 100;
+
+/// Interval between checks of grace periods and of the free space, while there are deleted topics.
+pub(crate) const PURGE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Pause after a purge has failed, which usually means a failover.
+pub(crate) const PURGE_RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// Deleted topics are purged when less than this is free above the reserve: what a fast disk writes between two checks.
+pub(crate) const PURGE_HEADROOM_BYTES: u64 = 1 << 30;
+/// On a small disk, that is at most its size divided by this.
+pub(crate) const PURGE_HEADROOM_DIVISOR: u64 = 20;
+
+/// Topics whose produce requests are measured for advice at a time, each with about 200 bytes.
+pub(crate) const MEASURED_TOPICS: usize = 10_000;
+/// Connections of a topic that are measured. Its producers are usually alike.
+pub(crate) const MEASURED_CONNECTIONS: usize = 4;
+/// Connections in a second that are checked for being held back by `acknowledge = "auto"`, each with about 200 bytes.
+pub(crate) const AUTO_CONNECTIONS: usize = 10_000;
+
+/// How long a reassignment waits for its brokers to get a data shard. Clients wait for 30 s.
+pub(crate) const SHARD_WAIT: Duration = Duration::from_secs(20);

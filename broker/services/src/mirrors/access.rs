@@ -1,0 +1,100 @@
+//! ACLs, quotas and users for mirrors: a copy gets the checks of the request that would create it, and a source gives out its
+//! credentials.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_client_quotas_request::EntryData;
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use lockgate_auth::{Access, Principal};
+use lockgate_catalog::acl::AclBinding;
+use lockgate_catalog::copied_access::AccessItem;
+use lockgate_catalog::quota::QuotaEntity;
+use lockgate_catalog::{CatalogImage, CatalogRecord, UserCredentials};
+use lockgate_common::extensions::{Credentials, CredentialsQuery};
+use lockgate_common::limits::QUOTA_ENTITIES;
+use lockgate_common::names::FIRST_USERS;
+
+use crate::Services;
+use crate::access::acls::{MAX_BINDINGS, admit};
+use crate::access::quotas;
+use crate::access::users::{MAX_ITERATIONS, MAX_NAME, MAX_SALT, MAX_USERS, MIN_ITERATIONS};
+use crate::control::ControlError;
+
+pub async fn checked_acls(services: &Services, acls: &[AclCreation]) -> Vec<Result<AclBinding, String>> {
+    admit(services, acls).await.into_iter().map(|checked| checked.map_err(|(_, reason)| reason)).collect()
+}
+
+/// The records are those of [`AccessItem::records`].
+pub fn checked_quota(entry: &EntryData) -> Result<(QuotaEntity, Vec<CatalogRecord>), String> {
+    let entity = quotas::entity(entry)?;
+    let mut image = CatalogImage::default();
+    for record in &quotas::records(&image, &entity, &entry.ops)? {
+        image.apply(record);
+    }
+    Ok((entity.clone(), AccessItem::Quota(entity).records(&image)))
+}
+
+/// The records are those of [`AccessItem::records`].
+pub fn checked_user(
+    services: &Services,
+    name: &str,
+    credentials: &UserCredentials,
+) -> Result<Vec<CatalogRecord>, &'static str> {
+    if services.config.super_users.iter().any(|user| Principal::parse(user) == Principal::user(name)) {
+        return Err("it is in `super_users` here");
+    }
+    let records = credentials.iter().map(|(&mechanism, credential)| {
+        let is_valid = (1..=MAX_NAME).contains(&name.len())
+            && (MIN_ITERATIONS..=MAX_ITERATIONS).contains(&(credential.iterations as i32))
+            && (1..=MAX_SALT).contains(&credential.salt.len())
+            && [&credential.stored_key, &credential.server_key].iter().all(|key| key.len() == mechanism.octets());
+        is_valid.then(|| CatalogRecord::UserCredential {
+            user: name.to_owned(),
+            mechanism,
+            credential: credential.clone(),
+        })
+    });
+    records.collect::<Option<_>>().ok_or("its credential is not valid")
+}
+
+pub fn check_limits(image: &CatalogImage, records: &[CatalogRecord]) -> Result<(), String> {
+    let mut after = image.clone();
+    for record in records {
+        after.apply(record);
+    }
+    let counts = [
+        ("ACL", image.acls.len(), after.acls.len(), MAX_BINDINGS),
+        ("quota", image.quotas.len(), after.quotas.len(), QUOTA_ENTITIES),
+        ("user", image.users.len(), after.users.len(), MAX_USERS),
+    ];
+    let exceeded = counts.into_iter().find(|(_, before, after, limit)| after > before.max(limit));
+    exceeded.map_or(Ok(()), |(kind, .., limit)| {
+        Err(format!("{kind} limit reached: the limit is {limit}, so not all are copied"))
+    })
+}
+
+/// Each cluster has its own first users.
+pub fn credentials(
+    services: &Services,
+    access: &Access,
+    query: &CredentialsQuery,
+) -> Result<Credentials, ControlError> {
+    let session = access.session();
+    if !services.config.listeners.iter().any(|listener| *listener.name == *session.listener && listener.protocol.tls())
+    {
+        let reason = "credentials are given out only on a listener with TLS".to_owned();
+        return Err(ControlError { code: ResponseError::PolicyViolation, reason });
+    }
+    let users = access.image().users.iter().filter(|(name, _)| !FIRST_USERS.contains(&name.as_str()));
+    let users = serde_json::json!(BTreeMap::from_iter(users.map(|(name, credentials)| (name, &**credentials))));
+    let mut hasher = DefaultHasher::new();
+    users.to_string().hash(&mut hasher);
+    let fingerprint = hasher.finish();
+    let users = (query.known != Some(fingerprint)).then_some(users);
+    if users.is_some() {
+        services.clients.authorizer.audit().log_read(session, "ReadCredentials");
+    }
+    Ok(Credentials { fingerprint, users })
+}

@@ -1,0 +1,120 @@
+//! What request handlers need from mirrors, which are a layer above them; what mirrors need to change topics; and the protection
+//! of mirrored topics.
+
+pub mod access;
+mod offsets;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use lockgate_auth::{Access, Session};
+use lockgate_catalog::mirrors::{MirrorOutcome, TopicMirror, TopicMirrorState};
+use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, Topic};
+use lockgate_common::extensions::{MirrorRequest, MirrorStatus};
+
+use crate::control::ControlError;
+use crate::namespaces::Rules;
+use crate::topics::{self, NewTopic, TopicError};
+use crate::{Services, configs};
+
+pub trait MirrorService: Send + Sync {
+    /// Carries out a request for which the caller has the right on the cluster.
+    fn respond<'a>(
+        &'a self,
+        access: &'a Access,
+        request: MirrorRequest,
+    ) -> BoxFuture<'a, Result<Vec<MirrorStatus>, ControlError>>;
+
+    /// Answers a query of another broker.
+    fn answer_query(&self, query: Bytes) -> BoxFuture<'_, Result<Bytes, String>>;
+}
+
+/// Creates topics that refuse producers from the start. An error of one topic does not affect the others.
+pub async fn create_mirrored_topics(
+    services: &Services,
+    wanted: Vec<(NewTopic, TopicMirror)>,
+    validate_only: bool,
+) -> Vec<Result<Arc<Topic>, TopicError>> {
+    let session = mirror_session(wanted.first().map_or("", |(_, origin)| &origin.mirror_name));
+    let wanted = wanted.into_iter().map(|(topic, origin)| (topic, Some(origin))).collect();
+    topics::create_with_origins(services, &session, wanted, validate_only).await
+}
+
+/// Adds partitions to a mirrored topic, up to `count`.
+pub async fn add_mirrored_partitions(
+    services: &Services,
+    mirror: &str,
+    name: &str,
+    count: i32,
+) -> Result<(), TopicError> {
+    topics::grow_topic(services, &mirror_session(mirror), name, count, false).await
+}
+
+/// Stands for a mirror in the audit log.
+pub fn mirror_session(mirror: &str) -> Session {
+    Session::internal(&format!("Mirror:{mirror}"), "mirror")
+}
+
+impl Services {
+    /// Checks new configs of a topic against the rules of its namespace.
+    pub fn check_topic_rules(&self, topic: &Topic, configs: &BTreeMap<String, String>) -> Result<(), TopicError> {
+        let image = self.cluster.catalog.image();
+        Rules::check_change(&image, topic, configs, &self.topic_defaults(&image))
+    }
+
+    /// [`Catalog::change`](lockgate_catalog::Catalog::change) for records that change the configs or the mirror of existing topics.
+    /// The partitions of this broker have the new settings when it returns.
+    pub async fn change_topics<T: Send, E: Send>(
+        &self,
+        mut decide: impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E> + Send,
+    ) -> Result<T, ChangeError<E>> {
+        let changed = self.cluster.catalog.change(|image| {
+            let (records, result) = decide(image)?;
+            let topics = records.iter().filter_map(|record| match record {
+                CatalogRecord::Topic(topic) => image.topic_by_id(topic.id).cloned(),
+                _ => None,
+            });
+            let topics: Vec<_> = topics.collect();
+            Ok((records, (result, topics)))
+        });
+        let (result, topics) = changed.await?;
+        for topic in topics {
+            configs::configure_topic_logs(self, topic);
+        }
+        Ok(result)
+    }
+}
+
+pub(crate) fn check_own_configs(topic: &Topic) -> Result<(), TopicError> {
+    refuse(topic, "change the configs of", "set them in the mirror's `topic_configs`, or promote the topic first")
+}
+
+pub(crate) fn check_own_partitions(topic: &Topic) -> Result<(), TopicError> {
+    refuse(topic, "add partitions to", "add them at the source, or promote the topic first")
+}
+
+pub fn check_own_records(topic: &Topic) -> Result<(), TopicError> {
+    refuse(topic, "delete records of", "delete them at the source with `follow_retention`, or promote the topic first")
+}
+
+/// A topic that is being mirrored would come back at once. For a stopped one, that is the way to start over. The failover
+/// of a topic with a damaged partition never ends.
+pub(crate) fn check_deletion(topic: &Topic) -> Result<(), TopicError> {
+    match topic.mirror.as_ref().map(|origin| &origin.state) {
+        Some(TopicMirrorState::Stopped { .. } | TopicMirrorState::Sealed { outcome: MirrorOutcome::FailedOver }) => {
+            Ok(())
+        }
+        _ => refuse(topic, "delete", "end that first with `lockgate mirror failover` for this topic"),
+    }
+}
+
+fn refuse(topic: &Topic, action: &str, advice: &str) -> Result<(), TopicError> {
+    topic.active_mirror().map_or(Ok(()), |origin| {
+        Err(TopicError::Protected(format!(
+            "cannot {action} topic '{}': mirror '{}' fills it; {advice}",
+            topic.name, origin.mirror_name
+        )))
+    })
+}

@@ -1,0 +1,90 @@
+//! Checks a namespace before it is stored.
+
+use kafka_protocol::ResponseError;
+use lockgate_auth::mapping::compile_whole;
+use lockgate_catalog::CatalogImage;
+use lockgate_catalog::limits::NAMESPACES;
+use lockgate_catalog::namespaces::StoredNamespace;
+use lockgate_catalog::topic_config::{self, ConfigType};
+use lockgate_common::extensions::{ConfigRule, Namespace};
+use lockgate_config::Config;
+
+use crate::control::{ControlError, invalid, to_json};
+
+const MAX_PREFIX_BYTES: usize = 200;
+/// As JSON: some hundred owners, and rules for all configs.
+const MAX_NAMESPACE_BYTES: usize = 32 << 10;
+const MAX_EXEMPT_PATTERNS: usize = 20;
+
+pub(super) fn to_store(
+    config: &Config,
+    image: &CatalogImage,
+    spec: &Namespace,
+    before: Option<&StoredNamespace>,
+) -> Result<StoredNamespace, ControlError> {
+    check(spec).map_err(invalid)?;
+    if before.is_none() && image.namespaces.iter().len() >= NAMESPACES {
+        let reason = format!("namespace limit reached: a cluster can have {NAMESPACES}");
+        return Err(ControlError { code: ResponseError::PolicyViolation, reason });
+    }
+    // Names that begin with `_` are those of the broker and the registry.
+    let start = Some(config.share_groups.dead_letter_prefix(image)).filter(|it| !it.is_empty() && !it.starts_with('_'));
+    let new = || start.map(|start| format!("{start}{}", spec.prefix));
+    let dead_letter_prefix = before.map_or_else(new, |before| before.dead_letter_prefix.clone());
+    let namespace = StoredNamespace { spec: spec.clone(), dead_letter_prefix };
+    for other in image.namespaces.iter().filter(|other| other.spec.prefix != spec.prefix) {
+        let mut pairs = namespace.topic_prefixes().flat_map(|own| other.topic_prefixes().map(move |its| (own, its)));
+        if let Some((own, its)) = pairs.find(|(own, its)| overlap(own, its)) {
+            let other = &other.spec.prefix;
+            return Err(invalid(format!(
+                "'{own}' overlaps with '{its}' of namespace '{other}'; choose another prefix"
+            )));
+        }
+    }
+    Ok(namespace)
+}
+
+/// `.` and `_` count as the same, because topics may not differ only in these.
+fn overlap(a: &str, b: &str) -> bool {
+    a.bytes().zip(b.bytes()).all(|(a, b)| a == b || matches!((a, b), (b'.' | b'_', b'.' | b'_')))
+}
+
+fn check(spec: &Namespace) -> Result<(), String> {
+    let Namespace { prefix, owners, topics, .. } = spec;
+    if to_json(spec).len() > MAX_NAMESPACE_BYTES || topics.exempt.len() > MAX_EXEMPT_PATTERNS {
+        return Err(format!(
+            "a namespace may have {MAX_NAMESPACE_BYTES} bytes as JSON, and {MAX_EXEMPT_PATTERNS} exempt patterns"
+        ));
+    }
+    let is_special = |character: char| character == '*' || character.is_control() || character.is_whitespace();
+    if !(1..=MAX_PREFIX_BYTES).contains(&prefix.len()) || prefix.starts_with(['_', ':']) || prefix.contains(is_special)
+    {
+        return Err(format!(
+            "{prefix:?} is not a valid prefix: it must have 1 to {MAX_PREFIX_BYTES} bytes, no * and no spaces, and not begin with _ or :"
+        ));
+    }
+    for owner in owners {
+        if !matches!(owner.split_once(':'), Some(("User" | "Group", name)) if !["", "*"].contains(&name)) {
+            return Err(format!("{owner:?} is not a valid owner: name one principal as User:NAME or Group:NAME"));
+        }
+    }
+    for pattern in topics.name_pattern.iter().chain(&topics.exempt) {
+        compile_whole(pattern).map_err(|error| format!("{pattern:?} is not a valid regular expression: {error}"))?;
+    }
+    topics
+        .configs
+        .iter()
+        .try_for_each(|(name, rule)| check_rule(name, rule).map_err(|why| format!("rule for {name}: {why}")))
+}
+
+fn check_rule(name: &str, ConfigRule { min, max, one_of }: &ConfigRule) -> Result<(), String> {
+    let config = topic_config::find(name).ok_or("topics have no such config")?;
+    let is_number = matches!(config.kind, ConfigType::Int | ConfigType::Short | ConfigType::Long);
+    match (min, max) {
+        (None, None) if one_of.is_empty() => Err("it needs min, max or one_of".to_owned()),
+        (Some(_), _) | (_, Some(_)) if !is_number => Err("min and max are for whole numbers; use one_of".to_owned()),
+        (Some(min), Some(max)) if min > max => Err("min is greater than max".to_owned()),
+        (Some(-1), _) | (_, Some(-1)) => Err("-1 counts as unlimited; leave min or max out instead".to_owned()),
+        _ => one_of.iter().try_for_each(|value| topic_config::validate(name, value)),
+    }
+}

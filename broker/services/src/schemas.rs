@@ -1,0 +1,161 @@
+//! What request handlers need from the schema registry, which is a layer above them, and the protection of its topic.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use lockgate_auth::Session;
+use lockgate_catalog::namespaces::Namespaces;
+use lockgate_catalog::topic_config::{SubjectNameStrategy, list_items};
+use lockgate_catalog::{CatalogImage, Topic};
+use lockgate_common::extensions::LimitUsage;
+use lockgate_config::Config;
+use lockgate_log::LogError;
+use lockgate_log::store::Offset;
+use uuid::Uuid;
+
+use crate::Services;
+use crate::topics::TopicError;
+
+/// The topic with all schemas, configs and modes.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
+pub const CLEANUP_POLICY: &str = "cleanup.policy";
+pub const COMPACT: &str = "compact";
+/// How long a change of the topic waits for the registry to read it.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+const READ_RETRY_PAUSE: Duration = Duration::from_millis(100);
+const HOW_TO_OVERRIDE: &str = "To do it on purpose, first restart the brokers with `schema_registry.enabled = false`";
+
+/// Why the registry's topic cannot be read or written. All causes may be temporary.
+#[derive(Debug, thiserror::Error)]
+pub enum SchemaLogError {
+    #[error("{0}")]
+    Unavailable(&'static str),
+    #[error(transparent)]
+    Log(#[from] LogError),
+    #[error(transparent)]
+    Peer(#[from] crate::peers::PeerFailure),
+    #[error(transparent)]
+    Records(#[from] lockgate_log::records::RecordError),
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+    #[error("the highest id could not be stored: {0}")]
+    Catalog(#[from] lockgate_catalog::CatalogError),
+}
+
+pub trait SchemaService: Send + Sync {
+    /// Answers the request in [`lockgate_common::extensions::REGISTRY_TAG`].
+    fn respond_to_field<'a>(
+        &'a self,
+        services: &'a Services,
+        session: &'a Arc<Session>,
+        field: &'a [u8],
+    ) -> BoxFuture<'a, Bytes>;
+
+    /// Checks that the records have registered schemas.
+    fn validate<'a>(&'a self, services: &'a Services, batches: Vec<SchemaBatch>) -> BoxFuture<'a, SchemaRefusals>;
+
+    fn usage(&self, _: &Namespaces, _with_holders: bool) -> Option<LimitUsage> {
+        None
+    }
+
+    /// The subjects of the only namespace, and those outside of it that they refer to.
+    fn contents_of(&self, _namespace: &Namespaces) -> (Vec<String>, Vec<String>) {
+        Default::default()
+    }
+
+    /// Stores in the catalog whether the registry has written to its topic. One without a topic has nothing to store.
+    fn update_catalog<'a>(&'a self, _: &'a Services) -> BoxFuture<'a, Result<(), SchemaLogError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Answers another broker as the leader of the registry's topic.
+    fn answer_as_leader<'a>(
+        &'a self,
+        services: &'a Services,
+        request: SchemaLogRequest,
+    ) -> BoxFuture<'a, Result<SchemaLogResponse, LogError>>;
+}
+
+fn is_protected(config: &Config, image: &CatalogImage, topic: &Topic) -> bool {
+    config.schema_registry.enabled && image.schema_ids.topic == Some(topic.id)
+}
+
+/// Comes before the checks below. The catalog does not know yet of a topic that an earlier release has written.
+pub async fn update_protection(services: &Services, name: &str) -> Result<(), TopicError> {
+    let image = services.cluster.catalog.image();
+    let is_unknown = |topic: &Arc<Topic>| !is_protected(&services.config, &image, topic);
+    if name != SCHEMAS_TOPIC || !services.config.schema_registry.enabled || !image.topic(name).is_some_and(is_unknown) {
+        return Ok(());
+    }
+    let mut reason = "timed out".to_owned();
+    let updated = tokio::time::timeout(READ_TIMEOUT, async {
+        while let Err(error) = services.schemas.update_catalog(services).await {
+            reason = error.to_string();
+            tokio::time::sleep(READ_RETRY_PAUSE).await;
+        }
+    });
+    let updated = updated.await;
+    updated.map_err(|_| {
+        TopicError::Protected(format!(
+            "cannot change topic '{name}' before the schema registry has read it ({reason}); try again. \
+             {HOW_TO_OVERRIDE}"
+        ))
+    })
+}
+
+/// Refuses an `action` that would lose schemas, such as "delete".
+pub fn check_unprotected(config: &Config, image: &CatalogImage, topic: &Topic, action: &str) -> Result<(), TopicError> {
+    if is_protected(config, image, topic) {
+        return Err(TopicError::Protected(format!(
+            "cannot {action} topic '{}': the schema registry stores its schemas there, and records cannot be decoded without \
+             them. {HOW_TO_OVERRIDE}",
+            topic.name
+        )));
+    }
+    Ok(())
+}
+
+/// Checks the configs that a topic is to get.
+pub(crate) fn check_configs(
+    config: &Config,
+    image: &CatalogImage,
+    topic: &Topic,
+    configs: &BTreeMap<String, String>,
+) -> Result<(), TopicError> {
+    let mut policies = list_items(configs.get(CLEANUP_POLICY).map_or("", String::as_str)).peekable();
+    if policies.peek().is_some() && policies.all(|policy| policy == COMPACT) {
+        return Ok(());
+    }
+    check_unprotected(config, image, topic, "use another cleanup.policy than compact for")
+}
+
+/// A produced batch of a topic with schema validation.
+pub struct SchemaBatch {
+    pub topic: Arc<Topic>,
+    pub index: i32,
+    /// For keys and for values.
+    pub strategies: [Option<SubjectNameStrategy>; 2],
+    pub bytes: Bytes,
+}
+
+/// Why batches are refused, by topic id and partition index.
+pub type SchemaRefusals = HashMap<(Uuid, i32), LogError>;
+
+/// Appends `records` if the topic ends at `offset`, and reads from `offset` on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SchemaLogRequest {
+    pub topic: Uuid,
+    pub offset: Offset,
+    /// Keys and values.
+    pub records: Vec<(Bytes, Option<Bytes>)>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SchemaLogResponse {
+    pub batches: Bytes,
+    pub next_offset: Offset,
+    pub high_watermark: Offset,
+}

@@ -1,0 +1,116 @@
+//! Adds partitions to topics.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt, future, stream};
+use lockgate_auth::Session;
+use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
+
+use super::{
+    TopicAdmission, TopicError, assign_shards, check_topic_partitions, delete_partitions, is_internal,
+    lock_topic_changes, partitions_from, wait_for_own_partitions,
+};
+use crate::{Services, configs, mirrors, schemas};
+
+/// Adds partitions to a topic, up to `count`.
+pub async fn add_partitions(
+    services: &Services,
+    session: &Session,
+    name: &str,
+    count: i32,
+    validate_only: bool,
+) -> Result<(), TopicError> {
+    if let Some(topic) = services.cluster.catalog.image().topic(name) {
+        mirrors::check_own_partitions(topic)?;
+    }
+    grow_topic(services, session, name, count, validate_only).await
+}
+
+pub(crate) async fn grow_topic(
+    services: &Services,
+    session: &Session,
+    name: &str,
+    count: i32,
+    validate_only: bool,
+) -> Result<(), TopicError> {
+    let grown = grow(services, session.principal.as_str(), name, count, validate_only).await;
+    if !validate_only {
+        let resource = format!("Topic:{name} partitions={count}");
+        services.audit().log_result(session, "CreatePartitions", &resource, grown.as_ref().err().map(TopicError::code));
+    }
+    grown
+}
+
+async fn grow(
+    services: &Services,
+    holder: &str,
+    name: &str,
+    count: i32,
+    validate_only: bool,
+) -> Result<(), TopicError> {
+    schemas::update_protection(services, name).await?;
+    let _lock = lock_topic_changes(services).await;
+    let image = services.cluster.catalog.image();
+    let topic = image.topic(name).cloned().ok_or(TopicError::Unknown)?;
+    let wanted = topic_with_partitions(services, &image, &topic, holder, count)?;
+    TopicAdmission::new(services, &image, false).admit_partitions(&wanted, count - topic.partitions)?;
+    if validate_only {
+        return Ok(());
+    }
+    if services.cluster.membership.is_single_broker() {
+        let created = stream::iter(partitions_from(services, &wanted, topic.partitions))
+            .map(|(id, config)| services.cluster.logs.open(id, config, true))
+            .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);
+        // Waits for all partitions, so that none is created after the others are deleted.
+        let created = created.fold(Ok(()), |created, opened| future::ready(created.and(opened.map(drop))));
+        if let Err(error) = created.await {
+            delete_partitions(&services.cluster, &wanted, topic.partitions).await;
+            return Err(error.into());
+        }
+    }
+    let changed = services.cluster.catalog.change(|image| {
+        // Configs may have changed meanwhile. If partitions were added, this change fails.
+        let current = image.topic_by_id(topic.id).ok_or(TopicError::Unknown)?;
+        let grown = Arc::new(topic_with_partitions(services, image, current, holder, count)?);
+        TopicAdmission::new(services, image, true).admit_partitions(&grown, count - current.partitions)?;
+        Ok::<_, TopicError>((vec![CatalogRecord::Topic(Topic::clone(&grown))], grown))
+    });
+    let grown = changed.await?;
+    if services.cluster.membership.is_single_broker() {
+        // The topic may have changed since the new partitions were opened.
+        configs::configure_topic_logs(services, grown)
+    } else {
+        wait_for_own_partitions(services, std::iter::once(&grown)).await
+    }
+    Ok(())
+}
+
+/// A topic with more partitions. One without a holder gets this one.
+fn topic_with_partitions(
+    services: &Services,
+    image: &CatalogImage,
+    topic: &Topic,
+    holder: &str,
+    count: i32,
+) -> Result<Topic, TopicError> {
+    let partitions = check_partition_count(topic, count)?;
+    schemas::check_unprotected(&services.config, image, topic, "add partitions to")?;
+    let mut shards = topic.shards.clone();
+    shards.extend(assign_shards(services, image, &topic.shards, partitions - topic.partitions)?);
+    let holder = topic.holder.clone().or_else(|| Some(holder.into()));
+    Ok(Topic { partitions, shards, holder, ..Topic::clone(topic) })
+}
+
+fn check_partition_count(topic: &Topic, count: i32) -> Result<i32, TopicError> {
+    if is_internal(topic.name.as_str()) {
+        return Err(TopicError::Reserved(format!("cannot change or delete internal topic '{}'", topic.name)));
+    }
+    let count = check_topic_partitions(count)?;
+    if count <= topic.partitions {
+        return Err(TopicError::Partitions(format!(
+            "topic '{}' already has {} partitions; the new count {count} must be greater",
+            topic.name, topic.partitions
+        )));
+    }
+    Ok(count)
+}

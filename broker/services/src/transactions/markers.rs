@@ -1,0 +1,166 @@
+//! Writes the markers that end transactions: to partitions of this broker, or through the peers that lead the others.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use kafka_protocol::ResponseError;
+use lockgate_catalog::retained::parse_id_alias;
+use lockgate_catalog::{CatalogImage, Topic};
+use lockgate_cluster_state::Address;
+use lockgate_coordinator::CoordinatorKind;
+use lockgate_coordinator::group;
+use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, MarkerWriter};
+use lockgate_log::store::PartitionId;
+use lockgate_log::{ActiveProducer, EndMarker, LogError};
+use uuid::Uuid;
+
+use crate::cluster::{ClusterServices, LeaderLocation};
+
+/// How often the leader of a partition is looked up while a peer does not answer.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Writes markers to the partitions of this broker.
+#[derive(Clone)]
+pub struct LocalMarkerWriter {
+    pub cluster: ClusterServices,
+    pub groups: Arc<group::GroupCoordinator>,
+}
+
+impl LocalMarkerWriter {
+    pub async fn try_write(&self, topic: &str, partition: i32, marker: EndMarker) -> Result<(), LogError> {
+        match CoordinatorKind::from_topic(topic) {
+            // The marker also commits or drops the transaction's pending offsets.
+            Some(CoordinatorKind::Group) => return self.groups.end_transaction(partition, marker).await,
+            Some(CoordinatorKind::Transaction) | None => {}
+        }
+        let image = self.cluster.catalog.image();
+        let is_former = parse_id_alias(topic).is_some();
+        let index = partition;
+        let Some(topic) = find_topic(&image, topic, index) else {
+            return Err(self.missing_partition_error(topic, index).await);
+        };
+        let found = self.cluster.logs.get(PartitionId { topic: topic.id, index });
+        let partition = match found {
+            // A peer leads it, or this broker is opening it: its transaction is still open.
+            Err(LogError::UnknownPartition) if !self.cluster.membership.is_single_broker() => {
+                return Err(LogError::NotLeader);
+            }
+            found => found?,
+        };
+        if is_former {
+            // Without an open transaction, the marker was meant for the topic that has taken over the name.
+            let bounds = self.cluster.partition(topic, index)?.bounds();
+            let is_open = |one: &ActiveProducer| one.producer_id == marker.producer_id && one.transaction_start >= 0;
+            if bounds.last_stable == bounds.log_end && !partition.active_producers()?.iter().any(is_open) {
+                return self.cluster.confirm_lease(topic, index).await;
+            }
+        }
+        partition.append_marker(marker)?.wait_until_durable().await
+    }
+
+    /// The error for a partition that the catalog does not have. A catalog that may be out of date does not prove that the
+    /// partition was deleted.
+    async fn missing_partition_error(&self, topic: &str, index: i32) -> LogError {
+        let is_current = self.cluster.membership.confirm_catalog().await && self.cluster.catalog.is_usable();
+        if is_current && find_topic(&self.cluster.catalog.image(), topic, index).is_none() {
+            LogError::UnknownPartition
+        } else {
+            LogError::NotLeader
+        }
+    }
+
+    /// Returns `if_deleted` for partitions that were deleted.
+    async fn write(&self, topic: &str, partition: i32, marker: EndMarker, if_deleted: MarkerOutcome) -> MarkerOutcome {
+        match self.try_write(topic, partition, marker).await {
+            Ok(()) => MarkerOutcome::Written,
+            Err(LogError::UnknownPartition) => if_deleted,
+            Err(LogError::Refused { code, message }) => {
+                let producer_id = marker.producer_id;
+                tracing::warn!(topic, partition, producer_id, %code, message, "transaction marker refused");
+                match code {
+                    ResponseError::InvalidProducerEpoch | ResponseError::TransactionCoordinatorFenced => {
+                        MarkerOutcome::Fenced
+                    }
+                    _ => MarkerOutcome::Retry,
+                }
+            }
+            Err(error) => {
+                tracing::debug!(topic, partition, %error, "transaction marker not written: the coordinator retries");
+                MarkerOutcome::Retry
+            }
+        }
+    }
+
+    /// Writes a marker for a coordinator at a peer, which finds out by itself whether the partition was deleted.
+    pub async fn write_for_peer(&self, marker_request: MarkerRequest) -> MarkerOutcome {
+        self.write(&marker_request.topic, marker_request.partition, marker_request.marker, MarkerOutcome::Retry).await
+    }
+
+    fn leader_location(&self, topic: &str, partition: i32) -> LeaderLocation {
+        let image = self.cluster.catalog.image();
+        match find_topic(&image, topic, partition) {
+            Some(topic) => self.cluster.leader_location(topic, partition),
+            // `try_write` decides whether the partition was deleted.
+            None => LeaderLocation::ThisBroker,
+        }
+    }
+}
+
+/// The topic with this name or alias, if it has the partition.
+fn find_topic<'a>(image: &'a CatalogImage, name: &str, partition: i32) -> Option<&'a Arc<Topic>> {
+    let topic = parse_id_alias(name).map_or_else(|| image.topic(name), |id| image.stored_topic(id));
+    topic.filter(|topic| (0..topic.partitions).contains(&partition))
+}
+
+/// Writes markers to the leaders of their partitions, wherever they are.
+pub struct ClusterMarkerWriter {
+    local: LocalMarkerWriter,
+    /// Markers sent to peers so far.
+    sent: AtomicU64,
+}
+
+impl ClusterMarkerWriter {
+    pub fn new(local: LocalMarkerWriter) -> Self {
+        Self { local, sent: AtomicU64::new(0) }
+    }
+
+    async fn write_to_leader(&self, topic: &str, partition: i32, marker: EndMarker) -> MarkerOutcome {
+        let peers = &self.local.cluster.peers;
+        let leader = match peers {
+            Some(_) => self.local.leader_location(topic, partition),
+            None => LeaderLocation::ThisBroker,
+        };
+        match (leader, peers) {
+            (LeaderLocation::Peer(address), Some(peers)) => {
+                let attempt = self.sent.fetch_add(1, Ordering::Relaxed) + 1;
+                let marker = EndMarker { attempt, ..marker };
+                let marker_request = MarkerRequest { topic: topic.into(), partition, marker };
+                tokio::select! {
+                    marked = peers.write_marker(address.clone(), marker_request) => marked,
+                    () = self.leader_moved(topic, partition, &address) => MarkerOutcome::Retry,
+                }
+            }
+            (LeaderLocation::ThisBroker, _) => self.local.write(topic, partition, marker, MarkerOutcome::Written).await,
+            (LeaderLocation::Unavailable | LeaderLocation::Peer(_), _) => MarkerOutcome::Retry,
+        }
+    }
+
+    /// Returns when the peer does not lead the partition any more. The previous leader may not know it, and never answer.
+    async fn leader_moved(&self, topic: &str, partition: i32, address: &Address) {
+        while self.local.leader_location(topic, partition) == LeaderLocation::Peer(address.clone()) {
+            tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
+        }
+    }
+}
+
+impl MarkerWriter for ClusterMarkerWriter {
+    fn write<'a>(&'a self, topic: &'a str, partition: i32, marker: EndMarker) -> BoxFuture<'a, bool> {
+        Box::pin(async move { self.write_to_leader(topic, partition, marker).await != MarkerOutcome::Retry })
+    }
+
+    fn former_topics(&self, name: &str) -> Vec<(Uuid, i64)> {
+        self.local.cluster.catalog.image().former_topics(name).collect()
+    }
+}

@@ -1,0 +1,103 @@
+//! Producer ids, allocated in blocks. The catalog records a block before its first id is used, so no id is used twice.
+//!
+//! A restore takes the catalog back, while producers keep their ids. So ids also grow with the clock.
+
+use std::convert::Infallible;
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use kafka_protocol::ResponseError;
+use lockgate_catalog::{Catalog, CatalogError, CatalogRecord, ChangeError};
+use lockgate_common::clock::Clock;
+use lockgate_coordinator::txn::ProducerIdGenerator;
+use tokio::sync::Mutex;
+
+/// Ids per block, as many as Kafka's controller gives a broker.
+const BLOCK_SIZE: i64 = 1000;
+/// 2026-01-01, from which the clock counts (ms since 1970).
+const CLOCK_START_MS: i64 = 1_767_225_600_000;
+const IDS_PER_MS: i64 = 1024;
+/// Ids stay below this, so that they are exact in JSON. The clock may use half of them, which lasts for 139 years.
+const MAX_ID: i64 = 1 << 53;
+const MAX_SKIPPED_IDS: i64 = 1 << 32;
+
+/// This broker's block of producer ids.
+pub struct ProducerIdAllocator {
+    catalog: Arc<Catalog>,
+    clock: Arc<dyn Clock>,
+    block: Mutex<Range<i64>>,
+}
+
+impl ProducerIdAllocator {
+    pub fn new(catalog: Arc<Catalog>, clock: Arc<dyn Clock>) -> Self {
+        Self { catalog, clock, block: Mutex::default() }
+    }
+
+    pub async fn allocate(&self) -> Result<i64, ResponseError> {
+        self.allocate_from_block().await.map_err(|error| {
+            tracing::error!(%error, "producer id not allocated");
+            ResponseError::CoordinatorNotAvailable
+        })
+    }
+
+    async fn allocate_from_block(&self) -> Result<i64, CatalogError> {
+        let mut block = self.block.lock().await;
+        if block.is_empty() {
+            let skip = if block.end == 0 { rand::random_range(0..MAX_SKIPPED_IDS) } else { 0 };
+            *block = reserve_block(&self.catalog, self.clock.now_ms(), skip).await?;
+        }
+        let id = block.start;
+        block.start += 1;
+        Ok(id)
+    }
+}
+
+impl ProducerIdGenerator for ProducerIdAllocator {
+    fn next(&self) -> BoxFuture<'_, Result<i64, ResponseError>> {
+        self.allocate().boxed()
+    }
+
+    fn is_from_before_restore(&self, id: i64) -> bool {
+        self.catalog.image().restored.as_ref().is_some_and(|restored| id < restored.producer_ids_below)
+    }
+}
+
+/// While the catalog is ahead of the clock, only the random `skip` of a process's first block avoids the ids that a restore
+/// has forgotten.
+fn block_start(next: i64, now_ms: i64, skip: i64) -> i64 {
+    match now_ms.saturating_sub(CLOCK_START_MS).saturating_mul(IDS_PER_MS) {
+        by_clock if (next..MAX_ID / 2).contains(&by_clock) => by_clock,
+        _ if next < MAX_ID / 4 * 3 => next + skip,
+        _ => next,
+    }
+}
+
+async fn reserve_block(catalog: &Catalog, now_ms: i64, skip: i64) -> Result<Range<i64>, CatalogError> {
+    let reserved = catalog
+        .change(|image| {
+            let start = block_start(image.next_producer_id, now_ms, skip);
+            let next = start + BLOCK_SIZE;
+            Ok::<_, Infallible>((vec![CatalogRecord::ProducerIds { next }], start..next))
+        })
+        .await;
+    reserved.map_err(|error| match error {
+        ChangeError::Catalog(error) => error,
+        ChangeError::Refused(never) => match never {},
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_follow_a_plausible_clock_and_never_decrease() {
+        assert_eq!(block_start(5_000, CLOCK_START_MS + 10, 77), 10_240);
+        for now_ms in [i64::MIN, 0, CLOCK_START_MS + 1, CLOCK_START_MS * 5, i64::MAX] {
+            assert_eq!(block_start(5_000, now_ms, 77), 5_077, "{now_ms}");
+        }
+        assert_eq!(block_start(MAX_ID - MAX_SKIPPED_IDS, 0, MAX_SKIPPED_IDS), MAX_ID - MAX_SKIPPED_IDS);
+    }
+}

@@ -1,0 +1,112 @@
+//! Deletes what clients have left behind: groups without members, finished transactional ids, and configs of missing groups.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use kafka_protocol::ResponseError;
+use lockgate_auth::Access;
+use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_catalog::{CatalogImage, CatalogRecord};
+use lockgate_common::extensions::{FreeRequest, Freed};
+
+use super::peers::Query;
+use crate::Services;
+use crate::cluster::CoordinatorKey;
+use crate::configs::group_limit;
+use crate::control::ControlError;
+
+/// Groups, and transactional ids, that a broker deletes for one request.
+const FREED_PER_REQUEST: usize = 10_000;
+const FREED_AT_ONCE: usize = 500;
+/// Groups whose configs are deleted for one request. They have to fit into one catalog change.
+const CONFIGS_PER_REQUEST: usize = 1_000;
+
+impl Services {
+    pub async fn free(&self, access: &Access, request: FreeRequest) -> Result<Freed, ControlError> {
+        let query = Query::Free(request.clone());
+        let (mut freed, (of_peers, missing)) =
+            tokio::join!(self.free_own(access, &request), self.ask_peers::<Freed>(access.session(), &query));
+        for part in of_peers {
+            freed.add(part);
+        }
+        freed.errors.extend(missing);
+        Ok(freed)
+    }
+
+    /// Of what this broker coordinates.
+    pub(super) async fn free_own(&self, access: &Access, request: &FreeRequest) -> Freed {
+        let mut freed = Freed::default();
+        let mut permitted = |mut ids: Vec<Arc<str>>, operation, resource| {
+            let found = ids.len();
+            ids.retain(|id| access.allows_unaudited(operation, resource, id));
+            freed.denied += (found - ids.len()) as u64;
+            ids
+        };
+        let groups = permitted(self.groups.find_unused(request), Operation::Delete, ResourceType::Group);
+        let ids = permitted(self.transactions.find_unused(request), Operation::Write, ResourceType::TransactionalId);
+        let configs = permitted(self.find_unused_configs(request), Operation::AlterConfigs, ResourceType::Group);
+        if request.dry_run {
+            let [groups, transactional_ids, group_configs] = [groups, ids, configs].map(|all| all.len() as u64);
+            return Freed { groups, transactional_ids, group_configs, ..freed };
+        }
+        let counts = [(&groups, FREED_PER_REQUEST), (&ids, FREED_PER_REQUEST), (&configs, CONFIGS_PER_REQUEST)];
+        let [groups, ids, configs] = counts.map(|(all, most)| &all[..all.len().min(most)]);
+        let Some(first) = groups.iter().chain(ids).chain(configs).next() else { return freed };
+        let resource = format!(
+            "prefix={:?} holder={:?} groups={} transactional_ids={} group_configs={} first={first}",
+            request.prefix,
+            request.holder.as_deref().unwrap_or_default(),
+            groups.len(),
+            ids.len(),
+            configs.len()
+        );
+        let entry = self.audit().begin(access.session(), "FreeUnused", resource);
+        let mut error = None;
+        freed.groups = delete_all(groups, &mut error, |id| async move {
+            self.cluster.as_coordinator(CoordinatorKey::Group(&id), self.groups.delete_unused(&id, request)).await
+        })
+        .await;
+        freed.transactional_ids = delete_all(ids, &mut error, |id| async move {
+            let deleted = self.transactions.delete_unused(&id, request);
+            self.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), deleted).await
+        })
+        .await;
+        match self.cluster.catalog.change(|image| Ok::<_, Infallible>((config_deletions(image, configs), ()))).await {
+            Ok(()) => freed.group_configs = configs.len() as u64,
+            Err(lockgate_catalog::ChangeError::Catalog(failure)) => error = Some(failure.code()),
+        }
+        // Some may be deleted, so the entry stays without a known result after an error.
+        entry.end(error.map(|_| ResponseError::RequestTimedOut));
+        freed.errors.extend(error.map(|error| format!("broker {}: {error}", self.cluster.membership.id())));
+        freed
+    }
+
+    fn find_unused_configs(&self, request: &FreeRequest) -> Vec<Arc<str>> {
+        let image = self.cluster.catalog.image();
+        let unused = image.group_configs.iter().take_while(|_| request.group_configs).filter(|(group, configs)| {
+            group.starts_with(&request.prefix)
+                && request.holder.as_deref().is_none_or(|holder| group_limit::holder_of(configs) == Some(holder))
+                && self.has_own_group(group) == Ok(false)
+        });
+        unused.map(|(group, _)| group.as_str().into()).collect()
+    }
+}
+
+/// Returns how many were deleted, and keeps the last error.
+async fn delete_all<F: Future<Output = Result<bool, ResponseError>>>(
+    ids: &[Arc<str>],
+    error: &mut Option<ResponseError>,
+    delete: impl Fn(Arc<str>) -> F,
+) -> u64 {
+    let deletions: Vec<_> = ids.iter().cloned().map(delete).collect();
+    let results: Vec<_> = stream::iter(deletions).buffer_unordered(FREED_AT_ONCE).collect().await;
+    *error = results.iter().find_map(|result| result.err()).or(*error);
+    results.into_iter().filter(|result| *result == Ok(true)).count() as u64
+}
+
+fn config_deletions(image: &CatalogImage, groups: &[Arc<str>]) -> Vec<CatalogRecord> {
+    let stored = groups.iter().filter_map(|group| image.group_configs.get_key_value(&**group));
+    let names = stored.flat_map(|(group, configs)| configs.keys().map(move |name| (group.clone(), name.clone())));
+    names.map(|(group, name)| CatalogRecord::GroupConfig { group, name, value: None }).collect()
+}

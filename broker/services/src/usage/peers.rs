@@ -1,0 +1,142 @@
+//! What brokers ask each other about usage, and the task that keeps the counts of namespaces for the whole cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use futures_util::{FutureExt, TryFutureExt};
+use lockgate_auth::Session;
+use lockgate_cluster_state::Address;
+use lockgate_common::extensions::FreeRequest;
+use lockgate_coordinator::runtime::{Admission, Coordinator, NamespaceCounts};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use crate::Services;
+use crate::cluster::{CoordinatorKey, LeaderLocation};
+use crate::control::to_json;
+use crate::peers::{PeerApi, PeerQuery, RelayedRequest};
+
+/// By how much the counts of groups and transactional ids can lag, for each of two steps.
+const COUNT_INTERVAL: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Below the timeout of clients.
+const FREE_TIMEOUT: Duration = Duration::from_secs(25);
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Query {
+    Usage,
+    /// Groups and transactional ids by namespace.
+    Counts,
+    /// The same for one prefix.
+    Prefix(String),
+    HasGroup(String),
+    Free(FreeRequest),
+}
+
+impl PeerQuery for Query {
+    const API: PeerApi = PeerApi::Usage;
+}
+
+fn own_session() -> Session {
+    Session::internal("Broker:usage", "broker")
+}
+
+/// Runs until it is dropped. Without namespaces it only waits for one.
+pub async fn count_namespaces(services: Arc<Services>) {
+    let catalog = &services.cluster.catalog;
+    let mut versions = catalog.watch();
+    loop {
+        let image = catalog.image();
+        let namespaces = image.namespaces.clone();
+        services.clients.traffic.follow(&namespaces);
+        if !namespaces.is_empty() {
+            services.groups.runtime().recount(&image);
+            services.transactions.runtime().recount(&image);
+            let (of_peers, _) = services.ask_peers::<[NamespaceCounts; 2]>(&own_session(), &Query::Counts).await;
+            for (kind, admission) in services.admissions().into_iter().enumerate() {
+                let mut sums = NamespaceCounts::new();
+                let parts = of_peers.iter().flat_map(|counts| &counts[kind]);
+                for (prefix, count) in parts {
+                    *sums.entry(prefix.clone()).or_default() += count;
+                }
+                admission.set_peer_counts(sums);
+            }
+        }
+        drop(image);
+        let changed = versions.wait_for(|_| !Arc::ptr_eq(&namespaces, &catalog.image().namespaces)).map(drop);
+        if namespaces.is_empty() { changed.await } else { timeout(COUNT_INTERVAL, changed).await.unwrap_or(()) }
+    }
+}
+
+impl Services {
+    fn admissions(&self) -> [&Admission; 2] {
+        [&self.groups.runtime().admission, &self.transactions.runtime().admission]
+    }
+
+    /// Groups and transactional ids with a prefix, and the brokers that are missing.
+    pub(crate) async fn count_prefix(&self, prefix: &str) -> ([u64; 2], Vec<String>) {
+        let (of_peers, missing) = self.ask_peers::<[u64; 2]>(&own_session(), &Query::Prefix(prefix.to_owned())).await;
+        (of_peers.into_iter().fold(self.count_own_prefix(prefix), |[a, b], [c, d]| [a + c, b + d]), missing)
+    }
+
+    fn count_own_prefix(&self, prefix: &str) -> [u64; 2] {
+        let groups = self.groups.runtime().partitions.entries().iter().filter(|it| it.id.starts_with(prefix)).count();
+        let ids =
+            self.transactions.runtime().partitions.entries().iter().filter(|it| it.id.starts_with(prefix)).count();
+        [groups as u64, ids as u64]
+    }
+
+    pub(crate) async fn has_group(&self, group: &str) -> Result<bool, String> {
+        match self.group_coordinator_location(group) {
+            LeaderLocation::ThisBroker => self.has_own_group(group),
+            LeaderLocation::Peer(address) => {
+                self.ask(address, &own_session(), &Query::HasGroup(group.to_owned())).await
+            }
+            LeaderLocation::Unavailable => Err("it has no coordinator".to_owned()),
+        }
+    }
+
+    pub(super) fn has_own_group(&self, group: &str) -> Result<bool, String> {
+        let exists = self.cluster.as_coordinator_sync(CoordinatorKey::Group(group), || self.groups.exists(group));
+        exists.map_err(|code| code.to_string())
+    }
+
+    /// The responses of the other brokers, and those that gave none with their reasons.
+    pub(super) async fn ask_peers<T: DeserializeOwned>(
+        &self,
+        session: &Session,
+        query: &Query,
+    ) -> (Vec<T>, Vec<String>) {
+        let membership = &self.cluster.membership;
+        let others = membership.ids().into_iter().filter(|id| *id != membership.id());
+        let ask = |id| {
+            Some(self.ask(membership.address(id)?, session, query).map_err(move |why| format!("broker {id}: {why}")))
+        };
+        let mut responses = Vec::new();
+        let mut missing = Vec::new();
+        for result in join_all(others.filter_map(ask)).await {
+            result.map_or_else(|reason| missing.push(reason), |response| responses.push(response));
+        }
+        (responses, missing)
+    }
+
+    async fn ask<T: DeserializeOwned>(&self, address: Address, session: &Session, query: &Query) -> Result<T, String> {
+        let limit = if matches!(query, Query::Free(_)) { FREE_TIMEOUT } else { QUERY_TIMEOUT };
+        let answer = timeout(limit, self.cluster.ask_peer(address, session, query)).await.map_err(|_| "timeout")?;
+        answer.map_err(|error| error.to_string())
+    }
+
+    pub(crate) async fn answer_usage_query(&self, request: RelayedRequest) -> Result<Bytes, String> {
+        Ok(match serde_json::from_slice(&request.body).map_err(|error| error.to_string())? {
+            Query::Usage => to_json(&self.own_usage(false)),
+            Query::Counts => to_json(&self.admissions().map(Admission::own_counts)),
+            Query::Prefix(prefix) => to_json(&self.count_own_prefix(&prefix)),
+            Query::HasGroup(group) => to_json(&self.has_own_group(&group)?),
+            Query::Free(free) => to_json(&self.free_own(&self.access(&Arc::new(request.session)), &free).await),
+        })
+    }
+}

@@ -1,0 +1,98 @@
+//! Bytes in and out, by namespace and by principal. A cluster without namespaces counts nothing.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use lockgate_auth::Session;
+use lockgate_catalog::acl::ResourceType;
+use lockgate_catalog::namespaces::Namespaces;
+use lockgate_common::extensions::PrincipalUsage;
+use parking_lot::RwLock;
+use uuid::Uuid;
+
+use crate::Services;
+
+/// Principals with their own counters, and so their own time series.
+const COUNTED_PRINCIPALS: usize = 1_000;
+/// Stands for all further principals.
+const OTHERS: &str = "others";
+
+#[derive(Clone, Copy)]
+pub enum Direction {
+    Produced,
+    Fetched,
+}
+
+/// By name, and then by [`Direction`].
+type Counters = RwLock<BTreeMap<String, [AtomicU64; 2]>>;
+
+#[derive(Default)]
+pub struct Traffic {
+    is_counted: AtomicBool,
+    namespaces: Counters,
+    principals: Counters,
+}
+
+fn add(counters: &Counters, name: &str, most: usize, direction: Direction, bytes: u64) {
+    let add = |counters: &[AtomicU64; 2]| _ = counters[direction as usize].fetch_add(bytes, Ordering::Relaxed);
+    let known = counters.read();
+    let name = if known.len() < most || known.contains_key(name) { name } else { OTHERS };
+    if known.get(name).map(add).is_none() {
+        drop(known);
+        add(counters.write().entry(name.to_owned()).or_default());
+    }
+}
+
+fn read(counters: &[AtomicU64; 2]) -> [u64; 2] {
+    counters.each_ref().map(|counter| counter.load(Ordering::Relaxed))
+}
+
+impl Traffic {
+    pub(super) fn follow(&self, namespaces: &Namespaces) {
+        self.is_counted.store(!namespaces.is_empty(), Ordering::Relaxed);
+        self.namespaces.write().retain(|prefix, _| namespaces.get(prefix).is_some());
+        self.principals.write().retain(|_, _| !namespaces.is_empty());
+    }
+
+    pub(super) fn of_namespace(&self, prefix: &str) -> [u64; 2] {
+        self.namespaces.read().get(prefix).map(read).unwrap_or_default()
+    }
+
+    pub(super) fn of_principals(&self) -> Vec<PrincipalUsage> {
+        let usage = |(principal, counters): (&String, _)| {
+            let [produced_bytes, fetched_bytes] = read(counters);
+            PrincipalUsage { principal: principal.clone(), produced_bytes, fetched_bytes }
+        };
+        self.principals.read().iter().map(usage).collect()
+    }
+}
+
+impl Services {
+    pub fn count_traffic(&self, session: &Session, topic: Uuid, direction: Direction, bytes: u64) {
+        let traffic = &self.clients.traffic;
+        if !traffic.is_counted.load(Ordering::Relaxed) || bytes == 0 {
+            return;
+        }
+        add(&traffic.principals, session.principal.as_str(), COUNTED_PRINCIPALS, direction, bytes);
+        let image = self.cluster.catalog.image();
+        let name = image.topic_names.get(&topic);
+        if let Some(namespace) = name.and_then(|name| image.namespaces.of(ResourceType::Topic, name.as_str())) {
+            add(&traffic.namespaces, &namespace.spec.prefix, usize::MAX, direction, bytes);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn principals_beyond_the_limit_share_one_counter() {
+        let traffic = Traffic::default();
+        for name in ["a", "b", "c", "a", "d"] {
+            add(&traffic.principals, name, 2, Direction::Fetched, 1);
+        }
+        let counted = traffic.of_principals().into_iter().map(|it| format!("{}={}", it.principal, it.fetched_bytes));
+        assert_eq!(Vec::from_iter(counted), ["a=2", "b=1", "others=2"]);
+    }
+}
