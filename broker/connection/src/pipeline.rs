@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::limits;
 use lockgate_handlers::{RequestContext, ThrottledResponse};
 use lockgate_monitoring::metrics::RequestOutcome;
@@ -161,6 +162,7 @@ impl<T: Transport> Connection<T> {
             connection: self.id,
             listener: Arc::clone(&self.info.listener),
             advertised: self.info.advertised.clone(),
+            leases: ConfirmedLeases::NONE,
         })
     }
 

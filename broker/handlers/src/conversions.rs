@@ -5,8 +5,9 @@ use std::sync::Arc;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{GroupId, TopicName};
 use kafka_protocol::protocol::StrBytes;
-
+use lockgate_auth::Access;
 use lockgate_coordinator::group::MemberIdentity;
+use lockgate_coordinator::runtime::Requester;
 
 /// A copy, because strings of a request keep its whole frame in memory.
 pub(crate) fn owned_str(text: &str) -> Arc<str> {
@@ -43,6 +44,10 @@ pub(crate) fn error_message(error: ResponseError) -> StrBytes {
         ResponseError::TopicAuthorizationFailed => StrBytes::from_static_str("Topic authorization failed."),
         other => StrBytes::from_string(other.to_string()),
     }
+}
+
+pub(crate) fn requester(access: &Access) -> Requester {
+    Requester { principal: access.session().principal.shared(), image: access.image().clone() }
 }
 
 pub(crate) fn identity(

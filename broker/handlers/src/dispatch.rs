@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use lockgate_auth::authorize;
-use lockgate_coordinator::runtime::Requester;
 use lockgate_messages::*;
 use lockgate_protocol::api::{Handler, for_each_api};
 use lockgate_protocol::throttle::throttle_time_ms;
@@ -31,24 +30,14 @@ impl From<EncodedResponse> for ThrottledResponse {
 /// request's share of the memory budget.
 pub async fn dispatch<M: Send>(
     services: Arc<Services>,
-    context: RequestContext,
-    request: EncodedRequest,
-    memory: Option<M>,
-) -> Result<ThrottledResponse, ProtocolError> {
-    let confirmed = match request.api.key {
-        // They need no lease, and clients find other brokers with them.
-        ApiKey::Metadata | ApiKey::FindCoordinator => Default::default(),
-        _ => services.cluster.confirm_leases().await,
-    };
-    confirmed.scope(dispatch_confirmed(services, context, request, memory)).await
-}
-
-async fn dispatch_confirmed<M: Send>(
-    services: Arc<Services>,
     mut context: RequestContext,
     request: EncodedRequest,
     memory: Option<M>,
 ) -> Result<ThrottledResponse, ProtocolError> {
+    // These two need no lease, and clients find other brokers with them.
+    if !matches!(request.api.key, ApiKey::Metadata | ApiKey::FindCoordinator) {
+        context.leases = services.cluster.confirm_leases().await;
+    }
     if request.api.handler == Handler::ShareFetch {
         return handle_share_fetch(&services, context, request, memory).await;
     }
@@ -129,9 +118,8 @@ async fn handle<R: RequestHandler>(
 ) -> Result<ThrottledResponse, ProtocolError> {
     let decoded = R::decode_request(request)?;
     let access = services.access(&context.session);
-    let requester = Requester { principal: context.session.principal.shared(), image: access.image().clone() };
     let response = match authorize(decoded, access) {
-        Ok(authorized) => requester.scope(R::handle(services, context, authorized)).await,
+        Ok(authorized) => R::handle(services, context, authorized).await,
         Err((refusal, decoded)) => R::refuse(refusal, &decoded, context),
     };
     let response = R::encode_response(response, request)?;

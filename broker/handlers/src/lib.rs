@@ -34,7 +34,7 @@ use std::sync::Arc;
 use kafka_protocol::protocol::{Request, StrBytes};
 use lockgate_auth::quota::QuotaClient;
 use lockgate_auth::{AuthorizationError, AuthorizeRequest, AuthorizedRequest, ConnectionId, Session};
-use lockgate_cluster_state::view::Node;
+use lockgate_cluster_state::view::{ConfirmedLeases, Node};
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};
 use lockgate_services::Services;
 
@@ -55,6 +55,8 @@ pub struct RequestContext {
     pub listener: Arc<str>,
     /// Host and port that this listener advertises.
     pub advertised: (StrBytes, i32),
+    /// The late leases that [`dispatch()`] has waited for.
+    pub leases: ConfirmedLeases,
 }
 
 impl RequestContext {

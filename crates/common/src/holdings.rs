@@ -168,10 +168,6 @@ impl Holding {
     pub fn sibling(&self) -> Self {
         Self { all: self.all.clone(), account: self.account.clone(), amount: 0 }
     }
-
-    pub fn holdings(&self) -> &Holdings {
-        &self.all
-    }
 }
 
 impl Drop for Holding {

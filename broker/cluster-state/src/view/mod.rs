@@ -16,6 +16,26 @@ use crate::{Address, BrokerId, BrokerView, CATALOG_SHARD, Epoch, Feature, ShardI
 /// An alert names at most this many.
 const REMEMBERED_LOST_BROKERS: usize = 32;
 
+/// The shards with [late leases](crate::LateLease) that no other broker had served when a request arrived.
+///
+/// A request waits for them once, before it reads anything. Its checks of these shards then pass while this broker has them.
+/// A check that has to hold after a write needs a new wait.
+#[derive(Clone, Debug)]
+pub struct ConfirmedLeases(Option<Vec<(ShardId, Epoch)>>);
+
+impl ConfirmedLeases {
+    /// The value of a caller that has not waited: only leases that are valid now count.
+    pub const NONE: Self = Self(None);
+
+    pub fn has_waited(&self) -> bool {
+        self.0.is_some()
+    }
+
+    fn shards(&self) -> &[(ShardId, Epoch)] {
+        self.0.as_deref().unwrap_or_default()
+    }
+}
+
 /// A broker's address on one listener, as in Kafka's `Node`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
@@ -205,19 +225,28 @@ impl Membership {
         self.late().map(LateLeases::late_shards).unwrap_or_default()
     }
 
-    /// [`LateLeases::confirm`] for the wanted ones of the shards whose leases arrive late.
-    pub async fn confirm(&self, is_wanted: impl Fn(ShardId) -> bool) -> Vec<(ShardId, Epoch)> {
+    /// Waits for the leases of the wanted shards if they arrive late, see [`LateLeases::confirm`].
+    pub async fn confirm(&self, is_wanted: impl Fn(ShardId) -> bool) -> ConfirmedLeases {
         let mut shards = self.late_shards();
         shards.retain(|(shard, _)| is_wanted(*shard));
-        match self.late() {
+        let confirmed = match self.late() {
             Some(late) if !shards.is_empty() => late.confirm(shards).await,
             _ => Vec::new(),
-        }
+        };
+        ConfirmedLeases(Some(confirmed))
+    }
+
+    /// Whether the shard's lease was confirmed, and this broker still has the shard in the same epoch.
+    pub fn is_confirmed(&self, shard: ShardId, leases: &ConfirmedLeases) -> bool {
+        leases
+            .shards()
+            .iter()
+            .any(|&(confirmed, epoch)| confirmed == shard && self.late_shards().contains(&(shard, epoch)))
     }
 
     /// [`Self::has_current_catalog`] as of the call, after a wait if leases arrive late.
     pub async fn confirm_catalog(&self) -> bool {
-        self.has_current_catalog() || !self.confirm(|shard| shard == CATALOG_SHARD).await.is_empty()
+        self.has_current_catalog() || !self.confirm(|shard| shard == CATALOG_SHARD).await.shards().is_empty()
     }
 
     fn late(&self) -> Option<&dyn LateLeases> {

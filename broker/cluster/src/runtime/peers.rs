@@ -11,6 +11,7 @@ use kafka_protocol::ResponseError;
 use lockgate_auth::quota::{QuotaShare, QuotaUsage};
 use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
 use lockgate_cluster_state::journal::{AwaitedMember, MemberReport};
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_cluster_state::{Address, Incarnation, Message};
 use lockgate_coordinator::txn::{
     FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
@@ -159,7 +160,7 @@ impl PeerRequestHandler for BrokerRequestHandler {
     }
 
     fn exchange_share(&self, request: SharePeerRequest) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>> {
-        self.services.answer_share_request(request)
+        self.services.answer_share_request(request, &ConfirmedLeases::NONE)
     }
 
     fn readable(&self, partition: PartitionId) -> Option<Range<Offset>> {

@@ -14,7 +14,7 @@ use super::limits::BATCH_BYTES;
 use super::offsets::TopicPartition;
 use super::records::{OffsetCommitValue, OffsetsTopicKey};
 use super::state::{CurrentTime, Group, GroupChange, GroupKind};
-use crate::runtime::{AppendFuture, append_error_code};
+use crate::runtime::{AppendFuture, Requester, append_error_code};
 
 /// Fewer records of a share group are not worth the time of compressing them.
 const MIN_COMPRESSED_RECORDS: usize = 16;
@@ -95,11 +95,24 @@ impl GroupCoordinator {
         entry: &Arc<GroupEntry>,
         change: impl FnOnce(&mut Group, CurrentTime) -> R,
     ) -> R {
+        self.with_group_for(None, entry, change)
+    }
+
+    /// Like [`Self::with_group`], for a client. The group then counts as used by it.
+    pub(super) fn with_group_for<R>(
+        self: &Arc<Self>,
+        requester: Option<&Requester>,
+        entry: &Arc<GroupEntry>,
+        change: impl FnOnce(&mut Group, CurrentTime) -> R,
+    ) -> R {
         let now = self.now();
         let mut group = entry.lock();
         let result = change(&mut group, now);
         self.write_metadata(entry, &mut group, now);
         self.schedule_timer(entry, &mut group);
+        if let Some(requester) = requester {
+            group.note_use(requester);
+        }
         result
     }
 

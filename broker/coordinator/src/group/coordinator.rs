@@ -61,20 +61,21 @@ impl GroupCoordinator {
     }
 
     /// Joins a group and waits for its next generation.
-    pub async fn join(self: &Arc<Self>, join: JoinRequest) -> JoinResult {
+    pub async fn join(self: &Arc<Self>, requester: &Requester, join: JoinRequest) -> JoinResult {
         let refused = |code| JoinError { code, member: Arc::clone(&join.member) };
         self.check_join(&join).map_err(refused)?;
         let entry = if join.member.is_empty() {
-            self.find_or_create(&join.group).map_err(refused)?
+            self.find_or_create(&join.group, Some(requester)).map_err(refused)?
         } else {
             self.find_member_group(&join.group).map_err(refused)?
         };
-        if let Some(result) = self.join_consumer(&entry, &join).await {
+        if let Some(result) = self.join_consumer(requester, &entry, &join).await {
             return result;
         }
         let member = Arc::clone(&join.member);
-        let receiver = self.with_group(&entry, |group, now| {
-            self.replace_empty_streams_group(&entry, group, now).map(|()| group.join(join, now))
+        let receiver = self.with_group_for(Some(requester), &entry, |group, now| {
+            self.replace_empty_streams_group(&entry, group, now)
+                .map(|()| group.join(join, self.memory.room(Some(requester)), now))
         });
         let receiver = receiver.map_err(|code| JoinError { code, member: Arc::clone(&member) })?;
         // The sender is dropped if the member joins again on another connection.
@@ -96,14 +97,14 @@ impl GroupCoordinator {
     }
 
     /// Stores the assignments of a leader, and returns the member's own.
-    pub async fn sync(self: &Arc<Self>, sync: SyncRequest) -> SyncResult {
+    pub async fn sync(self: &Arc<Self>, requester: &Requester, sync: SyncRequest) -> SyncResult {
         check_group_id(&sync.identity.group)?;
         let entry = self.find_member_group(&sync.identity.group)?;
         let image = self.catalog.image();
-        let receiver = self.with_group(&entry, |group, now| match &mut group.kind {
+        let receiver = self.with_group_for(Some(requester), &entry, |group, now| match &mut group.kind {
             GroupKind::Consumer(consumer) => Err(consumer.classic_sync(&sync, &image, now)),
             GroupKind::Share(_) | GroupKind::Streams(_) => Err(Err(ResponseError::UnknownMemberId)),
-            GroupKind::Classic(classic) => Ok(classic.sync(sync, group.memory_share.as_ref(), now)),
+            GroupKind::Classic(classic) => Ok(classic.sync(sync, self.memory.room(Some(requester)), now)),
         });
         let receiver = match receiver {
             Ok(receiver) => receiver,
@@ -112,7 +113,7 @@ impl GroupCoordinator {
         receiver.await.unwrap_or(Err(ResponseError::NotCoordinator))
     }
 
-    pub fn heartbeat(&self, identity: &MemberIdentity) -> Result<(), ResponseError> {
+    pub fn heartbeat(&self, requester: &Requester, identity: &MemberIdentity) -> Result<(), ResponseError> {
         check_group_id(&identity.group)?;
         let entry = match self.runtime.partitions.find(&identity.group) {
             // Sessions start when the group is loaded.
@@ -127,6 +128,7 @@ impl GroupCoordinator {
             GroupKind::Consumer(consumer) => {
                 let result = consumer.classic_heartbeat(identity, now);
                 self.schedule_timer(&entry, &mut group);
+                group.note_use(requester);
                 result
             }
             GroupKind::Share(_) | GroupKind::Streams(_) => Err(ResponseError::UnknownMemberId),
@@ -136,6 +138,7 @@ impl GroupCoordinator {
     /// Removes members, given by member id, instance id or both. Returns a result for each.
     pub fn leave(
         self: &Arc<Self>,
+        requester: &Requester,
         group: &Arc<str>,
         members: &[(Arc<str>, Option<Arc<str>>)],
     ) -> Result<Vec<Result<(), ResponseError>>, ResponseError> {
@@ -143,10 +146,10 @@ impl GroupCoordinator {
         let Some(entry) = self.runtime.partitions.find(group)? else {
             return Ok(vec![Err(ResponseError::UnknownMemberId); members.len()]);
         };
-        if let Some(result) = self.leave_consumer(&entry, members) {
+        if let Some(result) = self.leave_consumer(requester, &entry, members) {
             return result;
         }
-        self.with_group(&entry, |group, now| {
+        self.with_group_for(Some(requester), &entry, |group, now| {
             if group.is_dead() {
                 return Err(ResponseError::CoordinatorNotAvailable);
             }
@@ -168,6 +171,7 @@ impl GroupCoordinator {
 
     pub async fn commit_offsets(
         self: &Arc<Self>,
+        requester: &Requester,
         identity: &MemberIdentity,
         offsets: Vec<(TopicPartition, OffsetCommitValue)>,
     ) -> Result<(), ResponseError> {
@@ -175,14 +179,14 @@ impl GroupCoordinator {
             return Err(ResponseError::InvalidGroupId);
         }
         let entry = if identity.generation < 0 {
-            self.find_or_create(&identity.group)?
+            self.find_or_create(&identity.group, Some(requester))?
         } else {
             self.runtime.partitions.find(&identity.group)?.ok_or(ResponseError::IllegalGeneration)?
         };
-        let receiver = self.with_group(&entry, |group, now| {
+        let receiver = self.with_group_for(Some(requester), &entry, |group, now| {
             group.check_commit(identity, &offsets, now)?;
             self.place_offsets(&entry, group, now)?;
-            if !group.has_room_for(&offsets) {
+            if !group.has_room_for(&offsets, self.memory.room(Some(requester))) {
                 return Err(ResponseError::InvalidCommitOffsetSize);
             }
             self.write_offsets(&entry, group, offsets, now).map_err(|code| match code {
@@ -198,11 +202,12 @@ impl GroupCoordinator {
     /// Deletes committed offsets, except of topics that the group subscribes to. Returns a result for each partition.
     pub async fn delete_offsets(
         self: &Arc<Self>,
+        requester: &Requester,
         group: &Arc<str>,
         partitions: Vec<TopicPartition>,
     ) -> Result<Vec<Result<(), ResponseError>>, ResponseError> {
         let entry = self.runtime.partitions.find(group)?.ok_or(ResponseError::GroupIdNotFound)?;
-        let (results, receiver) = self.with_group(&entry, |group, now| {
+        let (results, receiver) = self.with_group_for(Some(requester), &entry, |group, now| {
             group.check_offset_delete()?;
             let subscribed = group.subscribed();
             let is_allowed = |(topic, _): &TopicPartition| !subscribed.contains(topic);
@@ -219,11 +224,11 @@ impl GroupCoordinator {
     }
 
     /// Deletes a group without members, and its offsets.
-    pub async fn delete_group(self: &Arc<Self>, id: &Arc<str>) -> Result<(), ResponseError> {
+    pub async fn delete_group(self: &Arc<Self>, requester: &Requester, id: &Arc<str>) -> Result<(), ResponseError> {
         check_group_id(id)?;
         let partition = self.runtime.partitions.partition_for(id)?;
         let entry = partition.get(id)?.ok_or(ResponseError::GroupIdNotFound)?;
-        let receiver = self.with_group(&entry, |group, now| {
+        let receiver = self.with_group_for(Some(requester), &entry, |group, now| {
             if group.is_dead() {
                 // Deleted a moment ago, or unloaded. The client retries.
                 return Err(ResponseError::CoordinatorNotAvailable);
@@ -241,17 +246,24 @@ impl GroupCoordinator {
         self.runtime.partitions.find(group)?.ok_or(ResponseError::UnknownMemberId)
     }
 
-    pub(super) fn find_or_create(&self, group: &Arc<str>) -> Result<Arc<GroupEntry>, ResponseError> {
+    pub(super) fn find_or_create(
+        &self,
+        group: &Arc<str>,
+        requester: Option<&Requester>,
+    ) -> Result<Arc<GroupEntry>, ResponseError> {
         let partition = self.runtime.partitions.partition_for(group)?;
         if let Some(entry) = partition.get(group)? {
             return Ok(entry);
         }
-        let holder = self.runtime.admit(group, Requester::current().as_ref())?;
+        let holder = self.runtime.admit(group, requester)?;
         let now = self.now();
         let entry = partition.get_or_insert(group, || {
             let mut created = Group::new(Arc::clone(group), Arc::clone(&self.settings), now);
             created.holder = Some(holder);
             created.update_memory_share(&self.memory);
+            if let Some(requester) = requester {
+                created.note_use(requester);
+            }
             Ok(Mutex::new(created))
         })?;
         self.runtime.store_holder(&entry, entry.lock().holder.as_ref(), now.wall_ms);

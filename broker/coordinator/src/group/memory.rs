@@ -18,18 +18,31 @@ impl GroupMemory {
         self.0.total() as usize
     }
 
-    /// Whether `growth` more bytes are within the limit. Concurrent requests can exceed it by their own size, which is
-    /// limited.
-    pub(super) fn has_room_for(&self, growth: usize) -> bool {
-        has_room(&self.0, growth)
+    /// Returns the room for a change. Timers, mirrors and other brokers have no requester.
+    pub(super) fn room<'a>(&'a self, requester: Option<&'a Requester>) -> MemoryRoom<'a> {
+        MemoryRoom { total: Some(&self.0), principal: requester.map(|requester| &*requester.principal) }
     }
 }
 
-fn has_room(total: &Holdings, growth: usize) -> bool {
-    let admits = |principal: Option<&str>| {
-        total.admits_at(SharedLimit::fixed(MAX_BYTES), total.total(), principal, growth as u64)
-    };
-    admits(None) || Requester::with_principal(|principal| admits(Some(principal))).unwrap_or(false)
+/// Says by how much a change may make the groups grow. A principal that holds little may also use the limit's reserve.
+#[derive(Clone, Copy)]
+pub(super) struct MemoryRoom<'a> {
+    total: Option<&'a Holdings>,
+    principal: Option<&'a str>,
+}
+
+impl MemoryRoom<'_> {
+    #[cfg(test)]
+    pub(super) const UNLIMITED: Self = Self { total: None, principal: None };
+
+    /// Whether `growth` more bytes are within the limit. Concurrent requests can exceed it by their own size, which is
+    /// limited.
+    pub(super) fn fits(self, growth: usize) -> bool {
+        let Some(total) = self.total else { return true };
+        let admits =
+            |principal| total.admits_at(SharedLimit::fixed(MAX_BYTES), total.total(), principal, growth as u64);
+        admits(None) || (self.principal.is_some() && admits(self.principal))
+    }
 }
 
 /// The part of one group in [`GroupMemory`], which is subtracted on drop.
@@ -45,19 +58,13 @@ impl GroupMemoryShare {
         self.0.set(bytes as u64);
     }
 
-    /// False outside of a client's request.
-    pub(super) fn assign_to_requester(&mut self) -> bool {
-        Requester::with_principal(|principal| self.0.assign(principal)).is_some()
+    pub(super) fn assign(&mut self, principal: &str) {
+        self.0.assign(principal);
     }
 
     pub(super) fn holder(&self) -> Option<&str> {
         self.0.holder()
     }
-}
-
-/// Whether the memory limit of all groups allows `growth` more bytes. A group without a share is not limited.
-pub(super) fn may_grow_by(share: Option<&GroupMemoryShare>, growth: usize) -> bool {
-    share.is_none_or(|share| has_room(share.0.holdings(), growth))
 }
 
 #[cfg(test)]
@@ -73,11 +80,11 @@ mod tests {
         second.set(MAX_BYTES - 150);
         first.set(50);
         assert_eq!(total.bytes(), MAX_BYTES - 100);
-        assert!(total.has_room_for(100) && !total.has_room_for(101));
+        assert!(total.room(None).fits(100) && !total.room(None).fits(101));
         drop(first);
-        assert!(total.has_room_for(150) && !total.has_room_for(151));
+        assert!(total.room(None).fits(150) && !total.room(None).fits(151));
         second.set(MAX_BYTES + 1);
-        assert!(total.has_room_for(0), "requests that need no memory are accepted");
+        assert!(total.room(None).fits(0), "requests that need no memory are accepted");
         drop(second);
         assert_eq!(total.bytes(), 0);
     }

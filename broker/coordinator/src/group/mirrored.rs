@@ -45,7 +45,7 @@ impl GroupCoordinator {
         if is_new && self.runtime.partitions.entry_count() >= MAX_GROUPS_FOR_MIRRORS {
             return Err(ResponseError::InvalidCommitOffsetSize);
         }
-        let entry = self.find_or_create(id)?;
+        let entry = self.find_or_create(id, None)?;
         let (is_copied, receiver) = self.with_group(&entry, |group, now| {
             if group.is_dead() {
                 return Err(ResponseError::CoordinatorNotAvailable);
@@ -61,7 +61,9 @@ impl GroupCoordinator {
                 return Ok((true, None));
             }
             let (_, growth) = group.offsets.growth(&offsets);
-            if !group.has_room_for(&offsets) || (growth > 0 && self.memory.bytes() + growth > MAX_BYTES_FOR_MIRRORS) {
+            if !group.has_room_for(&offsets, self.memory.room(None))
+                || (growth > 0 && self.memory.bytes() + growth > MAX_BYTES_FOR_MIRRORS)
+            {
                 return Err(ResponseError::InvalidCommitOffsetSize);
             }
             let receiver = self.write_offsets(&entry, group, offsets, now)?;
@@ -133,7 +135,9 @@ impl GroupCoordinator {
         })?;
         match receiver {
             Some(receiver) => wait_until_durable(receiver).await,
-            None => self.delete_share_offsets(id, &Vec::from_iter(topics)).await.map(drop).map_err(|error| error.code),
+            None => {
+                self.delete_share_offsets(None, id, &Vec::from_iter(topics)).await.map(drop).map_err(|error| error.code)
+            }
         }
     }
 }

@@ -10,6 +10,7 @@ use lockgate_catalog::retained::parse_id_alias;
 use super::classic::ClassicGroup;
 use super::limits::{MAX_OFFSET_BYTES_PER_GROUP, MAX_OFFSETS_PER_GROUP, OFFSET_BYTES};
 use super::member::MemberIdentity;
+use super::memory::MemoryRoom;
 use super::records::{OffsetCommitValue, subscribed_topics};
 use super::restore::is_of_later_catalog;
 use super::state::{CurrentTime, Group, GroupChange, GroupKind, GroupState};
@@ -170,21 +171,25 @@ impl Group {
     }
 
     /// Whether the limits allow these offsets. Replacing offsets without more metadata is always allowed.
-    pub(super) fn has_room_for(&self, offsets: &[(TopicPartition, OffsetCommitValue)]) -> bool {
+    pub(super) fn has_room_for(&self, offsets: &[(TopicPartition, OffsetCommitValue)], room: MemoryRoom<'_>) -> bool {
         let (count, bytes) = self.offsets.growth(offsets);
-        self.is_within_limits(count, bytes)
+        self.is_within_limits(count, bytes, room)
     }
 
     /// Like [`Self::has_room_for`], for pending offsets, which do not replace others.
-    pub(super) fn has_room_for_transactional(&self, offsets: &[(TopicPartition, OffsetCommitValue)]) -> bool {
-        self.is_within_limits(offsets.len(), offsets.iter().map(|(_, value)| value.bytes()).sum())
+    pub(super) fn has_room_for_transactional(
+        &self,
+        offsets: &[(TopicPartition, OffsetCommitValue)],
+        room: MemoryRoom<'_>,
+    ) -> bool {
+        self.is_within_limits(offsets.len(), offsets.iter().map(|(_, value)| value.bytes()).sum(), room)
     }
 
-    fn is_within_limits(&self, count: usize, bytes: usize) -> bool {
+    fn is_within_limits(&self, count: usize, bytes: usize, room: MemoryRoom<'_>) -> bool {
         let fits = |current: usize, growth: usize, max: usize| growth == 0 || current + growth <= max;
         fits(self.offsets.len() + self.offsets.pending.len(), count, MAX_OFFSETS_PER_GROUP)
             && fits(self.offsets.bytes(), bytes, MAX_OFFSET_BYTES_PER_GROUP)
-            && self.may_grow_by(bytes)
+            && room.fits(bytes)
     }
 
     /// Whether the client may commit. A commit by a member restarts its session.

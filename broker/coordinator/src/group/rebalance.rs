@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use super::classic::{ClassicGroup, JoinTimer, MetadataWrite};
 use super::limits::{MAX_GROUP_BYTES, MEMBER_BYTES};
 use super::member::{ClassicMember, JoinError, JoinRequest, JoinResult, new_member_id, protocol_bytes};
-use super::memory::{GroupMemoryShare, may_grow_by};
+use super::memory::MemoryRoom;
 use super::state::{CurrentTime, GroupState};
 
 /// How long a new member waits for its first generation. It has no session before, because it does not know its id.
@@ -22,11 +22,11 @@ impl ClassicGroup {
     pub(super) fn join(
         &mut self,
         join: JoinRequest,
-        memory: Option<&GroupMemoryShare>,
+        room: MemoryRoom<'_>,
         now: CurrentTime,
     ) -> oneshot::Receiver<JoinResult> {
         let (reply, receiver) = oneshot::channel();
-        if let Err(code) = self.check_join(&join, memory) {
+        if let Err(code) = self.check_join(&join, room) {
             refuse(reply, code, &join.member);
             return receiver;
         }
@@ -49,7 +49,7 @@ impl ClassicGroup {
     }
 
     /// Checks the limits of the group, and that all members have a common protocol.
-    fn check_join(&mut self, join: &JoinRequest, memory: Option<&GroupMemoryShare>) -> Result<(), ResponseError> {
+    fn check_join(&mut self, join: &JoinRequest, room: MemoryRoom<'_>) -> Result<(), ResponseError> {
         let max = self.settings.max_size;
         let member = self.members.get(&join.member);
         let has_room = match self.state {
@@ -66,7 +66,7 @@ impl ClassicGroup {
         let requested = names + protocol_bytes(&join.protocols);
         let others = self.bytes() - member.map_or(0, ClassicMember::bytes);
         let growth = member.map_or(MEMBER_BYTES + requested, |member| requested.saturating_sub(member.bytes()));
-        let fits = others + requested <= MAX_GROUP_BYTES && may_grow_by(memory, growth);
+        let fits = others + requested <= MAX_GROUP_BYTES && room.fits(growth);
         let ids_pending = if join.member.is_empty() { self.pending_join.len() } else { 0 };
         if !has_room || ids_pending >= max || !fits {
             self.remove(&join.member);

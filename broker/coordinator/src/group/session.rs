@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::classic::{ClassicGroup, MetadataWrite};
 use super::limits::MAX_GROUP_BYTES;
 use super::member::{MemberIdentity, SyncRequest, SyncResponse, SyncResult};
-use super::memory::{GroupMemoryShare, may_grow_by};
+use super::memory::MemoryRoom;
 use super::state::{CurrentTime, GroupState};
 
 impl ClassicGroup {
@@ -18,7 +18,7 @@ impl ClassicGroup {
     pub(super) fn sync(
         &mut self,
         sync: SyncRequest,
-        memory: Option<&GroupMemoryShare>,
+        room: MemoryRoom<'_>,
         now: CurrentTime,
     ) -> oneshot::Receiver<SyncResult> {
         let (reply, receiver) = oneshot::channel();
@@ -38,7 +38,7 @@ impl ClassicGroup {
         }
         member.syncing = Some(reply);
         if self.is_leader(&id) {
-            self.accept_assignments(id, sync.assignments, memory, now);
+            self.accept_assignments(id, sync.assignments, room, now);
         }
         receiver
     }
@@ -77,7 +77,7 @@ impl ClassicGroup {
         &mut self,
         leader: Arc<str>,
         sent: Vec<(Arc<str>, Bytes)>,
-        memory: Option<&GroupMemoryShare>,
+        room: MemoryRoom<'_>,
         now: CurrentTime,
     ) {
         let mut assignments: HashMap<_, _> = self.members.keys().map(|id| (Arc::clone(id), Bytes::new())).collect();
@@ -89,7 +89,7 @@ impl ClassicGroup {
         let before: usize = self.members.values().map(|member| member.assignment.len()).sum();
         let after: usize = assignments.values().map(Bytes::len).sum();
         let fits = self.bytes() - before + after <= MAX_GROUP_BYTES;
-        if !fits || !may_grow_by(memory, after.saturating_sub(before)) {
+        if !fits || !room.fits(after.saturating_sub(before)) {
             let error = Err(ResponseError::UnknownServerError);
             return self.finish_assignment(self.generation, &leader, assignments, error, now);
         }

@@ -13,13 +13,13 @@ use super::classic::{ClassicGroup, MetadataWrite};
 use super::consumer::{ConsumerGroup, ConsumerProtocol};
 use super::limits::MEMBER_BYTES;
 use super::member::{JoinError, JoinRequest, JoinResult};
-use super::memory::{GroupMemory, GroupMemoryShare, may_grow_by};
+use super::memory::{GroupMemory, GroupMemoryShare, MemoryRoom};
 use super::modern::Protocol;
 use super::offsets::{GroupOffsets, TopicPartition};
 use super::records::{GroupMetadataValue, OffsetCommitValue};
 use super::share::ShareGroup;
 use super::streams::StreamsGroup;
-use crate::runtime::EntryHolder;
+use crate::runtime::{EntryHolder, Requester};
 
 /// The current time on the monotonic and the wall clock.
 #[derive(Clone, Copy, Debug)]
@@ -250,9 +250,14 @@ impl Group {
     }
 
     /// JoinGroup, after the coordinator has found that this is no consumer group.
-    pub(super) fn join(&mut self, join: JoinRequest, now: CurrentTime) -> oneshot::Receiver<JoinResult> {
+    pub(super) fn join(
+        &mut self,
+        join: JoinRequest,
+        room: MemoryRoom<'_>,
+        now: CurrentTime,
+    ) -> oneshot::Receiver<JoinResult> {
         let code = match &mut self.kind {
-            GroupKind::Classic(classic) => return classic.join(join, self.memory_share.as_ref(), now),
+            GroupKind::Classic(classic) => return classic.join(join, room, now),
             GroupKind::Consumer(_) | GroupKind::Share(_) | GroupKind::Streams(_) if self.is_dead => {
                 ResponseError::CoordinatorNotAvailable
             }
@@ -355,11 +360,6 @@ impl Group {
         }
     }
 
-    /// Whether the memory limit of all groups allows so much more.
-    pub(super) fn may_grow_by(&self, bytes: usize) -> bool {
-        may_grow_by(self.memory_share.as_ref(), bytes)
-    }
-
     pub(super) fn update_memory_share(&mut self, total: &GroupMemory) {
         let members = match &self.kind {
             GroupKind::Classic(classic) => classic.bytes(),
@@ -370,13 +370,18 @@ impl Group {
         let bytes = MEMBER_BYTES * self.member_count() + members + self.offsets.bytes();
         let share = self.memory_share.get_or_insert_with(|| GroupMemoryShare::new(total));
         share.set(bytes);
-        if share.assign_to_requester() {
-            self.used_at = Instant::now();
-        }
         // Timers may keep the entry for a while.
         if self.is_dead {
             self.holder = None;
         }
+    }
+
+    /// Makes the group's memory count for the client that has just changed it.
+    pub(super) fn note_use(&mut self, requester: &Requester) {
+        if let Some(share) = &mut self.memory_share {
+            share.assign(&requester.principal);
+        }
+        self.used_at = Instant::now();
     }
 
     pub(super) fn member_count(&self) -> usize {

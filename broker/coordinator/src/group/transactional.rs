@@ -15,6 +15,7 @@ use super::member::MemberIdentity;
 use super::offsets::TopicPartition;
 use super::records::{OffsetCommitValue, OffsetsTopicKey};
 use super::state::{CurrentTime, Group, GroupChange, GroupKind, GroupState};
+use crate::runtime::Requester;
 
 /// Offsets that a producer commits in a transaction (TxnOffsetCommit).
 pub struct TransactionalOffsetCommit {
@@ -152,15 +153,16 @@ impl GroupCoordinator {
 
     pub async fn commit_transactional_offsets(
         self: &Arc<Self>,
+        requester: &Requester,
         commit: TransactionalOffsetCommit,
     ) -> Result<(), ResponseError> {
         let TransactionalOffsetCommit { member: identity, producer, guard, offsets } = commit;
         check_group_id(&identity.group)?;
-        let entry = self.find_or_create(&identity.group)?;
-        let receiver = self.with_group(&entry, |group, now| {
+        let entry = self.find_or_create(&identity.group, Some(requester))?;
+        let receiver = self.with_group_for(Some(requester), &entry, |group, now| {
             group.check_transactional_commit(&identity, &offsets)?;
             self.place_offsets(&entry, group, now)?;
-            if !group.has_room_for_transactional(&offsets) {
+            if !group.has_room_for_transactional(&offsets, self.memory.room(Some(requester))) {
                 return Err(ResponseError::InvalidCommitOffsetSize);
             }
             let records: Vec<_> = offsets.iter().map(|offset| record(&identity.group, offset, now)).collect();

@@ -21,34 +21,26 @@ use super::{CoordinatorEntry, CoordinatorRuntime};
 /// The version in the key of a holder's record, far from Kafka's and from that of share state (10000). The id follows,
 /// and the value is the principal.
 const KEY_VERSION: [u8; 2] = 11_000_i16.to_be_bytes();
-/// Holders are stored from half of the amount that is little.
+/// A principal gets the limit's reserve only while it holds less than [`SharedLimit::little`]. Its entries are stored with their
+/// holder once it has half of that, so that a restart does not make it look small.
 const STORED_FROM_DIVISOR: u64 = 2;
 const TOMBSTONES_PER_BATCH: usize = 500;
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-tokio::task_local! {
-    static REQUESTER: Requester;
-}
-
-/// The client whose request a task runs.
+/// The client for which a coordinator works. What it creates or changes counts for its principal.
 #[derive(Clone)]
 pub struct Requester {
     pub principal: Arc<str>,
+    /// The catalog by which the request was authorized. It has the namespaces and their limits.
     pub image: Arc<CatalogImage>,
 }
 
+#[cfg(test)]
 impl Requester {
-    pub fn scope<F: Future>(self, request: F) -> impl Future<Output = F::Output> {
-        REQUESTER.scope(self, request)
-    }
-
-    /// `None` for timers, loads and mirrors.
-    pub(crate) fn current() -> Option<Self> {
-        REQUESTER.try_with(Self::clone).ok()
-    }
-
-    pub(crate) fn with_principal<R>(read: impl FnOnce(&str) -> R) -> Option<R> {
-        REQUESTER.try_with(|requester| read(&requester.principal)).ok()
+    pub(crate) fn for_tests() -> &'static Self {
+        static REQUESTER: std::sync::LazyLock<Requester> =
+            std::sync::LazyLock::new(|| Requester { principal: "User:test".into(), image: Arc::default() });
+        &REQUESTER
     }
 }
 
@@ -143,7 +135,7 @@ impl Admission {
 }
 
 impl<T> CoordinatorRuntime<T> {
-    /// Checks the limits for a new entry. [`Self::store_holder`] has to follow its creation.
+    /// Checks the limits for a new entry. [`Self::store_holder`] has to follow its creation. Mirrors have no requester.
     pub(crate) fn admit(&self, id: &str, requester: Option<&Requester>) -> Result<EntryHolder, ResponseError> {
         let Admission { resource, limit, holdings, .. } = &self.admission;
         let principal = requester.map(|requester| &*requester.principal);

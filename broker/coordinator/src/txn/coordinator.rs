@@ -76,6 +76,7 @@ impl TransactionCoordinator {
     /// InitProducerId with a transactional id.
     pub async fn init_producer_id(
         self: &Arc<Self>,
+        requester: &Requester,
         id: &str,
         timeout_ms: i32,
         current: Option<ProducerIdAndEpoch>,
@@ -86,7 +87,7 @@ impl TransactionCoordinator {
         }
         let coordinator = Arc::clone(self);
         let id = Arc::<str>::from(id);
-        let requester = Requester::current();
+        let requester = requester.clone();
         self.run_detached(async move {
             let entry = coordinator.find_or_create(&id, timeout_ms, requester).await?;
             coordinator.init_now(entry, timeout_ms, current).await
@@ -335,13 +336,13 @@ impl TransactionCoordinator {
         &self,
         id: &Arc<str>,
         timeout_ms: i32,
-        requester: Option<Requester>,
+        requester: Requester,
     ) -> Result<Arc<TransactionEntry>, ResponseError> {
         let partition = self.runtime.partitions.partition_for(id)?;
         if let Some(entry) = partition.get(id)? {
             return Ok(entry);
         }
-        let holder = self.runtime.admit(id, requester.as_ref())?;
+        let holder = self.runtime.admit(id, Some(&requester))?;
         let producer_id = self.producer_ids.next().await?;
         let now_ms = self.clock.now_ms();
         let entry = partition.get_or_insert(id, || {

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::coordinator::ProducerIdGenerator;
 use super::*;
-use crate::runtime::{AppendFuture, Coordinator, PartitionOwnership, StateLog};
+use crate::runtime::{AppendFuture, Coordinator, PartitionOwnership, Requester, StateLog};
 
 const PARTITIONS: i32 = 3;
 const ID: &str = "payments";
@@ -186,7 +186,7 @@ impl CoordinatorFixture {
     }
 
     async fn init(&self) -> Result<ProducerIdAndEpoch, ResponseError> {
-        self.coordinator.init_producer_id(ID, 60_000, None).await
+        self.coordinator.init_producer_id(Requester::for_tests(), ID, 60_000, None).await
     }
 
     async fn add(&self, producer: ProducerIdAndEpoch, index: i32, version: i16) -> Result<(), ResponseError> {
@@ -412,13 +412,16 @@ async fn transaction_stays_open_after_clock_is_set_forward() {
 #[tokio::test]
 async fn invalid_requests_are_refused() {
     let fixture = CoordinatorFixture::new().await;
-    let timeout = fixture.coordinator.init_producer_id(ID, 900_001, None).await;
+    let timeout = fixture.coordinator.init_producer_id(Requester::for_tests(), ID, 900_001, None).await;
     assert_eq!(timeout, Err(ResponseError::InvalidTransactionTimeout));
-    assert_eq!(fixture.coordinator.init_producer_id("", 1, None).await, Err(ResponseError::InvalidRequest));
+    assert_eq!(
+        fixture.coordinator.init_producer_id(Requester::for_tests(), "", 1, None).await,
+        Err(ResponseError::InvalidRequest)
+    );
     assert_eq!(fixture.add((0, 0), 1, 1).await, Err(ResponseError::InvalidProducerIdMapping));
     let producer = fixture.init().await.unwrap();
     assert_eq!(fixture.add((producer.0 + 1, 0), 1, 1).await, Err(ResponseError::InvalidProducerIdMapping));
-    let known = fixture.coordinator.init_producer_id(ID, 1, Some((producer.0, 5))).await;
+    let known = fixture.coordinator.init_producer_id(Requester::for_tests(), ID, 1, Some((producer.0, 5))).await;
     assert_eq!(known, Err(ResponseError::ProducerFenced));
 }
 

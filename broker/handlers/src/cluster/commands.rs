@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::extensions::{
     BACKUP_TAG, CREDENTIALS_TAG, Command, DAMAGE_TAG, DEAD_LETTER_CHECK_TAG, DELETED_TOPICS_TAG, FREE_TAG, Guard,
     IDENTITY_TAG, IdentityQuery, LOGS_TAG, MIRROR_TAG, NAMESPACE_TAG, USAGE_TAG, UsageQuery, WAITING_LETTERS_TAG,
@@ -17,6 +18,7 @@ use lockgate_services::{Services, deleted_topics, mirrors, namespaces};
 pub(crate) async fn respond(
     services: &Services,
     access: &Access,
+    leases: &ConfirmedLeases,
     tag: i32,
     field: &[u8],
 ) -> Option<Result<Bytes, ControlError>> {
@@ -34,11 +36,11 @@ pub(crate) async fn respond(
         DEAD_LETTER_CHECK_TAG => {
             run(access, field, |check| ready(Ok(services.dead_letter_warnings(access, check)))).await
         }
-        WAITING_LETTERS_TAG => run(access, field, |query| services.waiting_letters(access, query)).await,
+        WAITING_LETTERS_TAG => run(access, field, |query| services.waiting_letters(access, leases, query)).await,
         NAMESPACE_TAG => run(access, field, |request| namespaces::respond(services, access, request)).await,
         IDENTITY_TAG => run(access, field, |_: IdentityQuery| ready(Ok(namespaces::identity(access)))).await,
         USAGE_TAG => run(access, field, |_: UsageQuery| services.usage(access)).await,
-        FREE_TAG => run(access, field, |request| services.free(access, request)).await,
+        FREE_TAG => run(access, field, |request| services.free(access, leases, request)).await,
         _ => return None,
     })
 }

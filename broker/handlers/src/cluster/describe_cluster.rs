@@ -56,7 +56,7 @@ impl RequestHandler for DescribeClusterRequest {
             );
         }
         for (tag, field) in &request.unknown_tagged_fields {
-            if let Some(result) = commands::respond(services, &access, *tag, field).await {
+            if let Some(result) = commands::respond(services, &access, &context.leases, *tag, field).await {
                 return with_result(response, result);
             }
         }

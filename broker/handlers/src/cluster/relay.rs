@@ -11,6 +11,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeClusterRequest;
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{ConnectionId, Session};
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::extensions::RELAY_TAG;
 use lockgate_common::limits;
 use lockgate_protocol::EncodedRequest;
@@ -81,6 +82,7 @@ pub async fn answer_relayed(services: Arc<Services>, request: RelayedRequest) ->
         connection: ConnectionId::unique(),
         // Responses to these requests have no addresses of brokers.
         advertised: (StrBytes::default(), 0),
+        leases: ConfirmedLeases::NONE,
     };
     let throttled = dispatch(services, context, request, None::<()>).await.map_err(|error| error.to_string())?;
     let header_version = api.key.response_header_version(version);

@@ -11,7 +11,7 @@ use lockgate_coordinator::group::GroupError;
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
-use crate::conversions::{error_code, error_message, owned_str, wire_str};
+use crate::conversions::{error_code, error_message, owned_str, requester, wire_str};
 use crate::{RequestContext, RequestHandler};
 
 impl RequestHandler for AlterShareGroupOffsetsRequest {
@@ -21,6 +21,7 @@ impl RequestHandler for AlterShareGroupOffsetsRequest {
         request: AuthorizedRequest<Self>,
     ) -> AlterShareGroupOffsetsResponse {
         let (request, denied, access) = request.into_parts();
+        let requester = requester(&access);
         let mut responses = Vec::new();
         let mut offsets = Vec::new();
         let denied = denied.into_iter().map(|topic| (topic, Err(ResponseError::TopicAuthorizationFailed)));
@@ -51,10 +52,10 @@ impl RequestHandler for AlterShareGroupOffsetsRequest {
         let group = owned_str(&request.group_id);
         let altered = async {
             if !offsets.is_empty() {
-                services.prepare_share_group(&group).await?;
+                services.prepare_share_group(&group, &context.leases).await?;
             }
-            let altered = services.groups.alter_share_offsets(&group, &offsets);
-            services.cluster.as_coordinator(CoordinatorKey::Group(&group), altered).await
+            let altered = services.groups.alter_share_offsets(&requester, &group, &offsets);
+            services.cluster.as_coordinator(CoordinatorKey::Group(&group), &context.leases, altered).await
         };
         let topics: Vec<_> = responses.iter().map(|topic| topic.topic_name.as_str()).collect();
         let entry = services.audit().begin(

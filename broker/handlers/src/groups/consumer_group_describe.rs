@@ -34,10 +34,11 @@ impl RequestHandler for ConsumerGroupDescribeRequest {
         let named = request.group_ids.into_iter().filter(|group| seen.insert(group.clone()));
         let described_groups = named.map(|group| {
             let describe = || services.groups.describe_consumer_group(&group);
-            let described = match services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), describe) {
-                Ok(description) => group_description(group, description, &access, context.version),
-                Err(error) => group_error(group, error),
-            };
+            let described =
+                match services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, describe) {
+                    Ok(description) => group_description(group, description, &access, context.version),
+                    Err(error) => group_error(group, error),
+                };
             if request.include_authorized_operations && described.error_code == 0 {
                 let operations = access.authorized_operations(ResourceType::Group, &described.group_id);
                 return described.with_authorized_operations(operations);

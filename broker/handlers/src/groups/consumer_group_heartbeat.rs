@@ -9,7 +9,7 @@ use lockgate_coordinator::group::{ConsumerHeartbeatRequest, ConsumerHeartbeatRes
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
-use crate::conversions::{owned_optional_str, owned_str, wire_str};
+use crate::conversions::{owned_optional_str, owned_str, requester, wire_str};
 use crate::{RequestContext, RequestHandler};
 
 /// First version whose clients generate their member ids.
@@ -22,14 +22,16 @@ impl RequestHandler for ConsumerGroupHeartbeatRequest {
         request: AuthorizedRequest<Self>,
     ) -> ConsumerGroupHeartbeatResponse {
         let (request, has_hidden_topics, access) = request.into_parts();
+        let requester = requester(&access);
         if has_hidden_topics {
             return error_response(ResponseError::TopicAuthorizationFailed.into());
         }
         let may_describe = |topic: &str| access.allows_unaudited(Operation::Describe, ResourceType::Topic, topic);
         let group = CoordinatorKey::Group(&request.group_id);
-        let response = services.groups.consumer_heartbeat(member_heartbeat(&request, context), &may_describe);
+        let response =
+            services.groups.consumer_heartbeat(&requester, member_heartbeat(&request, context), &may_describe);
         let result = tokio::select! {
-            result = services.cluster.as_coordinator(group, response) => result,
+            result = services.cluster.as_coordinator(group, &context.leases, response) => result,
             // When the broker stops, members look up their new coordinator.
             () = services.stopping.cancelled() => Err(ResponseError::NotCoordinator.into()),
         };

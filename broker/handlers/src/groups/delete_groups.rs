@@ -9,7 +9,7 @@ use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
-use crate::conversions::{error_code, owned_str};
+use crate::conversions::{error_code, owned_str, requester};
 use crate::{RequestContext, RequestHandler};
 
 impl RequestHandler for DeleteGroupsRequest {
@@ -20,15 +20,22 @@ impl RequestHandler for DeleteGroupsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DeleteGroupsResponse {
-        let (request, denied, _) = request.into_parts();
+        let (request, denied, access) = request.into_parts();
+        let requester = requester(&access);
         let refused = denied.into_iter().map(|group| group_result(group, Err(ResponseError::GroupAuthorizationFailed)));
         let mut results: Vec<_> = refused.collect();
         let mut seen = HashSet::new();
         for group in request.groups_names.into_iter().filter(|group| seen.insert(group.clone())) {
             let id = owned_str(&group);
             let entry = services.audit().begin(&context.session, "DeleteGroups", format!("Group:{id}"));
-            let deleted =
-                services.cluster.as_coordinator(CoordinatorKey::Group(&id), services.groups.delete_group(&id)).await;
+            let deleted = services
+                .cluster
+                .as_coordinator(
+                    CoordinatorKey::Group(&id),
+                    &context.leases,
+                    services.groups.delete_group(&requester, &id),
+                )
+                .await;
             entry.end(deleted.err());
             results.push(group_result(group, deleted));
         }

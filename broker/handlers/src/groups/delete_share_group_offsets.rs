@@ -9,7 +9,7 @@ use lockgate_coordinator::group::GroupError;
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
-use crate::conversions::{error_message, wire_str};
+use crate::conversions::{error_message, requester, wire_str};
 use crate::{RequestContext, RequestHandler};
 
 impl RequestHandler for DeleteShareGroupOffsetsRequest {
@@ -19,13 +19,15 @@ impl RequestHandler for DeleteShareGroupOffsetsRequest {
         request: AuthorizedRequest<Self>,
     ) -> DeleteShareGroupOffsetsResponse {
         let (request, denied, access) = request.into_parts();
+        let requester = requester(&access);
         let id_of = |name: &TopicName| access.image().topic(name).map(|topic| topic.id);
         let ids: Vec<_> = request.topics.iter().filter_map(|topic| id_of(&topic.topic_name)).collect();
-        let deleted = services.groups.delete_share_offsets(&request.group_id, &ids);
+        let deleted = services.groups.delete_share_offsets(Some(&requester), &request.group_id, &ids);
         let topics: Vec<_> = request.topics.iter().map(|topic| topic.topic_name.as_str()).collect();
         let resource = format!("Group:{} topics={topics:?}", request.group_id.as_str());
         let entry = services.audit().begin(&context.session, "DeleteShareGroupOffsets", resource);
-        let deleted = services.cluster.as_coordinator(CoordinatorKey::Group(&request.group_id), deleted).await;
+        let deleted =
+            services.cluster.as_coordinator(CoordinatorKey::Group(&request.group_id), &context.leases, deleted).await;
         entry.end(deleted.as_ref().err().map(|error| error.code));
         let deleted = match deleted {
             Ok(deleted) => deleted,

@@ -28,14 +28,14 @@ impl RequestHandler for DescribeGroupsRequest {
         let mut seen = HashSet::new();
         let named = request.groups.into_iter().filter(|group| seen.insert(group.clone()));
         let described_groups = named.map(|group| {
-            let described = match services
-                .cluster
-                .as_coordinator_sync(CoordinatorKey::Group(&group), || services.groups.describe(&group))
-            {
-                Ok(description) => group_description(group, description),
-                Err(ResponseError::GroupIdNotFound) => not_found(group, context.version),
-                Err(error) => group_error(group, error),
-            };
+            let described =
+                match services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, || {
+                    services.groups.describe(&group)
+                }) {
+                    Ok(description) => group_description(group, description),
+                    Err(ResponseError::GroupIdNotFound) => not_found(group, context.version),
+                    Err(error) => group_error(group, error),
+                };
             if request.include_authorized_operations && described.error_code == 0 {
                 let operations = access.authorized_operations(ResourceType::Group, &described.group_id);
                 return described.with_authorized_operations(operations);

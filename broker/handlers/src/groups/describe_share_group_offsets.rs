@@ -66,14 +66,17 @@ async fn describe(
 ) -> Result<Vec<ResponseTopic>, ResponseError> {
     let id = &group.group_id;
     let image = access.image();
-    let offsets = services.cluster.as_coordinator(CoordinatorKey::Group(id), services.groups.share_offsets(id)).await?;
+    let offsets = services
+        .cluster
+        .as_coordinator(CoordinatorKey::Group(id), &context.leases, services.groups.share_offsets(id))
+        .await?;
     let topics = group.topics.unwrap_or_else(|| visible_topics(&offsets, access));
     let offsets: HashMap<_, _> =
         offsets.iter().map(|offset| (PartitionId { topic: offset.topic, index: offset.partition }, offset)).collect();
     let known = topics.iter().filter_map(|topic| Some((image.topic(&topic.topic_name)?.id, &topic.partitions)));
     let named = known.flat_map(|(topic, indexes)| indexes.iter().map(move |&index| PartitionId { topic, index }));
     let started = named.filter(|id| offsets.get(id).is_some_and(|offset| offset.snapshot.is_some())).collect();
-    let ends = end_offsets(&services.cluster, image, &context.session, started).await;
+    let ends = end_offsets(&services.cluster, image, context, started).await;
     let described = topics.into_iter().map(|topic| {
         let id = image.topic(&topic.topic_name).map(|known| known.id).unwrap_or_default();
         let partitions = topic.partitions.iter().map(|&index| {

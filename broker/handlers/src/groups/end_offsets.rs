@@ -15,6 +15,7 @@ use lockgate_log::store::PartitionId;
 use lockgate_services::cluster::{ClusterServices, LeaderLocation};
 use lockgate_services::peers::RelayedRequest;
 
+use crate::RequestContext;
 use crate::conversions::wire_topic;
 use crate::records::list_offsets::LATEST;
 
@@ -24,11 +25,11 @@ const VERSION: i16 = 6;
 /// A partition whose leader is not available is missing.
 pub(crate) type EndOffsets = HashMap<PartitionId, i64>;
 
-/// Other brokers are asked with ListOffsets in the name of `session`, which needs Describe on the topics.
+/// Other brokers are asked with ListOffsets in the name of the client, which needs Describe on the topics.
 pub(crate) async fn end_offsets(
     cluster: &ClusterServices,
     image: &CatalogImage,
-    session: &Session,
+    context: &RequestContext,
     partitions: BTreeSet<PartitionId>,
 ) -> EndOffsets {
     let mut found = EndOffsets::new();
@@ -37,7 +38,7 @@ pub(crate) async fn end_offsets(
         let Some(topic) = image.topic_by_id(id.topic) else { continue };
         match cluster.leader_location(topic, id.index) {
             LeaderLocation::ThisBroker => {
-                found.extend(local_end_offset(cluster, topic, id.index).map(|end| (id, end)));
+                found.extend(local_end_offset(cluster, context, topic, id.index).map(|end| (id, end)));
             }
             LeaderLocation::Peer(address) => {
                 remote.entry(address).or_default().entry(topic.name.as_str()).or_default().push(id.index);
@@ -45,7 +46,8 @@ pub(crate) async fn end_offsets(
             LeaderLocation::Unavailable => {}
         }
     }
-    let requests: Vec<_> = remote.into_iter().map(|(to, topics)| list_offsets(cluster, to, session, topics)).collect();
+    let requests: Vec<_> =
+        remote.into_iter().map(|(to, topics)| list_offsets(cluster, to, &context.session, topics)).collect();
     for listed in join_all(requests).await.into_iter().flatten().flat_map(|response| response.topics) {
         let Some(topic) = image.topic(&listed.name) else { continue };
         for partition in listed.partitions.into_iter().filter(|partition| partition.error_code == 0) {
@@ -55,9 +57,14 @@ pub(crate) async fn end_offsets(
     found
 }
 
-fn local_end_offset(cluster: &ClusterServices, topic: &Topic, index: i32) -> Result<i64, LogError> {
+fn local_end_offset(
+    cluster: &ClusterServices,
+    context: &RequestContext,
+    topic: &Topic,
+    index: i32,
+) -> Result<i64, LogError> {
     let end = cluster.partition(topic, index)?.bounds().readable().end;
-    cluster.check_lease(topic, index).map(|()| end)
+    cluster.check_lease(topic, index, &context.leases).map(|()| end)
 }
 
 async fn list_offsets(

@@ -5,15 +5,22 @@ use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
-use crate::conversions::{error_code, identity};
+use crate::conversions::{error_code, identity, requester};
 use crate::{RequestContext, RequestHandler};
 
 impl RequestHandler for HeartbeatRequest {
-    async fn handle(services: &Services, _: &RequestContext, request: AuthorizedRequest<Self>) -> HeartbeatResponse {
-        let (request, (), _) = request.into_parts();
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> HeartbeatResponse {
+        let (request, (), access) = request.into_parts();
+        let requester = requester(&access);
         let member = identity(&request.group_id, request.generation_id, &request.member_id, &request.group_instance_id);
         let group = CoordinatorKey::Group(&request.group_id);
-        let result = services.cluster.as_coordinator_sync(group, || services.groups.heartbeat(&member));
+        let result = services
+            .cluster
+            .as_coordinator_sync(group, &context.leases, || services.groups.heartbeat(&requester, &member));
         HeartbeatResponse::default().with_error_code(error_code(&result))
     }
 

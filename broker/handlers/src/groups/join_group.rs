@@ -10,7 +10,7 @@ use lockgate_coordinator::group::{GroupProtocol, JoinError, JoinRequest, JoinRes
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
-use crate::conversions::{owned_optional_str, owned_str, wire_optional_str, wire_str};
+use crate::conversions::{owned_optional_str, owned_str, requester, wire_optional_str, wire_str};
 use crate::{RequestContext, RequestHandler};
 
 /// First version with a rebalance timeout of its own.
@@ -27,13 +27,14 @@ impl RequestHandler for JoinGroupRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> JoinGroupResponse {
-        let (request, (), _) = request.into_parts();
+        let (request, (), access) = request.into_parts();
+        let requester = requester(&access);
         let member = owned_str(&request.member_id);
         let group = request.group_id.clone();
         let refused = |code| JoinError { code, member: member.clone() };
-        let join = async { Ok(services.groups.join(join_parameters(request, context)).await) };
+        let join = async { Ok(services.groups.join(&requester, join_parameters(request, context)).await) };
         let joined = tokio::select! {
-            joined = services.cluster.as_coordinator(CoordinatorKey::Group(&group), join) => joined,
+            joined = services.cluster.as_coordinator(CoordinatorKey::Group(&group), &context.leases, join) => joined,
             // When the broker stops, members look up their new coordinator.
             () = services.stopping.cancelled() => Err(ResponseError::NotCoordinator),
         };

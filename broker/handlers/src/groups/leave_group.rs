@@ -7,7 +7,7 @@ use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
-use crate::conversions::{error_code, owned_optional_str, owned_str};
+use crate::conversions::{error_code, owned_optional_str, owned_str, requester};
 use crate::{RequestContext, RequestHandler};
 
 /// First version with several members.
@@ -19,7 +19,8 @@ impl RequestHandler for LeaveGroupRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> LeaveGroupResponse {
-        let (request, (), _) = request.into_parts();
+        let (request, (), access) = request.into_parts();
+        let requester = requester(&access);
         let members: Vec<_> = if context.version < BATCHED {
             vec![(owned_str(&request.member_id), None)]
         } else {
@@ -27,8 +28,8 @@ impl RequestHandler for LeaveGroupRequest {
             named.map(|member| (owned_str(&member.member_id), owned_optional_str(&member.group_instance_id))).collect()
         };
         let group = CoordinatorKey::Group(&request.group_id);
-        let leave = || services.groups.leave(&owned_str(&request.group_id), &members);
-        let results = match services.cluster.as_coordinator_sync(group, leave) {
+        let leave = || services.groups.leave(&requester, &owned_str(&request.group_id), &members);
+        let results = match services.cluster.as_coordinator_sync(group, &context.leases, leave) {
             Ok(results) => results,
             Err(error) => return error_response(error),
         };

@@ -11,7 +11,7 @@ use lockgate_coordinator::group::limits::MAX_OFFSET_METADATA_BYTES;
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
-use crate::conversions::{error_code, identity, owned_str};
+use crate::conversions::{error_code, identity, owned_str, requester};
 use crate::{RequestContext, RequestHandler};
 
 /// First version in which members of consumer groups commit offsets, with their member epoch.
@@ -30,6 +30,7 @@ impl RequestHandler for OffsetCommitRequest {
         request: AuthorizedRequest<Self>,
     ) -> OffsetCommitResponse {
         let (request, denied, access) = request.into_parts();
+        let requester = requester(&access);
         let now_ms = services.clock.now_ms();
         let expire_timestamp =
             (request.retention_time_ms >= 0).then(|| now_ms.saturating_add(request.retention_time_ms));
@@ -78,9 +79,14 @@ impl RequestHandler for OffsetCommitRequest {
         });
         let commit = async {
             services.groups.check_commit_version(&committer, context.version >= MEMBER_EPOCHS)?;
-            if offsets.is_empty() { Ok(()) } else { services.groups.commit_offsets(&committer, offsets).await }
+            if offsets.is_empty() {
+                Ok(())
+            } else {
+                services.groups.commit_offsets(&requester, &committer, offsets).await
+            }
         };
-        let outcome = services.cluster.as_coordinator(CoordinatorKey::Group(&request.group_id), commit).await;
+        let outcome =
+            services.cluster.as_coordinator(CoordinatorKey::Group(&request.group_id), &context.leases, commit).await;
         if let Some(entry) = entry {
             entry.end(outcome.err());
         }

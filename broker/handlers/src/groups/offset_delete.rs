@@ -8,7 +8,7 @@ use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
-use crate::conversions::{error_code, owned_str};
+use crate::conversions::{error_code, owned_str, requester};
 use crate::{RequestContext, RequestHandler};
 
 impl RequestHandler for OffsetDeleteRequest {
@@ -17,7 +17,8 @@ impl RequestHandler for OffsetDeleteRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> OffsetDeleteResponse {
-        let (request, denied, _) = request.into_parts();
+        let (request, denied, access) = request.into_parts();
+        let requester = requester(&access);
         if request.group_id.is_empty() {
             return OffsetDeleteResponse::default().with_error_code(ResponseError::InvalidGroupId.code());
         }
@@ -27,11 +28,11 @@ impl RequestHandler for OffsetDeleteRequest {
             partitions.extend(topic.partitions.iter().map(|partition| (name.clone(), partition.partition_index)));
         }
         let group = owned_str(&request.group_id);
-        let deleted = services.groups.delete_offsets(&group, partitions);
+        let deleted = services.groups.delete_offsets(&requester, &group, partitions);
         let topics: Vec<_> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
         let entry =
             services.audit().begin(&context.session, "OffsetDelete", format!("Group:{group} topics={topics:?}"));
-        let deleted = services.cluster.as_coordinator(CoordinatorKey::Group(&group), deleted).await;
+        let deleted = services.cluster.as_coordinator(CoordinatorKey::Group(&group), &context.leases, deleted).await;
         entry.end(match &deleted {
             Ok(results) => results.iter().max_by_key(|result| result.is_ok()).and_then(|result| result.err()),
             Err(error) => Some(*error),

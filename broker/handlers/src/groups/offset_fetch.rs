@@ -47,7 +47,7 @@ impl RequestHandler for OffsetFetchRequest {
             let stable = request.require_stable;
             let group = CoordinatorKey::Group(&request.group_id);
             let read_offsets = fetch_offsets(services, &access, &request.group_id, requested.clone(), stable);
-            let mut answer = services.cluster.as_coordinator(group, read_offsets).await;
+            let mut answer = services.cluster.as_coordinator(group, &context.leases, read_offsets).await;
             if let (Err(error), true) = (&answer, context.version < GROUP_ERROR) {
                 answer = Ok(topic_errors(requested.unwrap_or_default(), *error));
             }
@@ -83,7 +83,11 @@ impl RequestHandler for OffsetFetchRequest {
                 fetch_offsets(services, &access, &group.group_id, requested, stable).await
             };
             groups.push(
-                match services.cluster.as_coordinator(CoordinatorKey::Group(&group.group_id), read_offsets).await {
+                match services
+                    .cluster
+                    .as_coordinator(CoordinatorKey::Group(&group.group_id), &context.leases, read_offsets)
+                    .await
+                {
                     Ok(mut topics) => {
                         topics.extend(topic_errors(refused, ResponseError::TopicAuthorizationFailed));
                         if has_ids {

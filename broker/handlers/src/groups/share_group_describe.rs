@@ -20,7 +20,7 @@ use crate::{RequestContext, RequestHandler};
 impl RequestHandler for ShareGroupDescribeRequest {
     async fn handle(
         services: &Services,
-        _: &RequestContext,
+        context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> ShareGroupDescribeResponse {
         let (request, denied, access) = request.into_parts();
@@ -28,7 +28,7 @@ impl RequestHandler for ShareGroupDescribeRequest {
         let named = request.group_ids.into_iter().filter(|group| seen.insert(group.clone()));
         let described_groups = named.map(|group| {
             let describe = || services.groups.describe_share_group(&group);
-            let found = services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), describe);
+            let found = services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, describe);
             match found.and_then(|description| group_description(description, &access)) {
                 Ok(described) if request.include_authorized_operations => described
                     .with_authorized_operations(access.authorized_operations(ResourceType::Group, &group))

@@ -5,10 +5,11 @@ use kafka_protocol::messages::share_group_heartbeat_response::{Assignment, Topic
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_coordinator::group::{ConsumerHeartbeatResponse, GroupError, ShareHeartbeatRequest};
+use lockgate_coordinator::runtime::Requester;
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
-use crate::conversions::{owned_optional_str, owned_str, wire_str};
+use crate::conversions::{owned_optional_str, owned_str, requester, wire_str};
 use crate::{RequestContext, RequestHandler};
 
 impl RequestHandler for ShareGroupHeartbeatRequest {
@@ -17,7 +18,8 @@ impl RequestHandler for ShareGroupHeartbeatRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> ShareGroupHeartbeatResponse {
-        let (request, has_hidden_topics, _) = request.into_parts();
+        let (request, has_hidden_topics, access) = request.into_parts();
+        let requester = requester(&access);
         if has_hidden_topics {
             return error_response(ResponseError::TopicAuthorizationFailed.into());
         }
@@ -32,7 +34,7 @@ impl RequestHandler for ShareGroupHeartbeatRequest {
             names: names.map(|names| names.iter().map(|name| owned_str(name)).collect()),
         };
         let result = tokio::select! {
-            result = heartbeat(services, &request) => result,
+            result = heartbeat(services, context, &requester, &request) => result,
             // When the broker stops, members look up their new coordinator.
             () = services.stopping.cancelled() => Err(ResponseError::NotCoordinator.into()),
         };
@@ -46,14 +48,16 @@ impl RequestHandler for ShareGroupHeartbeatRequest {
 
 async fn heartbeat(
     services: &Services,
+    context: &RequestContext,
+    requester: &Requester,
     request: &ShareHeartbeatRequest,
 ) -> Result<ConsumerHeartbeatResponse, GroupError> {
     request.check()?;
     if request.is_joining() {
-        services.prepare_share_group(&request.group).await?;
+        services.prepare_share_group(&request.group, &context.leases).await?;
     }
-    let response = services.groups.share_heartbeat(request);
-    services.cluster.as_coordinator(CoordinatorKey::Group(&request.group), response).await
+    let response = services.groups.share_heartbeat(requester, request);
+    services.cluster.as_coordinator(CoordinatorKey::Group(&request.group), &context.leases, response).await
 }
 
 fn heartbeat_response(result: ConsumerHeartbeatResponse) -> ShareGroupHeartbeatResponse {

@@ -20,13 +20,14 @@ const NOT_STORED: i8 = 1;
 impl RequestHandler for StreamsGroupDescribeRequest {
     async fn handle(
         services: &Services,
-        _: &RequestContext,
+        context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> StreamsGroupDescribeResponse {
         let (request, denied, access) = request.into_parts();
         let describe = |id: &GroupId| -> Result<DescribedGroup, GroupError> {
             let describe = || services.groups.describe_streams_group(id);
-            let mut group = services.cluster.as_coordinator_sync(CoordinatorKey::Group(id), describe)?;
+            let mut group =
+                services.cluster.as_coordinator_sync(CoordinatorKey::Group(id), &context.leases, describe)?;
             let subtopologies = group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten());
             check_described_topics(&access, subtopologies.flat_map(DescribedSubtopology::topics))?;
             if request.include_authorized_operations {

@@ -8,12 +8,13 @@ use kafka_protocol::protocol::Message;
 use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest, authorize};
 use lockgate_common::features::Feature;
 use lockgate_coordinator::group::{GroupError, StreamsHeartbeat, StreamsHeartbeatResult, StreamsStatus};
+use lockgate_coordinator::runtime::Requester;
 use lockgate_messages::streams::{KeyValue, TopicInfo};
 use lockgate_messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
-use crate::conversions::owned_str;
+use crate::conversions::{owned_str, requester};
 use crate::{RequestContext, RequestHandler};
 
 /// Failed topics that a status names.
@@ -26,11 +27,12 @@ impl RequestHandler for StreamsGroupHeartbeatRequest {
         request: AuthorizedRequest<Self>,
     ) -> StreamsGroupHeartbeatResponse {
         let (request, has_hidden_topics, access) = request.into_parts();
+        let requester = requester(&access);
         if has_hidden_topics {
             return error_response(ResponseError::TopicAuthorizationFailed.into());
         }
         let result = tokio::select! {
-            result = heartbeat(services, context, &request) => result,
+            result = heartbeat(services, context, &requester, &request) => result,
             // When the broker stops, members look up their new coordinator.
             () = services.stopping.cancelled() => Err(ResponseError::NotCoordinator.into()),
         };
@@ -57,6 +59,7 @@ impl RequestHandler for StreamsGroupHeartbeatRequest {
 async fn heartbeat(
     services: &Services,
     context: &RequestContext,
+    requester: &Requester,
     request: &StreamsGroupHeartbeatRequest,
 ) -> Result<StreamsHeartbeatResult, GroupError> {
     let client_id = owned_str(context.client_id.as_deref().unwrap_or_default());
@@ -66,11 +69,13 @@ async fn heartbeat(
     let group = CoordinatorKey::Group(&request.group_id);
     // The format rules out a downgrade, so a request for another kind of group, or at the wrong broker, does not switch to it.
     if heartbeat.is_joining() && !cluster.catalog.image().has_format(Feature::StreamsGroups) {
-        cluster.as_coordinator_sync(group, || services.groups.check_streams_group_id(&request.group_id))?;
+        cluster.as_coordinator_sync(group, &context.leases, || {
+            services.groups.check_streams_group_id(&request.group_id)
+        })?;
         let required = cluster.require_feature(Feature::StreamsGroups).await;
         required.map_err(|error| GroupError { code: error.code, message: error.reason })?;
     }
-    cluster.as_coordinator(group, services.groups.streams_heartbeat(&heartbeat)).await
+    cluster.as_coordinator(group, &context.leases, services.groups.streams_heartbeat(requester, &heartbeat)).await
 }
 
 /// Creates topics as if the client had asked for them: with its rights and quota, and in the audit log. Returns failures.

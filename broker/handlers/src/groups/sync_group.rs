@@ -8,7 +8,7 @@ use lockgate_coordinator::group::SyncRequest;
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
-use crate::conversions::{identity, owned_optional_str, owned_str, wire_optional_str};
+use crate::conversions::{identity, owned_optional_str, owned_str, requester, wire_optional_str};
 use crate::{RequestContext, RequestHandler};
 
 /// First version with the protocol that the member expects.
@@ -20,7 +20,8 @@ impl RequestHandler for SyncGroupRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> SyncGroupResponse {
-        let (request, (), _) = request.into_parts();
+        let (request, (), access) = request.into_parts();
+        let requester = requester(&access);
         if context.version >= NAMES_PROTOCOL && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
             return error_response(ResponseError::InconsistentGroupProtocol);
         }
@@ -40,7 +41,7 @@ impl RequestHandler for SyncGroupRequest {
         };
         let group = CoordinatorKey::Group(&request.group_id);
         let result = tokio::select! {
-            result = services.cluster.as_coordinator(group, services.groups.sync(sync)) => result,
+            result = services.cluster.as_coordinator(group, &context.leases, services.groups.sync(&requester, sync)) => result,
             // When the broker stops, members look up their new coordinator.
             () = services.stopping.cancelled() => Err(ResponseError::NotCoordinator),
         };

@@ -382,7 +382,7 @@ impl<'a> FetchReader<'a> {
     /// Checked after every read: another broker may have taken over while this one was suspended.
     fn check_lease(&self, at: usize) -> Result<(), LogError> {
         let topic = self.topics[at].as_ref().ok_or(LogError::UnknownPartition)?;
-        self.services.cluster.check_lease(topic, self.key(at).index)
+        self.services.cluster.check_lease(topic, self.key(at).index, &self.context.leases)
     }
 
     /// Leases may have expired during a wait without new records.

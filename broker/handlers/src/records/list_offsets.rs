@@ -9,6 +9,7 @@ use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionRespon
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::CatalogImage;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_log::{LogError, Partition, TimestampOffset};
 use lockgate_services::Services;
 
@@ -49,7 +50,16 @@ impl RequestHandler for ListOffsetsRequest {
                 let found = if repeated {
                     Err(ResponseError::InvalidRequest)
                 } else {
-                    find_offset(services, access.image(), &topic.name, requested, committed, context.version).await
+                    find_offset(
+                        services,
+                        &context.leases,
+                        access.image(),
+                        &topic.name,
+                        requested,
+                        committed,
+                        context.version,
+                    )
+                    .await
                 };
                 let index = requested.partition_index;
                 let for_version = |found: TimestampOffset| {
@@ -108,6 +118,7 @@ const NOT_FOUND: TimestampOffset = TimestampOffset { timestamp: -1, offset: -1, 
 
 async fn find_offset(
     services: &Services,
+    leases: &ConfirmedLeases,
     image: &CatalogImage,
     topic: &str,
     requested: &ListOffsetsPartition,
@@ -121,7 +132,7 @@ async fn find_offset(
     let code = |error: LogError| error.code();
     let partition = services.cluster.partition(topic, requested.partition_index).map_err(code)?;
     let found = offset_in_partition(&partition, requested, committed, version).await;
-    services.cluster.check_lease(topic, requested.partition_index).and(found).map_err(code)
+    services.cluster.check_lease(topic, requested.partition_index, leases).and(found).map_err(code)
 }
 
 async fn offset_in_partition(

@@ -6,6 +6,7 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffset,
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::CatalogImage;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_log::EpochEnd;
 use lockgate_services::Services;
 
@@ -14,7 +15,7 @@ use crate::{RequestContext, RequestHandler};
 impl RequestHandler for OffsetForLeaderEpochRequest {
     async fn handle(
         services: &Services,
-        _: &RequestContext,
+        context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> OffsetForLeaderEpochResponse {
         let (request, denied, access) = request.into_parts();
@@ -23,6 +24,7 @@ impl RequestHandler for OffsetForLeaderEpochRequest {
         for topic in request.topics {
             let find_epoch_end = |requested: &OffsetForLeaderPartition| match epoch_end(
                 services,
+                &context.leases,
                 access.image(),
                 &topic.topic,
                 requested,
@@ -44,6 +46,7 @@ impl RequestHandler for OffsetForLeaderEpochRequest {
 
 fn epoch_end(
     services: &Services,
+    leases: &ConfirmedLeases,
     image: &CatalogImage,
     topic: &str,
     requested: &OffsetForLeaderPartition,
@@ -55,7 +58,7 @@ fn epoch_end(
         // A partition that has just failed has no epochs. Clients would take that for a truncated log.
         if end.is_none() { partition.check_epoch(-1).map(|()| None) } else { Ok(end) }
     });
-    services.cluster.check_lease(topic, requested.partition).and(end).map_err(|error| error.code())
+    services.cluster.check_lease(topic, requested.partition, leases).and(end).map_err(|error| error.code())
 }
 
 fn partition_response(partition: i32, error_code: i16, end: Option<EpochEnd>) -> EpochEndOffset {

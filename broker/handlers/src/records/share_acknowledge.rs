@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_log::store::PartitionId;
 use lockgate_messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use lockgate_services::Services;
@@ -48,7 +49,14 @@ impl RequestHandler for ShareAcknowledgeRequest {
             Err(error) => return refusal(error),
         };
         let rules = session.group.refresh_rules(services);
-        let applied = acknowledge(services, &access, &session, acknowledgements_of!(request), request.is_renew_ack);
+        let applied = acknowledge(
+            services,
+            &access,
+            &context.leases,
+            &session,
+            acknowledgements_of!(request),
+            request.is_renew_ack,
+        );
         if request.share_session_epoch == FINAL_EPOCH {
             session.close(services);
         }
@@ -81,6 +89,7 @@ fn find_session(
 
 pub(crate) async fn confirm(services: &Services, applied: Applied) -> Outcomes {
     let written = applied.wait_for_coordinator().await;
-    let leases = if written.has_writes() { services.cluster.confirm_leases().await } else { Default::default() };
-    leases.sync_scope(|| written.confirm(services))
+    // The lease has to hold after the write, so the one that the request has waited for does not count.
+    let leases = if written.has_writes() { services.cluster.confirm_leases().await } else { ConfirmedLeases::NONE };
+    written.confirm(services, &leases)
 }

@@ -59,7 +59,7 @@ pub(crate) async fn share_fetch<F>(
             outcomes.of(id);
         }
         let is_throttled = || services.clients.quotas.debt_ms(QUOTA_KEY, context.client()) > 0;
-        ShareFetch::new(&broker, &is_throttled, &access, &session, limits, &mut outcomes).run().await;
+        ShareFetch::new(&broker, &is_throttled, &access, &context.leases, &session, limits, &mut outcomes).run().await;
     }
     let mut response = fetch_response(outcomes, services, context);
     let bytes = response.records_len();
@@ -117,7 +117,7 @@ fn start(
     };
     session.group.refresh_rules(&**broker);
     let applied = if has_acknowledgements {
-        acknowledge(&**broker, access, &session, acknowledgements, request.is_renew_ack)
+        acknowledge(&**broker, access, &context.leases, &session, acknowledgements, request.is_renew_ack)
     } else {
         Applied::default()
     };

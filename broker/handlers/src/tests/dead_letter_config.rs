@@ -9,6 +9,7 @@ use lockgate_catalog::acl::{AclBinding, Operation, PatternType, Permission, Reso
 use lockgate_catalog::mirrors::{Mirror, TopicMirror};
 use lockgate_catalog::share_config::{ACCEPTS_DEAD_LETTERS, DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC};
 use lockgate_catalog::{CatalogRecord, Topic, TopicName};
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_services::configs::{self, ConfigAlteration, ConfigEdit};
 use lockgate_services::dead_letters::DeadLetterTopicError;
 
@@ -38,7 +39,10 @@ async fn set(broker: &TestBroker, user: &str, name: &str, value: &str) -> Result
     let alteration =
         ConfigAlteration { resource_type: configs::GROUP, resource_name: "jobs".into(), edits, replace: false };
     let access = broker.services.access(&Arc::new(session));
-    configs::alter(&broker.services, &access, vec![alteration], false).await.remove(0).map_err(|(code, _)| code)
+    configs::alter(&broker.services, &access, &ConfirmedLeases::NONE, vec![alteration], false)
+        .await
+        .remove(0)
+        .map_err(|(code, _)| code)
 }
 
 #[tokio::test]

@@ -12,8 +12,8 @@ use lockgate_auth::{Principal, Session, authorize};
 use lockgate_catalog::memory_log::MemoryCatalogLog;
 use lockgate_catalog::{Catalog, CatalogRecord};
 use lockgate_cluster_state::Address;
-use lockgate_cluster_state::view::Membership;
 use lockgate_cluster_state::view::testing::view;
+use lockgate_cluster_state::view::{ConfirmedLeases, Membership};
 use lockgate_common::clock::ManualClock;
 use lockgate_config::Config;
 use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest};
@@ -149,6 +149,7 @@ impl TestBroker {
             connection: lockgate_auth::ConnectionId::unique(),
             listener: listener.into(),
             advertised: (StrBytes::from_static_str("own.example"), 1234),
+            leases: ConfirmedLeases::NONE,
         }
     }
 

@@ -3,6 +3,7 @@
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::*;
 use lockgate_catalog::{CatalogRecord, Topic, TopicName as Name};
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::txn::{
     MarkerOutcome, MarkerRequest, MarkerWriter, TransactionPartitions, VerifyPartitionsRequest,
@@ -116,7 +117,8 @@ async fn verification_asks_coordinator_at_this_broker_or_peer() {
         partitions: partitions.clone(),
         add: true,
     };
-    let ask = async |id: &str| broker.services.verify_transaction(verification(id), || Ok(())).await;
+    let ask =
+        async |id: &str| broker.services.verify_transaction(verification(id), &ConfirmedLeases::NONE, || Ok(())).await;
     let loading = Err(ResponseError::CoordinatorLoadInProgress);
     assert_eq!(ask(&own).await, loading);
     assert_eq!(ask(&without_leader).await, Err(ResponseError::CoordinatorNotAvailable));
@@ -138,7 +140,7 @@ async fn verification_asks_coordinator_at_this_broker_or_peer() {
             count.set(count.get() + 1);
             Ok(count.get().min(changes))
         };
-        broker.services.verify_transaction(verification(&peers), guard)
+        broker.services.verify_transaction(verification(&peers), &ConfirmedLeases::NONE, guard)
     };
     assert_eq!(changing(2).await, Ok((2, TransactionPartitions::new())));
     assert_eq!(broker.take_peer_requests().len(), 2);

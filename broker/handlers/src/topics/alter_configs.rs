@@ -12,7 +12,11 @@ use lockgate_services::configs::{ConfigAlteration, ConfigEdit, ConfigsError, alt
 use crate::{RequestContext, RequestHandler};
 
 impl RequestHandler for AlterConfigsRequest {
-    async fn handle(services: &Services, _: &RequestContext, request: AuthorizedRequest<Self>) -> AlterConfigsResponse {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> AlterConfigsResponse {
         let (request, denied, access) = request.into_parts();
         let mut responses: Vec<_> = denied
             .into_iter()
@@ -29,7 +33,7 @@ impl RequestHandler for AlterConfigsRequest {
                 replace: true,
             };
         let alterations = request.resources.iter().map(alteration).collect();
-        let results = alter(services, &access, alterations, request.validate_only).await;
+        let results = alter(services, &access, &context.leases, alterations, request.validate_only).await;
         for (resource, result) in request.resources.into_iter().zip(results) {
             responses.push(response(resource.resource_type, resource.resource_name, result));
         }

@@ -14,7 +14,7 @@ use crate::{RequestContext, RequestHandler};
 impl RequestHandler for IncrementalAlterConfigsRequest {
     async fn handle(
         services: &Services,
-        _: &RequestContext,
+        context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> IncrementalAlterConfigsResponse {
         let (request, denied, access) = request.into_parts();
@@ -32,7 +32,7 @@ impl RequestHandler for IncrementalAlterConfigsRequest {
             replace: false,
         };
         let alterations = request.resources.iter().map(alteration).collect();
-        let results = alter(services, &access, alterations, request.validate_only).await;
+        let results = alter(services, &access, &context.leases, alterations, request.validate_only).await;
         for (resource, result) in request.resources.into_iter().zip(results) {
             responses.push(response(resource.resource_type, resource.resource_name, result));
         }

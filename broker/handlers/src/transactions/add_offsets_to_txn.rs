@@ -25,7 +25,7 @@ impl RequestHandler for AddOffsetsToTxnRequest {
             services.transactions.add_partitions(&request.transactional_id, producer, offsets, 1).await
         };
         let id = CoordinatorKey::TransactionalId(&request.transactional_id);
-        let added = services.cluster.as_coordinator(id, add).await;
+        let added = services.cluster.as_coordinator(id, &context.leases, add).await;
         let code = added.err().map_or(0, |error| error_for_version(error, context.version, FENCED).code());
         AddOffsetsToTxnResponse::default().with_error_code(code)
     }

@@ -97,7 +97,7 @@ async fn add_or_verify(
     let client_error = |error| error_for_version(error, context.version, FENCED);
     if transaction.verify_only {
         let verified = services.transactions.verify_partitions(id, producer, &partitions);
-        let verified = services.cluster.as_coordinator(key, verified).await;
+        let verified = services.cluster.as_coordinator(key, &context.leases, verified).await;
         return topic_results(topics, |topic, index| match &verified {
             Ok(missing) if missing.get(&Arc::from(topic)).is_none_or(|missing| !missing.contains(&index)) => Ok(()),
             Ok(_) if context.version >= ABORTABLE => Err(ResponseError::TransactionAbortable),
@@ -107,7 +107,7 @@ async fn add_or_verify(
     }
     let client_version = if context.version > BATCHED { TRANSACTION_VERSION_2 } else { 1 };
     let added = services.transactions.add_partitions(id, producer, partitions, client_version);
-    let added = services.cluster.as_coordinator(key, added).await;
+    let added = services.cluster.as_coordinator(key, &context.leases, added).await;
     topic_results(topics, |_, _| added.map_err(client_error))
 }
 

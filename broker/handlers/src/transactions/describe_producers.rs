@@ -14,14 +14,14 @@ use crate::{RequestContext, RequestHandler};
 impl RequestHandler for DescribeProducersRequest {
     async fn handle(
         services: &Services,
-        _: &RequestContext,
+        context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DescribeProducersResponse {
         let (request, denied, access) = request.into_parts();
         let describe = |topic: &str, index: i32| {
             let known = access.image().topic(topic).ok_or(LogError::UnknownPartition)?;
             let producers = services.cluster.partition(known, index)?.active_producers();
-            services.cluster.check_lease(known, index).and(producers)
+            services.cluster.check_lease(known, index, &context.leases).and(producers)
         };
         let described = request.topics.iter().map(|topic| {
             let partition = |index: &i32| match describe(&topic.name, *index) {

@@ -18,7 +18,7 @@ use crate::{RequestContext, RequestHandler};
 impl RequestHandler for DescribeTransactionsRequest {
     async fn handle(
         services: &Services,
-        _: &RequestContext,
+        context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DescribeTransactionsResponse {
         let (request, denied, access) = request.into_parts();
@@ -26,7 +26,11 @@ impl RequestHandler for DescribeTransactionsRequest {
         for id in request.transactional_ids {
             let description = services.transactions.describe(&id);
             states.push(
-                match services.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), description).await {
+                match services
+                    .cluster
+                    .as_coordinator(CoordinatorKey::TransactionalId(&id), &context.leases, description)
+                    .await
+                {
                     Ok(transaction) => transaction_state(id, &transaction, &access),
                     Err(error) => transaction_error(id, error),
                 },

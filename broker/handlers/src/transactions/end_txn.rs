@@ -26,7 +26,7 @@ impl RequestHandler for EndTxnRequest {
             client_version,
         );
         let id = CoordinatorKey::TransactionalId(&request.transactional_id);
-        match services.cluster.as_coordinator(id, ended).await {
+        match services.cluster.as_coordinator(id, &context.leases, ended).await {
             Ok((id, epoch)) if context.version >= EPOCHS => {
                 EndTxnResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(epoch)
             }

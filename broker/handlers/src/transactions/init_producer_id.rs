@@ -7,6 +7,7 @@ use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
 use super::error_for_version;
+use crate::conversions::requester;
 use crate::{RequestContext, RequestHandler};
 
 /// First version whose clients know PRODUCER_FENCED.
@@ -18,15 +19,20 @@ impl RequestHandler for InitProducerIdRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> InitProducerIdResponse {
-        let (request, (), _) = request.into_parts();
+        let (request, (), access) = request.into_parts();
+        let requester = requester(&access);
         let current = match (request.producer_id.0, request.producer_epoch) {
             (-1, -1) => None,
             (id, epoch) if id >= 0 && epoch >= 0 => Some((id, epoch)),
             _ => return error_response(ResponseError::InvalidRequest),
         };
         if let Some(id) = &request.transactional_id {
-            let init = services.transactions.init_producer_id(id, request.transaction_timeout_ms, current);
-            return match services.cluster.as_coordinator(CoordinatorKey::TransactionalId(id), init).await {
+            let init = services.transactions.init_producer_id(&requester, id, request.transaction_timeout_ms, current);
+            return match services
+                .cluster
+                .as_coordinator(CoordinatorKey::TransactionalId(id), &context.leases, init)
+                .await
+            {
                 Ok((id, epoch)) => {
                     InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(epoch)
                 }

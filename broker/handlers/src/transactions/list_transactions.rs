@@ -21,7 +21,7 @@ const PATTERN_BYTES: usize = 1 << 18;
 impl RequestHandler for ListTransactionsRequest {
     async fn handle(
         services: &Services,
-        _: &RequestContext,
+        context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> ListTransactionsResponse {
         let (request, (), access) = request.into_parts();
@@ -44,7 +44,8 @@ impl RequestHandler for ListTransactionsRequest {
         }
         let states = all.into_iter().filter(|(id, transaction)| {
             // A transaction that moved to another broker is listed there.
-            let is_own = services.cluster.check_coordinator(CoordinatorKey::TransactionalId(id)).is_ok();
+            let is_own =
+                services.cluster.check_coordinator(CoordinatorKey::TransactionalId(id), &context.leases).is_ok();
             let by_state = request.state_filters.is_empty() || wanted.contains(&transaction.status);
             let by_producer = request.producer_id_filters.is_empty()
                 || request.producer_id_filters.contains(&ProducerId(transaction.producer_id));

@@ -12,13 +12,14 @@ use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::Topic;
 use lockgate_coordinator::group::limits::MAX_OFFSET_METADATA_BYTES;
 use lockgate_coordinator::group::{OffsetCommitValue, TransactionalOffsetCommit};
+use lockgate_coordinator::runtime::Requester;
 use lockgate_coordinator::txn::VerifyPartitionsRequest;
 use lockgate_messages::TaggedTopicId;
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 use lockgate_services::transactions::offsets_partition;
 
-use crate::conversions::{error_code, identity, owned_str};
+use crate::conversions::{error_code, identity, owned_str, requester};
 use crate::{RequestContext, RequestHandler};
 
 /// First version with the member of the group (KIP-447).
@@ -39,6 +40,7 @@ impl RequestHandler for TxnOffsetCommitRequest {
         request: AuthorizedRequest<Self>,
     ) -> TxnOffsetCommitResponse {
         let (request, denied, access) = request.into_parts();
+        let requester = requester(&access);
         let now_ms = services.clock.now_ms();
         let mut offsets = Vec::new();
         let mut checked_topics = Vec::with_capacity(request.topics.len());
@@ -63,7 +65,14 @@ impl RequestHandler for TxnOffsetCommitRequest {
         let outcome = if offsets.is_empty() {
             Ok(())
         } else {
-            services.cluster.as_coordinator(group, verify_and_commit(services, context, &request, offsets)).await
+            services
+                .cluster
+                .as_coordinator(
+                    group,
+                    &context.leases,
+                    verify_and_commit(services, context, &requester, &request, offsets),
+                )
+                .await
         };
         let committed = checked_topics.into_iter().map(|(topic, partitions)| {
             let partitions =
@@ -84,6 +93,7 @@ impl RequestHandler for TxnOffsetCommitRequest {
 async fn verify_and_commit(
     services: &Services,
     context: &RequestContext,
+    requester: &Requester,
     request: &TxnOffsetCommitRequest,
     offsets: Vec<(lockgate_coordinator::group::TopicPartition, OffsetCommitValue)>,
 ) -> Result<(), ResponseError> {
@@ -102,7 +112,8 @@ async fn verify_and_commit(
             partitions: offsets_partition(&request.group_id, &services.groups)?,
             add: context.version >= IMPLICIT,
         };
-        let (verified, missing) = services.verify_transaction(verification, begin).await.map_err(client_error)?;
+        let (verified, missing) =
+            services.verify_transaction(verification, &context.leases, begin).await.map_err(client_error)?;
         if !missing.is_empty() {
             return Err(match context.version {
                 ABORTABLE.. => ResponseError::TransactionAbortable,
@@ -112,7 +123,7 @@ async fn verify_and_commit(
         guard = verified;
     }
     let commit = TransactionalOffsetCommit { member: who, producer, guard, offsets };
-    match services.groups.commit_transactional_offsets(commit).await {
+    match services.groups.commit_transactional_offsets(requester, commit).await {
         Err(ResponseError::StaleMemberEpoch) if context.version < TOPIC_IDS => Err(ResponseError::IllegalGeneration),
         result => result,
     }

@@ -137,7 +137,7 @@ pub(super) async fn progress(control: &Control, mirror: &Mirror) -> MirrorProgre
 async fn own_progress(control: &Control, id: Uuid, name: &str) -> MirrorProgress {
     let leases = control.services.cluster.confirm_leases().await;
     let report = control.reports.lock().get(&id).filter(|_| control.services.cluster.catalog.leads()).cloned();
-    MirrorProgress { partitions: leases.sync_scope(|| control.fetchers.progress(name)), report }
+    MirrorProgress { partitions: control.fetchers.progress(name, &leases), report }
 }
 
 /// The high watermarks of all partitions whose leader answers. With `sealed`, only ends that are final and stored.

@@ -39,7 +39,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use lockgate_catalog::CatalogImage;
-use lockgate_cluster_state::view::Membership;
+use lockgate_cluster_state::view::{ConfirmedLeases, Membership};
 use lockgate_cluster_state::{ShardId, ShardView};
 use lockgate_monitoring::metrics::Metrics;
 use lockgate_services::Services;
@@ -142,8 +142,10 @@ impl Fetchers {
     }
 
     /// The partitions of a mirror that are not writable yet, as far as this broker leads them under a lease.
-    pub fn progress(&self, mirror: &str) -> Vec<PartitionProgress> {
+    pub fn progress(&self, mirror: &str, leases: &ConfirmedLeases) -> Vec<PartitionProgress> {
         let assignments = self.assignments.lock();
-        assignments.get(mirror).map_or_else(Vec::new, |assignment| report::progress(assignment, &self.broker.cluster))
+        assignments
+            .get(mirror)
+            .map_or_else(Vec::new, |assignment| report::progress(assignment, &self.broker.cluster, leases))
     }
 }

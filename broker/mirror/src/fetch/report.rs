@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::mirrors::TopicMirrorState;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::extensions::{MirrorProblem, MirrorState};
 use lockgate_log::store::{Offset, PartitionId};
 use lockgate_monitoring::metrics::{ObservedMirror, ObservedMirrorTopic};
@@ -39,12 +40,16 @@ pub struct PartitionProgress {
     pub error: Option<String>,
 }
 
-pub(super) fn progress(assignment: &Assignment, cluster: &ClusterServices) -> Vec<PartitionProgress> {
+pub(super) fn progress(
+    assignment: &Assignment,
+    cluster: &ClusterServices,
+    leases: &ConfirmedLeases,
+) -> Vec<PartitionProgress> {
     let image = cluster.catalog.image();
     let now = Instant::now();
     let progress = |(id, partition): (&PartitionId, &LedPartition)| {
         let status = partition.status.lock();
-        let end = durable_end(cluster, &image, *id)?;
+        let end = durable_end(cluster, &image, *id, leases)?;
         Some(PartitionProgress {
             topic: id.topic,
             partition: id.index,
@@ -61,10 +66,15 @@ pub(super) fn progress(assignment: &Assignment, cluster: &ClusterServices) -> Ve
 }
 
 /// `None` unless the partition is open and this broker has its lease.
-fn durable_end(cluster: &ClusterServices, image: &CatalogImage, id: PartitionId) -> Option<Offset> {
+fn durable_end(
+    cluster: &ClusterServices,
+    image: &CatalogImage,
+    id: PartitionId,
+    leases: &ConfirmedLeases,
+) -> Option<Offset> {
     let topic = image.topic_by_id(id.topic)?;
     let end = cluster.partition(topic, id.index).ok()?.bounds().high_watermark;
-    cluster.check_lease(topic, id.index).ok().map(|()| end)
+    cluster.check_lease(topic, id.index, leases).ok().map(|()| end)
 }
 
 pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> ObservedMirror {
@@ -86,7 +96,9 @@ pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> Observ
         let new = || ObservedMirrorTopic { name: topic.name.to_string(), ..ObservedMirrorTopic::default() };
         let observed = topics.entry(&topic.name).or_insert_with(new);
         observed.lag_seconds = observed.lag_seconds.max(status.lag(now).as_secs());
-        if let Some((source_end, end)) = status.source_end.zip(durable_end(cluster, &image, *id)) {
+        if let Some((source_end, end)) =
+            status.source_end.zip(durable_end(cluster, &image, *id, &ConfirmedLeases::NONE))
+        {
             observed.lag_records = Some(observed.lag_records.unwrap_or(0).saturating_add((source_end - end).max(0)));
         }
     }

@@ -1,7 +1,4 @@
 //! Which broker leads a partition or coordinates a group or transaction: this one, another one, or none at the moment.
-//!
-//! Partitions are read and coordinators answer under a lease. Without it another broker may have taken over, and this one would
-//! return stale state.
 
 mod features;
 mod leases;
@@ -10,7 +7,6 @@ pub mod moves;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kafka_protocol::ResponseError;
 use lockgate_catalog::{Catalog, Topic};
 use lockgate_cluster_state::view::{Leader, Membership};
 use lockgate_cluster_state::{Address, Feature};
@@ -95,24 +91,6 @@ impl ClusterServices {
         }
     }
 
-    /// Whether this broker still leads a partition, so that clients may be told what was read from it, errors included.
-    /// `topic` has to be the one that was passed to [`Self::partition`]: it names the shard that was read.
-    pub fn check_lease(&self, topic: &Topic, index: i32) -> Result<(), LogError> {
-        if self.membership.is_single_broker() {
-            return Ok(());
-        }
-        let leased =
-            topic.shard(index).is_some_and(|shard| self.membership.may_read(shard) || self.is_confirmed(shard));
-        if leased { Ok(()) } else { Err(LogError::NotLeader) }
-    }
-
-    /// Whether a coordinator may answer from the state of this partition of its topic.
-    pub(crate) fn has_state_lease(&self, topic: &Topic, index: i32) -> bool {
-        let open = self.logs.get(PartitionId { topic: topic.id, index });
-        !open.is_ok_and(|partition| is_in_other_shard(&partition, topic, index))
-            && self.check_lease(topic, index).is_ok()
-    }
-
     /// By the newest catalog, because `topic` may be from before a move.
     pub fn leader_of(&self, topic: &Topic, index: i32) -> Option<Leader> {
         let id = PartitionId { topic: topic.id, index };
@@ -182,48 +160,6 @@ impl ClusterServices {
         let is_led_by_peer = |index| leader(index).is_some_and(|leader| leader.id != self.membership.id());
         image.moves.has_running(topic.id)
             || (0..topic.partitions).any(|index| !is_led_by_peer(index) && self.partition(topic, index).is_err())
-    }
-
-    /// Whether this broker is the coordinator, under a lease. Returns a check of the same shard's lease, for after a read.
-    pub fn check_coordinator(
-        &self,
-        key: CoordinatorKey<'_>,
-    ) -> Result<impl Fn() -> Result<(), ResponseError> + use<'_>, ResponseError> {
-        let state = if self.membership.is_single_broker() {
-            None
-        } else {
-            Some(self.state_partition(key).ok_or(ResponseError::CoordinatorNotAvailable)?)
-        };
-        let check = move || match &state {
-            Some((topic, index)) if !self.has_state_lease(topic, *index) => Err(ResponseError::NotCoordinator),
-            _ => Ok(()),
-        };
-        check().map(|()| check)
-    }
-
-    /// The result of a coordinator of this broker, if this broker is the coordinator before and after.
-    pub async fn as_coordinator<T, E: From<ResponseError>>(
-        &self,
-        key: CoordinatorKey<'_>,
-        result: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, E> {
-        let confirmed = self.confirm_leases_once().await;
-        let check_again = confirmed.sync_scope(|| self.check_coordinator(key))?;
-        let result = result.await;
-        confirmed.sync_scope(check_again)?;
-        result
-    }
-
-    /// [`Self::as_coordinator`] for calls that do not wait.
-    pub fn as_coordinator_sync<T, E: From<ResponseError>>(
-        &self,
-        key: CoordinatorKey<'_>,
-        result: impl FnOnce() -> Result<T, E>,
-    ) -> Result<T, E> {
-        let check_again = self.check_coordinator(key)?;
-        let result = result();
-        check_again()?;
-        result
     }
 }
 

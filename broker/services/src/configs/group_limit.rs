@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_catalog::CatalogImage;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::holdings::SharedLimit;
 
 use super::{ConfigAlteration, ConfigEdit, ConfigsError, GROUP};
@@ -36,7 +37,12 @@ pub(crate) fn by_holder(image: &CatalogImage) -> HashMap<&str, u64> {
 }
 
 /// Refuses alterations that give a missing group its first configs beyond the limit.
-pub(crate) async fn check(services: &Services, access: &Access, alterations: &mut [ConfigAlteration]) {
+pub(crate) async fn check(
+    services: &Services,
+    access: &Access,
+    leases: &ConfirmedLeases,
+    alterations: &mut [ConfigAlteration],
+) {
     let image = access.image();
     let principal = access.session().principal.as_str();
     let is_first = |alteration: &&mut ConfigAlteration| {
@@ -51,7 +57,7 @@ pub(crate) async fn check(services: &Services, access: &Access, alterations: &mu
         let exists = if limit().admits(image.group_configs.len() as u64 + added, 1, held) {
             Ok(true)
         } else {
-            services.has_group(&alteration.resource_name).await
+            services.has_group(&alteration.resource_name, leases).await
         };
         match exists {
             Ok(true) => added += 1,

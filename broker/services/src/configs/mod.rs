@@ -12,6 +12,7 @@ use lockgate_auth::Access;
 use lockgate_catalog::acl::CLUSTER_NAME;
 use lockgate_catalog::topic_config::{self, ConfigDefinition, ConfigType, TopicDefaults};
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, Topic, TopicName, group_config, share_config};
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_config::Config;
 use lockgate_config::kafka_configs;
 use lockgate_coordinator::group::limits::MAX_NAME_BYTES;
@@ -103,6 +104,7 @@ pub struct ConfigAlteration {
 pub async fn alter(
     services: &Services,
     access: &Access,
+    leases: &ConfirmedLeases,
     mut alterations: Vec<ConfigAlteration>,
     validate_only: bool,
 ) -> Vec<Result<(), ConfigsError>> {
@@ -114,7 +116,7 @@ pub async fn alter(
     }
     for alteration in alterations.iter_mut().filter(|one| one.resource_type == GROUP) {
         if dead_letters::chooses_copies(access.image(), alteration)
-            && let Err(error) = services.check_copied_topics(access, &alteration.resource_name).await
+            && let Err(error) = services.check_copied_topics(access, leases, &alteration.resource_name).await
         {
             alteration.edits = Err(error);
         }
@@ -122,7 +124,7 @@ pub async fn alter(
     if !validate_only {
         acknowledgement::admit_alterations(services, &mut alterations).await;
     }
-    group_limit::check(services, access, &mut alterations).await;
+    group_limit::check(services, access, leases, &mut alterations).await;
     let changed = services.cluster.catalog.change(|image| {
         let mut records = Vec::new();
         let decide_change = |alteration: &ConfigAlteration| {

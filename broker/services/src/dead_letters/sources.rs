@@ -9,6 +9,7 @@ use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::share_config::DEAD_LETTER_COPIES;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::features::Feature;
 
 use crate::Services;
@@ -20,12 +21,19 @@ use crate::peers::{PeerApi, PeerFailure, RelayedRequest};
 const MAY_READ: &[u8] = &[1];
 
 impl Services {
-    pub(crate) async fn check_copied_topics(&self, access: &Access, group: &str) -> Result<(), ConfigsError> {
+    pub(crate) async fn check_copied_topics(
+        &self,
+        access: &Access,
+        leases: &ConfirmedLeases,
+        group: &str,
+    ) -> Result<(), ConfigsError> {
         if !self.cluster.catalog.image().has_format(Feature::ShareGroups) {
             return Ok(());
         }
         let may_read = match self.group_coordinator_location(group) {
-            LeaderLocation::ThisBroker => self.may_read_topics_of(access, group).await.map_err(PeerFailure::Refused),
+            LeaderLocation::ThisBroker => {
+                self.may_read_topics_of(access, leases, group).await.map_err(PeerFailure::Refused)
+            }
             LeaderLocation::Peer(address) => {
                 let body = Bytes::from(group.to_owned());
                 let answer = self.cluster.send_to_peer(address, access.session(), PeerApi::CopiedTopics, body).await;
@@ -50,12 +58,13 @@ impl Services {
         let access = self.access(&Arc::new(request.session));
         // Clients can relay this request themselves.
         let is_allowed = access.allows(Operation::AlterConfigs, ResourceType::Group, group)
-            && self.may_read_topics_of(&access, group).await?;
+            && self.may_read_topics_of(&access, &ConfirmedLeases::NONE, group).await?;
         Ok(if is_allowed { Bytes::from_static(MAY_READ) } else { Bytes::new() })
     }
 
-    async fn may_read_topics_of(&self, access: &Access, group: &str) -> Result<bool, String> {
-        let offsets = self.cluster.as_coordinator(CoordinatorKey::Group(group), self.groups.share_offsets(group)).await;
+    async fn may_read_topics_of(&self, access: &Access, leases: &ConfirmedLeases, group: &str) -> Result<bool, String> {
+        let offsets =
+            self.cluster.as_coordinator(CoordinatorKey::Group(group), leases, self.groups.share_offsets(group)).await;
         let ids: BTreeSet<_> = offsets.map_err(|code| code.to_string())?.iter().map(|offset| offset.topic).collect();
         let image = self.cluster.catalog.image();
         let access = access.without_ownership_through_groups();

@@ -10,6 +10,7 @@ use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::share_config::{DEAD_LETTER_TOPIC, DeadLetterConfig};
 use lockgate_catalog::topic_config::log_config;
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::extensions::{DeadLetterCheck, WaitingLetters, WaitingLettersQuery};
 use lockgate_coordinator::group::ShareOffset;
 
@@ -113,6 +114,7 @@ impl Services {
     pub async fn waiting_letters(
         &self,
         access: &Access,
+        leases: &ConfirmedLeases,
         WaitingLettersQuery { group }: WaitingLettersQuery,
     ) -> Result<Vec<WaitingLetters>, ControlError> {
         if !access.allows(Operation::Describe, ResourceType::Group, &group) {
@@ -129,7 +131,7 @@ impl Services {
                 letters.map_err(|error| error.to_string())
             }
             LeaderLocation::ThisBroker | LeaderLocation::Unavailable => {
-                self.stored_waiting_letters(access, &group).await
+                self.stored_waiting_letters(access, leases, &group).await
             }
         };
         letters.map_err(|reason| ControlError { code: ResponseError::CoordinatorNotAvailable, reason })
@@ -142,11 +144,17 @@ impl Services {
         if !access.allows(Operation::Describe, ResourceType::Group, group) {
             return Err("this request needs Describe on the group".to_owned());
         }
-        Ok(to_json(&self.stored_waiting_letters(&access, group).await?))
+        Ok(to_json(&self.stored_waiting_letters(&access, &ConfirmedLeases::NONE, group).await?))
     }
 
-    async fn stored_waiting_letters(&self, access: &Access, group: &str) -> Result<Vec<WaitingLetters>, String> {
-        let offsets = self.cluster.as_coordinator(CoordinatorKey::Group(group), self.groups.share_offsets(group)).await;
+    async fn stored_waiting_letters(
+        &self,
+        access: &Access,
+        leases: &ConfirmedLeases,
+        group: &str,
+    ) -> Result<Vec<WaitingLetters>, String> {
+        let offsets =
+            self.cluster.as_coordinator(CoordinatorKey::Group(group), leases, self.groups.share_offsets(group)).await;
         let image = access.image();
         let reason = match dead_letter_topic_of(image, group) {
             Some(topic) if !may_describe(access, &topic) => {

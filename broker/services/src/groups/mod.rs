@@ -4,6 +4,7 @@ mod share_broker;
 
 use std::time::Duration;
 
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::features::Feature;
 use lockgate_coordinator::group::GroupError;
 
@@ -36,11 +37,12 @@ impl Services {
 
     /// Comes before a request that may create a share group, whose records need format 8. That rules out a downgrade,
     /// so a request for another kind of group, or at the wrong broker, does not switch to it.
-    pub async fn prepare_share_group(&self, group: &str) -> Result<(), GroupError> {
+    pub async fn prepare_share_group(&self, group: &str, leases: &ConfirmedLeases) -> Result<(), GroupError> {
         if self.cluster.catalog.image().has_format(Feature::ShareGroups) {
             return Ok(());
         }
-        self.cluster.as_coordinator_sync(CoordinatorKey::Group(group), || self.groups.check_share_group_id(group))?;
+        self.cluster
+            .as_coordinator_sync(CoordinatorKey::Group(group), leases, || self.groups.check_share_group_id(group))?;
         self.cluster
             .require_feature(Feature::ShareGroups)
             .await

@@ -9,6 +9,7 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::Topic;
 use lockgate_catalog::share_config::ACCEPTS_DEAD_LETTERS;
 use lockgate_catalog::topic_config::log_config;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_log::store::PartitionId;
 use lockgate_log::{Acks, LogError, Partition};
 use lockgate_share_groups::leader::{
@@ -34,18 +35,19 @@ impl Broker for Services {
         self.cluster.partition(topic, index)
     }
 
-    fn check_lease(&self, topic: &Topic, index: i32) -> Result<(), LogError> {
-        self.cluster.check_lease(topic, index)
+    fn check_lease(&self, topic: &Topic, index: i32, leases: &ConfirmedLeases) -> Result<(), LogError> {
+        self.cluster.check_lease(topic, index, leases)
     }
 
     fn ask_coordinator<'a>(
         &'a self,
         group: &'a str,
         request: SharePeerRequest,
+        leases: &'a ConfirmedLeases,
     ) -> BoxFuture<'a, Result<SharePeerResponse, ResponseError>> {
         Box::pin(async move {
             match (self.cluster.coordinator_location(CoordinatorKey::Group(group)), &self.cluster.peers) {
-                (LeaderLocation::ThisBroker, _) => self.answer_share_request(request).await,
+                (LeaderLocation::ThisBroker, _) => self.answer_share_request(request, leases).await,
                 (LeaderLocation::Peer(address), Some(peers)) => peers.exchange_share(address, request).await,
                 _ => Err(ResponseError::CoordinatorNotAvailable),
             }
@@ -83,22 +85,23 @@ impl Broker for Services {
 }
 
 impl Services {
-    pub fn answer_share_request(
-        &self,
+    pub fn answer_share_request<'a>(
+        &'a self,
         request: SharePeerRequest,
-    ) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>> {
+        leases: &'a ConfirmedLeases,
+    ) -> BoxFuture<'a, Result<SharePeerResponse, ResponseError>> {
         Box::pin(async move {
             match request {
                 SharePeerRequest::Load { group, loads } => {
                     let load = self.groups.load_share_states(&group, &loads);
                     self.cluster
-                        .as_coordinator(CoordinatorKey::Group(&group), load)
+                        .as_coordinator(CoordinatorKey::Group(&group), leases, load)
                         .await
                         .map(SharePeerResponse::Loaded)
                 }
                 SharePeerRequest::Write { group, writes } => {
                     let write = self.groups.write_share_states(&group, writes);
-                    let written = self.cluster.as_coordinator(CoordinatorKey::Group(&group), write).await;
+                    let written = self.cluster.as_coordinator(CoordinatorKey::Group(&group), leases, write).await;
                     written.map(SharePeerResponse::Written)
                 }
                 SharePeerRequest::DeadLetters { partition, batch } => {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_coordinator::group::MirroredOffset;
 
 use crate::Services;
@@ -17,7 +18,7 @@ impl Services {
         offsets: Vec<MirroredOffset>,
     ) -> Result<bool, ResponseError> {
         let store = self.groups.store_mirrored_offsets(group, mirror_created_ms, offsets);
-        self.cluster.as_coordinator(CoordinatorKey::Group(group), store).await
+        self.cluster.as_coordinator(CoordinatorKey::Group(group), &ConfirmedLeases::NONE, store).await
     }
 
     /// Like [`Self::store_mirrored_offsets`], for the start offsets of a share group. False if the group is in use here.
@@ -27,12 +28,12 @@ impl Services {
         mirror_created_ms: i64,
         offsets: Vec<MirroredOffset>,
     ) -> Result<bool, ResponseError> {
-        match self.prepare_share_group(group).await.map_err(|error| error.code) {
+        match self.prepare_share_group(group, &ConfirmedLeases::NONE).await.map_err(|error| error.code) {
             // The id belongs to another kind of group.
             Err(ResponseError::GroupIdNotFound) => return Ok(false),
             prepared => prepared?,
         }
         let store = self.groups.store_mirrored_share_offsets(group, mirror_created_ms, offsets);
-        self.cluster.as_coordinator(CoordinatorKey::Group(group), store).await
+        self.cluster.as_coordinator(CoordinatorKey::Group(group), &ConfirmedLeases::NONE, store).await
     }
 }

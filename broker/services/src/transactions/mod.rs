@@ -6,17 +6,17 @@ mod producer_ids;
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
 use lockgate_coordinator::txn::{
     FoundTransactions, TRANSACTION_VERSION_2, TransactionPartitions, VerifyPartitionsRequest,
 };
 
-use crate::Services;
-use crate::cluster::{CoordinatorKey, LeaderLocation};
-
 pub use self::markers::{ClusterMarkerWriter, LocalMarkerWriter};
 pub use self::producer_ids::ProducerIdAllocator;
+use crate::Services;
+use crate::cluster::{CoordinatorKey, LeaderLocation};
 
 /// How often a coordinator at a peer is asked again because an earlier transaction ended here meanwhile.
 const VERIFICATION_ATTEMPTS: usize = 3;
@@ -29,6 +29,7 @@ impl Services {
     pub async fn verify_transaction<G: PartialEq>(
         &self,
         verification: VerifyPartitionsRequest,
+        leases: &ConfirmedLeases,
         guard: impl Fn() -> Result<G, ResponseError>,
     ) -> Result<(G, TransactionPartitions), ResponseError> {
         let coordinator = self.cluster.coordinator_location(CoordinatorKey::TransactionalId(&verification.id));
@@ -40,7 +41,7 @@ impl Services {
                     let guard = guard()?;
                     Ok((guard, self.add_or_verify(verification).await?))
                 };
-                self.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), answer).await
+                self.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), leases, answer).await
             }
             (LeaderLocation::Peer(address), Some(peers)) => {
                 if !verification.is_within_limits() {
@@ -73,21 +74,24 @@ impl Services {
             return Err(ResponseError::CoordinatorLoadInProgress);
         }
         let id = verification.id.clone();
-        self.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), self.add_or_verify(verification)).await
+        self.cluster
+            .as_coordinator(
+                CoordinatorKey::TransactionalId(&id),
+                &ConfirmedLeases::NONE,
+                self.add_or_verify(verification),
+            )
+            .await
     }
 
     /// The transactions of these producers that this broker coordinates.
     pub async fn find_transactions(&self, producer_ids: Vec<i64>) -> FoundTransactions {
-        self.cluster.confirm_leases().await.scope(self.find_leased_transactions(producer_ids)).await
-    }
-
-    async fn find_leased_transactions(&self, producer_ids: Vec<i64>) -> FoundTransactions {
+        let leases = &self.cluster.confirm_leases().await;
         let topic = self.cluster.catalog.image().topic(CoordinatorKind::Transaction.topic().name).cloned();
         let Some(topic) = topic else { return FoundTransactions::default() };
         // Also before the search: a state may be from the shard that its partition has just left.
         let leased: Vec<_> =
-            (0..topic.partitions).filter(|index| self.cluster.has_state_lease(&topic, *index)).collect();
-        let has_lease = |index| leased.contains(&index) && self.cluster.has_state_lease(&topic, index);
+            (0..topic.partitions).filter(|index| self.cluster.has_state_lease(&topic, *index, leases)).collect();
+        let has_lease = |index| leased.contains(&index) && self.cluster.has_state_lease(&topic, index, leases);
         self.transactions.find_by_producers(&producer_ids.into_iter().collect(), has_lease).await
     }
 

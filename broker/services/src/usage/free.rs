@@ -8,6 +8,7 @@ use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::{CatalogImage, CatalogRecord};
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::extensions::{FreeRequest, Freed};
 
 use super::peers::Query;
@@ -23,10 +24,15 @@ const FREED_AT_ONCE: usize = 500;
 const CONFIGS_PER_REQUEST: usize = 1_000;
 
 impl Services {
-    pub async fn free(&self, access: &Access, request: FreeRequest) -> Result<Freed, ControlError> {
+    pub async fn free(
+        &self,
+        access: &Access,
+        leases: &ConfirmedLeases,
+        request: FreeRequest,
+    ) -> Result<Freed, ControlError> {
         let query = Query::Free(request.clone());
         let (mut freed, (of_peers, missing)) =
-            tokio::join!(self.free_own(access, &request), self.ask_peers::<Freed>(access.session(), &query));
+            tokio::join!(self.free_own(access, leases, &request), self.ask_peers::<Freed>(access.session(), &query));
         for part in of_peers {
             freed.add(part);
         }
@@ -35,7 +41,7 @@ impl Services {
     }
 
     /// Of what this broker coordinates.
-    pub(super) async fn free_own(&self, access: &Access, request: &FreeRequest) -> Freed {
+    pub(super) async fn free_own(&self, access: &Access, leases: &ConfirmedLeases, request: &FreeRequest) -> Freed {
         let mut freed = Freed::default();
         let mut permitted = |mut ids: Vec<Arc<str>>, operation, resource| {
             let found = ids.len();
@@ -45,7 +51,8 @@ impl Services {
         };
         let groups = permitted(self.groups.find_unused(request), Operation::Delete, ResourceType::Group);
         let ids = permitted(self.transactions.find_unused(request), Operation::Write, ResourceType::TransactionalId);
-        let configs = permitted(self.find_unused_configs(request), Operation::AlterConfigs, ResourceType::Group);
+        let configs =
+            permitted(self.find_unused_configs(request, leases), Operation::AlterConfigs, ResourceType::Group);
         if request.dry_run {
             let [groups, transactional_ids, group_configs] = [groups, ids, configs].map(|all| all.len() as u64);
             return Freed { groups, transactional_ids, group_configs, ..freed };
@@ -64,12 +71,14 @@ impl Services {
         let entry = self.audit().begin(access.session(), "FreeUnused", resource);
         let mut error = None;
         freed.groups = delete_all(groups, &mut error, |id| async move {
-            self.cluster.as_coordinator(CoordinatorKey::Group(&id), self.groups.delete_unused(&id, request)).await
+            self.cluster
+                .as_coordinator(CoordinatorKey::Group(&id), leases, self.groups.delete_unused(&id, request))
+                .await
         })
         .await;
         freed.transactional_ids = delete_all(ids, &mut error, |id| async move {
             let deleted = self.transactions.delete_unused(&id, request);
-            self.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), deleted).await
+            self.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), leases, deleted).await
         })
         .await;
         match self.cluster.catalog.change(|image| Ok::<_, Infallible>((config_deletions(image, configs), ()))).await {
@@ -82,12 +91,12 @@ impl Services {
         freed
     }
 
-    fn find_unused_configs(&self, request: &FreeRequest) -> Vec<Arc<str>> {
+    fn find_unused_configs(&self, request: &FreeRequest, leases: &ConfirmedLeases) -> Vec<Arc<str>> {
         let image = self.cluster.catalog.image();
         let unused = image.group_configs.iter().take_while(|_| request.group_configs).filter(|(group, configs)| {
             group.starts_with(&request.prefix)
                 && request.holder.as_deref().is_none_or(|holder| group_limit::holder_of(configs) == Some(holder))
-                && self.has_own_group(group) == Ok(false)
+                && self.has_own_group(group, leases) == Ok(false)
         });
         unused.map(|(group, _)| group.as_str().into()).collect()
     }

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use futures_util::{FutureExt, TryFutureExt};
 use lockgate_auth::Session;
 use lockgate_cluster_state::Address;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::extensions::FreeRequest;
 use lockgate_coordinator::runtime::{Admission, Coordinator, NamespaceCounts};
 use serde::de::DeserializeOwned;
@@ -90,9 +91,9 @@ impl Services {
         [groups as u64, ids as u64]
     }
 
-    pub(crate) async fn has_group(&self, group: &str) -> Result<bool, String> {
+    pub(crate) async fn has_group(&self, group: &str, leases: &ConfirmedLeases) -> Result<bool, String> {
         match self.group_coordinator_location(group) {
-            LeaderLocation::ThisBroker => self.has_own_group(group),
+            LeaderLocation::ThisBroker => self.has_own_group(group, leases),
             LeaderLocation::Peer(address) => {
                 self.ask(address, &own_session(), &Query::HasGroup(group.to_owned())).await
             }
@@ -100,8 +101,9 @@ impl Services {
         }
     }
 
-    pub(super) fn has_own_group(&self, group: &str) -> Result<bool, String> {
-        let exists = self.cluster.as_coordinator_sync(CoordinatorKey::Group(group), || self.groups.exists(group));
+    pub(super) fn has_own_group(&self, group: &str, leases: &ConfirmedLeases) -> Result<bool, String> {
+        let exists =
+            self.cluster.as_coordinator_sync(CoordinatorKey::Group(group), leases, || self.groups.exists(group));
         exists.map_err(|code| code.to_string())
     }
 
@@ -135,8 +137,10 @@ impl Services {
             Query::Usage => to_json(&self.own_usage(false)),
             Query::Counts => to_json(&self.admissions().map(Admission::own_counts)),
             Query::Prefix(prefix) => to_json(&self.count_own_prefix(&prefix)),
-            Query::HasGroup(group) => to_json(&self.has_own_group(&group)?),
-            Query::Free(free) => to_json(&self.free_own(&self.access(&Arc::new(request.session)), &free).await),
+            Query::HasGroup(group) => to_json(&self.has_own_group(&group, &ConfirmedLeases::NONE)?),
+            Query::Free(free) => {
+                to_json(&self.free_own(&self.access(&Arc::new(request.session)), &ConfirmedLeases::NONE, &free).await)
+            }
         })
     }
 }

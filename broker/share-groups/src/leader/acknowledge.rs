@@ -5,6 +5,7 @@ use std::sync::Arc;
 use indexmap::IndexMap;
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_log::store::PartitionId;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
@@ -30,13 +31,14 @@ pub struct Applied(Vec<(PartitionId, Result<Changed, ShareError>)>);
 pub fn acknowledge(
     broker: &dyn Broker,
     access: &Access,
+    leases: &ConfirmedLeases,
     session: &ShareSession,
     acknowledgements: Acknowledgements<'_>,
     may_renew: bool,
 ) -> Applied {
     let has_any = acknowledgements.values().any(|batches| !batches.is_empty());
     let results = acknowledgements.into_iter().filter_map(|(id, batches)| {
-        let result = apply_to_partition(broker, access, session, id, &batches, may_renew);
+        let result = apply_to_partition(broker, access, leases, session, id, &batches, may_renew);
         (has_any || result.is_err()).then_some((id, result))
     });
     Applied(results.collect())
@@ -45,6 +47,7 @@ pub fn acknowledge(
 fn apply_to_partition(
     broker: &dyn Broker,
     access: &Access,
+    leases: &ConfirmedLeases,
     session: &ShareSession,
     id: PartitionId,
     batches: &[Acknowledgement<'_>],
@@ -63,7 +66,7 @@ fn apply_to_partition(
         Err(error) => error.into(),
     };
     let live = session.group.partition(id).ok_or_else(no_state)?;
-    live.log.check(broker)?;
+    live.log.check(broker, leases)?;
     let now = Instant::now().into_std();
     let result = live.change(|state, config| state.acknowledge(session.holder(), batches, config, now));
     result.ok_or_else(no_state)?.map_err(|error| {
@@ -104,17 +107,22 @@ impl Written {
         !self.1.is_empty()
     }
 
-    pub fn confirm(mut self, broker: &dyn Broker) -> Outcomes {
+    pub fn confirm(mut self, broker: &dyn Broker, leases: &ConfirmedLeases) -> Outcomes {
         for (id, live, is_stored) in self.1 {
-            self.0.of(id).acknowledge_error = confirm(broker, &live, is_stored).err();
+            self.0.of(id).acknowledge_error = confirm(broker, leases, &live, is_stored).err();
         }
         self.0
     }
 }
 
-fn confirm(broker: &dyn Broker, live: &LivePartition, is_stored: Result<bool, Elapsed>) -> Result<(), ShareError> {
+fn confirm(
+    broker: &dyn Broker,
+    leases: &ConfirmedLeases,
+    live: &LivePartition,
+    is_stored: Result<bool, Elapsed>,
+) -> Result<(), ShareError> {
     // Checked after the write: another broker may have loaded the state before it.
-    live.log.check(broker)?;
+    live.log.check(broker, leases)?;
     match is_stored {
         Ok(true) => Ok(()),
         Ok(false) => Err(ShareError::new(

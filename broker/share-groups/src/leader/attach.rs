@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_catalog::share_config::OffsetReset;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_log::store::{Offset, PartitionId};
 use lockgate_log::{LogError, Partition};
 
@@ -25,16 +26,23 @@ use crate::state::Snapshot;
 pub(super) type Attached = Vec<(PartitionId, Result<(), ShareError>)>;
 
 /// Adds to `results` as it goes, so that it can be cancelled.
-pub(super) async fn attach(broker: &Arc<dyn Broker>, access: &Access, session: &ShareSession, results: &mut Attached) {
+pub(super) async fn attach(
+    broker: &Arc<dyn Broker>,
+    access: &Access,
+    leases: &ConfirmedLeases,
+    session: &ShareSession,
+    results: &mut Attached,
+) {
     let ids = session.state.lock().unattached.iter().copied().collect();
-    let outdated = attach_once(broker, access, session, ids, results).await;
-    attach_once(broker, access, session, outdated, results).await;
+    let outdated = attach_once(broker, access, leases, session, ids, results).await;
+    attach_once(broker, access, leases, session, outdated, results).await;
 }
 
 /// Returns the partitions whose live state was outdated.
 async fn attach_once(
     broker: &Arc<dyn Broker>,
     access: &Access,
+    leases: &ConfirmedLeases,
     session: &ShareSession,
     ids: Vec<PartitionId>,
     results: &mut Attached,
@@ -42,7 +50,7 @@ async fn attach_once(
     let mut partitions = Vec::new();
     for id in ids {
         let subscribed = readable_topic(access, id)
-            .and_then(|topic| Ok(session.group.subscribe(broker, topic, id.index, &session.queue)?));
+            .and_then(|topic| Ok(session.group.subscribe(broker, leases, topic, id.index, &session.queue)?));
         let subscription = subscribed.map_err(|error| results.push((id, Err(error)))).ok();
         if let Some(slot) = session.state.lock().slots.get_mut(&id) {
             partitions.extend(subscription.as_ref().map(|subscription| subscription.live.clone()));
@@ -55,7 +63,7 @@ async fn attach_once(
     if partitions.iter().any(|live| live.needs_load()) {
         let _loading = session.group.loading.lock().await;
         let missing: Vec<_> = partitions.iter().filter(|live| live.needs_load()).collect();
-        let loads = missing.chunks(SHARE_LOAD_PARTITIONS).map(|chunk| load(broker.as_ref(), session, chunk));
+        let loads = missing.chunks(SHARE_LOAD_PARTITIONS).map(|chunk| load(broker.as_ref(), leases, session, chunk));
         results.extend(join_all(loads).await.into_iter().flatten());
     }
     let mut outdated = Vec::new();
@@ -81,18 +89,23 @@ async fn attach_once(
 }
 
 /// Returns the errors.
-async fn load(broker: &dyn Broker, session: &ShareSession, partitions: &[&Arc<LivePartition>]) -> Attached {
+async fn load(
+    broker: &dyn Broker,
+    leases: &ConfirmedLeases,
+    session: &ShareSession,
+    partitions: &[&Arc<LivePartition>],
+) -> Attached {
     let loads = partitions.iter().map(|live| ShareStateLoad {
         topic: live.id().topic,
         partition: live.id().index,
         leader_epoch: live.log.leader_epoch,
     });
-    let loaded = load_states(broker, session.group.name.clone(), loads.collect()).await;
+    let loaded = load_states(broker, leases, session.group.name.clone(), loads.collect()).await;
     let loaded = loaded.unwrap_or_else(|error| vec![Err(error); partitions.len()]);
     let mut errors = Vec::new();
     for (live, loaded) in partitions.iter().zip(loaded) {
         let result = match loaded {
-            Ok(loaded) => install(broker, live, loaded).await.map_err(ShareError::from),
+            Ok(loaded) => install(broker, leases, live, loaded).await.map_err(ShareError::from),
             Err(ResponseError::FencedLeaderEpoch) => Err(ResponseError::NotLeaderOrFollower.into()),
             // Kafka's code for a partition that was never assigned.
             Err(error) if is_refusal(error) => Err(ShareError::new(
@@ -109,7 +122,12 @@ async fn load(broker: &dyn Broker, session: &ShareSession, partitions: &[&Arc<Li
     errors
 }
 
-async fn install(broker: &dyn Broker, live: &Arc<LivePartition>, loaded: LoadedShareState) -> Result<(), LogError> {
+async fn install(
+    broker: &dyn Broker,
+    leases: &ConfirmedLeases,
+    live: &Arc<LivePartition>,
+    loaded: LoadedShareState,
+) -> Result<(), LogError> {
     let is_stored = loaded.snapshot.is_some();
     let snapshot = match loaded.snapshot {
         Some(snapshot) => snapshot,
@@ -117,7 +135,7 @@ async fn install(broker: &dyn Broker, live: &Arc<LivePartition>, loaded: LoadedS
     };
     // The bounds of a closed partition are 0.
     let readable = live.log.partition.bounds().readable();
-    live.log.check(broker)?;
+    live.log.check(broker, leases)?;
     live.load(&snapshot, readable, loaded.state_epoch, is_stored);
     Ok(())
 }

@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::share_config::ShareGroupSettings;
 use lockgate_catalog::{Catalog, Topic};
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::clock::Clock;
 use lockgate_log::{LogError, Partition};
 use lockgate_monitoring::metrics::Metrics;
@@ -30,11 +31,12 @@ pub trait Broker: Send + Sync + 'static {
     fn parts(&self) -> BrokerParts<'_>;
     /// A partition that this broker leads. What is read from it counts only if `check_lease` passes afterwards.
     fn partition(&self, topic: &Topic, index: i32) -> Result<Arc<Partition>, LogError>;
-    fn check_lease(&self, topic: &Topic, index: i32) -> Result<(), LogError>;
+    fn check_lease(&self, topic: &Topic, index: i32, leases: &ConfirmedLeases) -> Result<(), LogError>;
     fn ask_coordinator<'a>(
         &'a self,
         group: &'a str,
         request: SharePeerRequest,
+        leases: &'a ConfirmedLeases,
     ) -> BoxFuture<'a, Result<SharePeerResponse, ResponseError>>;
     /// Whether the group's dead letters may have copies of this topic's records.
     fn may_copy(&self, group: &str, source_topic: &str) -> bool;

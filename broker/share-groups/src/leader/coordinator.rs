@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::features::Feature;
 use lockgate_log::store::PartitionId;
 use uuid::Uuid;
@@ -60,6 +61,7 @@ pub(super) fn is_refusal(error: ResponseError) -> bool {
 
 pub(super) async fn load_states(
     broker: &dyn Broker,
+    leases: &ConfirmedLeases,
     group: Arc<str>,
     loads: Vec<ShareStateLoad>,
 ) -> Result<Vec<Result<LoadedShareState, ResponseError>>, ResponseError> {
@@ -68,7 +70,7 @@ pub(super) async fn load_states(
         return Err(ResponseError::GroupIdNotFound);
     }
     let count = loads.len();
-    match broker.ask_coordinator(&group, SharePeerRequest::Load { group: group.clone(), loads }).await? {
+    match broker.ask_coordinator(&group, SharePeerRequest::Load { group: group.clone(), loads }, leases).await? {
         SharePeerResponse::Loaded(results) if results.len() == count => Ok(results),
         _ => Err(ResponseError::CoordinatorNotAvailable),
     }
@@ -80,7 +82,10 @@ pub(super) async fn write_states(
     writes: Vec<ShareStateWrite>,
 ) -> Result<Vec<Result<(), ResponseError>>, ResponseError> {
     let count = writes.len();
-    match broker.ask_coordinator(&group, SharePeerRequest::Write { group: group.clone(), writes }).await? {
+    match broker
+        .ask_coordinator(&group, SharePeerRequest::Write { group: group.clone(), writes }, &ConfirmedLeases::NONE)
+        .await?
+    {
         SharePeerResponse::Written(results) if results.len() == count => Ok(results),
         _ => Err(ResponseError::CoordinatorNotAvailable),
     }

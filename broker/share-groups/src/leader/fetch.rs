@@ -7,6 +7,7 @@ use std::sync::Arc;
 use indexmap::IndexSet;
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_log::read_ahead::{ColdPartition, start_loads};
 use lockgate_log::store::PartitionId;
 use lockgate_log::{BatchList, LogError};
@@ -40,6 +41,7 @@ pub struct ShareFetch<'a> {
     broker: &'a Arc<dyn Broker>,
     is_throttled: &'a (dyn Fn() -> bool + Sync),
     access: &'a Access,
+    leases: &'a ConfirmedLeases,
     session: &'a ShareSession,
     limits: FetchLimits,
     outcomes: &'a mut Outcomes,
@@ -71,6 +73,7 @@ impl<'a> ShareFetch<'a> {
         broker: &'a Arc<dyn Broker>,
         is_throttled: &'a (dyn Fn() -> bool + Sync),
         access: &'a Access,
+        leases: &'a ConfirmedLeases,
         session: &'a ShareSession,
         limits: FetchLimits,
         outcomes: &'a mut Outcomes,
@@ -84,6 +87,7 @@ impl<'a> ShareFetch<'a> {
             broker,
             is_throttled,
             access,
+            leases,
             session,
             limits,
             outcomes,
@@ -132,7 +136,8 @@ impl<'a> ShareFetch<'a> {
 
     async fn attach(&mut self) {
         let mut results = Vec::new();
-        let attaching = timeout(SHARE_STATE_TIMEOUT, attach(self.broker, self.access, self.session, &mut results));
+        let attaching =
+            timeout(SHARE_STATE_TIMEOUT, attach(self.broker, self.access, self.leases, self.session, &mut results));
         self.broker.parts().stopping.run_until_cancelled(Box::pin(attaching)).await;
         for (id, result) in results {
             self.report(id, result);
@@ -203,7 +208,7 @@ impl<'a> ShareFetch<'a> {
             live.wait_for_more(queue);
             let from = match live.supply(queue, 1, rules) {
                 Supply::Records(offsets) => offsets.start,
-                Supply::Nothing if live.log.check(self.broker.as_ref()).is_ok() => continue,
+                Supply::Nothing if live.log.check(self.broker.as_ref(), self.leases).is_ok() => continue,
                 Supply::Nothing | Supply::Closed => return true,
             };
             let read = live.log.partition.fetch_buffered(from, missing, true, rules.isolation, &queue.notify).await;
@@ -225,7 +230,7 @@ impl<'a> ShareFetch<'a> {
         for attempt in 0..SHARE_READS_PER_VISIT {
             let mut offsets = match live.supply(queue, self.limits.max_records as u64, rules) {
                 Supply::Records(offsets) => offsets,
-                Supply::Nothing if log.check_open().is_ok() => return Ok(log.check(self.broker.as_ref())?),
+                Supply::Nothing if log.check_open().is_ok() => return Ok(log.check(self.broker.as_ref(), self.leases)?),
                 Supply::Nothing | Supply::Closed => {
                     self.detach(id);
                     self.should_attach = true;
@@ -240,7 +245,7 @@ impl<'a> ShareFetch<'a> {
                 .list_batches(offsets, self.limits.max_bytes, is_first, rules.isolation, &queue.notify)
                 .await;
             // Checked after the read: another broker may have taken over while this one was suspended.
-            log.check(self.broker.as_ref())?;
+            log.check(self.broker.as_ref(), self.leases)?;
             let list = match read {
                 // Retention has moved the log's start.
                 Err(LogError::OffsetOutOfRange { .. }) => continue,

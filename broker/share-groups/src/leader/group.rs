@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use lockgate_catalog::Topic;
 use lockgate_catalog::share_config::OffsetReset;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_log::store::PartitionId;
 use lockgate_log::{IsolationLevel, LogError};
 use lockgate_monitoring::metrics::Metrics;
@@ -151,6 +152,7 @@ impl LiveGroup {
     pub(super) fn subscribe(
         self: &Arc<Self>,
         broker: &Arc<dyn Broker>,
+        leases: &ConfirmedLeases,
         topic: &Arc<Topic>,
         index: i32,
         queue: &Arc<ReadyQueue>,
@@ -159,11 +161,11 @@ impl LiveGroup {
         let mut partitions = self.partitions.lock();
         if let Some(live) = partitions.get(&id) {
             if live.log.check_open().is_ok() && !live.is_closed() {
-                return live.log.check(broker.as_ref()).map(|()| live.subscribe(queue));
+                return live.log.check(broker.as_ref(), leases).map(|()| live.subscribe(queue));
             }
             live.close();
         }
-        let live = WatchedLog::add_reader(broker, topic, index, |log| LivePartition::new(self.clone(), log))?;
+        let live = WatchedLog::add_reader(broker, leases, topic, index, |log| LivePartition::new(self.clone(), log))?;
         partitions.insert(id, live.clone());
         Ok(live.subscribe(queue))
     }

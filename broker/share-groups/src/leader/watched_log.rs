@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use lockgate_catalog::Topic;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_log::store::DurableEnd;
 use lockgate_log::{LogError, Partition};
 use parking_lot::Mutex;
@@ -26,6 +27,7 @@ impl WatchedLog {
     /// Creates a live partition that is told about changes of the log.
     pub(super) fn add_reader(
         broker: &Arc<dyn Broker>,
+        leases: &ConfirmedLeases,
         topic: &Arc<Topic>,
         index: i32,
         create: impl FnOnce(Arc<Self>) -> Arc<LivePartition>,
@@ -34,7 +36,7 @@ impl WatchedLog {
         let changes = partition.watch();
         let leader_epoch = partition.leader_epoch();
         let new = Self { topic: topic.clone(), partition, leader_epoch, readers: Mutex::default() };
-        new.check(broker.as_ref())?;
+        new.check(broker.as_ref(), leases)?;
         let mut logs = broker.leader().logs.lock();
         let is_same =
             |log: &&Arc<Self>| Arc::ptr_eq(&log.partition, &new.partition) && log.leader_epoch == leader_epoch;
@@ -50,9 +52,9 @@ impl WatchedLog {
     }
 
     /// Whether this broker still leads the partition, and has done so since the log is watched.
-    pub(super) fn check(&self, broker: &dyn Broker) -> Result<(), LogError> {
+    pub(super) fn check(&self, broker: &dyn Broker, leases: &ConfirmedLeases) -> Result<(), LogError> {
         self.check_open()?;
-        broker.check_lease(&self.topic, self.partition.id().index)
+        broker.check_lease(&self.topic, self.partition.id().index, leases)
     }
 
     pub(super) fn check_open(&self) -> Result<(), LogError> {
@@ -77,7 +79,7 @@ impl WatchedLog {
                         return;
                     }
                     // The states are kept: if the lease is renewed, members still hold their records.
-                    if self.check(broker.as_ref()).is_err() {
+                    if self.check(broker.as_ref(), &ConfirmedLeases::NONE).is_err() {
                         self.for_each_reader(|live| live.wake_all());
                     }
                     let now = self.partition.bounds().log_start;

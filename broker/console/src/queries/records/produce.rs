@@ -9,6 +9,7 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{ConnectionId, Session};
 use lockgate_catalog::quota::QuotaKey;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_handlers::{ProduceProgress, RequestContext, produce};
 use lockgate_log::owned_record::OwnedRecord;
 use lockgate_services::Services;
@@ -53,6 +54,7 @@ impl Produce {
             connection: ConnectionId::unique(),
             listener: session.listener.clone(),
             advertised: Default::default(),
+            leases: ConfirmedLeases::NONE,
         };
         // There is no connection to mute, so the next record is refused instead.
         let quotas = &services.clients.quotas;

@@ -13,23 +13,25 @@ use crate::group::member::{JoinError, JoinRequest, JoinResponse, JoinResult};
 use crate::group::modern::{GroupError, LEAVE_GROUP_EPOCH};
 use crate::group::records::OffsetsTopicKey;
 use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
+use crate::runtime::Requester;
 
 impl GroupCoordinator {
     /// ConsumerGroupHeartbeat. `may_describe` returns whether the client has access to a topic.
     pub async fn consumer_heartbeat(
         self: &Arc<Self>,
+        requester: &Requester,
         request: ConsumerHeartbeatRequest,
         may_describe: &(dyn Fn(&str) -> bool + Sync),
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         request.check(&self.settings.consumer)?;
         let entry = match request.epoch {
-            0 => self.find_or_create(&request.group)?,
+            0 => self.find_or_create(&request.group, Some(requester))?,
             _ => self.runtime.partitions.find(&request.group)?.ok_or_else(|| not_found(&request.group))?,
         };
         let image = self.catalog.image();
         let zones = self.shard_zones();
         let context = RequestContext { image: &image, shard_zones: zones.as_ref(), may_describe };
-        let (response, durability) = self.handle_heartbeat(&entry, &request, &context)?;
+        let (response, durability) = self.handle_heartbeat(requester, &entry, &request, &context)?;
         durability.wait().await?;
         Ok(response)
     }
@@ -40,6 +42,7 @@ impl GroupCoordinator {
 
     fn handle_heartbeat(
         self: &Arc<Self>,
+        requester: &Requester,
         entry: &Arc<GroupEntry>,
         request: &ConsumerHeartbeatRequest,
         context: &RequestContext,
@@ -57,7 +60,7 @@ impl GroupCoordinator {
                 let mut consumer = Box::new(ConsumerGroup::from_classic(classic, context)?);
                 let mut records = Vec::from_iter(classic.tombstone());
                 // After an error, the group stays classic.
-                self.apply_heartbeat(&mut consumer, request, context, now).and_then(|response| {
+                self.apply_heartbeat(requester, &mut consumer, request, context, now).and_then(|response| {
                     records.extend(consumer.encoded_pending_records());
                     self.append_change(entry, &mut group, records, now)?;
                     consumer.clear_pending();
@@ -73,26 +76,29 @@ impl GroupCoordinator {
                     consumer.roll_back();
                     let response = response?;
                     self.downgrade(entry, &mut group, leaving, context.image, now)?;
+                    group.note_use(requester);
                     return Ok((response, DurabilityWait::new(&group)));
                 }
-                self.apply_heartbeat(consumer, request, context, now).and_then(|response| {
+                self.apply_heartbeat(requester, consumer, request, context, now).and_then(|response| {
                     self.append_pending::<ConsumerProtocol>(entry, &mut group, now)?;
                     Ok(response)
                 })
             }
         };
         self.schedule_timer(entry, &mut group);
+        group.note_use(requester);
         result.map(|response| (response, DurabilityWait::new(&group)))
     }
 
     fn apply_heartbeat(
         &self,
+        requester: &Requester,
         consumer: &mut ConsumerGroup,
         request: &ConsumerHeartbeatRequest,
         context: &RequestContext,
         now: CurrentTime,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
-        self.change_in_memory(consumer, |consumer| {
+        self.change_in_memory(requester, consumer, |consumer| {
             if request.is_leaving() {
                 consumer.leave(request, context)
             } else {
@@ -144,10 +150,11 @@ impl GroupCoordinator {
     /// classic because it is empty.
     pub(in crate::group) async fn join_consumer(
         self: &Arc<Self>,
+        requester: &Requester,
         entry: &Arc<GroupEntry>,
         join: &JoinRequest,
     ) -> Option<JoinResult> {
-        let (response, durability) = match self.join_consumer_now(entry, join)? {
+        let (response, durability) = match self.join_consumer_now(requester, entry, join)? {
             Ok(joined) => joined,
             Err(error) => return Some(Err(error)),
         };
@@ -157,6 +164,7 @@ impl GroupCoordinator {
 
     fn join_consumer_now(
         self: &Arc<Self>,
+        requester: &Requester,
         entry: &Arc<GroupEntry>,
         join: &JoinRequest,
     ) -> Option<Result<(JoinResponse, DurabilityWait), JoinError>> {
@@ -182,7 +190,7 @@ impl GroupCoordinator {
         }
         let before = consumer.bytes();
         let joined = consumer.classic_join(join, &context, now).and_then(|joined| {
-            let fits = self.memory.has_room_for(consumer.bytes().saturating_sub(before));
+            let fits = self.memory.room(Some(requester)).fits(consumer.bytes().saturating_sub(before));
             if fits { Ok(joined) } else { Err(refused(ResponseError::GroupMaxSizeReached)) }
         });
         let joined = match joined {
@@ -202,12 +210,14 @@ impl GroupCoordinator {
             }
         }
         self.schedule_timer(entry, &mut group);
+        group.note_use(requester);
         Some(Ok((joined, DurabilityWait::new(&group))))
     }
 
     /// LeaveGroup by classic members of a consumer group, or by an administrator for any. Returns `None` if the group is of another kind.
     pub(in crate::group) fn leave_consumer(
         self: &Arc<Self>,
+        requester: &Requester,
         entry: &Arc<GroupEntry>,
         members: &[(Arc<str>, Option<Arc<str>>)],
     ) -> Option<Result<Vec<Result<(), ResponseError>>, ResponseError>> {
@@ -223,6 +233,7 @@ impl GroupCoordinator {
         ids.dedup();
         let result = if ids.is_empty() { Ok(()) } else { self.fence_consumers(entry, &mut group, &ids, &image, now) };
         self.schedule_timer(entry, &mut group);
+        group.note_use(requester);
         Some(result.map(|()| leavers.into_iter().map(|leaver| leaver.map(drop)).collect()))
     }
 }

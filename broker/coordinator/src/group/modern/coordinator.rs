@@ -13,6 +13,7 @@ use crate::group::member::MemberIdentity;
 use crate::group::records::OffsetsTopicKey;
 use crate::group::state::{CurrentTime, Group, GroupChange, GroupKind};
 use crate::group::streams::StreamsProtocol;
+use crate::runtime::Requester;
 
 impl ClassicGroup {
     /// For a move to another protocol. `None` if the group was never stored.
@@ -25,12 +26,13 @@ impl GroupCoordinator {
     /// Changes a group within the memory limit. Its records are pending, or reverted after an error.
     pub(in crate::group) fn change_in_memory<P: Protocol, T>(
         &self,
+        requester: &Requester,
         group: &mut ModernGroup<P>,
         change: impl FnOnce(&mut ModernGroup<P>) -> Result<T, GroupError>,
     ) -> Result<T, GroupError> {
         let before = group.bytes();
         let result = change(group).and_then(|response| {
-            let fits = self.memory.has_room_for(group.bytes().saturating_sub(before));
+            let fits = self.memory.room(Some(requester)).fits(group.bytes().saturating_sub(before));
             if fits { Ok(response) } else { Err(ResponseError::GroupMaxSizeReached.into()) }
         });
         if result.is_err() {

@@ -15,6 +15,7 @@ use crate::group::limits::{FENCE_RETRY, MAX_OFFSETS_PER_GROUP};
 use crate::group::modern::unknown_member;
 use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::group::{ConsumerHeartbeatResponse, GroupError};
+use crate::runtime::Requester;
 
 impl Group {
     /// Whether no request has had any effect on the group, so that it can still become a share group.
@@ -41,21 +42,22 @@ impl GroupCoordinator {
     /// ShareGroupHeartbeat, after [`ShareHeartbeatRequest::check`].
     pub async fn share_heartbeat(
         self: &Arc<Self>,
+        requester: &Requester,
         request: &ShareHeartbeatRequest,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let entry = match request.epoch {
-            _ if request.is_joining() => self.find_or_create(&request.group)?,
+            _ if request.is_joining() => self.find_or_create(&request.group, Some(requester))?,
             LEAVE_EPOCH => self.find_share_group(&request.group)?,
             _ => self.runtime.partitions.find(&request.group)?.ok_or_else(|| {
                 GroupError::new(ResponseError::GroupIdNotFound, format!("Share group {} not found.", request.group))
             })?,
         };
-        let (response, durability) = self.with_group(&entry, |group, now| {
+        let (response, durability) = self.with_group_for(Some(requester), &entry, |group, now| {
             // Under the lock, so that no heartbeat assigns by an older image than the one before it.
             let image = self.catalog.image();
             let response = match request.epoch {
                 LEAVE_EPOCH => self.leave_share_group(&entry, group, request, &image, now),
-                _ => self.stay_in_share_group(&entry, group, request, &image, now),
+                _ => self.stay_in_share_group(requester, &entry, group, request, &image, now),
             };
             response.map(|response| (response, DurabilityWait::new(group)))
         })?;
@@ -65,6 +67,7 @@ impl GroupCoordinator {
 
     fn stay_in_share_group(
         self: &Arc<Self>,
+        requester: &Requester,
         entry: &Arc<GroupEntry>,
         group: &mut Group,
         request: &ShareHeartbeatRequest,
@@ -72,7 +75,7 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let mut has_new_partitions = false;
-        self.change_share_group(entry, group, request.is_joining(), now, |share| {
+        self.change_share_group(Some(requester), entry, group, request.is_joining(), now, |share| {
             let records = share.plan_heartbeat(request, image, self.settings.share.max_size)?;
             let before = share.members.get(&request.member).map(|member| &member.current.partitions);
             has_new_partitions = records.iter().any(
@@ -102,7 +105,7 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let member = Arc::clone(&request.member);
-        self.change_share_group(entry, group, false, now, |share| {
+        self.change_share_group(None, entry, group, false, now, |share| {
             if share.members.contains_key(&member) {
                 Ok(share.plan_removal(std::slice::from_ref(&member), image))
             } else {
@@ -130,7 +133,8 @@ impl GroupCoordinator {
             share.set_deadline(id, now.at + FENCE_RETRY);
         }
         let image = self.catalog.image();
-        match self.change_share_group(entry, group, false, now, |share| Ok(share.plan_removal(&expired, &image))) {
+        match self.change_share_group(None, entry, group, false, now, |share| Ok(share.plan_removal(&expired, &image)))
+        {
             Ok(()) => {
                 for member in &expired {
                     tracing::info!(group = %entry.id, ?member, why = "session timeout", "group member removed");
@@ -159,6 +163,7 @@ impl GroupCoordinator {
     /// a group that has never been used becomes a share group.
     pub(super) fn change_share_group(
         self: &Arc<Self>,
+        requester: Option<&Requester>,
         entry: &Arc<GroupEntry>,
         group: &mut Group,
         may_create: bool,
@@ -182,7 +187,7 @@ impl GroupCoordinator {
             let message = format!("A share group can have at most {MAX_OFFSETS_PER_GROUP} partitions.");
             return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
         }
-        if !self.memory.has_room_for(bytes) {
+        if !self.memory.room(requester).fits(bytes) {
             let message = "The groups of this broker have reached their memory limit; delete unused groups.";
             return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
         }
@@ -206,13 +211,14 @@ impl GroupCoordinator {
     /// Like [`Self::change_share_group`], for states. Returns when they are as durable as the records of their topics.
     pub(super) async fn change_share_states(
         self: &Arc<Self>,
+        requester: Option<&Requester>,
         entry: &Arc<GroupEntry>,
         may_create: bool,
         topics: &[Uuid],
         plan: impl FnOnce(&ShareGroup, CurrentTime) -> Result<Vec<ShareRecord>, GroupError>,
     ) -> Result<(), GroupError> {
-        let durability = self.with_group(entry, |group, now| {
-            let changed = self.change_share_group(entry, group, may_create, now, |share| plan(share, now));
+        let durability = self.with_group_for(requester, entry, |group, now| {
+            let changed = self.change_share_group(requester, entry, group, may_create, now, |share| plan(share, now));
             changed.map(|()| DurabilityWait::new(group))
         })?;
         durability.wait().await?;

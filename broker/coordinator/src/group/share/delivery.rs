@@ -26,7 +26,7 @@ impl GroupCoordinator {
         // Random, so that no epoch returns after a group is recreated or a journal is lost. The variant's bit is set.
         let state_epoch = Uuid::new_v4().as_u64_pair().1;
         let mut results = Vec::with_capacity(loads.len());
-        let changed = self.change_share_states(&entry, false, &[], |share, _| {
+        let changed = self.change_share_states(None, &entry, false, &[], |share, _| {
             let mut records = Vec::new();
             for &ShareStateLoad { topic, partition, leader_epoch } in loads {
                 results.push(match share.states.get(&(topic, partition)) {
@@ -56,7 +56,7 @@ impl GroupCoordinator {
             writes.iter().filter(|write| write.snapshot.is_some()).map(|write| write.topic).collect();
         topics.dedup();
         let mut results = Vec::with_capacity(writes.len());
-        let changed = self.change_share_states(&entry, false, &topics, |share, now| {
+        let changed = self.change_share_states(None, &entry, false, &topics, |share, now| {
             let mut latest: HashMap<_, StoredState> = HashMap::new();
             for ShareStateWrite { topic, partition, state_epoch, sequence, snapshot } in writes {
                 let key = (topic, partition);

@@ -15,6 +15,7 @@ use crate::group::coordinator::{GroupCoordinator, GroupEntry, check_group_id};
 use crate::group::limits::{MAX_BYTES_FOR_MIRRORS, MAX_GROUPS_FOR_MIRRORS};
 use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::group::{CommittedOffset, GroupError, MirroredOffset};
+use crate::runtime::Requester;
 
 /// The position of a share group in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,6 +108,7 @@ impl GroupCoordinator {
     /// Sets start offsets, by topic id and partition, and forgets all deliveries there. An offset creates the group.
     pub async fn alter_share_offsets(
         self: &Arc<Self>,
+        requester: &Requester,
         id: &Arc<str>,
         offsets: &[(Uuid, i32, i64)],
     ) -> Result<(), GroupError> {
@@ -114,7 +116,7 @@ impl GroupCoordinator {
         if offsets.is_empty() && self.runtime.partitions.find(id)?.is_none() {
             return Ok(());
         }
-        let entry = self.find_or_create(id)?;
+        let entry = self.find_or_create(id, Some(requester))?;
         let topics: Vec<_> = offsets.iter().map(|(topic, ..)| *topic).collect();
         let plan = |share: &ShareGroup, now: CurrentTime| {
             share.check_empty()?;
@@ -125,19 +127,20 @@ impl GroupCoordinator {
             let mut seen = BTreeSet::new();
             Ok(offsets.iter().rev().filter(|(topic, index, _)| seen.insert((*topic, *index))).map(record).collect())
         };
-        self.change_share_states(&entry, !offsets.is_empty(), &topics, plan).await
+        self.change_share_states(Some(requester), &entry, !offsets.is_empty(), &topics, plan).await
     }
 
-    /// Deletes the states of topics. Returns those topics that had any.
+    /// Deletes the states of topics. Returns those topics that had any. Mirrors have no requester.
     pub async fn delete_share_offsets(
         self: &Arc<Self>,
+        requester: Option<&Requester>,
         id: &str,
         topics: &[Uuid],
     ) -> Result<BTreeSet<Uuid>, GroupError> {
         check_group_id(id)?;
         let entry = self.find_share_group(id)?;
         let mut deleted = BTreeSet::new();
-        let changed = self.change_share_states(&entry, false, topics, |share, _| {
+        let changed = self.change_share_states(requester, &entry, false, topics, |share, _| {
             share.check_empty()?;
             deleted.extend(topics.iter().filter(|topic| share.states_of(**topic).next().is_some()));
             let states = deleted.iter().flat_map(|topic| share.states_of(*topic));
@@ -161,8 +164,8 @@ impl GroupCoordinator {
         {
             return Err(ResponseError::InvalidCommitOffsetSize);
         }
-        let entry = self.find_or_create(id)?;
-        let changed = self.change_share_states(&entry, true, &[], |share, _| {
+        let entry = self.find_or_create(id, None)?;
+        let changed = self.change_share_states(None, &entry, true, &[], |share, _| {
             if share.is_used_since(mirror_created_ms) {
                 return Err(ResponseError::NonEmptyGroup.into());
             }
@@ -204,7 +207,7 @@ impl GroupCoordinator {
             0 => image.stored_topic(*topic).is_none(),
             _ => image.deleted_topics.contains(topic),
         };
-        let removed = self.change_share_group(entry, group, false, now, |share| {
+        let removed = self.change_share_group(None, entry, group, false, now, |share| {
             let deleted = share.states.keys().filter(|(topic, _)| is_deleted(topic));
             Ok(deleted.map(|key| ShareRecord::State(*key, None)).collect())
         });

@@ -9,21 +9,23 @@ use super::{StreamsGroup, StreamsHeartbeat, StreamsHeartbeatResult, StreamsProto
 use crate::group::coordinator::{GroupCoordinator, GroupEntry, check_group_id};
 use crate::group::modern::GroupError;
 use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
+use crate::runtime::Requester;
 
 impl GroupCoordinator {
     /// StreamsGroupHeartbeat.
     pub async fn streams_heartbeat(
         self: &Arc<Self>,
+        requester: &Requester,
         heartbeat: &StreamsHeartbeat<'_>,
     ) -> Result<StreamsHeartbeatResult, GroupError> {
         let id = heartbeat.request.group_id.as_str();
         let entry = if heartbeat.is_joining() {
-            self.find_or_create(&id.into())?
+            self.find_or_create(&id.into(), Some(requester))?
         } else {
             self.runtime.partitions.find(id)?.ok_or_else(|| not_found(id))?
         };
-        let (result, durability) = self.with_group(&entry, |group, now| {
-            let result = self.handle_streams_heartbeat(&entry, group, heartbeat, now);
+        let (result, durability) = self.with_group_for(Some(requester), &entry, |group, now| {
+            let result = self.handle_streams_heartbeat(requester, &entry, group, heartbeat, now);
             result.map(|result| (result, DurabilityWait::new(group)))
         })?;
         durability.wait().await?;
@@ -32,6 +34,7 @@ impl GroupCoordinator {
 
     fn handle_streams_heartbeat(
         self: &Arc<Self>,
+        requester: &Requester,
         entry: &Arc<GroupEntry>,
         group: &mut Group,
         heartbeat: &StreamsHeartbeat,
@@ -44,7 +47,8 @@ impl GroupCoordinator {
         let may_change_kind = heartbeat.is_joining() && group.is_empty();
         match &mut group.kind {
             GroupKind::Streams(streams) => {
-                let result = self.change_in_memory(streams, |streams| streams.heartbeat(heartbeat, &image, now))?;
+                let result =
+                    self.change_in_memory(requester, streams, |streams| streams.heartbeat(heartbeat, &image, now))?;
                 self.append_pending::<StreamsProtocol>(entry, group, now)?;
                 Ok(result)
             }
@@ -53,8 +57,8 @@ impl GroupCoordinator {
                 let mut records = Vec::from_iter(classic.tombstone());
                 let mut streams = Box::new(StreamsGroup::new(Arc::clone(&entry.id), Arc::clone(&self.settings)));
                 streams.start(&image, now);
-                let result =
-                    self.change_in_memory(&mut streams, |streams| streams.heartbeat(heartbeat, &image, now))?;
+                let result = self
+                    .change_in_memory(requester, &mut streams, |streams| streams.heartbeat(heartbeat, &image, now))?;
                 records.extend(streams.encoded_pending_records());
                 self.append_change(entry, group, records, now)?;
                 streams.clear_pending();

@@ -19,7 +19,7 @@ use crate::group::{
     CONSUMER_PROTOCOL_TYPE, GroupCoordinator, GroupCoordinatorSettings, GroupProtocol, GroupSeries, GroupState,
     JoinRequest, JoinResponse, MemberIdentity, OffsetCommitValue, SyncRequest, TopicPartition,
 };
-use crate::runtime::{Coordinator, PartitionOwnership};
+use crate::runtime::{Coordinator, PartitionOwnership, Requester};
 
 struct CoordinatorFixture {
     coordinator: Arc<GroupCoordinator>,
@@ -58,7 +58,7 @@ impl CoordinatorFixture {
 
     /// Creates a stable group with one member.
     async fn create_group(&self) -> JoinResponse {
-        let joined = self.coordinator.join(join("")).await.expect("joined");
+        let joined = self.coordinator.join(Requester::for_tests(), join("")).await.expect("joined");
         self.sync(&joined).await.expect("assigned");
         joined
     }
@@ -70,7 +70,7 @@ impl CoordinatorFixture {
             protocol: None,
             assignments: vec![(Arc::clone(&joined.member), Bytes::from_static(b"all"))],
         };
-        self.coordinator.sync(sync).await.map(|synced| synced.assignment)
+        self.coordinator.sync(Requester::for_tests(), sync).await.map(|synced| synced.assignment)
     }
 
     async fn commit(&self, identity: &MemberIdentity, offset: i64) -> Result<(), ResponseError> {
@@ -91,7 +91,7 @@ impl CoordinatorFixture {
             expire_timestamp: None,
             topic_id,
         };
-        self.coordinator.commit_offsets(identity, vec![(partition(), value)]).await
+        self.coordinator.commit_offsets(Requester::for_tests(), identity, vec![(partition(), value)]).await
     }
 
     fn committed(&self) -> Option<i64> {
@@ -150,7 +150,7 @@ async fn groups_and_offsets_survive_restart() {
 
     let fixture = CoordinatorFixture::start(&log).await;
     assert_eq!(fixture.committed(), Some(42));
-    assert_eq!(fixture.coordinator.heartbeat(&identity(&joined.member, 1)), Ok(()));
+    assert_eq!(fixture.coordinator.heartbeat(Requester::for_tests(), &identity(&joined.member, 1)), Ok(()));
     let described = fixture.coordinator.describe("g").expect("described");
     assert_eq!((described.state, &*described.protocol, described.members.len()), (GroupState::Stable, "range", 1));
     assert_eq!(described.members[0].assignment, "all");
@@ -169,9 +169,13 @@ async fn requests_before_load_are_refused() {
         catalog().await,
         None,
     );
-    assert_eq!(coordinator.heartbeat(&identity("m", 1)), Ok(()), "sessions start after the load");
+    assert_eq!(
+        coordinator.heartbeat(Requester::for_tests(), &identity("m", 1)),
+        Ok(()),
+        "sessions start after the load"
+    );
     assert_eq!(coordinator.describe("g"), Err(ResponseError::CoordinatorLoadInProgress));
-    let refused = coordinator.join(join("")).await.expect_err("refused");
+    let refused = coordinator.join(Requester::for_tests(), join("")).await.expect_err("refused");
     assert_eq!(refused.code, ResponseError::CoordinatorLoadInProgress);
 }
 
@@ -243,7 +247,7 @@ async fn waiting_joins_are_refused_when_broker_stops() {
     let fixture = CoordinatorFixture::start(&log).await;
     let joined = fixture.create_group().await;
     let coordinator = Arc::clone(&fixture.coordinator);
-    let waiting = tokio::spawn(async move { coordinator.join(join("")).await });
+    let waiting = tokio::spawn(async move { coordinator.join(Requester::for_tests(), join("")).await });
     while fixture.coordinator.describe("g").expect("described").state == GroupState::Stable {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -258,12 +262,15 @@ async fn timer_expires_sessions() {
     let log = MemoryLog::new();
     let fixture = CoordinatorFixture::start(&log).await;
     let short = JoinRequest { session_timeout: Duration::from_millis(100), ..join("") };
-    let joined = fixture.coordinator.join(short).await.expect("joined");
+    let joined = fixture.coordinator.join(Requester::for_tests(), short).await.expect("joined");
     fixture.sync(&joined).await.expect("assigned");
     while fixture.coordinator.describe("g").expect("described").state != GroupState::Empty {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    assert_eq!(fixture.coordinator.heartbeat(&identity(&joined.member, 1)), Err(ResponseError::UnknownMemberId));
+    assert_eq!(
+        fixture.coordinator.heartbeat(Requester::for_tests(), &identity(&joined.member, 1)),
+        Err(ResponseError::UnknownMemberId)
+    );
     fixture.stop().await;
 }
 
@@ -271,7 +278,9 @@ async fn timer_expires_sessions() {
 async fn joins_outside_limits_are_refused() {
     let log = MemoryLog::new();
     let fixture = CoordinatorFixture::start(&log).await;
-    let refused = async |join: JoinRequest| fixture.coordinator.join(join).await.expect_err("refused").code;
+    let refused = async |join: JoinRequest| {
+        fixture.coordinator.join(Requester::for_tests(), join).await.expect_err("refused").code
+    };
     let session = |ms| JoinRequest { session_timeout: Duration::from_millis(ms), ..join("") };
     assert_eq!(refused(session(99)).await, ResponseError::InvalidSessionTimeout);
     assert_eq!(refused(session(1_800_001)).await, ResponseError::InvalidSessionTimeout);
@@ -292,15 +301,25 @@ async fn deleted_groups_and_offsets_stay_deleted() {
     let joined = fixture.create_group().await;
     fixture.commit(&identity(&joined.member, 1), 5).await.expect("committed");
     let id = "g".into();
-    assert_eq!(fixture.coordinator.delete_group(&id).await, Err(ResponseError::NonEmptyGroup));
-    let left = fixture.coordinator.leave(&id, &[(Arc::clone(&joined.member), None), ("x".into(), None)]);
+    assert_eq!(fixture.coordinator.delete_group(Requester::for_tests(), &id).await, Err(ResponseError::NonEmptyGroup));
+    let left = fixture.coordinator.leave(
+        Requester::for_tests(),
+        &id,
+        &[(Arc::clone(&joined.member), None), ("x".into(), None)],
+    );
     assert_eq!(left, Ok(vec![Ok(()), Err(ResponseError::UnknownMemberId)]));
-    assert_eq!(fixture.coordinator.delete_offsets(&id, vec![partition()]).await, Ok(vec![Ok(())]));
+    assert_eq!(
+        fixture.coordinator.delete_offsets(Requester::for_tests(), &id, vec![partition()]).await,
+        Ok(vec![Ok(())])
+    );
     assert_eq!(fixture.committed(), None);
     fixture.commit(&identity("", -1), 6).await.expect("committed");
-    assert_eq!(fixture.coordinator.delete_group(&id).await, Ok(()));
+    assert_eq!(fixture.coordinator.delete_group(Requester::for_tests(), &id).await, Ok(()));
     assert_eq!(fixture.coordinator.describe("g"), Err(ResponseError::GroupIdNotFound));
-    assert_eq!(fixture.coordinator.delete_group(&id).await, Err(ResponseError::GroupIdNotFound));
+    assert_eq!(
+        fixture.coordinator.delete_group(Requester::for_tests(), &id).await,
+        Err(ResponseError::GroupIdNotFound)
+    );
     fixture.stop().await;
 
     let fixture = CoordinatorFixture::start(&log).await;
@@ -394,9 +413,9 @@ async fn memory_of_groups_is_counted() {
     fixture.commit(&identity(&joined.member, 1), 6).await.expect("committed");
     assert_eq!(memory(), with_offset, "a commit replaces the one before");
     let id = "g".into();
-    fixture.coordinator.leave(&id, &[(joined.member, None)]).expect("left");
+    fixture.coordinator.leave(Requester::for_tests(), &id, &[(joined.member, None)]).expect("left");
     assert_eq!(memory(), with_offset - with_member);
-    fixture.coordinator.delete_group(&id).await.expect("deleted");
+    fixture.coordinator.delete_group(Requester::for_tests(), &id).await.expect("deleted");
     while memory() > 0 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -413,12 +432,15 @@ async fn memory_limit_refuses_growth_only() {
     let mut others = GroupMemoryShare::new(&fixture.coordinator.memory);
     others.set(MAX_BYTES);
     assert_eq!(fixture.commit(&member, 6).await, Ok(()), "an existing offset");
-    assert_eq!(fixture.coordinator.heartbeat(&member), Ok(()));
+    assert_eq!(fixture.coordinator.heartbeat(Requester::for_tests(), &member), Ok(()));
     let other = MemberIdentity { group: "other".into(), ..identity("", -1) };
     assert_eq!(fixture.commit(&other, 1).await, Err(ResponseError::InvalidCommitOffsetSize));
-    let refused = fixture.coordinator.join(join("")).await.expect_err("refused");
+    let refused = fixture.coordinator.join(Requester::for_tests(), join("")).await.expect_err("refused");
     assert_eq!(refused.code, ResponseError::GroupMaxSizeReached);
-    let again = fixture.coordinator.join(JoinRequest { member: Arc::clone(&joined.member), ..join("") }).await;
+    let again = fixture
+        .coordinator
+        .join(Requester::for_tests(), JoinRequest { member: Arc::clone(&joined.member), ..join("") })
+        .await;
     assert!(again.is_ok(), "an existing member: {again:?}");
     drop(others);
     assert_eq!(fixture.commit(&other, 1).await, Ok(()));

@@ -15,7 +15,7 @@ use super::memory::{MemoryLog, catalog};
 use crate::group::limits::MAX_BYTES_FOR_MIRRORS;
 use crate::group::memory::GroupMemoryShare;
 use crate::group::{GroupCoordinator, GroupCoordinatorSettings, MemberIdentity, MirroredOffset, OffsetCommitValue};
-use crate::runtime::{Coordinator, PartitionOwnership};
+use crate::runtime::{Coordinator, PartitionOwnership, Requester};
 
 const TOPIC: Uuid = Uuid::from_u128(1);
 const CREATED_MS: i64 = 1_000_000;
@@ -85,7 +85,10 @@ impl Fixture {
             expire_timestamp: None,
             topic_id: Some(TOPIC),
         };
-        self.groups.commit_offsets(&identity, vec![(("t".into(), 0), value)]).await.expect("committed");
+        self.groups
+            .commit_offsets(Requester::for_tests(), &identity, vec![(("t".into(), 0), value)])
+            .await
+            .expect("committed");
     }
 
     /// Offset and leader epoch.

@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::memory::{MemoryLog, catalog};
 use crate::group::{GroupCoordinator, GroupCoordinatorSettings, MemberIdentity, OffsetCommitValue};
-use crate::runtime::{Coordinator, PartitionOwnership};
+use crate::runtime::{Coordinator, PartitionOwnership, Requester};
 
 struct Fixture {
     groups: Arc<GroupCoordinator>,
@@ -88,7 +88,10 @@ impl Fixture {
             topic_id: self.groups.catalog.image().topic(name).map(|topic| topic.id),
         };
         let identity = MemberIdentity { group: "g".into(), generation: -1, member: "".into(), instance: None };
-        self.groups.commit_offsets(&identity, vec![((name.into(), 0), value)]).await.expect("committed");
+        self.groups
+            .commit_offsets(Requester::for_tests(), &identity, vec![((name.into(), 0), value)])
+            .await
+            .expect("committed");
     }
 
     /// What OffsetFetch returns for all topics.

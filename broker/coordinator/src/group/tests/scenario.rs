@@ -14,6 +14,7 @@ use crate::group::limits::{MAX_OFFSET_BYTES_PER_GROUP, MAX_OFFSETS_PER_GROUP, OF
 use crate::group::member::{
     GroupProtocol, JoinRequest, JoinResponse, JoinResult, MemberIdentity, SyncRequest, SyncResult,
 };
+use crate::group::memory::MemoryRoom;
 use crate::group::records::{GroupMetadataValue, OffsetCommitValue};
 use crate::group::state::{CurrentTime, Group, GroupChange, GroupKind, GroupState};
 use crate::group::{CONSUMER_PROTOCOL_TYPE, GroupCoordinatorSettings};
@@ -53,7 +54,7 @@ impl ClassicGroupFixture {
 
     fn sync_without_write(&mut self, sync: SyncRequest) -> Receiver<SyncResult> {
         let now = self.now;
-        self.classic_mut().sync(sync, None, now)
+        self.classic_mut().sync(sync, MemoryRoom::UNLIMITED, now)
     }
 
     fn advance(&mut self, by: Duration) {
@@ -79,7 +80,7 @@ impl ClassicGroupFixture {
     }
 
     fn join(&mut self, join: JoinRequest) -> Receiver<JoinResult> {
-        let receiver = self.group.join(join, self.now);
+        let receiver = self.group.join(join, MemoryRoom::UNLIMITED, self.now);
         self.write();
         receiver
     }
@@ -678,15 +679,15 @@ fn offsets_of_group_are_limited_in_number_and_bytes() {
         let value = OffsetCommitValue { metadata: "x".repeat(note).into(), ..committed(0, None) };
         (0..count as i32).map(|index| (("t".into(), index), value.clone())).collect()
     };
-    assert!(fixture.group.has_room_for(&many(MAX_OFFSETS_PER_GROUP, 0)));
-    assert!(!fixture.group.has_room_for(&many(MAX_OFFSETS_PER_GROUP + 1, 0)));
+    assert!(fixture.group.has_room_for(&many(MAX_OFFSETS_PER_GROUP, 0), MemoryRoom::UNLIMITED));
+    assert!(!fixture.group.has_room_for(&many(MAX_OFFSETS_PER_GROUP + 1, 0), MemoryRoom::UNLIMITED));
     let large = MAX_OFFSET_BYTES_PER_GROUP / (OFFSET_BYTES + 4_096);
-    assert!(fixture.group.has_room_for(&many(large, 4_096)));
-    assert!(!fixture.group.has_room_for(&many(large + 1, 4_096)));
+    assert!(fixture.group.has_room_for(&many(large, 4_096), MemoryRoom::UNLIMITED));
+    assert!(!fixture.group.has_room_for(&many(large + 1, 4_096), MemoryRoom::UNLIMITED));
     let mut full = ClassicGroupFixture::new();
     full.group.offsets.apply(many(large, 4_096));
-    assert!(full.group.has_room_for(&many(large, 4_096)), "the same partitions again");
-    assert!(!full.group.has_room_for(&many(large + 1, 4_096)));
+    assert!(full.group.has_room_for(&many(large, 4_096), MemoryRoom::UNLIMITED), "the same partitions again");
+    assert!(!full.group.has_room_for(&many(large + 1, 4_096), MemoryRoom::UNLIMITED));
     let all: Vec<_> = many(large, 0).into_iter().map(|(partition, _)| partition).collect();
     full.group.offsets.remove(&all);
     assert_eq!(full.group.offsets.bytes(), 0);

@@ -18,7 +18,7 @@ use crate::group::{
     ConsumerHeartbeatResponse, GroupCoordinator, GroupState, GroupType, LoadedShareState, MemberIdentity,
     MirroredOffset, ShareHeartbeatRequest, ShareStateLoad, ShareStateWrite,
 };
-use crate::runtime::{Coordinator, PartitionOwnership};
+use crate::runtime::{Coordinator, PartitionOwnership, Requester};
 
 const TOPIC: Uuid = Uuid::from_u128(1);
 const NOW_MS: i64 = 1_000_000;
@@ -74,7 +74,7 @@ impl Fixture {
         let names = (epoch == 0).then(|| vec!["t".into()]);
         let request =
             ShareHeartbeatRequest { group: "g".into(), member: member.into(), epoch, names, ..Default::default() };
-        self.groups.share_heartbeat(&request).await.map_err(|error| error.code)
+        self.groups.share_heartbeat(Requester::for_tests(), &request).await.map_err(|error| error.code)
     }
 
     async fn load(&self, leader_epoch: i32) -> Result<LoadedShareState, ResponseError> {
@@ -121,7 +121,7 @@ async fn members_share_partitions_and_survive_restart_until_their_sessions_end()
 #[tokio::test]
 async fn partition_that_is_added_without_members_has_lag() {
     let fixture = Fixture::new().await;
-    fixture.groups.alter_share_offsets(&"g".into(), &[(TOPIC, 0, 5)]).await.expect("set");
+    fixture.groups.alter_share_offsets(Requester::for_tests(), &"g".into(), &[(TOPIC, 0, 5)]).await.expect("set");
     fixture.change(CatalogRecord::Topic(topic(2))).await;
     assert_eq!(fixture.start_offsets().await, [Some(5), Some(0)]);
     let series = |max_series| fixture.groups.series(&fixture.catalog.image(), max_series);
@@ -148,7 +148,7 @@ async fn late_writes_are_fenced_also_after_restart() {
     let reset = async || {
         fixture
             .groups
-            .alter_share_offsets(&"g".into(), &[(TOPIC, 0, 9), (TOPIC, 0, 5)])
+            .alter_share_offsets(Requester::for_tests(), &"g".into(), &[(TOPIC, 0, 9), (TOPIC, 0, 5)])
             .await
             .map_err(|error| error.code)
     };
@@ -157,7 +157,7 @@ async fn late_writes_are_fenced_also_after_restart() {
     assert_eq!(reset().await, Ok(()));
     assert_eq!(fixture.write(second.state_epoch, 1, 40).await, Err(ResponseError::FencedStateEpoch));
     assert_eq!(fixture.groups.series(&fixture.catalog.image(), 9).0[0].offsets[0].lag(&(0..12)), 7);
-    assert_eq!(fixture.groups.delete_share_offsets("g", &[TOPIC]).await, Ok([TOPIC].into()));
+    assert_eq!(fixture.groups.delete_share_offsets(None, "g", &[TOPIC]).await, Ok([TOPIC].into()));
     assert_eq!(fixture.load(2).await, Err(ResponseError::InvalidRequest));
 }
 
@@ -180,7 +180,10 @@ async fn write_is_confirmed_only_when_durable() {
 async fn share_group_keeps_its_kind_until_it_is_deleted() {
     let fixture = Fixture::new().await;
     fixture.heartbeat("a", 0).await.expect("joined");
-    assert_eq!(fixture.groups.delete_group(&"g".into()).await, Err(ResponseError::NonEmptyGroup));
+    assert_eq!(
+        fixture.groups.delete_group(Requester::for_tests(), &"g".into()).await,
+        Err(ResponseError::NonEmptyGroup)
+    );
     fixture.heartbeat("a", -1).await.expect("left");
     fixture.change(CatalogRecord::TopicDeleted { id: TOPIC }).await;
     fixture.groups.remove_expired();
@@ -188,9 +191,12 @@ async fn share_group_keeps_its_kind_until_it_is_deleted() {
     let listed = fixture.groups.list().0.remove(0);
     assert_eq!((listed.kind, listed.state, &*listed.protocol_type), (GroupType::Share, GroupState::Empty, "share"));
     let tool = MemberIdentity { group: "g".into(), generation: -1, member: "".into(), instance: None };
-    assert_eq!(fixture.groups.commit_offsets(&tool, Vec::new()).await, Err(ResponseError::GroupIdNotFound));
-    assert_eq!(fixture.groups.heartbeat(&tool), Err(ResponseError::UnknownMemberId));
-    assert_eq!(fixture.groups.delete_group(&"g".into()).await, Ok(()));
+    assert_eq!(
+        fixture.groups.commit_offsets(Requester::for_tests(), &tool, Vec::new()).await,
+        Err(ResponseError::GroupIdNotFound)
+    );
+    assert_eq!(fixture.groups.heartbeat(Requester::for_tests(), &tool), Err(ResponseError::UnknownMemberId));
+    assert_eq!(fixture.groups.delete_group(Requester::for_tests(), &"g".into()).await, Ok(()));
     assert_eq!(fixture.restart().await.groups.list().0, []);
 }
 
@@ -198,11 +204,11 @@ async fn share_group_keeps_its_kind_until_it_is_deleted() {
 async fn request_beyond_the_limits_of_a_group_does_not_create_it() {
     let fixture = Fixture::new().await;
     let offsets: Vec<_> = (0..=MAX_OFFSETS_PER_GROUP as i32).map(|partition| (TOPIC, partition, 0)).collect();
-    let altered = fixture.groups.alter_share_offsets(&"g".into(), &offsets).await;
+    let altered = fixture.groups.alter_share_offsets(Requester::for_tests(), &"g".into(), &offsets).await;
     assert_eq!(altered.map_err(|error| error.code), Err(ResponseError::GroupMaxSizeReached));
     let names = Some(vec!["t".repeat(MAX_GROUP_BYTES).into()]);
     let request = ShareHeartbeatRequest { group: "g".into(), member: "a".into(), names, ..Default::default() };
-    let joined = fixture.groups.share_heartbeat(&request).await;
+    let joined = fixture.groups.share_heartbeat(Requester::for_tests(), &request).await;
     assert_eq!(joined.map_err(|error| error.code), Err(ResponseError::GroupMaxSizeReached));
     assert_eq!(fixture.restart().await.groups.list().0, []);
 }

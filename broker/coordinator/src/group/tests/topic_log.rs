@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::CoordinatorKind;
 use crate::group::{GroupCoordinator, GroupCoordinatorSettings, MemberIdentity, OffsetCommitValue};
-use crate::runtime::{Coordinator, PartitionOwnership, StateLog, StateTopic, StateTopicLog};
+use crate::runtime::{Coordinator, PartitionOwnership, Requester, StateLog, StateTopic, StateTopicLog};
 
 const OFFSETS_TOPIC: StateTopic = CoordinatorKind::Group.topic();
 const PARTITIONS: i32 = 3;
@@ -98,7 +98,7 @@ impl Broker {
             topic_id: self.catalog.image().topic("t").map(|topic| topic.id),
         };
         let partitions = (0..3).map(|index| (("t".into(), index), value.clone()));
-        self.coordinator.commit_offsets(&identity, partitions.collect()).await
+        self.coordinator.commit_offsets(Requester::for_tests(), &identity, partitions.collect()).await
     }
 
     fn committed(&self, group: &str) -> Option<i64> {
@@ -137,7 +137,7 @@ async fn offsets_survive_broker_restart() {
         partition.bounds().log_end > 0
     };
     assert!((0..PARTITIONS).all(used), "groups are spread over the partitions");
-    broker.coordinator.delete_group(&"group-9".into()).await.expect("deleted");
+    broker.coordinator.delete_group(Requester::for_tests(), &"group-9".into()).await.expect("deleted");
     broker.stop().await;
 
     let broker = Broker::start(folder.path()).await;

@@ -391,7 +391,8 @@ impl BatchAppender<'_> {
         }
         let appended = partition.append_verified(records, self.acks, guard, earlier).map_err(|error| {
             // Without a lease, the state that refused the batch may be out of date.
-            let error = self.services.cluster.check_lease(topic, data.index).err().unwrap_or(error);
+            let error =
+                self.services.cluster.check_lease(topic, data.index, &self.context.leases).err().unwrap_or(error);
             AppendError { log_start: if has_log_start(&error) { partition.bounds().log_start } else { -1 }, error }
         })?;
         if !appended.duplicate {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
 use lockgate_catalog::CatalogImage;
+use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_coordinator::txn::{ProducerIdAndEpoch, TransactionPartitions, VerifyPartitionsRequest};
 use lockgate_log::VerificationGuard;
 use lockgate_log::header::BatchHeader;
@@ -86,7 +87,7 @@ impl TransactionVerification {
             partition.begin_verification(self.producer.0, self.producer.1).ok()?
         };
         let guards = || Ok(self.partitions.keys().map(|key| (*key, guard(*key))).collect::<HashMap<_, _>>());
-        let answer = services.verify_transaction(self.verify_request(), guards).await;
+        let answer = services.verify_transaction(self.verify_request(), &ConfirmedLeases::NONE, guards).await;
         let version = self.version;
         let result = |(key, topic): (&PartitionKey, &Arc<str>)| {
             let result = match &answer {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use lockgate_catalog::memory_log::MemoryCatalogLog;
 use lockgate_catalog::mirrors::MirrorOutcome;
 use lockgate_catalog::{Catalog, CatalogRecord};
-use lockgate_cluster_state::view::Membership;
+use lockgate_cluster_state::view::{ConfirmedLeases, Membership};
 use lockgate_common::clock::ManualClock;
 use lockgate_common::extensions::MirrorSpec;
 use lockgate_services::testing;
@@ -57,7 +57,7 @@ impl Fixture {
 
     async fn until(&self, holds: impl Fn(&PartitionProgress) -> bool) {
         let reached = async {
-            while !self.control.fetchers.progress("m").first().is_some_and(&holds) {
+            while !self.control.fetchers.progress("m", &ConfirmedLeases::NONE).first().is_some_and(&holds) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };

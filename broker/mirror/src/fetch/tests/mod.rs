@@ -17,7 +17,7 @@ use lockgate_catalog::memory_log::MemoryCatalogLog;
 use lockgate_catalog::mirrors::{Mirror, TopicMirror, TopicMirrorState};
 use lockgate_catalog::topic_config::TopicDefaults;
 use lockgate_catalog::{Catalog, CatalogRecord, Topic, TopicName};
-use lockgate_cluster_state::view::{Membership, testing};
+use lockgate_cluster_state::view::{ConfirmedLeases, Membership, testing};
 use lockgate_common::clock::ManualClock;
 use lockgate_common::extensions::MirrorSpec;
 use lockgate_log::header::{Attributes, BatchHeader};
@@ -217,7 +217,10 @@ impl Target {
 
     fn progress(&self, index: i32) -> Option<PartitionProgress> {
         let (fetchers, ..) = self.running.as_ref().expect("running fetchers");
-        fetchers.progress(&self.mirror.name).into_iter().find(|progress| progress.partition == index)
+        fetchers
+            .progress(&self.mirror.name, &ConfirmedLeases::NONE)
+            .into_iter()
+            .find(|progress| progress.partition == index)
     }
 
     async fn until(&self, index: i32, holds: impl Fn(&PartitionProgress) -> bool) -> PartitionProgress {

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
 };
 use lockgate_common::features::Feature;
 use lockgate_coordinator::group::{MemberIdentity, OffsetCommitValue};
-use lockgate_coordinator::runtime::{Coordinator, PartitionOwnership};
+use lockgate_coordinator::runtime::{Coordinator, PartitionOwnership, Requester};
 
 use super::{Fixture, NOW_MS};
 use crate::follow::offsets::OffsetsRound;
@@ -82,7 +82,13 @@ async fn offsets_of_selected_groups_follow_up_to_the_mirrored_end_until_they_com
 
     let member = MemberIdentity { group: "app-1".into(), generation: -1, member: "".into(), instance: None };
     let own = OffsetCommitValue { offset: 5, commit_timestamp: NOW_MS, ..copied };
-    fixture.services.groups.commit_offsets(&member, vec![(("old.t".into(), 0), own)]).await.expect("committed");
+    let requester = Requester { principal: "User:app".into(), image: fixture.services.cluster.catalog.image() };
+    fixture
+        .services
+        .groups
+        .commit_offsets(&requester, &member, vec![(("old.t".into(), 0), own)])
+        .await
+        .expect("committed");
     fixture.commit_at_source("app-1", 9);
     fixture.advance(10, 30).await;
     assert_eq!(fixture.copy(true).await.expect("copied").groups, 1);
