@@ -1,4 +1,4 @@
-//! Files that users have: of clients, and with keys.
+//! The files that users give to the command line: client configs and key files.
 
 #![no_main]
 

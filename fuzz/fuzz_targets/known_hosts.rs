@@ -9,7 +9,7 @@ fuzz_target!(|file: &[u8]| {
     let text = String::from_utf8_lossy(file);
     let name = listed_name("a.b", 2222);
     for known in keys_of(&text, &name).keys {
-        // What is read can be written, and is found again.
+        // A key that was read can be written again, and is then found.
         let line = line_for(&name, &known.key, false);
         let again = keys_of(&line, &name).keys;
         assert!(again.len() == 1 && again[0].key == known.key && again[0].role == KeyRole::Host);

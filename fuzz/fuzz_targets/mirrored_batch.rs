@@ -1,5 +1,5 @@
-//! A batch from a mirror's source. Size, magic and CRC are made right; what is stored of it for a compacted topic must be readable,
-//! with ascending offsets within the wanted ones.
+//! A batch from a mirror's source, with corrected size, magic and CRC. What is stored of it for a compacted topic must be
+//! readable, with ascending offsets within the wanted ones.
 
 #![no_main]
 

@@ -1,5 +1,4 @@
-//! The first message of OAUTHBEARER and the token in it, from strangers; and a key set or discovery
-//! document, from an issuer gone wrong.
+//! The first message of OAUTHBEARER and its token, from untrusted clients, and invalid key sets and discovery documents.
 
 #![no_main]
 
@@ -18,7 +17,7 @@ fuzz_target!(|message: &[u8]| {
     }
     let _ = KeySet::parse(message);
     assert!(key_set_url("https://issuer", message).ok().is_none_or(|url| url.scheme() == "https"));
-    // Claims as JSON in the first line, and entries of `required_claims` in the others.
+    // The first line has the claims as JSON, and each further line an entry of `required_claims`.
     if let Some((claims, entries)) = std::str::from_utf8(message).ok().and_then(|text| text.split_once('\n'))
         && let Ok(required) = RequiredClaims::parse(&entries.lines().collect::<Vec<_>>())
     {

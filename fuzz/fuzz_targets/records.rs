@@ -1,4 +1,4 @@
-//! Stored batches, read back: whatever is on the disk, an error is the worst that comes of it.
+//! Reads stored batches back. Whatever is on the disk may cause an error, but no panic.
 
 #![no_main]
 

@@ -34,7 +34,7 @@ fn proxy_example(language: &str) -> Result<String> {
     Guide::read("docs/console.md")?.section("## Behind a reverse proxy")?.block(language)
 }
 
-/// With TLS, and the `location` of the manual.
+/// Starts nginx with TLS and with the `location` block of the manual.
 fn start_nginx(folder: &Path, port: u16, broker: SocketAddr) -> Result<Process> {
     let key = rcgen::KeyPair::generate()?;
     let certificate = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()])?.self_signed(&key)?;

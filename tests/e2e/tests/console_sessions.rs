@@ -19,7 +19,7 @@ use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, Login, check, tls_config};
 use serde_json::{Value, json};
 
-/// Of the token and the certificate (seconds).
+/// Lifetime of the token and of the certificate (seconds).
 const LIFETIME: i64 = 6;
 
 fn page_request() -> Value {

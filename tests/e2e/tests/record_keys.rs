@@ -25,7 +25,7 @@ impl Site {
         Ok(Self { broker, folder: tempfile::tempdir()? })
     }
 
-    /// With a compacted topic "prices" of seven partitions, to which librdkafka has written the keys k1 to k40.
+    /// Starts with a compacted topic "prices" of seven partitions, to which librdkafka has written the keys k1 to k40.
     fn with_prices() -> Result<Self> {
         let site = Self::start()?;
         site.run(&format!(
@@ -36,7 +36,7 @@ impl Site {
         Ok(site)
     }
 
-    /// Standard output and warnings.
+    /// Runs the commands, and returns their standard output and warnings.
     fn run(&self, commands: &str) -> Result<String> {
         let cluster = self.broker.data().display();
         shell(self.folder.path(), &format!("set +x; exec 2>&1; export LOCKGATE_CLUSTER=file://{cluster}\n{commands}"))
@@ -141,7 +141,7 @@ fn produce_keeps_partitions_or_hashes_as_librdkafka() -> Result<()> {
 #[test]
 fn long_is_not_decoded_with_an_unrelated_schema() -> Result<()> {
     let site = Site::start()?;
-    // Its first bytes name schema 1, for which the others are the string "aB".
+    // The key looks as if it had a schema: its first bytes name schema 1, with which the others decode to the string "aB".
     let key = BASE64_STANDARD.encode(17_064_258i64.to_be_bytes());
     site.run(&format!(
         r#"echo '"string"' >name.avsc; lockgate schema register names-key name.avsc
@@ -173,7 +173,7 @@ fn long_is_not_decoded_with_an_unrelated_schema() -> Result<()> {
 #[test]
 fn downloaded_results_are_those_of_consume_or_say_what_they_lack() -> Result<()> {
     let site = Site::start()?;
-    // More records than one scan returns.
+    // The topic gets more records than one scan returns.
     site.run(
         r#"lockgate topic create events --partitions 2
         seq 5000 | sed 's/.*/k&:Event &/' | lockgate produce events -K : -p 1
@@ -192,7 +192,7 @@ fn downloaded_results_are_those_of_consume_or_say_what_they_lack() -> Result<()>
     std::fs::write(site.folder.path().join("events.jsonl"), lines)?;
     site.says("lockgate produce events --json-lines --keep-partitions -f events.jsonl", &["Wrote 5001 records"])?;
 
-    // Each of these bytes takes six in JSON.
+    // Each byte of these records takes six bytes in JSON.
     site.run(
         "for n in 1 2 3; do head -c 1000000 /dev/zero | tr '\\0' '\\1'; echo; done | lockgate produce events -p 0",
     )?;

@@ -1,5 +1,5 @@
-//! The files that the command line and the provider read, as editors and shells save them. Those of `produce`, SSH and `fleet` are
-//! tested with these.
+//! The files that the command line and the provider read, in the forms in which editors and shells save them. The files of
+//! `produce`, SSH and `fleet` are covered by the tests of those commands.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -14,7 +14,7 @@ use lockgate_harness::wire::{Connection, Login, tls_config};
 
 const PASSWORD: &str = "größe 1";
 
-/// Copied from the broker's data folder, so that the copy is a cluster URL.
+/// These files are copied from the broker's data folder, so that the copy can be used as a cluster URL.
 const CLUSTER_FILES: [&str; 5] =
     ["public/ca.pem", "public/cluster.json", "admin/admin.json", "admin/terraform.json", "admin/client.properties"];
 

@@ -19,7 +19,7 @@ use crate::wire::Connection;
 
 /// Delay before a producer retries after an error.
 const RETRY: Duration = Duration::from_millis(20);
-/// Between two records.
+/// Pause between two records.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// The leader of each partition of a topic, by the port of its plaintext listener. Partitions without a leader are omitted.
@@ -133,7 +133,7 @@ impl Producer {
         Ok(())
     }
 
-    /// The leader, by the first broker that responds.
+    /// Connects to the leader that the first responding broker names.
     fn find(&self) -> Option<Connection> {
         let leaders = self.seeds.iter().find_map(|seed| leaders(*seed, self.topic).ok())?;
         let port = leaders.get(&self.partition)?;

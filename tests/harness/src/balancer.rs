@@ -12,7 +12,7 @@ use crate::proxy::pump;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Stops accepting connections when it is dropped.
+/// A load balancer, which stops accepting connections when it is dropped.
 pub struct Balancer {
     address: SocketAddr,
     ended: Arc<AtomicBool>,

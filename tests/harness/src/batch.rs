@@ -17,7 +17,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Without a producer id.
+    /// A batch of these values, without a producer id.
     pub fn of(values: impl IntoIterator<Item = impl Into<Bytes>>) -> Self {
         Self {
             producer_id: -1,
@@ -56,7 +56,7 @@ impl Batch {
     }
 }
 
-/// Close to the present, because retention deletes old records.
+/// The current time for timestamps of records. Retention would delete records with old ones.
 #[allow(clippy::disallowed_methods, reason = "the broker under test has the system's clock too")]
 pub fn now_ms() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
@@ -117,7 +117,7 @@ pub struct StoredBatch {
 }
 
 impl StoredBatch {
-    /// 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd.
+    /// The number of the compression codec: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd.
     pub fn codec(&self) -> i16 {
         self.attributes & 7
     }

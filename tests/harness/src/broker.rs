@@ -225,14 +225,14 @@ impl Broker {
         Ok(())
     }
 
-    /// SIGKILL without waiting: a process that is blocked on its disk ends only when the disk answers.
+    /// Sends SIGKILL without waiting: a process that is blocked on its disk ends only when the disk answers.
     pub fn kill_later(&mut self) -> Result<Child> {
         let mut child = self.child.take().context("no process")?;
         child.kill()?;
         Ok(child)
     }
 
-    /// SIGTERM; returns how the process ended.
+    /// Sends SIGTERM, and returns how the process ended.
     pub fn stop(&mut self) -> Result<ExitStatus> {
         let mut child = self.child.take().context("no process")?;
         kill_process(pid(&child)?, Signal::TERM)?;
@@ -253,12 +253,12 @@ impl Broker {
         self.signal(Signal::STOP)
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT, which ends a pause.
     pub fn resume(&self) -> Result<()> {
         self.signal(Signal::CONT)
     }
 
-    /// SIGHUP.
+    /// Sends SIGHUP, which makes the broker reload its config.
     pub fn reload(&self) -> Result<()> {
         self.signal(Signal::HUP)
     }

@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The only bucket, created at the start.
 pub const BUCKET: &str = "lockgate";
 
-/// Killed when dropped.
+/// The store with its bucket. Its process is killed when this is dropped.
 pub struct Bucket {
     /// `None` if the test runs the store itself.
     child: Option<Child>,
@@ -86,7 +86,7 @@ impl Bucket {
         let uri = format!("http://{}/{BUCKET}{path}", self.address);
         let request = Request::builder().method(method).uri(&uri).body(Full::new(body))?;
         self.runtime.block_on(async {
-            // Without a connection pool, which would outlive the runtime of this call.
+            // Each request gets a new client, because a connection pool would outlive the runtime of this call.
             let answer = Client::builder(TokioExecutor::new()).build_http().request(request).await?;
             let status = answer.status();
             let body = answer.into_body().collect().await.context("truncated response")?.to_bytes();

@@ -35,7 +35,7 @@ const SERVICES: [&str; 9] = [
     "https://apt.grafana.com",
 ];
 
-/// Ends the host name of a storage account, which is part of the URL.
+/// The end of a storage account's host name, which is part of the URL.
 const AZURE_STORAGE: &str = ".blob.core.windows.net";
 
 /// A service to which Alertmanager sends alerts.

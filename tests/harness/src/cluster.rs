@@ -49,8 +49,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A single broker when `count` is one. Otherwise a cluster on a folder, or with `LOCKGATE_ON_STORE` on an
-    /// S3-compatible store. `options`: of each broker, by its number.
+    /// Starts a single broker when `count` is one, and otherwise a cluster on a folder or, with `LOCKGATE_ON_STORE`, on an
+    /// S3-compatible store. `options` returns the options of the broker with a number.
     pub fn of(count: usize, options: impl Fn(usize) -> Options) -> Result<Self> {
         match count {
             1 => Ok(Self { brokers: vec![Broker::start(&options(0))?], ..Self::empty() }),
@@ -64,7 +64,7 @@ impl Cluster {
         Self::in_folder(folder()?, count, options)
     }
 
-    /// The same on the objects that are in `bucket` below this folder.
+    /// Starts a cluster on the objects that are in `bucket` below this folder.
     pub fn in_folder(folder: tempfile::TempDir, count: usize, options: impl Fn(usize) -> Options) -> Result<Self> {
         Self { folder: Some(folder), ..Self::empty() }.filled(count, options)
     }
@@ -74,22 +74,22 @@ impl Cluster {
         Self::of(count, |_| options.clone())
     }
 
-    /// The same on an S3-compatible store.
+    /// Starts a cluster on an S3-compatible store, and waits until all brokers are ready.
     pub fn start_on_store(count: usize, options: &Options) -> Result<Self> {
         Self::of_store(count, |_| options.clone())
     }
 
-    /// The same on an S3-compatible store that adds this latency to every request.
+    /// Starts a cluster on an S3-compatible store that adds this latency to every request.
     pub fn start_with_latency(count: usize, latency: Duration, options: &Options) -> Result<Self> {
         Self { latency, ..Self::on_store()? }.filled(count, |_| options.clone())
     }
 
-    /// The same with options of each, by its number.
+    /// Starts a cluster on an S3-compatible store. `options` returns the options of the broker with a number.
     pub fn of_store(count: usize, options: impl Fn(usize) -> Options) -> Result<Self> {
         Self::on_store()?.filled(count, options)
     }
 
-    /// The same on a store that runs at this address.
+    /// Starts a cluster on a store that already runs at this address.
     pub fn of_store_at(store: SocketAddr, count: usize, options: impl Fn(usize) -> Options) -> Result<Self> {
         Self::on_bucket(Bucket::of(store)?)?.filled(count, options)
     }
@@ -121,14 +121,14 @@ impl Cluster {
         Ok(self)
     }
 
-    /// One more broker, with the same configuration.
+    /// Adds a broker to the cluster, and waits until it is ready.
     pub fn join(&mut self, options: &Options) -> Result<()> {
         let options = self.member(self.brokers.len(), options.clone())?;
         self.brokers.push(Broker::start(&options)?);
         Ok(())
     }
 
-    /// The same without waiting until it is ready.
+    /// Adds a broker to the cluster without waiting until it is ready.
     pub fn launch_another(&mut self, options: &Options) -> Result<()> {
         let options = self.member(self.brokers.len(), options.clone())?;
         self.brokers.push(Broker::launched(&options)?);
@@ -211,7 +211,7 @@ impl Cluster {
         self.settled_with(0, self.brokers.len())
     }
 
-    /// The same while only `count` brokers run. `through`: the number of one of them.
+    /// Waits until the cluster has settled with `count` running brokers. `through` is the number of one of them.
     pub fn settled_with(&self, through: usize, count: usize) -> Result<()> {
         let through = &self.brokers[through];
         let count = count.to_string();

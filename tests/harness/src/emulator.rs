@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 
 use crate::program::{installed, workspace};
 
-/// Stops when it is dropped, or when this process ends.
+/// An emulator, which stops when it is dropped or when this process ends.
 pub struct Emulator {
     child: Child,
     /// Prefix of a cluster in its bucket.
@@ -18,14 +18,14 @@ pub struct Emulator {
 }
 
 impl Emulator {
-    /// The emulator has no identities, so all clients need credentials.
+    /// Starts the emulator of Azure. It has no identities, so all clients need credentials.
     pub fn of_azure(host: Ipv4Addr) -> Result<Self> {
         let mut program = Command::new("node");
         program.arg(workspace().join("tests/stores/azurite.js")).arg(installed("azurite")?);
         Self::start(program, host, "AZURE_STORAGE_ACCOUNT_KEY=$AZURE_STORAGE_ACCOUNT_KEY")
     }
 
-    /// All requests are allowed.
+    /// Starts the emulator of Google Cloud Storage, which allows all requests.
     pub fn of_google(host: Ipv4Addr) -> Result<Self> {
         Self::start(Command::new(installed("google")?), host, "GOOGLE_SKIP_SIGNATURE=true")
     }

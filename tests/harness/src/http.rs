@@ -9,9 +9,9 @@ const LONGEST: usize = 256 << 20;
 
 pub struct Request {
     pub method: String,
-    /// With its query.
+    /// The path with its query.
     pub path: String,
-    /// Names in lower case.
+    /// The headers, with their names in lower case.
     headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
@@ -39,18 +39,18 @@ impl Request {
         Ok(request)
     }
 
-    /// `name` in lower case.
+    /// The value of a header. `name` has to be in lower case.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(found, _)| found == name).map(|(_, value)| value.as_str())
     }
 }
 
-/// `status`: number and phrase.
+/// Sends a response. `status` has the number and the phrase.
 pub fn reply(stream: impl Write, status: &str, body: &[u8]) -> Result<()> {
     reply_with(stream, status, "Content-Type: application/json", body)
 }
 
-/// `header`: name and value, as one line.
+/// Sends a response with one more header. `header` has its name and value, as one line.
 pub fn reply_with(mut stream: impl Write, status: &str, header: &str, body: &[u8]) -> Result<()> {
     let length = body.len();
     write!(stream, "HTTP/1.1 {status}\r\n{header}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n")?;

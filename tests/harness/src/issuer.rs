@@ -27,7 +27,7 @@ pub const ISSUER: &str = "https://issuer.example";
 pub const AUDIENCE: &str = "lockgate";
 pub const SCOPE: &str = "kafka";
 
-/// ring cannot create RSA keys.
+/// The RSA key comes from a file, because ring cannot create one.
 const RSA_KEY: &[u8] = include_bytes!("../../../broker/auth/src/token/test_rsa.pk8");
 
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +38,7 @@ pub enum Algorithm {
 }
 
 enum Pair {
-    /// With the name of its curve.
+    /// An ECDSA key with the name of its curve.
     Ecdsa(&'static str, Box<EcdsaKeyPair>),
     Rsa(Box<RsaKeyPair>),
 }

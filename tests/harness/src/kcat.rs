@@ -34,12 +34,12 @@ impl KcatRecord {
 }
 
 impl Kcat {
-    /// Without TLS and authentication.
+    /// Connects without TLS and authentication.
     pub fn plain(address: SocketAddr) -> Self {
         Self(vec!["-b".into(), address.to_string()])
     }
 
-    /// With SCRAM-SHA-256 over TLS.
+    /// Logs in with SCRAM-SHA-256 over TLS.
     pub fn login(servers: &str, ca: &Path, user: &str, password: &str) -> Self {
         let settings = [
             "security.protocol=SASL_SSL".to_owned(),
@@ -78,7 +78,7 @@ impl Kcat {
         shown(&self.run(&["-G", group, "-X", settings, "-e", "-q", "-J", topic], "")?)
     }
 
-    /// The same with another setting of librdkafka, as `name=value`.
+    /// A copy with one more setting of librdkafka, given as `name=value`.
     pub fn with(&self, setting: &str) -> Self {
         Self([&self.0[..], &["-X".to_owned(), setting.to_owned()]].concat())
     }

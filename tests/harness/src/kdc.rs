@@ -27,7 +27,7 @@ pub const WITHOUT_KINIT: &str = "sasl.kerberos.min.time.before.relogin=0\n";
 const SBIN: &str = "/usr/sbin";
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Runs until dropped. Principals are named without their realm.
+/// A KDC that runs until it is dropped. Principals are named without their realm.
 pub struct Kdc {
     process: Option<Process>,
     folder: TempDir,
@@ -74,7 +74,7 @@ impl Kdc {
     fn configured(realm: &str) -> Result<Self> {
         let [port] = free_ports();
         let kdc = Self { process: None, folder: tempfile::tempdir()?, realm: realm.to_owned(), port };
-        // Without DNS, and over TCP: a client repeats a request over UDP after a second.
+        // Clients use no DNS. They use TCP, because they would repeat a request over UDP after a second.
         let config = format!(
             "[libdefaults]\ndefault_realm = {realm}\ndns_lookup_kdc = false\ndns_lookup_realm = false\n\
              dns_canonicalize_hostname = false\nrdns = false\nqualify_shortname = \"\"\nudp_preference_limit = 1\n\
@@ -170,7 +170,7 @@ impl Kdc {
         self.kinit(principal, &[])
     }
 
-    /// The same with a ticket for [`SERVICE`] that ended an hour ago. The cache claims a later end, so that clients send it.
+    /// Logs in with a ticket for [`SERVICE`] that ended an hour ago. The cache claims a later end, so that clients send it.
     pub fn login_expired(&self, principal: &str) -> Result<()> {
         // The service's name, and type and length of the session key. Then come the key, and three times: login, start and end.
         const BEFORE_KEY: &[u8] = b"localhost\0\x12\0\0\0\x20";

@@ -29,7 +29,7 @@ pub const ABORTED_PREFIX: &[u8; 5] = b"abort";
 pub enum Kind {
     /// Values and tombstones for its keys.
     Keyed,
-    /// The same in transactions, some of which are aborted.
+    /// Values and tombstones in transactions, some of which are aborted.
     Transactional,
     /// Larger records without keys.
     Unkeyed,
@@ -46,7 +46,7 @@ pub struct AcknowledgedRecord {
 /// The expected and read records of one topic (of one partition).
 #[derive(Debug, Default)]
 pub struct TopicHistory {
-    /// By offset.
+    /// The acknowledged records, by offset.
     pub placed: BTreeMap<i64, AcknowledgedRecord>,
     /// Offset of the newest committed record of each key.
     pub latest: HashMap<Bytes, i64>,
@@ -105,7 +105,7 @@ struct PendingBatch {
 enum End {
     Commit,
     Abort,
-    /// The producer aborts it after its next initialization.
+    /// The producer leaves the transaction open. Its next initialization aborts it.
     Abandon,
 }
 

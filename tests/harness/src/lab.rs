@@ -33,7 +33,7 @@ pub struct Lab {
     folder: tempfile::TempDir,
 }
 
-/// Shut down when dropped.
+/// A machine of the lab, which is shut down when dropped.
 pub struct Machine {
     pub name: &'static str,
     pub address: Ipv4Addr,

@@ -28,7 +28,7 @@ impl MirrorMaker {
         Self::start_with(properties, variables, &[&QUICK_JVM[..], &["-Xmx512m"]].concat())
     }
 
-    /// With the JVM settings of Kafka's own start script.
+    /// Starts with the JVM settings of Kafka's own start script.
     pub fn start_for_measurement(properties: &str) -> Result<Self> {
         Self::start_with(properties, &[], &[&JVM[..], &["-Xms256M", "-Xmx2G"]].concat())
     }

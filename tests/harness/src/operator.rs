@@ -30,7 +30,7 @@ impl Operator {
         })
     }
 
-    /// Without TLS and authentication, for a listener where every client is a super user.
+    /// Connects without TLS and authentication, to a listener where every client is a super user.
     pub fn plain(address: SocketAddr) -> Result<Self> {
         Self::with(Settings { bootstrap_servers: Some(vec![address.to_string()]), ..Settings::default() })
     }

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 /// The direction from one broker to another, by their numbers.
 pub type PeerLink = (usize, usize);
 
-/// Runs until dropped.
+/// The proxies between the brokers, which run until this is dropped.
 pub struct PeerNetwork {
     shared: Arc<Shared>,
     runtime: Option<Runtime>,

@@ -16,7 +16,7 @@ const IRREGULAR: [f64; 4] = [1.0, 1.7, 0.7, 2.3];
 /// would otherwise never get through.
 const GROWTH: f64 = 1.1;
 
-/// Runs until dropped.
+/// A proxy that runs until it is dropped.
 pub struct Proxy {
     port: u16,
     shared: Arc<Shared>,

@@ -14,9 +14,9 @@ pub struct Record {
     /// Milliseconds since 1970.
     pub timestamp: i64,
     pub key: Option<Bytes>,
-    /// `None`: a tombstone.
+    /// The value, or `None` for a tombstone.
     pub value: Option<Bytes>,
-    /// Names may repeat.
+    /// The headers, whose names may repeat.
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 

@@ -230,7 +230,7 @@ fn describe_quotas() -> DescribeClientQuotasRequest {
     DescribeClientQuotasRequest::default().with_components(vec![component])
 }
 
-/// With `validate_only`, so that no mutation of it sets a quota for the well-behaved client.
+/// The request has `validate_only`, so that no mutation of it sets a quota for the well-behaved client.
 fn alter_quotas() -> AlterClientQuotasRequest {
     use alter_client_quotas_request::{EntityData, EntryData, OpData};
     let entity = EntityData::default().with_entity_type(StrBytes::from_static_str("user"));

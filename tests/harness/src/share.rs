@@ -16,9 +16,9 @@ use uuid::Uuid;
 use crate::requests::{topic_name, when_loaded};
 use crate::wire::{Connection, check};
 
-/// Of ShareFetch and ShareAcknowledge.
+/// The version of ShareFetch and ShareAcknowledge requests.
 pub const VERSION: i16 = 2;
-/// The default of Java's consumer.
+/// Most records of one fetch, which is the default of Java's consumer.
 const MAX_RECORDS: i32 = 500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct Delivery {
     pub count: i16,
 }
 
-/// In the order of the offsets within each partition.
+/// Acknowledgements, which have to be in the order of the offsets within each partition.
 pub type Acknowledgements = [(Delivery, AcknowledgeType)];
 
 /// Connects to the coordinator of a group. `connection` is to a plaintext listener.
@@ -86,7 +86,7 @@ impl ShareMember {
     }
 }
 
-/// Dropping it ends the connection without closing the session, as the end of a process does.
+/// A share session. Dropping it ends the connection without closing the session, as the end of a process does.
 pub struct ShareSession {
     pub connection: Connection,
     member: ShareMember,

@@ -44,7 +44,7 @@ impl ConnectionKind {
     }
 }
 
-/// Runs until it is stopped.
+/// The connections that announce requests. They run until they are stopped.
 pub struct ClaimLoad {
     stop: Arc<AtomicBool>,
     claims: Arc<AtomicU64>,
@@ -120,9 +120,9 @@ fn drip(door: &ConnectionKind, connections: &mut [Option<Connection>], claims: &
 pub struct Measure {
     /// Bytes a second that were produced and fetched again.
     pub bytes_per_second: f64,
-    /// From sending a batch to its acknowledgement, with `acks=all`.
+    /// The median time from sending a batch to its acknowledgement, with `acks=all`.
     pub median: Duration,
-    /// The 99th percentile of the same.
+    /// The 99th percentile of that time.
     pub p99: Duration,
 }
 
@@ -140,7 +140,7 @@ pub struct NormalClient {
 }
 
 impl NormalClient {
-    /// On partition 0 of a topic.
+    /// Starts the producer and the consumer on partition 0 of a topic.
     pub fn begin(door: &ConnectionKind, topic: &'static str) -> Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         let counted = Arc::new(ClaimCounters::default());

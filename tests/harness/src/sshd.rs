@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use crate::command::stdout_of;
 
-/// Debian does not have it in the `PATH` of users.
+/// The full path of the server, because Debian does not have it in the `PATH` of users.
 const SSHD: &str = "/usr/sbin/sshd";
 
 /// File name of the key that may log in.
@@ -49,7 +49,7 @@ impl Sshd {
         Self::configured("")
     }
 
-    /// With more lines of `sshd_config`, which win over the usual ones. `DIR` stands for the fixture's folder.
+    /// Starts with more lines of `sshd_config`, which win over the usual ones. `DIR` stands for the fixture's folder.
     pub fn configured(lines: &str) -> Result<Self> {
         crate::program::needs("ssh");
         ensure!(Path::new(SSHD).exists(), "{SSHD} is missing: scripts/requirements ssh");
@@ -81,7 +81,7 @@ impl Sshd {
         Ok(sshd)
     }
 
-    /// For `--ssh`: `USER@127.0.0.1:PORT`.
+    /// The address in the form that `--ssh` takes: `USER@127.0.0.1:PORT`.
     pub fn address(&self) -> String {
         format!("{}@127.0.0.1:{}", self.user, self.port)
     }
@@ -104,7 +104,7 @@ impl Sshd {
         self.file(CLIENT_KEY)
     }
 
-    /// Lists this server.
+    /// A `known_hosts` file that lists this server.
     pub fn known_hosts_file(&self) -> PathBuf {
         self.file("known_hosts")
     }

@@ -80,11 +80,10 @@ pub struct Traffic {
     pub received: u64,
 }
 
-/// By method and folder. The folder is below the cluster's URL and has no numbers: `shards/wal`, `controller`,
-/// `public`.
+/// Traffic by method and folder. The folder is below the cluster's URL and has no numbers: `shards/wal`, `controller`, `public`.
 pub type RequestCounts = BTreeMap<(String, String), Traffic>;
 
-/// Runs until dropped.
+/// A proxy to the store, which runs until it is dropped.
 pub struct StoreProxy {
     port: u16,
     shared: Arc<Shared>,

@@ -99,7 +99,7 @@ pub fn join(group: &str, member: &str, topology: Topology) -> StreamsGroupHeartb
     }
 }
 
-/// Of `Numbering`: each key's records have the numbers 1, 2, 3 …, and each record of the input has one of them.
+/// Checks the output of `Numbering`: each key's records have the numbers 1, 2, 3 …, and each record of the input has one of them.
 pub fn check_numbers(input: &[KcatRecord], output: &[KcatRecord]) -> Result<()> {
     let mut counts = BTreeMap::<_, usize>::new();
     let mut numbered = Vec::new();

@@ -150,8 +150,8 @@ impl Terraform {
         Ok(terraform)
     }
 
-    /// The same with the state on a server. A backend needs `terraform init`, which ignores overrides, so the provider
-    /// is installed from a mirror.
+    /// A folder whose state is on a server. A backend needs `terraform init`, which ignores overrides, so the provider is
+    /// installed from a mirror.
     pub fn with_state_at(server: &StateServer, config: &str) -> Result<Self> {
         let terraform = Self::new(config)?;
         terraform.write("backend.tf", &server.backend())?;

@@ -19,7 +19,7 @@ use crate::wire::{Connection, check};
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// The key type of transactional ids.
 const TRANSACTION: i8 = 1;
-/// The newest version of Apache Kafka 2.8.
+/// The newest version of Produce that Apache Kafka 2.8 supports.
 const PRODUCE: i16 = 9;
 const RETRIABLE: [ResponseError; 5] = [
     ResponseError::CoordinatorLoadInProgress,
@@ -48,7 +48,7 @@ impl Transaction {
         transaction.write(topic, count).map(|()| transaction)
     }
 
-    /// The same in another topic.
+    /// Writes `count` records to partition 0 of this topic, in the same transaction.
     pub fn write(&mut self, topic: &str, count: usize) -> Result<()> {
         let connection = &mut self.connection;
         let id = self.id.as_str();

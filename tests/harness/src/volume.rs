@@ -58,7 +58,7 @@ impl Drop for Volume {
     }
 }
 
-/// Thaws when dropped.
+/// A frozen file system, which thaws when this is dropped.
 pub struct FrozenVolume {
     mount: PathBuf,
 }
@@ -74,7 +74,7 @@ impl Drop for FrozenVolume {
 /// A disk inside a disk: while the outer one is frozen, the inner one accepts writes in memory but cannot flush them,
 /// and a copy of its image is what a power failure leaves.
 pub struct NestedVolumes {
-    // Unmounted in this order.
+    // The volumes are unmounted in the order of these fields.
     inner: Volume,
     outer: Volume,
     folder: tempfile::TempDir,

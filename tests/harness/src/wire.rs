@@ -65,14 +65,14 @@ impl Connection {
         Self::tls_with_timeout(address, config, TIMEOUT)
     }
 
-    /// `timeout`: of every read, also in the handshake.
+    /// Connects with TLS. `timeout` applies to every read, also in the handshake.
     pub fn tls_with_timeout(address: SocketAddr, config: Arc<ClientConfig>, timeout: Duration) -> Result<Self> {
         let socket = tcp(address)?;
         socket.set_read_timeout(Some(timeout))?;
         Self::tls_on(socket, config, "localhost")
     }
 
-    /// With a server name, after these first bytes.
+    /// Sends the bytes `first`, and then begins TLS with this server name.
     pub fn tls_named(address: SocketAddr, config: Arc<ClientConfig>, first: &[u8], name: &str) -> Result<Self> {
         let mut socket = tcp(address)?;
         socket.write_all(first)?;
@@ -88,7 +88,7 @@ impl Connection {
         Ok(Self { stream: Stream::Tls(Box::new(stream)), correlation: 0 })
     }
 
-    /// TLS and SCRAM-SHA-256.
+    /// Connects with TLS, and logs in with SCRAM-SHA-256.
     pub fn login(address: SocketAddr, config: Arc<ClientConfig>, login: &Login) -> Result<Self> {
         let mut connection = Self::tls(address, config)?;
         connection.authenticate(login)?;

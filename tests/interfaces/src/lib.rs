@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// Between something and what has to be given with it: a new entry of this kind breaks those who use its owner already.
+/// Separates a name from what has to be given with it. A new entry of this kind breaks those who use the name already.
 const REQUIRES: &str = " requires ";
-/// Between two options of one command that cannot stand together: likewise, when both were there before.
+/// Separates two options of one command that cannot be combined. A new entry of this kind is a break if both existed before.
 const EXCLUDES: &str = " excludes ";
 
 /// Compares what the code has with `tests/interfaces/<name>.txt`, and panics when a listed entry is gone or more is required.

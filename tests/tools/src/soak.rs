@@ -122,7 +122,7 @@ fn options(issuer: &Issuer, kdc: &Kdc) -> Options {
         "backup_interval_ms = 120000",
         "backup_retention_ms = 300000",
         "garbage_age_ms = 60000",
-        // Both are full after some minutes.
+        // The cache and the buffer are small enough to be full after some minutes.
         "cache_bytes = 16777216",
         "buffer_bytes = 67108864",
     ];

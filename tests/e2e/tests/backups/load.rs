@@ -23,7 +23,7 @@ use super::{options, prompt_of, restored};
 const POINTS: usize = 50;
 /// The first points have no moves and kills, so that they show their own pause.
 const QUIET_POINTS: usize = 5;
-/// Kafka Streams runs during the last ones.
+/// Kafka Streams runs during this many of the last points.
 const STREAMS_POINTS: usize = 4;
 const POINTS_PER_KILL: usize = 6;
 const PARTITIONS: i32 = 6;
@@ -37,7 +37,7 @@ struct Point {
 
 /// A record or transaction that `restore_client.py` has noted.
 struct Acknowledged {
-    /// A topic or a writer, and a number.
+    /// The name of a topic or a writer, followed by a number.
     name: String,
     sent_ms: i64,
     at_ms: i64,
@@ -127,7 +127,7 @@ fn create_points(cluster: &mut Cluster, prompt: &Prompt) -> Result<Vec<Point>> {
                 "group",
             )?;
         }
-        // Each point is made of other transactions.
+        // Waits for new transactions, so that no two points have the same content.
         let count = prompt.run("grep -c '^a ' acknowledged")?;
         prompt.until(&format!("expr $(grep -c '^a ' acknowledged) - 2 '>' {count}"), "1")?;
         let is_killing = index > QUIET_POINTS && index % POINTS_PER_KILL == 0;
@@ -135,7 +135,7 @@ fn create_points(cluster: &mut Cluster, prompt: &Prompt) -> Result<Vec<Point>> {
         let id = std::thread::scope(|scope| {
             let creating = scope.spawn(|| prompt.until("lockgate --json backup create | jq -j .id", "-"));
             if is_killing {
-                // Before, during or after the hold.
+                // The delay varies, so that kills happen before, during and after the time in which the writers are held.
                 std::thread::sleep(Duration::from_millis(index as u64 * 10));
                 let victim = &mut cluster.brokers[index / POINTS_PER_KILL % 3];
                 victim.kill()?;
@@ -194,7 +194,7 @@ fn check(cluster: &Cluster, point: &Point, acknowledged: &[Acknowledged]) -> Res
     ensure!(partial.is_none(), "a part of a transaction: {partial:?}");
 
     let found = BTreeSet::from_iter([&ledger, &kcat.read("plain")?, &brief].into_iter().flatten().map(name));
-    // Those of `brief` count unless they may have expired before the point.
+    // Records of `brief` are expected unless they may have expired before the point.
     let expected = acknowledged.iter().filter(|one| {
         one.at_ms < point.began_ms && (!one.name.starts_with("brief") || one.sent_ms + 3_000 > point.ended_ms)
     });

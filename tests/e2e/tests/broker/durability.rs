@@ -124,7 +124,7 @@ fn power_cuts_under_load_lose_nothing() -> Result<()> {
         })?;
         thread::sleep(Duration::from_millis(rng.random_range(50..400)));
         let frozen = rig.hold_flushes()?;
-        // Records that were acknowledged without a flush are missing.
+        // The load goes on for a while. A record that is acknowledged now, without a flush, will be missing after the power cut.
         thread::sleep(Duration::from_millis(rng.random_range(0..200)));
         rig.cut_power(&mut broker, frozen)?;
         broker.start_again()?;
@@ -297,7 +297,7 @@ fn broker_starts_and_deletes_on_a_volume_that_another_file_has_filled() -> Resul
     let operator = Operator::of(&broker)?;
     exactly(&broker, &mut connection, topic, count)?;
     take_remaining_space(&volume)?;
-    // More than the last block of the catalog has room for.
+    // These users need more space than the last block of the catalog has left.
     for number in 0..20 {
         operator.user(&format!("user-{number}"), "correct horse battery staple")?;
     }

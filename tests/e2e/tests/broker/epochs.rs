@@ -39,7 +39,7 @@ fn epoch_at(connection: &mut Connection, offset: i64) -> Result<i32> {
     Ok(batches.first().with_context(|| format!("nothing at {offset}"))?.leader_epoch)
 }
 
-/// Error code, epoch and end offset.
+/// Returns the error code, the epoch and its end offset.
 fn end_of(connection: &mut Connection, current: i32, epoch: i32) -> Result<(i16, (i32, i64))> {
     let wanted = OffsetForLeaderPartition::default().with_current_leader_epoch(current).with_leader_epoch(epoch);
     let topic = OffsetForLeaderTopic::default().with_topic(topic_name(TOPIC)).with_partitions(vec![wanted]);
@@ -49,7 +49,7 @@ fn end_of(connection: &mut Connection, current: i32, epoch: i32) -> Result<(i16,
     Ok((partition.error_code, (partition.leader_epoch, partition.end_offset)))
 }
 
-/// Requests the end of every epoch around the known ones: `first` for offsets 0 to 2, `last` from 3 on, to 4.
+/// Requests the end of every epoch around the known ones. Offsets 0 to 2 have the epoch `first`, and offsets 3 and 4 `last`.
 fn ask(connection: &mut Connection, first: i32, last: i32) -> Result<()> {
     let code = |error: ResponseError| error.code();
     for (offset, current, last_fetched, wanted) in [

@@ -143,7 +143,7 @@ fn mutations(frame: &[u8], rng: &mut StdRng) -> Vec<Vec<u8>> {
         all.push(wrong);
     }
     for at in 8..body.len().min(90) {
-        // As the count of an array, the length of a string, and a compact count.
+        // These are huge numbers when read as the count of an array, the length of a string, or a compact count.
         for huge in
             [&[0x7f, 0xff, 0xff, 0xff][..], &[0xff, 0xff, 0xff, 0xfe], &[0x7f, 0xff], &[0xff, 0xff, 0xff, 0xff, 0x07]]
         {
@@ -238,7 +238,7 @@ fn garbage_before_authentication_closes_connection() -> Result<()> {
         let mut garbage = vec![0u8; rng.random_range(1..5000)];
         rng.fill(&mut garbage[..]);
         match round % 4 {
-            // The first bytes of a handshake, of HTTP, and of a plaintext Kafka request.
+            // The garbage begins like a TLS handshake, like HTTP, or like a plaintext Kafka request.
             0 => drop(garbage.splice(..0, [0x16, 3, 1, 0x10, 0, 1])),
             1 => drop(garbage.splice(..0, *b"GET / HTTP/1.1\r\n")),
             2 => drop(garbage.splice(..0, [0, 0, 0, 30, 0, 18, 0, 0, 0, 0, 0, 1])),
@@ -310,7 +310,7 @@ fn announced_requests_do_not_occupy_memory() -> Result<()> {
     let mut claimants = Vec::new();
     for _ in 0..1500 {
         let mut stream = TcpStream::connect(address)?;
-        // The greatest request size, 146 GiB in all, and the first bytes of each request.
+        // Announces the greatest request size, 146 GiB in all, and sends only the first bytes of each request.
         stream.write_all(&(100i32 << 20).to_be_bytes())?;
         stream.write_all(&[0, 0, 0, 9])?;
         claimants.push(stream);
@@ -355,11 +355,11 @@ fn thousands_of_idle_connections_do_not_block_client() -> Result<()> {
     }
     attacked.look()?;
     drop(idle);
-    // 64 KiB for each connection.
+    // The broker may use 64 KiB for each connection.
     attacked.end(3000 * (64 << 10))
 }
 
-/// One record to each partition, in one request.
+/// Produces one record to each partition, in one request.
 fn produce_to_all(connection: &mut Connection, topic: &str, partitions: i32) -> Result<()> {
     let batch = Batch::of(["something"]).encode().freeze();
     let mut request = produce_request(topic, 0, -1, batch);

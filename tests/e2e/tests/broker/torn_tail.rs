@@ -203,7 +203,7 @@ fn damage_below_checkpoint_is_reported_and_not_cut() -> Result<()> {
     ensure!(broker.log_text().contains("partition offline"), "the damage is not logged: {}", broker.log_tail());
     broker.kill()?;
 
-    // With a copy of the files, everything is readable again.
+    // Once the undamaged file is restored, everything is readable again.
     std::fs::write(&path, &sound)?;
     broker.start_again()?;
     let mut connection = connect(&broker)?;

@@ -132,7 +132,7 @@ fn share_consumers_divide_a_partition_and_get_released_records_again() -> Result
     operator.topic(&name, 1, &[])?;
     operator.configure_group(&name, &[("share.auto.offset.reset", "earliest")])?;
     let mut command = java_client(NEWEST)?;
-    // In place of the main class.
+    // The source file replaces the main class, which is the last argument.
     command.pop();
     command.push(workspace().join("tests/clients/java/share/Workers.java"));
     run(&command, &["share"], &fixture.environment).with_context(|| fixture.cluster.log_tails())?;
@@ -188,7 +188,7 @@ fn java_client_reauthenticates_before_session_ends() -> Result<()> {
         },
     )?;
     fixture.extra.push(format!("LG_TOKEN_URL={}", issuer.token_url()));
-    // They mostly wait.
+    // The clients mostly wait, so all versions run at once.
     std::thread::scope(|scope| {
         let fixture = &fixture;
         let playing =

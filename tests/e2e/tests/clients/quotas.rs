@@ -126,7 +126,7 @@ fn throttled_client_gets_throttle_time_and_changes_apply_at_once() -> Result<()>
     let listed = operator.wait(operator.admin().list_quotas(&client(), true))?;
     ensure!(listed.len() == 1 && listed[0].values.get("producer_byte_rate") == Some(&100_000.0), "{listed:?}");
 
-    // Four requests at once: the responses to the later ones arrive after the mute of the first.
+    // Sends three requests at once. The responses to the later ones arrive after the mute of the first.
     let batch = Batch::of([Bytes::from(vec![7; 200_000])]).encode().freeze();
     let request = produce_request("limited", 0, -1, batch);
     let began = Instant::now();

@@ -164,7 +164,8 @@ fn produce_to_recreated_topic(mut cluster: Cluster, events: &[Event]) -> Result<
             let before = produce_requests(leader)?;
             client.produce(name)?;
             let attempts = produce_requests(leader)? - before;
-            // Some have the old topic's id. Held up for a minute, librdkafka needs about 600.
+            // Some attempts fail because they have the old topic's id. If it were held up for a minute, librdkafka would
+            // need about 600.
             ensure!((1..20).contains(&attempts), "{name}: {} needed {attempts} attempts", client.name);
         }
         assert_eq!(values(&cluster)?, [*name; 3]);
@@ -188,7 +189,7 @@ fn producers_continue_in_a_recreated_topic_of_a_cluster() -> Result<()> {
     produce_to_recreated_topic(start(3)?, &[("recreated", |_, _| Ok(())), moved, ("recreated again", |_, _| Ok(()))])
 }
 
-/// With clients that have seen no move: librdkafka ignores leaders whose epoch is below that of the deleted topic.
+/// These clients have seen no move, because librdkafka ignores leaders whose epoch is below that of the deleted topic.
 #[test]
 fn producers_continue_in_a_recreated_topic_after_a_failover() -> Result<()> {
     let failover: Event = ("failed over", |cluster, leader| {

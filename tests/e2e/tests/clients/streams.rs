@@ -1,5 +1,5 @@
-//! Kafka Streams with exactly_once_v2: the application and the broker are killed repeatedly, or partitions move, and
-//! every record is counted once. With the classic protocol, and with the streams protocol and standby tasks.
+//! Kafka Streams with exactly_once_v2 counts every record once while it and the broker are killed, or partitions move. The
+//! tests cover the classic protocol, and the streams protocol with standby tasks.
 
 use std::path::Path;
 use std::thread;
@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 const PARTITIONS: i32 = 2;
 /// Each partition moves about every five seconds.
 const MOVE_INTERVAL: Duration = Duration::from_millis(1_500);
-/// Take ten seconds.
+/// Records of one run of the feeding program, which takes ten seconds.
 const FEED_RECORDS: u32 = 5_000;
 const GROUP: &str = "streams-counting";
 const INSTANCES: [&str; 2] = ["a", "b"];
@@ -116,7 +116,7 @@ fn count_in_streams_group(cluster: &mut Cluster, state: &str, output: &Path) -> 
     start(cluster, &["check", &records.to_string()], output)?
         .succeeds(TIMEOUT * longer(1), "each record is counted once")?;
 
-    // Both know where the key is, and the standby has its count too.
+    // Both instances know which of them has the key, and the standby has its count too.
     let expected = ["a [b]", "b [a]"].map(|hosts| format!("{hosts} {}", records / 10));
     let queries = || INSTANCES.map(|name| std::fs::read_to_string(format!("{state}-{name}/query")).unwrap_or_default());
     let agree = |[a, b]: [String; 2]| (a == b && expected.contains(&a)).then_some(());

@@ -17,7 +17,7 @@ use lockgate_harness::wire::Connection;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Journal members keep a write for at least this time.
 const STORE_LATENCY: Duration = Duration::from_millis(150);
-/// Enough for a data object.
+/// A record of this size is large enough for a data object.
 const LARGE_BYTES: usize = 1_200_000;
 
 fn batch(bytes: usize) -> Bytes {

@@ -49,7 +49,7 @@ fn grow(cluster: &mut Cluster, options: &Options) -> Result<()> {
     expect_leaders(cluster, &[4, 4, 4])?;
     ensure!(done(follower, &["cluster", "rebalance"])? == "Nothing to move.\n");
 
-    // The fourth one needs a new shard, which takes a load.
+    // The fourth broker needs a new shard, and the balancer adds one only under load.
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let line = format!("key:{}\n", "x".repeat(RECORD_BYTES));
     (0..PARTITIONS).try_for_each(|partition| kcat.produce("orders", partition, "none", &line))?;

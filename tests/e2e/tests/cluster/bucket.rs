@@ -19,7 +19,7 @@ use lockgate_harness::until;
 const TOPIC: &str = "orders";
 /// Time limit for detecting an outage and for recovering from it, on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(90);
-/// Far more than an idle cluster stores (bytes).
+/// Limit of a broker's resident memory (bytes). It is far more than an idle broker needs.
 const MAX_MEMORY: u64 = 256 << 20;
 const FILL_RECORDS: usize = 24_000;
 
@@ -59,7 +59,7 @@ fn cluster_reports_missing_bucket_and_recovers() -> Result<()> {
     set(Faults { refuses_writes: true, ..Faults::default() });
     // This broker still has unflushed records from the time when its requests failed.
     until_ready(&cluster.brokers[1], 503, "writes to the bucket are slow or failing")?;
-    // By then the broker has discarded what it could not write, but the bucket is still unreachable.
+    // The broker has to stay unready for the whole outage, also after it has discarded what it could not write.
     std::thread::sleep(Duration::from_secs(30));
     let (status, why) = cluster.brokers[1].health("/readyz")?;
     ensure!(status == 503, "/readyz answers {status} {why:?}");
@@ -142,7 +142,7 @@ fn space_of_deleted_topic_is_freed() -> Result<()> {
     let cluster =
         Cluster::start(2, &Options { cluster: vec!["garbage_age_ms = 2000".to_owned()], ..Options::default() })?;
     let shards = cluster.bucket().join("shards");
-    // Empty files with which owners fence the previous ones.
+    // An owner fences the previous one with an empty file in the write-ahead log.
     let mut fences = files_below(&shards, "wal")?;
     fences.retain(|file| file.metadata().is_ok_and(|file| file.len() == 0));
     ensure!(!fences.is_empty(), "there is no shard");
@@ -155,7 +155,7 @@ fn space_of_deleted_topic_is_freed() -> Result<()> {
     let full = fill(&kcat, &shards)?;
     move_half(&cluster, &kcat)?;
 
-    // Orphaned files, which no manifest references. SlateDB deletes them only in a shard that has merged files.
+    // Plants orphaned files, which no manifest references. SlateDB deletes them only in a shard that has merged files.
     let written = until(TIMEOUT, "a file is written", || {
         let files = files_below(&shards, "compacted").ok()?;
         std::fs::read(files.into_iter().find(|file| !file.starts_with(shards.join("0")))?).ok()
@@ -200,7 +200,7 @@ fn space_of_expired_records_is_freed() -> Result<()> {
         let alteration = Alteration { resource: ConfigResource::Topic(TOPIC.to_owned()), changes };
         Ok(operator.wait(operator.admin().alter_configs(&[alteration], false))?.remove(0).1?)
     };
-    // Only now, so that the records expire after the moves on a slow machine too.
+    // The retention is shortened only now, so that the records expire after the moves on a slow machine too.
     set_retention("1000")?;
     until_empty(&kcat, &shards, full)?;
     let left = kcat.read(TOPIC)?;

@@ -41,7 +41,7 @@ fn lag_and_dead_letters_cross_brokers_and_follow_a_new_leader() -> Result<()> {
     operator.allow("guest", AclResourceType::Topic, "dlq.", &[AclOperation::Write])?;
     run(&format!("config set --group jobs errors.deadletterqueue.topic.name=dlq.jobs {COPIES}"))?;
     operator.topic("dlq.jobs", 3, &[])?;
-    // Last, so that a broker that knows this topic knows all of the above.
+    // This topic is created last, so that a broker that knows it also knows all of the above.
     operator.topic("orders", PARTITIONS, &[])?;
     let mut connections = [cluster.connect(0)?, cluster.connect(1)?];
     let mut expected = BTreeSet::new();

@@ -24,7 +24,7 @@ fn create_test_topic(cluster: &Cluster, by: usize) -> Result<()> {
     Ok(())
 }
 
-/// With the failover time of a release; the other tests scale it down.
+/// This test uses the failover time of a release. The other tests scale it down.
 #[test]
 fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
     let options = Options { real_timing: true, ..Options::default() };
@@ -117,7 +117,7 @@ fn takeover_from_a_paused_broker_is_not_logged_as_an_error() -> Result<()> {
     Ok(())
 }
 
-/// As in a script, it only waits for `/readyz`.
+/// The test waits only for `/readyz`, as a script would.
 #[test]
 fn commands_work_as_soon_as_brokers_are_ready() -> Result<()> {
     for round in 0..3 {

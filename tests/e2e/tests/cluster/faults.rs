@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use lockgate_tools::faults::plan::FaultPlan;
 use lockgate_tools::faults::run;
 
-/// `make test-seeds` and `make faults` run more.
+/// Number of seeds in this test. `make test-seeds` and `make faults` run more.
 const SEEDS: u64 = 6;
 const JOBS: usize = 3;
 /// Other tests share the machine, so a cluster gets four times as long to recover as in `make faults`.

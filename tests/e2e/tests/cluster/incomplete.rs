@@ -43,7 +43,7 @@ fn shard_without_any_object_is_not_created_again() -> Result<()> {
     lose(|shard| (vec![shard.to_owned()], "shards/1 is missing manifest/".to_owned()))
 }
 
-/// Also without floors, as in a bucket of 0.2.0.
+/// The loss is also detected without floors, which a bucket of release 0.2.0 does not have.
 #[test]
 fn shard_without_its_wal_stays_offline() -> Result<()> {
     lose(|shard| {
@@ -60,7 +60,7 @@ fn missing_catalog_is_not_created_again() -> Result<()> {
     })
 }
 
-/// SlateDB probes the powers of two.
+/// The missing object is number 16, because SlateDB probes the powers of two to find the end of the log.
 #[test]
 fn no_fence_is_written_into_a_hole_of_the_wal() -> Result<()> {
     let name = format!("wal/{:020}.sst", 16);

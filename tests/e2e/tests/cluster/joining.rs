@@ -17,7 +17,7 @@ const PARTITIONS: i32 = 8;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const JOURNAL: &str = "acknowledge = \"journal\"";
 
-/// A broker on this folder. `advertised`: another port than the one that it listens on.
+/// Launches a broker on this folder. With `advertised`, it advertises another port than the one that it listens on.
 fn launch(bucket: &Path, advertised: Option<u16>, settings: &str) -> Result<Broker> {
     let [port] = free_ports();
     let table = format!(

@@ -27,7 +27,7 @@ const ORDERS: &str = "orders";
 const PAYMENTS: &str = "payments";
 const ARCHIVE: &str = "archive";
 const ARCHIVED: &str = "written once and never copied ";
-/// Of each transaction. kcat sends nothing before it has read a block of its input.
+/// Records of each transaction. They are many, because kcat sends nothing before it has read a block of its input.
 const TRANSACTION_RECORDS: usize = 1_000;
 
 /// Two data shards leave the controller without one, until a partition is to move there.
@@ -47,7 +47,7 @@ fn clients_lose_nothing_while_partitions_move_and_brokers_are_killed() -> Result
 
 fn move_under_load(cluster: &mut Cluster) -> Result<()> {
     let kcat = cluster.kcat(&cluster.bootstrap())?;
-    // One batch for a row, and one for a data object.
+    // The small batch is stored in a row, and the large one in a data object.
     for size in [1, 20_000] {
         kcat.produce(ARCHIVE, 0, "none", &format!("key:{}\n", ARCHIVED.repeat(size)))?;
     }
@@ -186,7 +186,7 @@ fn commit(transaction: Child) -> Result<()> {
     Ok(())
 }
 
-/// Sorted.
+/// The values in the topic of payments, sorted.
 fn payments(kcat: &Kcat, isolation: &str) -> Result<Vec<String>> {
     let isolation = format!("isolation.level={isolation}");
     let output = kcat.command(&["-C", "-t", PAYMENTS, "-o", "beginning", "-e", "-q", "-X", &isolation]).output()?;

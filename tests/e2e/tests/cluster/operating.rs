@@ -102,7 +102,7 @@ fn group_describe_shows_lag_of_all_partitions() -> Result<()> {
     })
 }
 
-/// As behind a load balancer or a tunnel: the advertised addresses are not reachable.
+/// The advertised addresses are not reachable, as is the case behind a load balancer or a tunnel.
 #[test]
 fn group_commands_work_through_single_port() -> Result<()> {
     let [nowhere] = free_ports();
@@ -126,7 +126,7 @@ fn group_commands_work_through_single_port() -> Result<()> {
         let described = asked(&["group", "describe", "billing", "shipping", "returns"])?;
         ensure!(described.matches("orders").count() >= 24, "{described}");
         asked(&["group", "reset-offsets", "billing", "--to-earliest"])?;
-        // Several names, so that some have their coordinator at another broker.
+        // Several groups are used, so that some have their coordinator at another broker.
         for queue in ["jobs", "mails", "prints"] {
             asked(&["group", "reset-offsets", queue, "--share", "--topic", "orders", "--to-latest"])?;
             let described = asked(&["group", "describe", queue])?;
@@ -161,7 +161,7 @@ fn single_broker_reports_its_status() -> Result<()> {
     Ok(())
 }
 
-/// As in a script that starts both at once, and again after the broker's port has changed.
+/// The command starts before the cluster, as it may in a script. It does so again after the broker's port has changed.
 #[test]
 fn wait_balanced_waits_for_cluster_that_starts_later() -> Result<()> {
     let mut broker = Broker::start(&Options::default())?;

@@ -14,7 +14,7 @@ use lockgate_harness::wire::Connection;
 
 const NAME: &str = "jobs";
 const BATCHES: usize = 6;
-/// A batch is larger than the first load from the bucket.
+/// With this many records, a batch is larger than the first load from the bucket.
 const BATCH_RECORDS: usize = 300;
 const TIMEOUT: Duration = Duration::from_secs(90);
 

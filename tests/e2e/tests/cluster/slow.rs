@@ -82,7 +82,7 @@ fn clients_connect_produce_and_consume_with_2_s_per_request() -> Result<()> {
     let cluster = start(2)?;
     let controller = cluster.controller()?;
     set_latency(&cluster, 2_000);
-    // All leases from before have expired then.
+    // Waits until the leases that were granted without latency have expired.
     thread::sleep(Duration::from_secs(8));
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let producer = start_producer(&cluster)?;
@@ -193,7 +193,7 @@ impl CpuLimit {
         };
         let group = Self(Path::new(root).join(format!("lockgate-test-{}", std::process::id())));
         std::fs::create_dir(&group.0).context("creating a control group needs root")?;
-        // Microseconds in each period of 100 ms.
+        // The quota is in microseconds for each period of 100 ms.
         std::fs::write(group.0.join(file), "5000")?;
         Ok(group)
     }

@@ -32,7 +32,7 @@ const LIBRDKAFKA: &[&str] = &[
 const CONSUMER_PROTOCOL: &[&str] =
     &["0018_cgrp_term", "0022_consume_batch", "0029_assign_offset", "0030_offset_commit", "0113_cooperative_rebalance"];
 
-/// The same for kafka-python, without the tests that give a request or a rebalance only 0.5 to 5 s.
+/// Quick tests of kafka-python, without those that give a request or a rebalance only 0.5 to 5 s.
 const KAFKA_PYTHON: &[&str] = &[
     "test_create_describe_delete_acls",
     "test_describe_configs",

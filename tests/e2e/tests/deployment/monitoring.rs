@@ -72,7 +72,7 @@ fn configurations_for_the_clouds_agents_are_valid() -> Result<()> {
     Ok(())
 }
 
-/// Killed when dropped.
+/// A process that is killed when dropped.
 struct Service(Child);
 
 impl Service {
@@ -140,7 +140,7 @@ fn queries() -> Result<Vec<(String, String)>> {
         let path = entry?.path();
         let dashboard: Value = serde_json::from_str(&fs::read_to_string(&path)?)?;
         for variable in dashboard["templating"]["list"].as_array().into_iter().flatten() {
-            // label_values(query, label)
+            // A variable's query has the form `label_values(query, label)`.
             let query = variable["query"]
                 .as_str()
                 .or(variable["query"]["query"].as_str())
@@ -216,7 +216,8 @@ fn metrics_in_dashboards_and_docs_exist() -> Result<()> {
     let exposed = cluster.brokers[0].metrics()? + &alone.metrics()?;
     let documented = fs::read_to_string(workspace().join("docs/monitoring.md"))?;
     let named = regex::Regex::new(r"`((?:lockgate|process)_[a-z_]+)[`{]")?;
-    // These need a listener with one address, an issuer that is down, and `auto`, whose tests read them.
+    // Three metrics are left out. They need a listener with one address, an issuer that is down, and `auto`, whose tests
+    // read them.
     let named = named.captures_iter(&documented).map(|name| name[1].to_owned());
     let named = named.filter(|name| {
         !["lockgate_forwarded_bytes_total", "lockgate_token_keys_left_seconds", "lockgate_shard_auto_uses_bucket"]

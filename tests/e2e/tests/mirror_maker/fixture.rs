@@ -22,7 +22,7 @@ pub(crate) struct MirrorFixture {
     pub(crate) lockgate: Broker,
     pub(crate) at_kafka: Operator,
     pub(crate) at_lockgate: Operator,
-    /// With the credentials of administrators.
+    /// kcat for Kafka and for Lockgate, with the credentials of administrators.
     pub(crate) from: Kcat,
     pub(crate) to: Kcat,
 }
@@ -122,7 +122,7 @@ impl MirrorFixture {
     }
 }
 
-/// The number of records with each value in a topic.
+/// The number of records with this value.
 pub(crate) fn count(records: &[KcatRecord], value: &str) -> usize {
     records.iter().filter(|record| record.value() == value).count()
 }

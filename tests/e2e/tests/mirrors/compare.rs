@@ -16,7 +16,7 @@ pub(super) fn same_records(source: &Kcat, target: &Kcat, topic: &str) -> Result<
     Ok(found)
 }
 
-/// For topics that each side compacts or trims by itself. Returns the number of offsets that both hold.
+/// Compares topics that each side compacts or trims by itself. Returns the number of offsets that both hold.
 pub(super) fn same_at_common_offsets(source: &[KcatRecord], target: &[KcatRecord]) -> Result<usize> {
     let by_offset: BTreeMap<_, _> = source.iter().map(|record| ((record.partition, record.offset), record)).collect();
     let pairs = target.iter().filter_map(|found| Some((*by_offset.get(&(found.partition, found.offset))?, found)));

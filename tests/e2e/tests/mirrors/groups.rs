@@ -70,7 +70,7 @@ fn copy_offsets(source: &Broker, cluster: &mut Cluster) -> Result<()> {
         until(TIMEOUT, "the coordinator takes the commit", || cluster.brokers.iter().find_map(commit_at))?;
     }
     cluster.brokers[controller].kill()?;
-    // Beyond the topic's end.
+    // This offset is beyond the topic's end.
     commit_at_source(9)?;
     have(waiting, 4)?;
     mirror.until("a round was complete", |status| status.groups == waiting.len() as u64)?;

@@ -148,7 +148,7 @@ fn mirrors_log_in_at_kafka_with_tls_and_passwords() -> Result<()> {
         target.add(mechanism, source(kafka.tls_address().port(), &tls, Some(sasl(mechanism))), secrets.clone())?;
     }
     target.gets(kafka.plaintext_address(), 0)?;
-    // The sessions end meanwhile.
+    // The mirrors' sessions expire during this time.
     std::thread::sleep(std::time::Duration::from_secs(6));
     target.gets(kafka.plaintext_address(), 1)?;
     kafka.crash()?;

@@ -45,7 +45,7 @@ fn mirror_copies_messages_of_old_formats() -> Result<()> {
     Ok(())
 }
 
-/// As text, because kcat's JSON has no timestamp for format 0.
+/// Reads the records as text, because kcat's JSON has no timestamp for format 0.
 fn read(kcat: &Kcat, topic: &str) -> Result<String> {
     let arguments = ["-C", "-t", topic, "-o", "beginning", "-e", "-q", "-f", "%o %T %k %s\n"];
     Ok(String::from_utf8(kcat.command(&arguments).output()?.stdout)?)

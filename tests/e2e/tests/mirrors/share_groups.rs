@@ -62,7 +62,7 @@ fn move_workers(source: &Broker, target: &Broker, idle_groups: usize) -> Result<
     let mirror = operator.create_mirror("old", plain_spec(&[address], &[TOPIC]), MirrorSecrets::default())?;
     starts_at("workers", 2)?;
     idle.iter().try_for_each(|group| starts_at(group, 4))?;
-    // The promotion makes a last copy.
+    // The promotion copies the offsets once more, so it includes this record's.
     ensure!(work(source, "-n 1")? == "c");
     mirror.promote()?;
     let rest = work(target, "-e")?;

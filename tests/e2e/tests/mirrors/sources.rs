@@ -19,7 +19,7 @@ use super::compare::{committed, same_records, values};
 
 pub(super) const TOPIC: &str = "orders";
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
-/// In the middle of the first batch.
+/// The log start offset, which is in the middle of the first batch.
 const LOG_START: i64 = 7;
 const GROUP: &str = "billing";
 /// A topic with the broker's timestamps.

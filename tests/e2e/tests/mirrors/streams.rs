@@ -104,7 +104,7 @@ impl Migration {
         for (topic, configs) in [(INPUT, &[][..]), (PLAIN, &[]), (COMPACTED, &compacted)] {
             self.create_topic(topic, configs)?;
         }
-        // It outlasts the test, and sends each record once.
+        // This program feeds until it is killed, and sends each record once.
         let feeder = self.source.streams.start(&["Counting", "feed", &i32::MAX.to_string()], &self.output())?;
         let mut application = self.application(&self.source)?;
         self.wait_for_compaction_and_trim()?;
@@ -132,7 +132,7 @@ impl Migration {
             Stop::Kill => drop(application),
         }
         drop(feeder);
-        // The application will find these on Lockgate.
+        // The application has not processed these records, and will find them on Lockgate.
         self.feed(&self.source)?;
 
         let mirror = self.target.operator.mirror("kafka");
@@ -146,7 +146,7 @@ impl Migration {
         Ok(())
     }
 
-    /// The mirror then has to begin at an offset above 0, and gets compacted batches.
+    /// Waits until Kafka has removed records, so that the mirror has to begin at an offset above 0 and gets compacted batches.
     fn wait_for_compaction_and_trim(&self) -> Result<()> {
         let first_offset = |topic| {
             let args = ["-C", "-t", topic, "-p", "0", "-o", "beginning", "-c", "1", "-q", "-f", "%o"];
@@ -217,7 +217,7 @@ impl Migration {
         Ok(())
     }
 
-    /// On Lockgate, without Kafka. The second start restores the state from mirrored and from new records.
+    /// Continues the application on Lockgate, without Kafka. The second start restores the state from mirrored and new records.
     fn go_on(&mut self) -> Result<()> {
         self.kafka.clear();
         for _ in 0..2 {

@@ -48,7 +48,8 @@ fn clients_use_transactions_while_brokers_are_killed_added_and_removed() -> Resu
         |index: usize| Options { tables: vec![listener("one", ports[index], front, true)], ..Options::default() };
     let mut cluster = Cluster::of_folder(3, options)?;
     cluster.settled()?;
-    // The page's configuration, with ports for addresses. Its health check needs the same port on each machine.
+    // Uses the page's configuration, with ports in place of addresses. The health check is left out: it needs one port on
+    // all machines.
     let config =
         Guide::read("docs/one-address.md")?.block("haproxy")?.replace(":9095\n", &format!("127.0.0.1:{front}\n"));
     let kept =

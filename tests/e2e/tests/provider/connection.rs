@@ -124,7 +124,7 @@ fn apply_shows_progress_at_terminal() -> Result<()> {
         .write("apply.sh", "script --quiet --return --flush --command 'terraform apply -auto-approve' /dev/null\n")?;
     let mut applying = terraform.start_script("apply.sh")?;
     let waiting = format!("lockgate: waiting for 127.0.0.1:{port} (");
-    // At once, and again after ten seconds.
+    // The provider prints the message at once, and again after ten seconds.
     applying.wait_for_output(&waiting, 2)?;
     ensure!(applying.text()?.contains("connection refused"), "{}", applying.text()?);
     Ok(())

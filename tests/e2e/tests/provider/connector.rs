@@ -10,7 +10,7 @@ use lockgate_harness::program::{installed, workspace};
 use lockgate_harness::sshd::Sshd;
 use lockgate_harness::terraform::Terraform;
 
-/// In the path of the connector's file, a config that nothing marks as secret.
+/// The secret is a part of the path of the connector's file, a config that Kafka Connect does not treat as secret.
 const SECRET: &str = "hunter2hunter2";
 
 struct Worker(Child);

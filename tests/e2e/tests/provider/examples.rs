@@ -132,7 +132,7 @@ impl Fixture {
         // Schemas that refer to others are deleted first, so a second round deletes the rest.
         for is_last_round in [false, true] {
             for subject in operator.wait(registry.subjects(true))? {
-                // Fails if it is soft-deleted already.
+                // This soft deletion fails if the subject is soft-deleted already.
                 let _ = operator.wait(registry.delete(&subject, None, false));
                 let deleted = operator.wait(registry.delete(&subject, None, true));
                 ensure!(deleted.is_ok() || !is_last_round, "{subject}: {deleted:?}");
@@ -190,7 +190,7 @@ fn examples() -> PathBuf {
     workspace().join("provider/examples")
 }
 
-/// The names and contents of the files in a folder.
+/// The paths of the entries of a folder, sorted.
 fn listed(folder: &Path) -> Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(folder).with_context(|| folder.display().to_string())?;
     let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
@@ -287,7 +287,7 @@ fn every_example_applies_unchanged() -> Result<()> {
             .iter()
             .any(|name| folder.ends_with(name))
         {
-            // They need workers, machines, a second cluster and a module, which their own tests have.
+            // These resources need workers, machines, a second cluster and a module, so their own tests apply the examples.
             continue;
         }
         resource(&fixture, &folder).with_context(|| folder.display().to_string())?;

@@ -16,7 +16,7 @@ use lockgate_harness::terraform::Terraform;
 use serde_json::Value;
 
 const PASSWORD: &str = "correct horse battery staple";
-/// Terraform normalizes it to another name.
+/// A name that Terraform normalizes to another one.
 const DECOMPOSED: &str = "e\u{301}";
 const ODD: &str = "CN=\"a\\b\",O=50% ${x} %{y} $${z}|größe";
 

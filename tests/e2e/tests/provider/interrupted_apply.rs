@@ -11,7 +11,7 @@ use lockgate_harness::terraform::Terraform;
 /// Enough topics that an apply is far from its end when the first ones exist.
 const TOPICS: usize = 600;
 
-/// When the apply is interrupted.
+/// The apply is interrupted when this many topics have been created.
 const CREATED_COUNT: usize = 30;
 
 const CREATED: &str = "Creation complete";

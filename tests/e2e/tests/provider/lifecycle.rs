@@ -104,7 +104,7 @@ fn lifecycle_leaves_nothing(access: Access) -> Result<()> {
     Ok(())
 }
 
-/// The same with Apache Kafka, to see that the provider manages any cluster.
+/// Runs the lifecycle on Apache Kafka, to show that the provider manages any cluster.
 #[test]
 fn lifecycle_works_on_apache_kafka() -> Result<()> {
     let kafka = Kafka::shared()?;
@@ -121,7 +121,7 @@ fn lifecycle_works_on_apache_kafka() -> Result<()> {
     let mut terraform = Terraform::new(&block)?;
     terraform.set("TF_VAR_password", PASSWORD);
     equivalent_values_are_no_change(&terraform, &block)?;
-    // It takes as long as all other steps, so it only runs if every step uses another kind of connection.
+    // This part takes as long as all other steps, so it runs only when `LOCKGATE_ACCESS` selects another kind of connection.
     match Access::of_this_run()? {
         Access::Cluster => Ok(()),
         _ => configured_objects_survive_changes(&terraform, &block, &operator),

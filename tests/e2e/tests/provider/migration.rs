@@ -183,7 +183,7 @@ fn migration_guide_imports_state_of_mongey_kafka() -> Result<()> {
     terraform.remove("imports.tf")?;
     terraform.plans_nothing()?;
 
-    // After the migration: two ACLs of one operation each become one resource.
+    // After the migration, two ACLs of one operation each become one resource.
     terraform
         .run(&["state", "rm", "lockgate_acl.billing[\"Describe\"]", "lockgate_acl.billing[\"Read\"]"])?
         .succeeded()?;

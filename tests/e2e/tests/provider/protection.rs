@@ -36,7 +36,7 @@ fn protected_topic_survives_destroy_and_replace() -> Result<()> {
     fixture.run(&["plan"])?.refused(1, PROTECTED)?;
     ensure!(exists(&fixture.operator)?, "the topic is deleted");
 
-    // The two steps of an intended removal.
+    // An intended removal takes two steps: the protection is switched off first.
     fixture.applies(&TOPIC.replace('}', "  deletion_protection = false\n}"), "0 added, 1 changed, 0 destroyed")?;
     fixture.configure("")?;
     fixture.apply()?.includes("0 added, 0 changed, 1 destroyed")?;
@@ -59,7 +59,7 @@ fn protection_is_checked_without_broker() -> Result<()> {
 fn plan_fails_for_another_cluster_and_warns_of_recreated_topic() -> Result<()> {
     let mut broker = Broker::start(&Options::default())?;
     let terraform = Terraform::new("")?;
-    // By its address, because the cluster's URL leads to the cluster itself.
+    // The provider connects by the broker's address, because a cluster's URL would always lead to the same cluster.
     let servers = |broker: &Broker| {
         let login = lockgate_harness::operator::admin_login(broker)?;
         Ok::<_, anyhow::Error>(format!(

@@ -19,7 +19,7 @@ const FIRST: &str = "4f1c09be77d2";
 const TIMEOUT: Duration = Duration::from_secs(300);
 const REASON: &str = "`default_partitions` must be from 1";
 
-/// Has the dependencies and the package's lifecycle of the modules for the clouds.
+/// A module with the same dependencies and the same lifecycle of packages as the modules for the clouds.
 const MODULE: &str = r#"
 variable "url" {}
 variable "revision" {}

@@ -139,7 +139,7 @@ pub(crate) fn configured_objects_survive_changes(
 fn configured_acls_exist_after_each_apply() -> Result<()> {
     let fixture = ProviderFixture::new()?;
     if matches!(Access::of_this_run()?, Access::Certificate) {
-        // Its listener has no SCRAM, so the provider cannot find out whether the passwords are the same.
+        // This listener has no SCRAM, so the provider cannot find out whether the passwords are the same.
         fixture.applies(&clients("old", &names(COUNT)), "3 added, 0 changed, 0 destroyed")?;
         fixture.configure(&clients("new", &names(COUNT)))?;
         return fixture.run(&["plan"])?.refused(1, "The user belongs to two resources");
@@ -160,7 +160,7 @@ fn clusters_own_users_are_not_deleted() -> Result<()> {
     fixture.run(&["plan"])?.refused(1, "has deletion protection")?;
     ensure!(fixture.operator.wait(fixture.operator.admin().describe_users(None))?.contains_key("admin"));
 
-    // The two steps of an intended removal.
+    // An intended removal takes two steps: the protection is switched off first.
     fixture.applies(&user("  deletion_protection = false\n"), "0 added, 1 changed, 0 destroyed")?;
     fixture.configure("")?;
     fixture.apply()?.includes("0 added, 0 changed, 1 destroyed")

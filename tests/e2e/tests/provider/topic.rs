@@ -30,7 +30,7 @@ fn topic_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     // The cluster always has one replica, so another replication factor is no difference.
     let first = "partitions = 2\n  replication_factor = 3\n  config = { \"retention.ms\" = \"1000\" }";
     fixture.applies(&config(first), "1 added, 0 changed, 0 destroyed")?;
-    // Nor is `min.insync.replicas`, which the cluster describes as 1.
+    // `min.insync.replicas` is no difference either, although the cluster describes it as 1.
     let from_kafka = "\"min.insync.replicas\" = \"2\", \"remote.storage.enable\" = \"false\"";
     let own = "\"retention.ms\" = \"2000\", \"segment.ms\" = \"60000\"";
     let second = config(&format!("partitions = 3\n  config = {{ {own}, {from_kafka} }}"));

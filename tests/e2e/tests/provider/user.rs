@@ -70,7 +70,7 @@ fn user_resource_supports_create_import_update_drift_and_delete() -> Result<()> 
     let left = only(fixture.operator.wait(fixture.operator.admin().describe_users(Some(&["alice"])))?)?;
     ensure!(left.len() == 1 && left[0].mechanism == ScramMechanism::Sha256, "{left:?}");
 
-    // What an apply sends after it has found no such user, while another one was faster: no mechanism is set.
+    // An apply sends this request when it has found no such user. If another apply was faster, no mechanism may be set.
     let creations = [ScramMechanism::Sha512, ScramMechanism::Sha256].map(|mechanism| ScramUpsert {
         user: "alice".to_owned(),
         mechanism,

@@ -44,7 +44,7 @@ fn stored_data_of_every_release_can_be_opened() -> Result<()> {
     installed("venv")?;
     let archives = archives()?;
     ensure!(archives.len() >= 8, "archives are missing: {archives:?}");
-    // All at once, because a broker mostly waits for the leases of the previous one.
+    // All archives are opened at once, because a broker mostly waits for the leases of the previous one.
     thread::scope(|scope| {
         let opened: Vec<_> = archives.iter().map(|archive| scope.spawn(|| verify(archive))).collect();
         opened.into_iter().try_for_each(|opened| opened.join().map_err(|_| anyhow::anyhow!("it panicked"))?)

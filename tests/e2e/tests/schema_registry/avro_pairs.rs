@@ -14,7 +14,7 @@ use rand::prelude::*;
 use serde_json::{Map, Value, json};
 
 const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
-/// Few names, so that they meet in aliases and unions.
+/// There are few names, so that aliases and unions often refer to the same one.
 const TYPE_NAMES: [&str; 8] = ["a.X", "b.X", "a.Y", "b.Y", "a.Größe", "db.2024_orders.X", "a.Z", "c.Z"];
 const FIELD_NAMES: [&str; 4] = ["f", "g", "h", "länge"];
 

@@ -76,13 +76,13 @@ fn fail(fixture: &mut Fixture, seed: u64, acknowledged: &Acknowledged) -> Result
             progress()?;
             brokers[leader].start_again()?;
         }
-        // The old leader wakes up with requests that it had accepted.
+        // The leader is paused, and wakes up with requests that it had accepted.
         1 => {
             brokers[leader].pause()?;
             let progressed = progress();
             brokers[leader].resume().and(progressed)?;
         }
-        // The journal is lost.
+        // All brokers are killed, so the journal is lost.
         _ => {
             brokers.iter_mut().try_for_each(|broker| broker.kill())?;
             brokers.iter_mut().try_for_each(|broker| broker.launch())?;

@@ -18,7 +18,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(crate) struct Fixture {
     pub(crate) cluster: Cluster,
-    /// Of each broker's registry.
+    /// The URL of each broker's registry.
     pub(crate) urls: Vec<String>,
     pub(crate) operator: Operator,
 }

@@ -134,7 +134,7 @@ fn ten_thousand_subjects_with_ten_versions_take_less_than_100_mib() -> Result<()
     let (mib, resident) = broker.usage().map(|usage| (usage.anonymous_bytes >> 20, usage.resident_bytes >> 20))?;
     println!("first answer {:?} after the start, {resident} MiB resident, {mib} MiB anonymous", began.elapsed());
     assert_eq!(latest["id"], 100_000);
-    // The rest is for the code of an optimized build. Freed buffers go back to the system after a moment.
+    // The limit leaves room for the code of an optimized build. Freed buffers go back to the system after a moment.
     let settled =
         until(TIMEOUT, "less than 80 MiB", || broker.usage().ok().filter(|usage| usage.anonymous_bytes < 80 << 20))?;
     println!("then {} MiB resident", settled.resident_bytes >> 20);

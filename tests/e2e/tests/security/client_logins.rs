@@ -147,7 +147,7 @@ fn start_clouds(token: String) -> Result<Environment> {
     let urls = ["AWS_ENDPOINT_URL_STS", "AWS_EC2_METADATA_SERVICE_ENDPOINT", "AZURE_POD_IDENTITY_AUTHORITY_HOST"];
     let mut environment = urls.map(|name| (name, format!("http://{address}"))).to_vec();
     environment.extend([("GCE_METADATA_HOST", address.to_string()), ("AWS_REGION", "eu-west-1".to_owned())]);
-    // Not the credentials of the machine that runs the test.
+    // These variables are cleared, so that no login uses the credentials of the machine that runs the test.
     let unset = [
         "AWS_ACCESS_KEY_ID",
         "AWS_SECRET_ACCESS_KEY",
@@ -283,7 +283,7 @@ fn kerberos_tickets_come_from_a_keytab_or_the_cache() -> Result<()> {
     fixture.round_trip(&["--sasl-keytab-file", keytab])?;
     fixture.applies(&format!("keytab_file = {keytab:?}, username = \"{USER}@{REALM}\""))?;
     fixture.is_mirrored(&[("kerberos", format!("mechanism = \"GSSAPI\"\nkeytab_file = {keytab:?}"))])?;
-    // The logins with the keytab have left no ticket there.
+    // The logins with the keytab have left no ticket in the ticket cache.
     let cache = ["--sasl-mechanism", "GSSAPI"];
     fixture.refuses(&cache, "cannot be obtained from the ticket cache")?;
     kdc.login(USER)?;

@@ -126,7 +126,7 @@ fn adopt(cluster: &mut Cluster) -> Result<()> {
     run(&librdkafka, &["admin"], &environment)?;
     run(&java_client("4.4.0")?, &["admin"], &environment)?;
 
-    // New connections between the brokers, with certificates of the new authority.
+    // A restart makes the brokers connect to each other again, with certificates of the new authority.
     cluster.brokers[1].stop()?;
     cluster.brokers[1].start_again()?;
     cluster.settled()?;

@@ -91,7 +91,7 @@ fn logged(broker: &Broker, text: &str) -> Result<()> {
 struct Shape {
     heading: &'static str,
     claims: Value,
-    /// As the page names them.
+    /// The principals of the token, as the page names them.
     principals: &'static [&'static str],
     /// Changes of the claims that make the token one of a stranger.
     refused: Value,

@@ -89,7 +89,7 @@ fn kcat_logs_in_and_bad_tickets_are_refused() -> Result<()> {
     check(present(&broker, &token)?, "a new authenticator")?;
     refused(&broker, &token, &["replay:"])?;
 
-    // The same names and key versions, with other keys.
+    // Another realm has the same names and key versions, but other keys.
     refused(&broker, &realm()?.token(USER)?, &["key version:"])?;
 
     // The KDC trusts the other realm, so this ticket is a valid one.

@@ -265,7 +265,7 @@ fn reauthentication_needs_same_principal_and_mechanism() -> Result<()> {
     let (mut connection, _) = fixture.login(&good)?;
     handshake(&mut connection, "OAUTHBEARER")?;
     ensure!(works(&mut connection).is_err(), "a request in the middle of an exchange");
-    // A busy machine may need more than a second for both.
+    // The attempt is repeated, because a busy machine may need more than a second for both reauthentications.
     let mut connection =
         lockgate_harness::until(TIMEOUT, "a second reauthentication within a second is refused", || {
             let (mut connection, _) = fixture.login(&good).ok()?;
@@ -322,7 +322,7 @@ fn unknown_users_take_as_long_as_wrong_passwords() -> Result<()> {
         ensure!(connection.authenticate(&login).is_err(), "a guessed password was accepted");
         Ok(began.elapsed())
     };
-    // The fastest of several runs, alternating, so that other load on the machine affects neither.
+    // The fastest of several alternating runs counts, so that other load on the machine affects neither time.
     let mut known = Duration::MAX;
     let mut unknown = Duration::MAX;
     for _ in 0..8 {

@@ -17,7 +17,7 @@ use lockgate_ssh::{SshSession, SshSettings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-/// For a record to reach a waiting consumer, on a loaded machine.
+/// Time limit for a record to reach a waiting consumer, on a loaded machine.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The SSH host, and a `PATH` whose `ssh` knows it.
@@ -39,7 +39,7 @@ impl SshHost {
         Ok(command)
     }
 
-    /// Topics, records, groups and benchmarks. Returns the number of commands.
+    /// Runs commands for topics, records, groups and benchmarks. Returns the number of commands.
     fn use_cluster(&self, connection: &[&str]) -> Result<usize> {
         let lines = self.sshd.file("lines");
         std::fs::write(&lines, "one\ntwo\n")?;

@@ -134,7 +134,7 @@ fn coordinators_keep_a_reserve(brokers: &[Broker]) -> Result<()> {
     Ok(())
 }
 
-/// After the coordinators have loaded what the greedy user has left.
+/// Checks that the limits still apply after the coordinators have loaded what the greedy user has left.
 fn holders_are_remembered(brokers: &[Broker], least: usize) -> Result<()> {
     let mut greedy = User::new("greedy", brokers)?;
     let mut other = User::new("other", brokers)?;
@@ -261,7 +261,7 @@ fn request_memory_has_a_reserve(broker: &Broker) -> Result<()> {
         let request = produce_request("shared", 0, 1, Batch::of([vec![7; 300_000]]).encode().freeze());
         anyhow::Ok(connection.call(&request, PRODUCE).is_ok())
     };
-    // Requests whose last byte never comes.
+    // The last byte of these requests is never sent, so the broker keeps their memory.
     let mut held = Vec::new();
     while is_answered("greedy", Duration::from_secs(2))? {
         ensure!(held.len() < 40, "request memory has no limit");

@@ -156,7 +156,7 @@ fn cluster_counts_for_a_namespace_whose_owner_is_a_group() -> Result<()> {
     let listener = vec!["mechanisms = ['OAUTHBEARER', 'SCRAM-SHA-512', 'SCRAM-SHA-256']".to_owned()];
     let cluster = Cluster::start(2, &Options { listener, tables: vec![section], ..Options::default() })?;
     let mut prompt = prompt(&cluster.brokers[0])?;
-    // As many groups as are allowed, with long names.
+    // The token has as many groups as are allowed, with long names.
     let groups =
         (1..1_024).map(|number| format!("CN=group-{number:04},OU=Security Groups,OU=Europe,DC=corp,DC=example,DC=com"));
     std::fs::write(

@@ -21,9 +21,9 @@ use crate::program::{QUICK_JVM, installed, workspace};
 use crate::until;
 use crate::wire::Connection;
 
-/// A JVM starts slowly on a loaded machine.
+/// Time limit of a start. A JVM starts slowly on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// The JVM settings of Kafka's own start script, and the heap.
+/// The JVM settings of Kafka's own start script, apart from the heap.
 pub(crate) const JVM: [&str; 5] = [
     "-XX:+UseG1GC",
     "-XX:MaxGCPauseMillis=20",
@@ -121,9 +121,9 @@ pub struct Kafka {
 }
 
 enum Ownership {
-    /// Killed when dropped.
+    /// A process of this test, which is killed when dropped.
     Own { child: Child, command: Box<Command>, _folder: tempfile::TempDir },
-    /// Passed on to the next test when dropped.
+    /// The shared process. Dropping the lock passes it on to the next test.
     Shared { _lock: File },
 }
 
@@ -265,7 +265,7 @@ fn format(folder: &Path, ports: Ports, options: &KafkaOptions) -> Result<PathBuf
     let joins = options.node.as_ref().is_some_and(|node| node.id > 1);
     let controllers = if joins { "--no-initial-controllers" } else { "--standalone" };
     let formatted = java(options.heap, &QUICK_JVM)?
-        // In one argument: an id may begin with a dash.
+        // The id is in the same argument as its flag, because it may begin with a dash.
         .args(["kafka.tools.StorageTool", "format", controllers, &format!("--cluster-id={cluster_id}"), "-c"])
         .arg(&properties)
         .output()?;

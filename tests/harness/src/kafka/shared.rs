@@ -40,7 +40,7 @@ fn options() -> KafkaOptions {
         "group.initial.rebalance.delay.ms=0".to_owned(),
         // On a busy machine the controller would fence its own broker, which changes leaders and epochs.
         "broker.session.timeout.ms=120000".to_owned(),
-        // As many as Lockgate has: the descriptions of transactions contain the partition.
+        // Kafka gets as many partitions as Lockgate has, because the descriptions of transactions contain the partition.
         "offsets.topic.num.partitions=50".to_owned(),
         "share.coordinator.state.topic.num.partitions=1".to_owned(),
     ];
@@ -67,7 +67,7 @@ impl Kafka {
         }
     }
 
-    /// Also returns whether it was running already.
+    /// Locks the shared Kafka and starts it if necessary. Also returns whether it was running already.
     fn acquire() -> Result<(Self, bool)> {
         let under_nextest = std::env::var_os("NEXTEST").is_some();
         let owner = if under_nextest { std::os::unix::process::parent_id() } else { std::process::id() };

@@ -18,7 +18,7 @@ use crate::wire::{Connection, check};
 
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
-/// Of each of these two topics.
+/// Number of partitions of each of these two topics.
 pub const INTERNAL_PARTITIONS: i32 = 50;
 const REQUEST_TIMEOUT_MS: i32 = 10_000;
 /// Time limit of a move on a busy machine.
@@ -36,9 +36,9 @@ pub struct Leader {
 /// One broker's response to Metadata for all topics.
 #[derive(Clone, Debug)]
 pub struct ClusterMetadata {
-    /// By the broker's id.
+    /// The port of each broker, by its id.
     pub ports: BTreeMap<i32, u16>,
-    /// Without the partitions that have no leader.
+    /// The leader of each partition that has one.
     pub leaders: BTreeMap<Partition, Leader>,
 }
 

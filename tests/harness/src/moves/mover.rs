@@ -35,19 +35,19 @@ const DELETION_ROUNDS: usize = 8;
 pub struct MoverSettings {
     /// The partitions of a group are moved in one request, and to one broker.
     pub groups: Vec<Vec<Partition>>,
-    /// Between two rounds.
+    /// Time between two rounds.
     pub interval: Duration,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MoveEvent {
-    /// The first leader of a partition that a connection was told, or another one than before.
+    /// A connection was told a partition's leader for the first time, or another leader than before.
     Seen {
         connection: usize,
         partition: Partition,
         leader: Leader,
     },
-    /// Without a target for a cancellation.
+    /// The cluster has accepted a move, or a cancellation if there is no target.
     Accepted {
         partition: Partition,
         target: Option<i32>,
@@ -65,7 +65,7 @@ pub enum MoveEvent {
         partition: Partition,
         leader: Option<Leader>,
     },
-    /// Is still in progress at the end.
+    /// The move is still in progress at the end.
     Unfinished {
         partition: Partition,
     },
@@ -74,11 +74,11 @@ pub enum MoveEvent {
 #[derive(Default)]
 struct Shared {
     brokers: Vec<SocketAddr>,
-    /// With the time since the start.
+    /// The events, each with the time since the start.
     events: Vec<(Duration, MoveEvent)>,
 }
 
-/// Stops when it is dropped.
+/// A client that moves partitions until it is dropped.
 pub struct Mover {
     shared: Arc<Mutex<Shared>>,
     running: Sender<()>,
@@ -116,7 +116,7 @@ impl Mover {
         Ok(Self { shared, running, thread })
     }
 
-    /// After brokers were added.
+    /// Makes the mover use the cluster's current brokers. Call it after brokers were added.
     pub fn use_brokers_of(&self, cluster: &Cluster) {
         lock(&self.shared).brokers = cluster.brokers.iter().map(|broker| broker.address()).collect();
     }
@@ -184,7 +184,7 @@ struct Session {
 struct RequestedMove {
     epoch_before: i32,
     target: i32,
-    /// It was accepted or listed. A slow cluster also makes moves whose response comes too late.
+    /// The move was accepted or listed. A slow cluster also makes moves whose response comes too late.
     is_stored: bool,
     last_listed: Instant,
 }

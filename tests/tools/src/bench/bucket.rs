@@ -131,7 +131,7 @@ impl BucketRequests {
         })
     }
 
-    /// The same after merging, which goes on after the last record.
+    /// The requests after merging has ended. It goes on for a while after the last record.
     fn when_quiet(broker: &Broker) -> Result<Self> {
         let mut last = Self::of(broker)?;
         until(MERGING, "nothing more is written to the bucket", || {

@@ -18,9 +18,9 @@ const MIB: u64 = 2_048;
 /// Partitions, and records of a batch. The first topic goes into data objects, most of the second into SlateDB.
 const FEW: (usize, usize) = (48, 64);
 const MANY: (usize, usize) = (1_000, 16);
-/// Merges read too, so they have to end first.
+/// Merges read from the bucket too, so a measurement waits until no file was written for this long.
 const QUIET: Duration = Duration::from_secs(5);
-/// With these, 16 flushes of the steady load become a sorted run that is merged further only when there are about 100.
+/// With these settings, 16 flushes of the steady load become a sorted run that is merged further only when there are about 100.
 const SMALL_RUNS: [&str; 2] = ["shards = 1", "replay_bytes = 131072"];
 const SORTED_RUNS: usize = 95;
 const RUNS_MIB: u64 = 3_072;
@@ -29,7 +29,7 @@ const RUNS_STEP: Duration = Duration::from_secs(3);
 const RUNS_QUIET: Duration = Duration::from_secs(2);
 const TAIL_PARTITIONS: usize = 12;
 const TAIL_MIB_PER_SECOND: f64 = 2.0;
-/// With and without the consumers that catch up.
+/// Duration of the load at the end of the log, both with and without the consumers that catch up.
 const TAIL_DURATION: Duration = Duration::from_secs(30);
 
 const ROWS: &[Row] = &[

@@ -131,7 +131,7 @@ impl KafkaNodes {
         KafkaNode::first(folder).map(Self)
     }
 
-    /// Node 1 has to be the first.
+    /// Starts the node with this id. Node 1 has to be started first.
     pub(super) fn start(&self, id: usize) -> Result<Kafka> {
         self.start_with(id, KafkaOptions { heap: "1G", ..KafkaOptions::default() })
     }
@@ -141,7 +141,7 @@ impl KafkaNodes {
     }
 }
 
-/// With three replicas.
+/// Creates a topic with three replicas.
 pub(super) fn create_kafka_topic(node: &Kafka, name: &str, partitions: i32) -> Result<()> {
     let operator = Operator::plain(node.plaintext_address())?;
     let topic = [NewTopic {
@@ -217,7 +217,7 @@ impl Side {
             };
             cluster.brokers.iter().map(of).sum()
         };
-        // Merging the files of the unthrottled load.
+        // Waits while the files of the unthrottled load are merged.
         thread::sleep(Duration::from_secs(20));
         let leaders = leaders(cluster.brokers[0].plaintext_address(), TOPIC)?;
         let before = puts()?;

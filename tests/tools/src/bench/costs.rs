@@ -16,7 +16,7 @@ use super::store::ObjectKind;
 
 const TOPIC: &str = "bench-costs";
 const PARTITIONS: usize = 12;
-/// Of each load, after a warm-up that is half as long.
+/// Duration of each load, after a warm-up that is half as long.
 const DURATION: Duration = Duration::from_secs(120);
 
 /// Name, MiB/s, and records in `batch.size`. Producers of large topics need more than the default of 16 KiB.
@@ -76,7 +76,7 @@ pub(super) fn kafka(size: &Size) -> Result<()> {
     Ok(())
 }
 
-/// With a consumer at the end of the log.
+/// Runs a load, with a consumer at the end of the log.
 fn apply(&(_, rate, batch_records): &Load, topic: &Topic, duration: Duration) -> Result<Produced> {
     if rate == 0.0 {
         thread::sleep(duration);
@@ -105,7 +105,7 @@ fn measure(
     Ok(produced)
 }
 
-/// Also returns the share of shards and time for which `auto` has chosen the bucket.
+/// Runs the work, and also returns the share of shards and time for which `auto` has chosen the bucket.
 fn with_share_in_bucket<T>(cluster: &MeteredCluster, work: impl FnOnce() -> T) -> Result<(T, f64)> {
     let (running, ended) = mpsc::channel::<()>();
     thread::scope(|scope| {

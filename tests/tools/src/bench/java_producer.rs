@@ -13,7 +13,7 @@ use crate::bench_kafka::fixture::Access;
 
 const TOPIC: &str = "bench-java";
 const RECORD_BYTES: usize = 1024;
-/// Of each round.
+/// MiB of records in each round.
 const MIB: u64 = 256;
 const ROUNDS: usize = 3;
 

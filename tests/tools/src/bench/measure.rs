@@ -36,7 +36,7 @@ pub(crate) fn mib(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 
-/// With two decimals, or `-` for the result of a division by zero.
+/// Formats a number with two decimals, or as `-` if it is the result of a division by zero.
 pub(crate) fn decimal(value: f64) -> String {
     if value.is_finite() { format!("{value:.2}") } else { "-".to_owned() }
 }
@@ -54,7 +54,7 @@ pub(super) struct Latency {
 }
 
 impl Latency {
-    /// `millis`: one for each call, at least one.
+    /// `millis` has the duration of each call, and must not be empty.
     pub(super) fn of(mut millis: Vec<f64>) -> Self {
         millis.sort_by(f64::total_cmp);
         Self { p50: millis[millis.len() / 2], p99: millis[millis.len() * 99 / 100] }

@@ -59,7 +59,7 @@ impl Default for Setup<'_> {
 }
 
 pub(super) struct MeteredCluster {
-    // Are dropped before their store.
+    // The brokers are the first field, so that they are dropped before their store.
     pub(super) brokers: Vec<Broker>,
     pub(super) store: MeteredStore,
 }
@@ -125,14 +125,14 @@ impl MeteredCluster {
         topic.find_again(self.brokers[0].plaintext_address())
     }
 
-    /// Restarts the brokers, and reads the whole topic. Also returns the requests of that time.
+    /// Restarts the brokers, and reads the whole topic. Also returns the requests to the store during that time.
     pub(super) fn catch_up(&mut self, topic: &Topic, produced: &Produced) -> Result<(Consumed, Counts)> {
         self.restart()?;
         let topic = self.find_again(topic)?;
         self.count(|| consume(&topic, Until::End(produced)))
     }
 
-    /// Also returns the requests to the store during `work`. Errors get the brokers' logs.
+    /// Runs `work`, and also returns the requests to the store during it. Errors get the brokers' logs.
     pub(super) fn count<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, Counts)> {
         let before = self.store.counts();
         let logs = || self.brokers.iter().map(Broker::log_tail).collect::<Vec<_>>().join("\n---\n");
@@ -173,7 +173,7 @@ impl MeteredCluster {
         })
     }
 
-    /// Of all brokers together.
+    /// The processor time of all brokers together.
     pub(super) fn cpu_seconds(&self) -> Result<f64> {
         self.brokers.iter().map(|broker| Ok(broker.usage()?.cpu_seconds)).sum()
     }

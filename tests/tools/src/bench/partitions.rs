@@ -87,7 +87,7 @@ impl TopicShape {
         format!("bench-partitions-{index}")
     }
 
-    /// Topics by requests.
+    /// The names of the topics, grouped by the request that creates them.
     fn requests(self) -> Vec<Vec<String>> {
         let names: Vec<_> = (0..self.topics).map(Self::name).collect();
         names.chunks((PARTITIONS_PER_REQUEST / self.each).max(1)).map(<[String]>::to_vec).collect()
@@ -114,7 +114,7 @@ impl TopicShape {
 
     /// A folder with a file in it for each partition, durable after each request.
     fn bare_creation_time(self, broker: &Broker) -> Result<Duration> {
-        // On the broker's volume.
+        // The folder is on the broker's volume.
         let folder = tempfile::tempdir_in(broker.config_path().with_file_name(""))?;
         let volume = File::open(folder.path())?;
         let started = Instant::now();

@@ -24,7 +24,7 @@ pub(super) struct Row {
 pub(super) struct Size {
     mib: Option<u64>,
     duration: Option<Duration>,
-    /// Outlives the rows, because the page cache loses the pages of a deleted file.
+    /// This folder outlives the rows, because the page cache loses the pages of a deleted file.
     folder: tempfile::TempDir,
 }
 
@@ -41,7 +41,7 @@ impl Size {
         self.folder.path()
     }
 
-    /// Before a run that writes this many bytes to files.
+    /// Fills the page cache before a run that writes this many bytes to files, unless the run is small.
     pub(super) fn fill_page_cache(&self, bytes: u64) -> Result<()> {
         if bytes >> 20 < MIN_MIB_FOR_FULL_CACHE { Ok(()) } else { fill_page_cache(self.folder()) }
     }

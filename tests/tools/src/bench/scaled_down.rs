@@ -16,7 +16,7 @@ const MAX_SMALL_BYTES: u64 = 160 << 20;
 /// A topic was written, and after a restart every record was read once.
 #[derive(Debug)]
 pub struct RoundTrip {
-    /// Of acknowledged batches.
+    /// Size of the acknowledged batches.
     pub bytes: u64,
     pub refused_batches: u64,
     /// Requests until the merges had ended.
@@ -34,7 +34,7 @@ pub fn small_batches() -> Result<RoundTrip> {
         let mut most_runs = 0;
         loop {
             produced = produced.merge(step.run(topic)?);
-            // Otherwise a busy machine keeps much of the topic in memory, and merges it while it is read.
+            // Without this wait, a busy machine keeps much of the topic in memory, and merges it while it is read.
             cluster.wait_for_l0_merges()?;
             let runs = cluster.sorted_runs()?;
             if runs < most_runs || produced.refused_batches > 0 {

@@ -199,7 +199,7 @@ fn idle(size: &Size) -> Result<()> {
     Ok(())
 }
 
-/// The voluntary ones of all threads that still run.
+/// The voluntary context switches of all threads that still run.
 fn context_switches(brokers: &[Broker]) -> Result<f64> {
     let mut sum = 0.0;
     for broker in brokers {

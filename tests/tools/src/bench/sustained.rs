@@ -162,7 +162,7 @@ impl Figures {
         self.counts.total().written_bytes as f64 / self.produced.bytes as f64
     }
 
-    /// What all rows have.
+    /// Prints the figures that all rows have.
     fn print(&self) {
         print!("{}", self.counts);
         print_figure("MiB of batches", mib(self.produced.bytes));

@@ -28,7 +28,7 @@ const BATCH: usize = 512 << 10;
 const WINDOW: usize = 8;
 const RUNS: usize = 3;
 
-/// `mib`: of records, for each workload.
+/// Prints the table. `mib` is the size of the records of each workload.
 pub(super) fn run(mib: usize) -> Result<()> {
     Bench::set(mib)?.run()
 }

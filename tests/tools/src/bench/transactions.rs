@@ -30,7 +30,7 @@ const TOPIC: &str = "bench-transactions";
 const PRODUCE: i16 = 12;
 const END_TXN: i16 = 5;
 const INIT_PRODUCER_ID: i16 = 5;
-/// CoordinatorLoadInProgress.
+/// The error code CoordinatorLoadInProgress.
 const LOADING: i16 = 14;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -78,11 +78,11 @@ pub fn run(count: usize) -> Result<()> {
 
 /// One line of the table.
 struct Figures {
-    /// Batches, and so transactions.
+    /// Batches a second. With transactions, each batch is one.
     per_second: f64,
     mib_per_second: f64,
     cpu_per_gib: f64,
-    /// Processor time of a batch and everything that belongs to it.
+    /// Duration of a batch and everything that belongs to it.
     whole: Latency,
     commit: Option<Latency>,
 }

@@ -35,7 +35,7 @@ const ROWS: [(&str, [&str; 2]); 3] = [
 pub struct CrossZoneShare {
     pub clients: &'static str,
     pub by_default: f64,
-    /// With `client.rack`, and for producers `partitioner.rack.aware`.
+    /// The share with `client.rack`, and for producers also with `partitioner.rack.aware`.
     pub with_rack: f64,
 }
 
@@ -130,7 +130,7 @@ fn start_route(network: &Runtime, zone: usize) -> Result<Route> {
     Ok(Route { advertised, listener })
 }
 
-/// `routes`: to this broker, from each zone.
+/// The options of a broker. `routes` lead to it from each zone.
 fn options(routes: &[Route]) -> Options {
     let listener = |(zone, Route { advertised, listener }): (usize, &Route)| {
         format!(

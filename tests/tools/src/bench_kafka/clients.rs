@@ -10,7 +10,7 @@ use lockgate_harness::program::installed;
 
 /// The result of a client.
 pub(crate) struct Run {
-    /// From the first record to the last acknowledgement.
+    /// The time from the first record to the last acknowledgement.
     pub(crate) seconds: f64,
     /// Latency of records after the warm-up (ms). Only for a producer with a fixed rate.
     pub(crate) latency: Option<Latency>,
@@ -56,13 +56,13 @@ fn librdkafka(access: &Access) -> Result<Command> {
     Ok(command)
 }
 
-/// "… 1000 delivered (… 0 failed) …"; `None` if a record failed.
+/// The number of records in a line such as "… 1000 delivered (… 0 failed) …", or `None` if a record failed.
 fn delivered(line: &str) -> Option<usize> {
     let (before, after) = line.split_once(" delivered ")?;
     after.contains(" 0 failed").then(|| before.rsplit(' ').next()?.parse().ok())?
 }
 
-/// "… in 1234ms: …"
+/// Reads the duration from a line such as "… in 1234ms: …".
 fn took(line: &str) -> Result<Run> {
     let millis = line.split_once(" in ").and_then(|(_, rest)| rest.split_once("ms:")).map(|(millis, _)| millis);
     let millis: f64 = millis.with_context(|| format!("no time in: {line}"))?.parse()?;

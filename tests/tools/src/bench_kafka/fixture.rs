@@ -19,9 +19,9 @@ const HEAP: &str = "1G";
 /// When Lockgate counts a record as stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Durability {
-    /// When the kernel has it, the default of Kafka.
+    /// A record counts as stored when the kernel has it, which is the default of Kafka.
     PageCache,
-    /// When it is on the disk, the default of Lockgate.
+    /// A record counts as stored when it is on the disk, which is the default of Lockgate.
     Fsync,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct BenchmarkFixture {
 /// The connection settings of a client.
 pub(crate) struct Access {
     pub(crate) bootstrap: String,
-    /// With TLS: the broker's certificate or that of its CA.
+    /// The broker's certificate or that of its CA, if the client uses TLS.
     pub(crate) ca: Option<PathBuf>,
     pub(crate) login: Login,
 }

@@ -41,7 +41,7 @@ pub(super) enum Measure {
     P99,
     /// Resident memory (MiB).
     Memory,
-    /// Milliseconds.
+    /// Duration of the start (ms).
     StartUp,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Spread {
 }
 
 impl Spread {
-    /// `runs`: at least one.
+    /// `runs` must not be empty.
     pub(crate) fn of(mut runs: Vec<f64>) -> Self {
         runs.sort_by(f64::total_cmp);
         Self { least: runs[0], median: runs[runs.len() / 2], most: runs[runs.len() - 1] }
@@ -113,7 +113,7 @@ const BEGIN: &str = "<!-- table: made by `make bench-kafka-write` -->\n";
 const END: &str = "<!-- end of the table -->\n";
 
 impl Report {
-    /// `reference`: the heading of its column.
+    /// The table in Markdown. `reference` is the heading of the column that Lockgate is compared with.
     pub(super) fn markdown(&self, reference: &str) -> String {
         let mut text = format!("{}; {} MiB of records in each unthrottled run.\n\n", self.machine, self.mib);
         text += &format!("| workload | measure | {reference} | Lockgate | ratio |\n");

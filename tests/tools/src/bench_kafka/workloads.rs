@@ -9,7 +9,7 @@ use crate::bench::{fill_page_cache, mib};
 
 /// Runs of each workload on each broker, alternating. The median counts.
 pub(super) const RUNS: usize = 3;
-/// The same beside another build of Lockgate, where the differences are smaller.
+/// Runs of each workload in a comparison with another build of Lockgate, where the differences are smaller.
 const BASELINE_RUNS: usize = 7;
 /// Partitions of every topic.
 const PARTITIONS: i32 = 6;
@@ -29,7 +29,7 @@ enum Work {
 }
 
 pub(super) struct Workload {
-    /// Also the name of its topic.
+    /// The name of the workload and of its topic.
     name: &'static str,
     title: &'static str,
     work: Work,
@@ -221,7 +221,7 @@ impl Workload {
         let mut samples = Vec::new();
         for run in 0..runs(fixture) {
             for &side in &sides {
-                // Otherwise this run would share the disk with the records that the previous broker has left in memory.
+                // Without the sync, this run would share the disk with the records that the previous broker has left in memory.
                 rustix::fs::sync();
                 fill_page_cache(fixture.folder())?;
                 samples.push((side, self.run(fixture, side, count, &run.to_string())?));

@@ -22,11 +22,11 @@ pub enum BrokerSetup {
     TopicsOnDemand,
     /// Topics are not created automatically.
     TopicsMadeFirst,
-    /// Like `TopicsOnDemand`, and ACLs apply to anonymous clients: everything is allowed until a test denies something.
+    /// Topics are created automatically, and ACLs apply to anonymous clients: everything is allowed until a test denies something.
     AnonymousByAcl,
-    /// Like `TopicsOnDemand`, and clients must reauthenticate every ten seconds.
+    /// Topics are created automatically, and clients must reauthenticate every ten seconds.
     Reauthentication,
-    /// Like `TopicsOnDemand`, and a cluster acknowledges with its journal.
+    /// Topics are created automatically, and a cluster acknowledges with its journal.
     Journal,
 }
 

@@ -65,7 +65,7 @@ impl GroupProtocol {
         }
     }
 
-    /// For the suite's own timeouts. A test of share groups waits for 1,000 writes to the bucket, one after the other.
+    /// The factor for the suite's own timeouts. A test of share groups waits for 1,000 writes to the bucket, one after the other.
     fn timeout_factor(self) -> u32 {
         match self {
             Self::Classic | Self::Consumer => 2,

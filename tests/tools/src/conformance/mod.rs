@@ -22,7 +22,7 @@ use lockgate_harness::program::workspace;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TestOutcome {
     Passed,
-    /// With the suite's message.
+    /// The test has failed with this message of the suite.
     Failed(String),
     /// The suite itself found that the test does not apply.
     Skipped(String),
@@ -30,7 +30,7 @@ pub enum TestOutcome {
 
 /// A third-party suite, built, with a name for each of its tests.
 pub trait Suite {
-    /// Also the name of its list and of its output folder.
+    /// The name of the suite, of its list and of its output folder.
     fn name(&self) -> &'static str;
     /// Every test there is, in the suite's order.
     fn tests(&self) -> Result<Vec<String>>;
@@ -47,7 +47,7 @@ pub trait Suite {
 pub struct Selection {
     /// Number of brokers. Several share a bucket.
     pub brokers: usize,
-    /// Only tests that [match](is_match) one of these texts; all if empty.
+    /// Only tests that [match](is_match) one of these texts run. All run if there are none.
     pub patterns: Vec<String>,
     /// Writes the outcomes into the list instead of only comparing them.
     pub write: bool,
@@ -59,9 +59,9 @@ pub struct Summary {
     pub passed: usize,
     pub failed: usize,
     pub not_applicable: usize,
-    /// Expected to pass but failed, or not in the list.
+    /// Tests that were expected to pass but failed, or that are not in the list.
     pub broken: Vec<String>,
-    /// Expected to fail but passed.
+    /// Tests that were expected to fail but passed.
     pub now_passing: Vec<String>,
 }
 
@@ -110,7 +110,7 @@ pub fn run_and_check(suite: &dyn Suite, selection: &Selection) -> Result<Summary
         ensure!(fixture.cluster.is_running(), "a broker exited during {test}\n{}", fixture.cluster.log_tails());
         summary.take(test, &outcome, list.get(test), seconds);
         if selection.write {
-            // Read again, because a concurrent run may have written it.
+            // The list is read again, because a concurrent run may have written it.
             let mut now = Expectations::read(&path)?;
             now.learn(test, &outcome);
             now.write(&path)?;

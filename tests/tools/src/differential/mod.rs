@@ -21,7 +21,7 @@ pub use peer::Peer;
 
 /// The requests about one subject, in their order.
 pub struct Scenario {
-    /// Also the prefix of the scenario's topics, groups and users.
+    /// The name of the scenario, which is also the prefix of its topics, groups and users.
     pub name: &'static str,
     pub play: fn(&mut Peer) -> Result<()>,
 }
@@ -36,7 +36,7 @@ pub struct Step {
 /// One difference between the two.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// `SCENARIO/STEP`
+    /// The place of the difference, as `SCENARIO/STEP`.
     pub step: String,
     pub field: String,
     pub kafka: Option<String>,
@@ -55,12 +55,12 @@ impl fmt::Display for Difference {
 pub struct Report {
     pub steps: usize,
     pub fields: usize,
-    /// Listed, with their reasons.
+    /// The differences that are listed, with their reasons.
     pub meant: Vec<(Difference, String)>,
     pub unlisted: Vec<Difference>,
     /// Unused entries of the list.
     pub unused: Vec<String>,
-    /// Versions that Lockgate supports and no scenario uses. Only if all scenarios ran.
+    /// Versions that Lockgate supports and no scenario uses. They are reported only if all scenarios ran.
     pub untested_apis: Vec<String>,
     /// Why scenarios did not reach their end.
     pub failures: Vec<String>,
@@ -125,7 +125,7 @@ pub fn compare(pair: &Pair, scenarios: &[&Scenario]) -> Result<Report> {
     Ok(report)
 }
 
-/// The APIs that Lockgate supports, without requested ones.
+/// The API versions that Lockgate supports and that no scenario has requested.
 fn untested_apis(pair: &Pair, asked: &BTreeSet<(i16, i16)>) -> Result<Vec<String>> {
     let served = pair.lockgate("versions").admin()?.api_versions()?;
     let served = served.into_iter().flat_map(|(key, min, max)| (min..=max).map(move |version| (key, version)));

@@ -21,9 +21,9 @@ use lockgate_harness::wire::{Connection, Login};
 pub struct Access {
     /// The listener where every client is a super user.
     pub plain: SocketAddr,
-    /// For administrators.
+    /// The settings for administrators.
     pub admin: Client,
-    /// For users that a scenario has created.
+    /// The settings for users that a scenario has created.
     pub users: Client,
 }
 
@@ -36,7 +36,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// The same, logged in with SCRAM.
+    /// These settings with a SCRAM login.
     pub fn logged_in(&self, login: &Login) -> Self {
         let Self { bootstrap, properties } = self.clone();
         let jaas = format!(
@@ -86,7 +86,7 @@ impl Pair {
         self.kafka.plaintext_address()
     }
 
-    /// Without TLS, as [`Kafka`] runs.
+    /// The access to Apache Kafka, which runs without TLS.
     pub fn kafka_access(&self) -> Access {
         let plain = self.kafka.plaintext_address();
         let client = |address: SocketAddr, protocol: &str| Client {
@@ -96,7 +96,7 @@ impl Pair {
         Access { plain, admin: client(plain, "PLAINTEXT"), users: client(self.kafka.sasl_address(), "SASL_PLAINTEXT") }
     }
 
-    /// With TLS and SCRAM, as operators have it.
+    /// The access to Lockgate, with TLS and SCRAM as operators have it.
     pub fn lockgate_access(&self) -> Result<Access> {
         let users = Client {
             bootstrap: self.lockgate.bootstrap(),

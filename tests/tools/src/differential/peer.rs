@@ -140,7 +140,7 @@ impl Peer {
         self.settling.settle()
     }
 
-    /// For requests that the scenario encodes itself.
+    /// Marks an API version as tested, for requests that the scenario encodes itself.
     pub fn count(&mut self, key: i16, version: i16) {
         self.asked.insert((key, version));
     }
@@ -230,7 +230,7 @@ fn renumber_producers(records: &mut Bytes) {
 fn placeholder(name: &str, value: &str) -> String {
     let number = value.parse::<i64>().ok();
     let placeholder = match name {
-        // Kafka returns neither of them.
+        // Kafka returns neither an empty message nor "NONE", so both count as no message.
         "error_message" | "acknowledge_error_message" if value == "\"\"" || value == "\"NONE\"" => "None",
         // Messages have different texts. Only their presence is compared.
         "error_message" | "acknowledge_error_message" if value.starts_with('"') => "<message>",

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 
 /// The clock of one broker.
 pub(super) struct WallClock {
-    /// Read again by the process every second.
+    /// The file with the clock's offset, which the process reads again every second.
     file: PathBuf,
 }
 

@@ -34,7 +34,7 @@ const MAINTENANCE: &str = "maintenance_interval_ms = 1000";
 /// `cluster.journal_wait_ms` of the first brokers. It is longer than all faults, so members that are only paused or cut off
 /// never count as lost.
 const JOURNAL_WAIT: Duration = Duration::from_secs(120);
-/// The same for the brokers that replace them after a blackout.
+/// `cluster.journal_wait_ms` of the brokers that replace the first ones after a blackout.
 const JOURNAL_WAIT_AFTER_BLACKOUT: Duration = Duration::from_secs(3);
 /// Long enough that faults happen between the upload of a data object and the write of its rows.
 pub(super) const STORE_DELAYS: Delays = Delays { write: Duration::from_millis(20), read: Duration::from_millis(5) };
@@ -129,7 +129,7 @@ impl FaultFixture {
             let now = began.elapsed();
             let before = under_way.clone();
             let count = self.cluster.brokers.len();
-            // The last ones are early rather than after the faults, which would make the run longer.
+            // Resizes that are planned for after the faults happen at their end instead, which keeps the run short.
             while let Some((_, resize)) = resizes.next_if(|(at, _)| *at.min(&end) <= now) {
                 self.resize(plan, *resize, &mover)?;
             }

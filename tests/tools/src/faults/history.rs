@@ -51,10 +51,10 @@ pub enum Event {
         #[serde(flatten)]
         place: Place,
         value: String,
-        /// Only in the compacted topic.
+        /// The record's key. Only records of the compacted topic have one.
         key: Option<String>,
     },
-    /// Without an offset when a retry finds that the broker already has the record.
+    /// The record was acknowledged. It has no offset when a retry finds that the broker already has it.
     Acknowledged {
         #[serde(flatten)]
         place: Place,
@@ -94,7 +94,7 @@ pub enum Event {
         #[serde(flatten)]
         place: Place,
     },
-    /// Read by a member of the group, with committed records only.
+    /// A member of the group has read a record. Members read only committed records.
     Read {
         member: String,
         #[serde(flatten)]
@@ -116,13 +116,13 @@ pub enum Event {
         place: Place,
         offset: i64,
     },
-    /// Before a request that deletes the records below the offset.
+    /// The load is about to request the deletion of the records below the offset.
     Deleting {
         #[serde(flatten)]
         place: Place,
         offset: i64,
     },
-    /// After its successful response.
+    /// The deletion of the records below the offset has succeeded.
     Deleted {
         #[serde(flatten)]
         place: Place,

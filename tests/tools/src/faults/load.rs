@@ -28,7 +28,7 @@ const TOPICS: [(&str, i32); 9] = [
     ("transactional-bucket", 3),
     ("transactional-journal", 3),
 ];
-/// With the two internal topics.
+/// Number of topics whose partitions are moved: those of the load, and the two internal ones.
 pub(super) const MOVED_TOPICS: usize = TOPICS.len() + 2;
 const SHORT_SEGMENTS: (&str, &str) = ("segment.ms", "1000");
 /// Retention is by size, which does not depend on the brokers' clocks.
@@ -91,11 +91,11 @@ pub(super) struct LoadSettings<'a> {
     /// A burst is more than 1 MiB of large records for one partition.
     pub(super) burst_interval: Duration,
     pub(super) max_bursts: usize,
-    /// For each operation after the end of all faults.
+    /// Time limit for each operation after the end of all faults.
     pub(super) timeout: Duration,
 }
 
-/// Killed when dropped.
+/// The process of the load, which is killed when dropped.
 pub(super) struct Load {
     client: Child,
     history: PathBuf,
@@ -129,7 +129,7 @@ impl Load {
         Ok(Self { client, history, timeout })
     }
 
-    /// Has the load set `acknowledge` of its topics, which needs format 5, and waits until it has.
+    /// Tells the load to set `acknowledge` of its topics, which needs format 5, and waits until it has.
     pub(super) fn configure_topics(&mut self) -> Result<()> {
         self.send("configure")?;
         self.wait_for("the topics are configured", r#""event": "configured""#)

@@ -41,7 +41,7 @@ pub struct Outcome {
     pub expired: usize,
     /// The requests for data objects.
     pub objects: Traffic,
-    /// Of `acknowledge = "auto"`: to the bucket, and back.
+    /// How often `acknowledge = "auto"` has switched to the bucket, and back.
     pub switches: [usize; 2],
     pub violations: Vec<Violation>,
     /// Contains the history, the moves, the brokers' logs and the plan. Removed after a run without violations.

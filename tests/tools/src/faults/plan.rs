@@ -19,7 +19,7 @@ const BEGIN: Duration = Duration::from_secs(6);
 const LONGEST: Duration = Duration::from_secs(10);
 /// Longer than a failover and than the minimum age of garbage.
 const PAUSE: Duration = Duration::from_secs(9);
-/// Of a broker that joins and leaves.
+/// The shortest time between the join of a broker and its leaving.
 const SHORTEST_STAY: Duration = Duration::from_secs(3);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Every third seed adds the next of these to all requests to the store (ms).
@@ -28,13 +28,13 @@ const LATENCIES_MS: [u64; 7] = [700, 2_000, 100, 1_200, 200, 1_600, 400];
 /// One fault with a duration.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fault {
-    /// SIGKILL, and a restart at the end.
+    /// The broker gets SIGKILL, and is restarted at the end.
     Killed { broker: usize },
-    /// SIGSTOP, and SIGCONT at the end.
+    /// The broker gets SIGSTOP, and SIGCONT at the end.
     Paused { broker: usize },
     /// The connection between a broker and the store.
     Store { broker: usize, faults: Faults },
-    /// Added to every request of every broker to the store.
+    /// This latency is added to every request of every broker to the store.
     SlowStore { latency: Duration },
     /// The connections between brokers.
     Cut { ways: Vec<PeerLink> },
@@ -54,18 +54,18 @@ pub struct FaultStep {
 pub enum Resize {
     /// Starts another broker, which gets the next number.
     Join,
-    /// SIGTERM. The broker does not return.
+    /// The broker gets SIGTERM, and does not return.
     Leave { broker: usize },
 }
 
 /// Where the brokers start after all of them were killed at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blackout {
-    /// Only the processes were lost. With journal folders, no record may be.
+    /// The brokers start on the same ports, and only their processes were lost. With journal folders, no record may be lost.
     SamePorts,
-    /// On the same ports, with empty journal folders.
+    /// The brokers start on the same ports, with empty journal folders.
     Rebooted,
-    /// As on new machines: nothing answers at the addresses of the journal's members.
+    /// The brokers start on other ports, as on new machines. Nothing answers at the addresses of the journal's members.
     OtherPorts,
 }
 
@@ -74,7 +74,7 @@ pub struct FaultPlan {
     /// How far each broker's clock is ahead at the start (s).
     pub clocks: [i64; BROKERS],
     pub steps: Vec<FaultStep>,
-    /// In the order of their times.
+    /// The changes of the number of brokers, in the order of their times.
     pub resizes: Vec<(Duration, Resize)>,
     /// Whether all brokers are killed at once at the end.
     pub blackout: Option<Blackout>,
@@ -122,7 +122,7 @@ impl FaultPlan {
         Self { clocks, steps, resizes, blackout, newcomer, journal, folders, recovery_timeout: RECOVERY_TIMEOUT }
     }
 
-    /// The same in a cluster whose default is the journal.
+    /// This plan for a cluster whose default is the journal.
     pub fn with_journal(self) -> Self {
         Self { journal: true, ..self }
     }

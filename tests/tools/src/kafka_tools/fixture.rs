@@ -15,7 +15,7 @@ use lockgate_harness::wire::{self, Login};
 #[derive(Clone, Debug)]
 pub(super) struct Step {
     pub(super) command: String,
-    /// By stream: `out`, `err`, and the exit `status` as a line.
+    /// The lines of each stream: `out`, `err`, and the exit `status` as a line.
     pub(super) printed: [(&'static str, Vec<String>); 3],
 }
 

@@ -24,7 +24,7 @@ pub struct Run {
     pub err: String,
 }
 
-/// Killed when dropped.
+/// The JVM's process, which is killed when dropped.
 pub struct Jvm {
     child: Child,
     requests: ChildStdin,

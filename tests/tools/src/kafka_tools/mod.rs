@@ -20,7 +20,7 @@ use lockgate_harness::program::workspace;
 
 /// The command lines about one subject, in their order.
 pub struct Scenario {
-    /// Also the prefix of the scenario's topics, groups and users.
+    /// The name of the scenario, which is also the prefix of its topics, groups and users.
     pub name: &'static str,
     pub play: fn(&mut ToolFixture<'_>) -> Result<()>,
 }

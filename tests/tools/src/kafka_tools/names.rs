@@ -15,7 +15,7 @@ pub(super) struct Connection {
 enum Place {
     /// `--bootstrap-server SERVER --command-config FILE` before the other arguments.
     First,
-    /// The same after the first argument, which is a subcommand.
+    /// The flags of `First` come after the first argument, which is a subcommand.
     AfterSubcommand,
     /// `SERVER ARGUMENTS… FILE`, by position.
     Around,

@@ -16,7 +16,8 @@ use super::records::{as_admin, as_guest, fails, start, succeeds};
 const MINUTE_MS: i64 = 60_000;
 
 impl Fixture {
-    /// Also a topic "orders" with three partitions. Each has the records "old", "mid" and "new", written 150, 90 and 30 minutes ago.
+    /// Starts the fixture with a topic "orders" of three partitions. Each has the records "old", "mid" and "new", written
+    /// 150, 90 and 30 minutes ago.
     pub(super) fn with_orders() -> Result<Self> {
         let fixture = Self::start()?;
         fixture.operator.topic("orders", 3, &[])?;

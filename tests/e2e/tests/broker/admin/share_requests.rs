@@ -39,7 +39,7 @@ fn topics<T: Clone>(results: &[(&str, Result<T, ResponseError>)]) -> Results<T> 
     Ok(results.iter().map(|(name, result)| ((*name).to_owned(), result.clone())).collect())
 }
 
-/// Sends the requests of one group. Those for offsets are about partition 0.
+/// Sends the requests of one group. Requests for offsets refer to partition 0.
 struct Client(Connection, GroupId);
 
 impl Client {
@@ -67,7 +67,7 @@ impl Client {
         Ok(unless(group.error_code, group.members.len()))
     }
 
-    /// Without names: of all topics.
+    /// Returns the offsets of these topics, or of all topics if `names` is empty.
     fn offsets(&mut self, names: &[&str]) -> Result<Results<i64>> {
         let topic = |name: &&str| {
             DescribeShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(name)).with_partitions(vec![0])

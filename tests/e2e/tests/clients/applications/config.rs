@@ -32,7 +32,7 @@ fn client_config_works_or_says_what_is_wrong() -> Result<()> {
     says(&site, "--user billing --ca-file other.pem", &["does not contain this cluster's CA", "status 1"])?;
     ensure!(fs::read_to_string(site.path("other.pem"))? == "kept");
 
-    // A developer, who may read only public/.
+    // The command also works for a developer who may read only `public/`.
     site.shell("mkdir readable; cp -r \"${LOCKGATE_CLUSTER#file://}/public\" readable/")?;
     let flags = "--cluster file://$PWD/readable --user billing --password-file billing.password --format librdkafka";
     ensure!(site.shell(&format!("lockgate client-config {flags}"))? == fs::read_to_string(site.path("kcat.conf"))?);

@@ -19,7 +19,7 @@ use lockgate_harness::program::{QUICK_JVM, installed, workspace};
 use lockgate_harness::streams::output_tail;
 use lockgate_harness::until;
 
-/// Needs the escapes of JAAS and of properties files.
+/// This password needs the escapes of JAAS and of properties files.
 const PASSWORD: &str = r#"a "quoted\ pass=word; it's #1"#;
 const TIMEOUT: Duration = Duration::from_secs(300);
 const RECORDS_PER_STEP: u32 = 100;
@@ -205,7 +205,7 @@ fn flink_job_writes_each_record_once_despite_kills() -> Result<()> {
 fn spark_job_survives_kills() -> Result<()> {
     let mut site = Site::start(3)?;
     let mut command = site.java("## Spark", "applications/spark")?;
-    // What spark-submit passes.
+    // spark-submit would pass these flags.
     command.args(
         ["sun.nio.ch", "java.nio", "java.lang.invoke"].map(|name| format!("--add-opens=java.base/{name}=ALL-UNNAMED")),
     );

@@ -86,7 +86,7 @@ fn producers_continue_within_20_s_after_all_processes_are_killed() -> Result<()>
     let mut cluster = Cluster::start_on_store(3, &Options { real_timing: true, ..options() })?;
     let (_, sent) = kill_with_journaled_records(&mut cluster)?;
     let killed = Instant::now();
-    // As `RestartSec` of the unit.
+    // systemd waits as long before a restart (`RestartSec` of the unit).
     thread::sleep(Duration::from_secs(2));
     let kept = restart(&mut cluster)?;
     let pause = killed.elapsed();
@@ -128,7 +128,7 @@ fn member_with_a_full_folder_leaves_the_acknowledgement_to_the_bucket() -> Resul
     })?;
     let (owner, stored) = use_journal(&cluster)?;
     fs::write(volume.path().join("other"), vec![1; free_bytes(volume.path())? as usize - (1 << 20)])?;
-    // More than fits into the member's current file.
+    // This record does not fit into the member's current file.
     let large = Batch::of([vec![b'x'; 600_000]]).encode().freeze();
     produce(&mut Connection::plain(cluster.brokers[owner].plaintext_address())?, TOPIC, 0, large)?;
     let sent = stored + 5;

@@ -16,7 +16,7 @@ use lockgate_harness::wire::Connection;
 
 use super::{TIMEOUT, TOPIC, leader, options, record};
 
-/// One shard, and this setting.
+/// Options for a cluster with one shard and this additional setting.
 fn options_with(setting: &str) -> Options {
     let mut options = options();
     options.cluster.extend(["shards = 1".to_owned(), setting.to_owned()]);
@@ -64,7 +64,7 @@ pub(super) fn kill_all(cluster: &mut Cluster, owner: usize) -> Result<()> {
 
 #[test]
 fn shard_returns_after_the_wait_when_all_brokers_are_replaced() -> Result<()> {
-    // Longer than the start of a broker, which cannot be asked for the status before.
+    // The wait is longer than the start of a broker, because the status can only be requested after the start.
     const WAIT: Duration = Duration::from_secs(20);
     let options = options_with(&format!("journal_wait_ms = {}", WAIT.as_millis()));
     let mut cluster = Cluster::start(3, &options)?;

@@ -20,7 +20,7 @@ pub(super) struct CloudMachines {
     pub url: String,
     /// Environment variables with which Terraform's machine accesses the bucket.
     login: String,
-    /// The same for brokers, which otherwise request credentials from the cloud.
+    /// Environment variables with which brokers access the bucket. Without them they request credentials from the cloud.
     broker_login: String,
     pub package: PathBuf,
     folder: tempfile::TempDir,

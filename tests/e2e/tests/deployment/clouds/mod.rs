@@ -66,7 +66,7 @@ fn form_cluster(
     leave(machine("b3"))?;
     place.brokers(2)?;
     scraped(2)?;
-    // Longer than it takes to fire for a broker that has left as planned.
+    // If a broker that has left as planned caused an alert, it would have fired by this time.
     let fired = Instant::now() + Duration::from_secs(100);
     failed_start_is_on_console(machine("b3"))?;
     thread::sleep(fired.saturating_duration_since(Instant::now()));
@@ -89,7 +89,7 @@ fn form_cluster(
     start_script_has_run(machine("b2"))
 }
 
-/// It has run once although the broker was restarted, and has prepared what an agent needs.
+/// Checks that the start script has run once although the broker was restarted, and has prepared what an agent needs.
 fn start_script_has_run(machine: &Machine) -> Result<()> {
     let started = machine.run("cat /root/started")?;
     let has_run_once = started.starts_with("root 100% lockgate ") && started.lines().count() == 1;
@@ -145,7 +145,7 @@ fn boot() -> Result<Option<Lab>> {
     Lab::boot_with(&["b1", "b2", "b3", "watch", "ops", "jump", "image"], Some("4G"))
 }
 
-/// For stores that the test cannot write to.
+/// Passes the jump host's key in a variable, for stores that the test cannot write to.
 fn as_variable(host_key: &str) -> Result<String> {
     Ok(format!("LOCKGATE_SSH_HOST_KEY='{}'", host_key.trim_end()))
 }
@@ -180,7 +180,7 @@ fn azure_machines_form_cluster() -> Result<()> {
     let Some(lab) = boot()? else { return Ok(()) };
     let store = Emulator::of_azure(HOST)?;
     let place = CloudMachines::new(lab, store.url.clone(), store.login.clone(), store.login.clone())?;
-    // The scale set announces it through the instance's metadata.
+    // The scale set polls the broker's health, and announces a termination through the instance's metadata.
     let serves = |machine: &Machine| {
         machine.run("curl -sf 127.0.0.1:9645/healthz").is_ok_and(|answer| answer.contains("\"Healthy\""))
     };

@@ -19,8 +19,8 @@ pub(super) struct Monitoring<'a> {
 }
 
 impl<'a> Monitoring<'a> {
-    /// Its way to the distribution's packages exists only after the first attempt, as in a network that is still being
-    /// created.
+    /// Sets up a machine with a stock image. It reaches the package repository only after its first attempt, as in a
+    /// network that is still being created.
     pub(super) fn on_stock_image(place: &'a CloudMachines, user_data: &str) -> Result<Self> {
         let machine = place.lab.machine("watch");
         // The stand-in answers one request on each connection. The mount replaces the disk for metrics.
@@ -62,7 +62,7 @@ impl<'a> Monitoring<'a> {
         })
     }
 
-    /// Brokers can read them in their sandbox, and the only node exporter is that of this machine.
+    /// Checks that brokers report their machines' figures from their sandbox, and that only this machine has a node exporter.
     pub(super) fn has_figures_of_machines(&self, count: usize) -> Result<()> {
         for query in ["lockgate_machine_memory_available_bytes > 0", "lockgate_machine_root_free_bytes > 0"] {
             let series = self.query(query)?;
@@ -98,7 +98,7 @@ impl<'a> Monitoring<'a> {
         Ok(())
     }
 
-    /// No alert has fired since the machine's start, and none is about to.
+    /// Checks that no alert has fired since the machine's start, and that none is about to.
     pub(super) fn has_been_silent(&self) -> Result<()> {
         let mut pending = Vec::new();
         let calm = self.soon("no alert is pending", || {
@@ -125,14 +125,14 @@ impl<'a> Monitoring<'a> {
     }
 
     fn soon<T>(&self, what: &str, mut probe: impl FnMut() -> Option<T>) -> Result<T> {
-        // Without the logins of the test itself.
+        // Only these units are shown, because the test's own logins would fill the journal.
         let journal = "journalctl --no-pager --lines 60 --unit 'lockgate*' --unit 'prometheus*' --unit 'receiver*' --unit 'grafana*'";
         let what = format!("{what} ({})", self.machine.name);
         until(TIMEOUT, &what, || probe().or_else(pause)).with_context(|| self.machine.run(journal).unwrap_or_default())
     }
 }
 
-/// Each probe is a login, which costs more than what it waits for.
+/// Pauses between two probes, because each is a login, which costs more than what it waits for.
 fn pause<T>() -> Option<T> {
     thread::sleep(Duration::from_secs(5));
     None

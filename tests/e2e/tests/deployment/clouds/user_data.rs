@@ -18,7 +18,7 @@ const MAX_BYTES: usize = 16_384;
 pub(super) struct UserData {
     pub broker: String,
     pub monitoring: String,
-    /// For a machine with the monitoring image. All others have stock images.
+    /// The user-data of a machine with the monitoring image. All other machines have stock images.
     pub monitoring_image: String,
     pub jump_host: String,
     pub revision: String,

@@ -26,7 +26,7 @@ use lockgate_harness::{packages, until};
 use rand::Rng;
 use serde_json::{Value, json};
 
-/// For a new cluster without the upload of the program.
+/// Time limit for creating a cluster, not counting the upload of the program.
 const NEW_CLUSTER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A run that changes nothing may take this many times as long as `fleet status`, which also logs in to each host.
 const UNCHANGED_RATIO: f64 = 3.0;
@@ -80,7 +80,7 @@ fn apply_without_terminal_needs_yes() -> Result<()> {
     Ok(())
 }
 
-/// A real sshd, but no systemd.
+/// The host has a real sshd, but no systemd.
 #[test]
 fn plan_reports_problems_of_all_hosts() -> Result<()> {
     if Path::new("/run/systemd/system").exists() {
@@ -201,7 +201,7 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     let content = String::from_utf8_lossy(&content);
     ensure!(content.contains("broker ready") && !content.contains(SECRET), "logs are missing or contain a secret");
     ensure!(content.contains("AWS_SECRET_ACCESS_KEY\nKEY\n"), "the names of the variables are missing");
-    // Last, so that a busy machine does not hide other failures.
+    // The times are checked last, so that a busy machine does not hide other failures.
     ensure!(creation < NEW_CLUSTER_TIMEOUT, "{creation_steps}");
     ensure!(fastest < UNCHANGED_RATIO, "a run that changes nothing takes {fastest:.1} times as long as the status");
     Ok(())
@@ -285,7 +285,7 @@ fn journals_outlive_a_crash_of_all_services() -> Result<()> {
     thread::sleep(Duration::from_secs(10));
     let on_all =
         |command| LabCluster::BROKERS.iter().try_for_each(|name| cluster.lab.machine(name).run(command).map(drop));
-    // Paused first, so that none takes over from another.
+    // All brokers are paused first, so that none takes over from another.
     on_all("systemctl kill --signal STOP lockgate")?;
     on_all("systemctl kill --signal KILL lockgate")?;
     cluster.balanced("3")?;
@@ -313,7 +313,7 @@ fn playbooks_and_fleet_configure_hosts_identically() -> Result<()> {
     inventory(json!(package))?;
     lab.play("site", &["--limit", "b1"])?;
     let starts = started(lab.machine("b1"))?;
-    // Addresses and zones differ.
+    // Addresses and zones differ between the hosts, so placeholders replace them.
     let files = "cd /etc/lockgate; stat --format '%n %a %U %G' . * secrets; sha256sum environment; \
                  sed 's/10[.]77[.]0[.][0-9]*/ADDRESS/; s/zone-b./ZONE/' lockgate.toml";
     let playbook = lab.machine("b1").run(files)?;
@@ -324,7 +324,7 @@ fn playbooks_and_fleet_configure_hosts_identically() -> Result<()> {
         let plan = fleet.done(&["plan", "--detailed-exitcode"])?;
         ensure!(plan.contains("Nothing to change"), "{plan}");
     }
-    // One host from the package, one from the program alone.
+    // b2 is installed from the package, and b3 from the program alone.
     fleet(&cluster, &["b1", "b2"], &format!("package = {}", json!(package)))?.run(&["apply", "--yes"])?;
     fleet(&cluster, &["b1", "b3"], "")?.run(&["apply", "--yes"])?;
     ensure!(started(lab.machine("b1"))? == starts, "the playbook's broker was restarted");
@@ -354,7 +354,7 @@ fn fleet_reaches_single_broker_behind_jump_host() -> Result<()> {
     refuses_brokers_that_cannot_be_used(folder.path(), &text, inner)?;
     let fleet = FleetFile::with_text(folder.path(), &text)?;
     let bastion = lab.machine("bastion");
-    // The machines run the same release as this one, so its program works there.
+    // The machines run the same release of the system as this one, so its tcsh works there.
     inner.send(Path::new("/usr/bin/tcsh"), "/usr/bin/tcsh")?;
     for machine in [bastion, inner] {
         machine.run("echo 'MaxSessions 1' >/etc/ssh/sshd_config.d/10-sessions.conf && systemctl reload ssh")?;
@@ -389,7 +389,7 @@ fn refuses_brokers_that_cannot_be_used(folder: &Path, text: &str, machine: &Mach
         "{errors}"
     );
 
-    // Too long for DNS, so no server is asked.
+    // The name is too long for DNS, so no server is asked.
     let alias = "a".repeat(64);
     let address = machine.address.to_string();
     let config = folder.join("ssh_config");

@@ -40,7 +40,7 @@ fn site_leaves_used_machine_reachable_and_working() -> Result<()> {
     let package = packages::deb(folder.path(), None)?;
     let vars = json!({"broker_package": package, "ansible_ssh_common_args": format!("-F {}", config.display())});
 
-    // A run that ends during its trial. The timer runs during the other steps.
+    // Imitates a run that ends while its firewall rules are on trial. The trial's timer runs during the other steps.
     lab.inventory(&["left"], &[], &vars)?;
     let file = |content: &str| json!({"path": "/nonexistent", "content": content});
     let closed = "table inet lockgate { chain input { type filter hook input priority 0; tcp flags syn drop; }; }\n";
@@ -54,7 +54,7 @@ fn site_leaves_used_machine_reachable_and_working() -> Result<()> {
     lockouts_are_refused(&lab, folder.path())?;
     mistakes_leave_firewall_unchanged(&lab)?;
 
-    // A broker that cannot start.
+    // Another program takes the port, so the broker cannot start.
     used.run(&format!("systemd-run --quiet --unit other python3 -m http.server {CLIENTS}"))?;
     let failed = lab.refused("site", &["-e", "broker_ready_timeout=5"])?;
     ensure!(failed.contains("Address already in use") && failed.contains("The new broker was stopped"), "{failed}");
@@ -62,7 +62,7 @@ fn site_leaves_used_machine_reachable_and_working() -> Result<()> {
     used.run("systemctl stop other")?;
     ensure!(used.run("ufw status")?.trim() == "Status: inactive", "ufw is still active");
 
-    // As release 0.1.0 of the role leaves it.
+    // Release 0.1.0 of the role leaves ufw in this state: masked and stopped, but with active rules.
     used.run("systemctl unmask ufw && ufw --force enable && systemctl start ufw")?;
     used.run("systemctl mask ufw && systemctl stop ufw && ufw status | grep -x 'Status: active'")?;
     lab.play("site", &["-e", "hardening_extra_client_ports=8081,8082 hardening_client_sources=10.77.0.0/24"])?;

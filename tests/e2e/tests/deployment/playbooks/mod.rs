@@ -427,7 +427,7 @@ fn secrets_are_replaced(cluster: &LabCluster) -> Result<()> {
         client.join().map_err(|_| anyhow::anyhow!("panicked"))??;
         rotated
     })?;
-    // As after a run that was interrupted between its last step and the passwords.
+    // This run continues one that was interrupted between its last step and the passwords.
     let rest = json!({"broker_rotation_steps": ["switch", "finish"]}).to_string();
     cluster.lab.play("rotate_certificates", &["-e", &rest])?;
     let after = secrets()?;

@@ -15,7 +15,7 @@ fn modules_are_idempotent_guarded_and_keep_secrets() -> Result<()> {
         broker.data().display(),
         ansible = installed("ansible")?.display(),
     ))?;
-    // It notes each command line.
+    // A wrapper around `lockgate` records each command line.
     prompt.run(r#"printf '#!/bin/sh\necho "$*" >>%s\nexec %s "$@"\n' $PWD/commands $(command -v lockgate) >lockgate; chmod +x lockgate"#)?;
     let output =
         prompt.run(&format!("ansible-playbook -vvv {}/ansible/tests/objects.yml 2>&1", workspace().display()))?;

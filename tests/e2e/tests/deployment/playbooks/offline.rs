@@ -41,7 +41,7 @@ fn site_works_from_local_files_and_keeps_running_brokers_in() -> Result<()> {
         "files": files,
         "packages_files": "{{ files if inventory_hostname == 'watch' else files | select('search', 'node-exporter') | list }}",
     });
-    // Grafana's own package creates it, but not the stand-in.
+    // Grafana's own package creates this group, but the stand-in does not.
     watch.run("groupadd --system grafana")?;
     lab.inventory(&["b1", "b2"], &["watch"], &vars)?;
     lab.play("site", &[])?;

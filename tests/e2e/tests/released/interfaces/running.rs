@@ -131,7 +131,7 @@ fn one_broker(folder: &Path, json: &mut Vec<String>, running: &mut Vec<String>) 
         ensure!(ended.code() == Some(*status), "{line}: {ended}: {}", String::from_utf8_lossy(&stderr));
         running.push(format!("exit status {status}: {line}"));
     }
-    // As Ctrl-C does.
+    // Interrupts a waiting command with SIGINT, as Ctrl-C does.
     let waiting = place.command("cluster status --wait-balanced --brokers 9")?;
     let mut interrupted = Command::new("timeout");
     interrupted.args(["--preserve-status", "--signal", "INT", "1"]).arg(waiting.get_program()).args(waiting.get_args());
@@ -162,7 +162,7 @@ fn collect_from_cluster(folder: &Path, json: &mut Vec<String>, running: &mut Vec
         let text = std::fs::read_to_string(bucket.join("public/cluster.json")).ok()?;
         text.contains("localhost:").then_some(())
     })?;
-    // Brokers create it when other machines may read their metrics.
+    // Brokers create this file only when other machines may read their metrics.
     std::fs::write(bucket.join("admin/metrics.token"), "a token")?;
     files(&bucket, running)?;
     CommandContext { data: &bucket, folder }.json(CLUSTER, json)

@@ -79,7 +79,7 @@ async fn files_are_read_as_editors_save_them() -> Result<()> {
         }
         SshSession::connect(&address(&sshd), &configured(&sshd, "Port 22\r\n")?).await.context(number)?;
     }
-    // OpenSSH reads the config, and refuses these.
+    // The SSH config is read by OpenSSH itself, which refuses these encodings.
     let settings = configured(&sshd, "")?;
     for form in &forms[1..] {
         fs::write(sshd.file("config"), form("Host db\n"))?;

@@ -54,7 +54,7 @@ async fn command_gets_input_and_returns_output_and_status() -> Result<()> {
     ensure!(found == output(3, "some input", "oops\n"), "{found:?}");
     let found = session.run("kill -9 $$", tokio::io::empty()).await?;
     ensure!(found.status.is_none(), "{found:?}");
-    // More than any buffer on the way, of which the command reads nothing.
+    // The input is larger than any buffer on the way, and the command reads none of it.
     let found = session.run("true", tokio::io::repeat(7).take(64 << 20)).await?;
     ensure!(found == output(0, "", ""), "{found:?}");
     Ok(())
@@ -260,7 +260,7 @@ async fn certificate_in_a_file_logs_in_with_its_key_in_the_agent() -> Result<()>
         sshd.make_key("authority", "ed25519")?;
         sshd.make_key("user", kind)?;
         let key = Secret::new(fs::read_to_string(sshd.file("user"))?);
-        // Before there is a certificate, which `ssh-add` would add too.
+        // The agent gets the key before there is a certificate, which `ssh-add` would add too.
         let _agent = Agent::start(&sshd, "user")?;
         fs::write(sshd.file("authorized_keys"), "")?;
         certify(&sshd, "user", &["-V", "-2d:-1d"])?;
@@ -334,7 +334,7 @@ async fn sessions_share_one_connection_to_jump_host() -> Result<()> {
     }
     ensure!((jump.connections(), target.connections()) == (1, 30), "{} {}", jump.connections(), target.connections());
 
-    // Named by the settings, and checked as well.
+    // A jump host that the settings name is used too, and its host key is checked.
     let named = SshSettings { jump_hosts: Some(vec![address(&jump)]), ..self::settings(&target) };
     SshSession::connect(&address(&target), &named).await?;
     fs::write(target.known_hosts_file(), known.lines().last().context("a line")?)?;
@@ -364,7 +364,7 @@ async fn server_that_forbids_forwarding_is_named() -> Result<()> {
 
 #[tokio::test]
 async fn server_that_allows_few_algorithms_is_usable() -> Result<()> {
-    // What remains where only approved ones are allowed.
+    // These algorithms remain on a server that allows only approved ones.
     let sshd = Sshd::configured(
         "KexAlgorithms ecdh-sha2-nistp384\nCiphers aes128-gcm@openssh.com\nHostKey DIR/rsa\nHostKeyAlgorithms rsa-sha2-256",
     )?;
@@ -394,7 +394,7 @@ async fn more_commands_than_the_server_allows_wait_for_each_other() -> Result<()
     Ok(())
 }
 
-/// As the lock of `lockgate fleet` does, one command runs for as long as the others.
+/// One command keeps running while the others run, like the command that holds the lock of `lockgate fleet`.
 #[tokio::test]
 async fn server_with_one_session_for_each_connection_gets_a_second_connection() -> Result<()> {
     let sshd = Sshd::configured("MaxSessions 1")?;
@@ -410,7 +410,7 @@ async fn server_with_one_session_for_each_connection_gets_a_second_connection() 
             ensure!(session.run("echo beside", tokio::io::empty()).await? == output(0, "beside\n", ""));
         }
         ensure!(sshd.connections() == 2 && !session.is_closed(), "{} connections", sshd.connections());
-        // The server's process of the second connection.
+        // Kills the server's process of the second connection.
         ensure!(session.run("kill -9 $PPID", tokio::io::empty()).await.is_err());
         drop(signs);
         Ok(())
@@ -431,7 +431,7 @@ async fn tunnel_that_nobody_reads_does_not_stop_others() -> Result<()> {
     let sending = tokio::spawn(async move { listener.accept().await?.0.write_all(&vec![1; BYTES]).await });
     let mut unread = session.open_tcp("127.0.0.1", port).await?;
     sending.await??;
-    // The same for a command that does not read its input.
+    // A command that does not read its input must not block the session either.
     let idle = session.run("sleep 20", tokio::io::repeat(7));
     tokio::select! {
         ended = idle => anyhow::bail!("{ended:?}"),

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::*;
 
-/// For a process to start or end, on a loaded machine.
+/// Time limit for a process to start or end, on a loaded machine.
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A name that only the proxy knows.
@@ -28,7 +28,7 @@ fn proxy_process(sshd: &Sshd) -> Result<Pid> {
 #[tokio::test]
 async fn proxy_gets_its_tokens_and_ends_with_the_connection() -> Result<()> {
     let sshd = Sshd::start()?;
-    // It outlives its input, and ignores SIGHUP.
+    // This proxy keeps running after the end of its input, and ignores SIGHUP.
     let script = "trap '' HUP; cd \"${0%/*}\"; echo $$ >pid; printf '%s|' \"$@\" >arguments; echo Starting session; echo note >&2\n\
                   /usr/sbin/sshd -i -f sshd_config -E log; exec sleep 60";
     fs::write(sshd.file("proxy"), script)?;
@@ -45,7 +45,7 @@ async fn proxy_gets_its_tokens_and_ends_with_the_connection() -> Result<()> {
     tokio::task::spawn_blocking(move || until(PROCESS_TIMEOUT, "the proxy's end", || test_kill_process(proxy).err()))
         .await??;
 
-    // Jump hosts of the settings replace it, also if there are none.
+    // Jump hosts in the settings replace the `ProxyCommand`, even if their list is empty.
     let settings = SshSettings {
         jump_hosts: Some(Vec::new()),
         host_key: HostKeyPolicy::First,
@@ -65,7 +65,7 @@ fn proxy_ends_when_the_program_is_killed() -> Result<()> {
     let mut program =
         command.args(["--ssh", &sshd.address(), "--bootstrap-servers", "127.0.0.1:1", "topic", "list"]).spawn()?;
     let started = proxy_process(&sshd);
-    // Time for the program to watch the proxy that it has just started.
+    // Gives the program time to begin watching the proxy that it has just started.
     std::thread::sleep(Duration::from_millis(500));
     program.kill()?;
     program.wait()?;
@@ -122,7 +122,7 @@ fn fleet_inspects_a_host_behind_a_proxy_with_tcsh_and_one_session() -> Result<()
         println!("SKIPPED: this machine runs systemd, so a broker could be installed");
         return Ok(());
     }
-    // As sshd runs a login shell, without a change of the account.
+    // The commands run in tcsh, as they would with that login shell, but the account is not changed.
     let sshd = Sshd::configured("MaxSessions 1\nForceCommand exec tcsh -c \"$SSH_ORIGINAL_COMMAND\"")?;
     let folder = tempfile::tempdir()?;
     let fleet =

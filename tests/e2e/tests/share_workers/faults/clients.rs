@@ -30,7 +30,7 @@ pub(super) const LOCK: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const PRODUCE_PAUSE: Duration = Duration::from_millis(50);
 const FETCH_WAIT_MS: i32 = 100;
-/// After so many, a worker is replaced, and the next one may choose another broker.
+/// A worker is replaced after this many fetches, and the next one may choose another broker.
 const FETCHES_PER_WORKER: usize = 30;
 
 /// What all threads of a run share.
@@ -143,7 +143,7 @@ impl Clients {
         }
         match rng.random_range(0..100) {
             0..5 => Ok(None),
-            // Is killed before it reads the response.
+            // The worker is killed before it reads the response.
             5..10 => {
                 let request = session.next_fetch(&acknowledgements, FETCH_WAIT_MS);
                 self.note_acknowledged(&acknowledgements, &[]);
@@ -161,7 +161,7 @@ impl Clients {
         }
     }
 
-    /// `codes`: of the partitions in the response.
+    /// Records the outcome of acknowledgements. `codes` are the error codes of the partitions in the response.
     fn note_acknowledged(&self, acknowledgements: &[(Delivery, AcknowledgeType)], codes: &[(i32, i16)]) {
         let now = Instant::now();
         let mut history = self.history();

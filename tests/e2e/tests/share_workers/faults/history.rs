@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 /// Partition and offset.
 pub(super) type RecordId = (i32, i64);
 
-/// A worker had a record.
+/// A period in which one worker held a record.
 #[derive(Clone, Debug)]
 pub(super) struct Hold {
     /// When the fetch was sent. The broker acquired the record later.
     pub(super) requested: Instant,
-    /// From the response until the worker acknowledged or was killed, or until the lock may have timed out.
+    /// The time from the response until the worker acknowledged or was killed, or until the lock may have timed out.
     pub(super) held: Range<Instant>,
     pub(super) delivery_count: i16,
     /// The broker's port.
     pub(super) broker: u16,
-    /// Only if it was the same before and after the fetch.
+    /// The partition's leader epoch, if it was the same before and after the fetch.
     pub(super) leader_epoch: Option<i32>,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct History {
     pub(super) accepted: BTreeSet<RecordId>,
     /// When an acceptance was first confirmed.
     pub(super) confirmed: BTreeMap<RecordId, Instant>,
-    /// Port, and the time in which the process ended.
+    /// The port of each killed broker, and the period in which its process ended.
     pub(super) killed_brokers: Vec<(u16, Range<Instant>)>,
     pub(super) killed_workers: usize,
     /// Error codes of partitions in ShareFetch.
@@ -36,7 +36,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// `ends`: the end offset of each partition.
+    /// The violations of the rules. `ends` has the end offset of each partition.
     pub(super) fn violations(&self, ends: &[i64], dead_letters: &BTreeSet<RecordId>) -> Vec<String> {
         let records = (0..).zip(ends).flat_map(|(partition, end)| (0..*end).map(move |offset| (partition, offset)));
         let lost = records.filter(|record| !self.accepted.contains(record) && !dead_letters.contains(record));

@@ -17,7 +17,7 @@ use lockgate_harness::until;
 const TOPIC: &str = "bench-failover";
 /// Latency of a request to a bucket, in addition to that of the emulator.
 const REQUEST: Duration = Duration::from_millis(30);
-/// Enough for every shard to have some.
+/// With this many partitions, every shard has some.
 const PARTITIONS: i32 = 12;
 /// Spreads a topic over all shards, so that a broker leads partitions whichever shards it gets.
 const NO_BALANCING: &str = "balance = false";
@@ -27,9 +27,9 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// The longest time without an acknowledgement.
 #[derive(Clone, Copy, Debug)]
 pub struct Pauses {
-    /// Of partitions that the removed broker led, or that the new one leads.
+    /// The pause of the partitions that the removed broker led, or that the new one leads.
     pub moved: Duration,
-    /// Partitions of the other brokers.
+    /// The pause of the other brokers' partitions.
     pub others: Duration,
 }
 

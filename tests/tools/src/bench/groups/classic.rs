@@ -35,7 +35,7 @@ pub(super) struct Classic {
 
 impl Protocol for Classic {
     const NAME: &'static str = "classic";
-    /// The default of clients.
+    /// The default heartbeat interval of clients.
     const INTERVAL: Duration = Duration::from_secs(3);
 
     fn join(connections: Vec<Connection>, sharing: Sharing, topic: &Topic) -> Result<Self> {
@@ -51,7 +51,7 @@ impl Protocol for Classic {
 
     fn waits(sharing: Sharing) -> Duration {
         match sharing {
-            // A second time, because members have joined during the first wait.
+            // The group waits a second time, because members have joined during the first wait.
             Sharing::One => 2 * INITIAL_DELAY,
             Sharing::Each => INITIAL_DELAY,
         }

@@ -27,7 +27,7 @@ pub(super) struct Consumer {
 
 struct Member {
     id: StrBytes,
-    /// 0 until it has joined.
+    /// The member's epoch, which is 0 until it has joined.
     epoch: i32,
     owned: Vec<i32>,
     /// Whether it has a new assignment that the coordinator does not know of.

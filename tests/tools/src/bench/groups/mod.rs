@@ -56,7 +56,7 @@ trait Protocol: Sized {
     fn beat(&mut self) -> Result<()>;
 }
 
-/// Prints the table. `members`: of one group, two at least.
+/// Prints the table. `members` is the size of the large group, at least two.
 pub fn run(members: usize) -> Result<()> {
     println!(
         "{:<34} {:>12} {:>12} {:>12} {:>12} {:>8}",

@@ -27,27 +27,27 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Where a consumer begins and ends.
 #[derive(Clone, Copy)]
 pub(in crate::bench) enum Until<'a> {
-    /// From offset 0 to the end of the log, which must have exactly these records.
+    /// Reads from offset 0 to the end of the log, which must have exactly these records.
     End(&'a Produced),
-    /// From offset 0 until the flag is set. It begins again when it has read these records.
+    /// Reads from offset 0 until the flag is set, and begins again when it has read these records.
     StoppedRepeating(&'a Produced, &'a AtomicBool),
-    /// From these offsets to the end of the log at the time when the flag is set.
+    /// Reads from these offsets to the end that the log has when the flag is set.
     StoppedFrom(&'a [i64], &'a AtomicBool),
 }
 
 /// What a consumer saw.
 #[derive(Clone, Debug, Default)]
 pub(in crate::bench) struct Consumed {
-    /// Of complete batches.
+    /// Size of the complete batches.
     pub(in crate::bench) bytes: u64,
     pub(in crate::bench) elapsed: Duration,
     /// Time until the first record of the slowest leader.
     pub(in crate::bench) first_record: Duration,
-    /// For each batch: from its timestamp to its arrival (milliseconds).
+    /// The time from each batch's timestamp to its arrival (milliseconds).
     pub(in crate::bench) latencies: Vec<f64>,
 }
 
-/// Has one fetch in flight to each leader.
+/// Consumes the topic, with one fetch in flight to each leader.
 pub(in crate::bench) fn consume(topic: &Topic, until: Until) -> Result<Consumed> {
     let results = in_parallel(&topic.leaders, |(leader, partitions)| consume_from(*leader, topic, partitions, until))?;
     let merge = |one: Consumed, other: Consumed| Consumed {
@@ -136,7 +136,7 @@ struct Consumer<'a> {
     topic: &'a str,
     /// Partition and next offset. Partitions that return records move to the end, so that all get their turn.
     positions: Vec<(i32, i64)>,
-    /// Is reused, because new memory for each response would take more time than the broker does.
+    /// The buffer is reused, because new memory for each response would take more time than the broker does.
     buffer: BytesMut,
     began: Instant,
     consumed: Consumed,

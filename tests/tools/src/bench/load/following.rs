@@ -22,14 +22,14 @@ use super::produce::Templates;
 use super::{Produced, RECORD_BYTES, TIMEOUT, Topic, connect, joined};
 
 const MAX_BATCH_RECORDS: usize = 256;
-/// Between two Metadata requests while a partition has no known leader.
+/// Time between two Metadata requests while a partition has no known leader.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
 /// The producer while it runs.
 pub(in crate::bench) struct Following {
     /// A broker that runs until the end.
     seed: SocketAddr,
-    /// Between two requests to one broker.
+    /// Time between two requests to one broker.
     interval: Duration,
     producer: (i64, i16),
     began: Instant,
@@ -42,7 +42,7 @@ struct Progress {
     records_per_second: f64,
     /// The port of the broker that gets the next batch. An error clears it.
     leader: Option<u16>,
-    /// With its number of records. Is sent until it is acknowledged.
+    /// The pending batch with its number of records. It is sent until it is acknowledged.
     batch: Option<(usize, Bytes)>,
     records: usize,
     bytes: u64,
@@ -162,7 +162,7 @@ impl Following {
         found
     }
 
-    /// Has one request in flight. Only this thread takes a partition away from this broker.
+    /// Sends to one broker, with one request in flight. Only this thread takes a partition away from that broker.
     fn send_to(&self, port: u16, has_ended: &AtomicBool) -> Result<()> {
         let address = (Ipv4Addr::LOCALHOST, port).into();
         let mut connection = None;

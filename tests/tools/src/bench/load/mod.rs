@@ -42,7 +42,7 @@ impl Topic {
         })
     }
 
-    /// With the current leaders. Sends nothing to them, so that a consumer finds them cold.
+    /// Looks up the current leaders. It sends nothing to them, so that a consumer finds them cold.
     pub(super) fn find_again(&self, broker: SocketAddr) -> Result<Self> {
         Self::find(broker, &self.name, self.partitions)
     }
@@ -58,7 +58,7 @@ impl Topic {
         Ok(Self { name: name.to_owned(), partitions, leaders })
     }
 
-    /// For a program that answers only Produce.
+    /// A topic whose partitions are all at one address, for a program that answers only Produce.
     pub(super) fn at(address: SocketAddr, name: &str, partitions: usize) -> Self {
         Self { name: name.to_owned(), partitions, leaders: [(address, (0..partitions as i32).collect())].into() }
     }

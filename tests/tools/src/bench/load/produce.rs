@@ -23,7 +23,7 @@ use super::{RECORD_BYTES, Topic, connect, in_parallel, joined, partition_mark};
 const PRODUCERS: usize = 4;
 /// The most requests that a broker reads ahead from a connection.
 const FLOOD_WINDOW: usize = 64;
-/// With [`PRODUCERS`] and [`FLOOD_WINDOW`], 64 MiB are in flight to each broker.
+/// Records of one request. With [`PRODUCERS`] and [`FLOOD_WINDOW`], 64 MiB are in flight to each broker.
 const FLOOD_REQUEST_RECORDS: usize = 256;
 /// The Java producer's `max.in.flight.requests.per.connection`, `linger.ms`, and the records in its `max.request.size`.
 const STEADY_WINDOW: usize = 5;
@@ -52,7 +52,7 @@ pub(in crate::bench) struct Steady {
 /// What producers saw.
 #[derive(Clone, Debug, Default)]
 pub(in crate::bench) struct Produced {
-    /// Of acknowledged batches.
+    /// Size of the acknowledged batches.
     pub(in crate::bench) bytes: u64,
     pub(in crate::bench) batches: u64,
     /// Acknowledged records of each partition.
@@ -62,7 +62,7 @@ pub(in crate::bench) struct Produced {
     pub(in crate::bench) elapsed: Duration,
     /// The longest time between two acknowledgements on one connection.
     pub(in crate::bench) longest_wait: Duration,
-    /// For each request: from the creation of its oldest record to the response (milliseconds).
+    /// The time from the creation of each request's oldest record to the response (milliseconds).
     pub(in crate::bench) latencies: Vec<f64>,
 }
 
@@ -108,7 +108,7 @@ impl Request {
 pub(super) struct Templates(BTreeMap<usize, BytesMut>);
 
 impl Templates {
-    /// Without a valid CRC.
+    /// A batch with this many records for a partition. Its CRC is not valid yet.
     pub(super) fn batch(&mut self, partition: i32, records: usize) -> BytesMut {
         let encode = || {
             let mut values = vec![0; records * RECORD_BYTES];
@@ -151,7 +151,7 @@ impl Flood {
 }
 
 impl Steady {
-    /// With the Java producer's default settings, and records without keys.
+    /// Producers with the Java producer's default settings, and records without keys.
     pub(in crate::bench) fn new(mib_per_second: f64, duration: Duration) -> Self {
         Self { mib_per_second, duration, batch_records: 15, has_keys: false }
     }

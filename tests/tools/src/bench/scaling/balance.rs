@@ -38,7 +38,7 @@ impl Spread {
             *largest = largest.max(*rate);
         }
         let mean = rates.values().sum::<f64>() / brokers as f64;
-        // With a margin for rounding: equal partitions meet the second bound exactly.
+        // The bounds have a margin for rounding, because equal partitions meet the second one exactly.
         let is_within = |(sum, largest): &(f64, f64)| *sum <= (MAX_OF_MEAN * mean).max(mean + largest) * (1.0 + 1e-9);
         let largest = loads.values().map(|(sum, _)| sum / mean).fold(0.0, f64::max);
         (metadata.ports.len() == brokers).then(|| Self { largest, is_even: loads.values().all(is_within) })
@@ -48,7 +48,7 @@ impl Spread {
 pub(super) struct Settled {
     first: Spread,
     last: Spread,
-    /// From when on the load was even.
+    /// The time after which the load was even.
     even_after: Option<Duration>,
     changes: usize,
 }
@@ -104,7 +104,7 @@ impl LeaderWatch {
         changes
     }
 
-    /// Also returns how many partitions have another leader or epoch than before.
+    /// Requests the metadata. Also returns how many partitions have another leader or epoch than before.
     fn poll(&mut self) -> Option<(ClusterMetadata, usize)> {
         thread::sleep(POLL_INTERVAL);
         let metadata = ClusterMetadata::of(&mut Connection::plain(self.seed).ok()?).ok()?;

@@ -21,7 +21,7 @@ const TOPIC: &str = "bench-scaling";
 const PARTITIONS: usize = 96;
 const FEW_BROKERS: usize = 3;
 const MANY_BROKERS: usize = 12;
-/// Two cores carry it, and each of the many brokers gets more than the 1 MiB/s below which nothing moves.
+/// Two cores can carry this load, and each of the many brokers gets more than the 1 MiB/s below which nothing moves.
 const MIB_PER_SECOND: u64 = 24;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_SECONDS_TO_BALANCE: f64 = 120.0;
@@ -39,7 +39,7 @@ const MOVES: usize = 3;
 /// The producer that measures the pause always has a request in flight.
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 const PROBE_MIB_PER_SECOND: f64 = 0.05;
-/// Merges write too, so they have to end first.
+/// Merges write to the bucket too, so a measurement waits until no file was written for this long.
 const MERGES_QUIET: Duration = Duration::from_secs(5);
 
 const ROWS: &[Row] = &[

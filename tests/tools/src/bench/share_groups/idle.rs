@@ -21,7 +21,7 @@ pub(super) const SETTINGS: &str = "[share_groups]\nsession_timeout_ms = 3600000\
 const TOPIC: &str = "bench-idle";
 const PARTITIONS: i32 = 100;
 const THREADS: usize = 20;
-/// The default of Java's consumer.
+/// How long a fetch waits, which is the default of Java's consumer.
 const FETCH_WAIT_MS: i32 = 500;
 const TIMEOUT: Duration = Duration::from_secs(120);
 

@@ -31,14 +31,14 @@ const ROUNDS: usize = 3;
 struct Side<'a> {
     name: &'a str,
     address: SocketAddr,
-    /// Of all its brokers.
+    /// Returns the processor time of all its brokers.
     cpu_seconds: &'a dyn Fn() -> Result<f64>,
 }
 
 #[derive(Clone, Copy)]
 struct Figures {
     records_per_second: f64,
-    /// For a million records.
+    /// Processor time for a million records.
     cpu_seconds: f64,
     workers_cpu_seconds: f64,
 }

@@ -29,7 +29,7 @@ impl ObjectKind {
         }
     }
 
-    /// By the folders of a key or of a listing's prefix.
+    /// Finds the kind by the folders of a key or of a listing's prefix.
     pub(super) fn of(key: &str) -> Self {
         let is_in_key = |kind: &Self| key.split('/').any(|folder| folder == kind.name());
         Self::ALL.into_iter().find(is_in_key).unwrap_or(Self::Other)
@@ -38,10 +38,10 @@ impl ObjectKind {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// With each request of a multipart upload.
+    /// PUT requests. Each request of a multipart upload counts.
     pub puts: u64,
     pub written_bytes: u64,
-    /// With HEAD.
+    /// GET and HEAD requests.
     pub gets: u64,
     pub read_bytes: u64,
     pub lists: u64,

@@ -24,7 +24,7 @@ pub(super) struct Request {
     /// The path without the bucket.
     pub(super) key: String,
     query: HashMap<String, String>,
-    /// Names in lower case.
+    /// The headers, with their names in lower case.
     pub(super) headers: HashMap<String, String>,
     pub(super) body_len: u64,
     received: Instant,

@@ -41,11 +41,11 @@ impl Delays {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataObjects {
     Keep,
-    /// For runs that are larger than the disk. Reading one is an error.
+    /// The content is discarded, for runs that are larger than the disk. Reading such an object is an error.
     Discard,
 }
 
-/// Deletes its files when dropped.
+/// The store, which deletes its files when dropped.
 pub struct MeteredStore {
     address: SocketAddr,
     state: Arc<State>,
@@ -121,7 +121,7 @@ impl MeteredStore {
         self.state.objects.lock().with_prefix("", "").filter(|(key, _)| is_counted(key)).count()
     }
 
-    /// Key and content of the last object with this prefix. Is not counted.
+    /// Key and content of the last object with this prefix. This does not count as a request.
     pub(super) fn last_object(&self, prefix: &str) -> Result<(String, Vec<u8>)> {
         let last = self.state.objects.lock().with_prefix(prefix, "").last().map(|(key, it)| (key.clone(), it.clone()));
         let (key, object) = last.with_context(|| format!("the store has no object below {prefix}"))?;

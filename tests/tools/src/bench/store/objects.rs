@@ -107,7 +107,7 @@ pub(super) struct Objects {
 }
 
 impl Objects {
-    /// For ETags and uploads.
+    /// A new id for an ETag or an upload.
     pub(super) fn new_id(&mut self) -> String {
         self.last_id += 1;
         format!("{:032x}", self.last_id)

@@ -153,7 +153,7 @@ fn parse_range(header: &str, len: u64) -> Option<Range<u64>> {
     (!range.is_empty()).then_some(range)
 }
 
-/// In whole seconds, as S3 has it.
+/// The time of an object's last change, in whole seconds as S3 has it.
 fn modified(object: &Object) -> Result<OffsetDateTime> {
     Ok(OffsetDateTime::from_unix_timestamp(object.modified_ms / 1_000)?)
 }

@@ -248,7 +248,7 @@ pub(super) fn rights(peer: &mut Peer) -> Result<()> {
         };
         let bindings: Vec<Binding> = rights.of.iter().map(binding).collect();
         peer.ask(&mut admin, &format!("{} allowed", login.user), &acls::create(&bindings), 3)?;
-        // Also waits until the broker has the user and its ACLs.
+        // This request also waits until the broker has the user and its ACLs.
         peer.ask(&mut admin, &format!("{} described", login.user), &users::described(Some(&[&login.user])), 0)?;
         let connection = peer.user(&login)?;
         let mut fixture = AccessFixture {

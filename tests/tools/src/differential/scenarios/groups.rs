@@ -22,7 +22,7 @@ pub(super) fn group_id(group: &str) -> GroupId {
     GroupId(text(group))
 }
 
-/// With one protocol, `range`, whose metadata is not a valid subscription.
+/// A JoinGroup request with one protocol, `range`, whose metadata is not a valid subscription.
 pub(super) fn join(group: &str, member: &str, version: i16) -> JoinGroupRequest {
     let protocol = JoinGroupRequestProtocol::default().with_name(text("range")).with_metadata(Bytes::from_static(b"m"));
     let request = JoinGroupRequest::default()
@@ -210,7 +210,7 @@ pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
     Ok(())
 }
 
-/// Omits groups of other scenarios.
+/// Lists groups. Those of other scenarios are left out of the comparison.
 pub(super) fn listed(peer: &mut Peer) -> Result<()> {
     let mut member = peer.admin()?;
     let busy = peer.own("busy");

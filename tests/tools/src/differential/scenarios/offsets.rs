@@ -26,7 +26,7 @@ pub(super) fn commit(group: &str, topic: &str, partition: i32, offset: i64) -> O
         .with_topics(vec![topic])
 }
 
-/// In the form of the version: one group, or several from version 8.
+/// An OffsetFetch request in the form of its version: for one group, or with a list of groups from version 8.
 pub(super) fn fetch(group: &str, topics: Option<&[(&str, &[i32])]>, version: i16) -> OffsetFetchRequest {
     if version < 8 {
         let topic = |(name, partitions): &(&str, &[i32])| {

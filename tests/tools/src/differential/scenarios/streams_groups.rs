@@ -257,7 +257,7 @@ pub(super) fn rights(peer: &mut Peer) -> Result<()> {
         let bindings =
             rights.iter().map(|(kind, name, it)| (*kind, *name, LITERAL, principal.as_str(), "*", *it, ALLOW));
         peer.call(&mut admin, &acls::create(&Vec::from_iter(bindings)), 3)?;
-        // Also waits until the broker has the user and its ACLs.
+        // This request also waits until the broker has the user and its ACLs.
         peer.call(&mut admin, &users::described(Some(&[&login.user])), 0)?;
         let mut user = peer.user(&login)?;
         peer.ask(&mut user, &format!("{step}: joined"), &join(&group, "a", counting(&topic)), 0)?;

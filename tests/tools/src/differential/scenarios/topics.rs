@@ -20,7 +20,7 @@ use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, check};
 
 const TIMEOUT_MS: i32 = 15_000;
-/// For records with old timestamps.
+/// The config of topics whose records have old timestamps, which retention would delete.
 pub(super) const FOREVER: (&str, &str) = ("retention.ms", "-1");
 
 pub(super) fn topic(name: &str, partitions: i32, replicas: i16) -> CreatableTopic {

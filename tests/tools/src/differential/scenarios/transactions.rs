@@ -56,7 +56,7 @@ impl Producer {
     }
 }
 
-/// A single transaction: directly in versions up to 3, in a list in later ones.
+/// An AddPartitionsToTxn request for one transaction, which is in a list from version 4 on.
 pub(super) fn add(
     name: &str,
     producer: Producer,
@@ -234,7 +234,7 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
     Ok(())
 }
 
-/// The same for producers with an epoch for each transaction, which let the broker add partitions.
+/// Refused requests of producers with an epoch for each transaction, which let the broker add partitions.
 pub(super) fn refused_with_epochs(peer: &mut Peer) -> Result<()> {
     /// First version of Produce that adds partitions.
     const ADDING: i16 = 12;
@@ -342,7 +342,7 @@ pub(super) fn read(peer: &mut Peer) -> Result<()> {
     let name = peer.own("x");
     make(&mut admin, &topic, 1, &[super::topics::FOREVER])?;
     let producer = begin(peer, &mut admin, &name, 4)?;
-    // From the transaction's own records on: the markers before it have the current time.
+    // The reads begin at the transaction's own records, because the markers before them have the current time.
     let reads = |peer: &mut Peer, when: &str, from: i64| {
         for version in [4, 7, 11, 12] {
             for offset in from..from + 3 {

@@ -175,7 +175,7 @@ pub(super) fn rates(peer: &mut Peer) -> Result<()> {
     }
     peer.ask_once("address forgotten", &quota(&[("ip", Some("10.0.0.7"))], &[("connection_creation_rate", None)]), 1)?;
     peer.ask_once("default forgotten", &quota(&[("user", user), ("client-id", None)], gone), 1)?;
-    // Kafka takes two parts of one type for the last of them.
+    // This needs a request of its own, because Kafka uses only the last of two parts of one type.
     peer.ask_once("every user forgotten", &quota(&[("user", None)], gone), 1)?;
     peer.ask_once("described when all is gone", &quotas(&[("user", EXACT, user)], false), 1)?;
     Ok(())

@@ -34,7 +34,7 @@ struct Outage<'a> {
 }
 
 impl Outage<'_> {
-    /// `last_sent`: of the last acknowledged write of the same partition.
+    /// Whether this outage may lose a write. `last_sent` is when the last acknowledged write of its partition was sent.
     fn may_lose(&self, write: WriteTimes, last_sent: i64) -> bool {
         write.sent <= self.at && write.seen >= last_sent - MAX_LOSS_MS
     }
@@ -47,9 +47,9 @@ impl Outage<'_> {
 #[derive(Default)]
 pub(super) struct JournalLoss<'a> {
     records: HashMap<&'a str, WriteTimes>,
-    /// For each producer and number of a transaction: when a record of it was first seen.
+    /// When a record of each transaction was first seen, by producer and number of the transaction.
     transactions: BTreeMap<(&'a str, u64), i64>,
-    /// For each topic: from when until when the journal may have acknowledged.
+    /// The periods in which the journal may have acknowledged records, by topic.
     journaled: HashMap<&'a str, Vec<(i64, i64)>>,
     outages: Vec<Outage<'a>>,
 }

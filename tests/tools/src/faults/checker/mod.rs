@@ -308,7 +308,7 @@ impl Checker {
         }
     }
 
-    /// What members of the group have read is still there.
+    /// Checks that what members of the group have read is still there.
     fn reads(&mut self, history: &[Entry], loss: &JournalLoss) {
         for event in events(history) {
             let Event::Read { member, place, offset, value } = event else { continue };
@@ -326,7 +326,7 @@ impl Checker {
         }
     }
 
-    /// Members begin at the committed offset, and do not go back.
+    /// Checks that members begin at the committed offset, and do not go back.
     fn positions(&mut self, history: &[Entry], loss: &JournalLoss) {
         // The highest committed offsets: all, and those that no lost journal can take back.
         let mut committed = HashMap::<&Place, i64>::new();
@@ -380,7 +380,7 @@ impl Checker {
         }
     }
 
-    /// The group has read all records below its committed offsets.
+    /// Checks that the group has read all records below its committed offsets.
     fn commits(&mut self, history: &[Entry], loss: &JournalLoss) {
         let mut committed: BTreeMap<&Place, i64> = BTreeMap::new();
         let mut read: BTreeSet<(&Place, i64)> = BTreeSet::new();

@@ -58,7 +58,7 @@ fn written(ms: i64, offset: i64) -> Vec<String> {
     vec![time(ms), sent(&value), acknowledged(offset, &value)]
 }
 
-/// Read at the end, with both isolation levels.
+/// The lines for records that are read at the end, with both isolation levels.
 fn found(topic: &str, records: &[(i64, &str)]) -> Vec<String> {
     let mut lines = Vec::new();
     for isolation in ["read_committed", "read_uncommitted"] {

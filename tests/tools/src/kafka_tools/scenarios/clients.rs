@@ -44,7 +44,7 @@ pub(super) fn console(fixture: &mut ToolFixture<'_>) -> Result<()> {
     ])
 }
 
-/// Their figures differ between runs, so only their success is compared.
+/// Runs the tools that measure performance. Their figures differ between runs, so only their success is compared.
 pub(super) fn measured(fixture: &mut ToolFixture<'_>) -> Result<()> {
     fixture.run(&["kafka-topics --create --topic @t --partitions 3", "kafka-topics --create --topic @single"])?;
     for (command, phrase) in [

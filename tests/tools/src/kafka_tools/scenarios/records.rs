@@ -7,7 +7,7 @@ use lockgate_harness::batch::Batch;
 use lockgate_harness::requests::produce;
 use lockgate_harness::wire::Connection;
 
-/// Time of the first record that [`write`] writes (milliseconds since 1970): 2023-11-14T22:13:20Z.
+/// Time of the first record that [`write()`] writes (milliseconds since 1970): 2023-11-14T22:13:20Z.
 const FIRST_TIME: i64 = 1_700_000_000_000;
 
 /// Writes records, each a second later than the one before.

@@ -19,7 +19,7 @@ use super::worker::{ACCEPT, RELEASE, Worker};
 use crate::differential::Peer;
 use crate::differential::scenarios::groups::group_id;
 
-/// Without a topic: all of the group.
+/// A request for the group's offsets in a topic, or in all of its topics if there is none.
 pub(super) fn described(group: &str, topic: Option<(&str, &[i32])>) -> DescribeShareGroupOffsetsRequest {
     let topics = topic.map(|(name, partitions)| {
         let topic = DescribeShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(name));
@@ -49,7 +49,7 @@ pub(in crate::differential) fn changed(peer: &mut Peer) -> Result<()> {
     let unknown = peer.own("nothing");
     let new = peer.own("new");
     let all = described(&name, None);
-    // No unknown partition: Apache Kafka does not always answer that request.
+    // No request names an unknown partition, because Apache Kafka does not always answer it.
     for version in 0..=1 {
         peer.ask_once("before the first fetch", &all, version)?;
         peer.ask_once("unknown topic", &described(&name, Some((&unknown, &[0]))), version)?;
@@ -80,7 +80,7 @@ pub(in crate::differential) fn changed(peer: &mut Peer) -> Result<()> {
     peer.ask_once("after altering", &all, 1)?;
     peer.ask_once("of the new group", &described(&new, None), 1)?;
     peer.ask_once("the new group", &members::described(&new), 1)?;
-    // The new group, because Apache Kafka's leader may still have the earlier state of the other.
+    // The worker joins the new group, because Apache Kafka's leader may still have the earlier state of the other.
     members::join(&mut queue.admin, &new, "a", &name)?;
     let mut worker = Worker::new(peer.admin()?, &new, "a", queue.topic_id);
     peer.note("fetched after altering", worker.poll()?.acquired_records);

@@ -88,7 +88,7 @@ pub(in crate::differential) fn deleted(peer: &mut Peer) -> Result<()> {
 pub(in crate::differential) fn compacted(peer: &mut Peer) -> Result<()> {
     let configs = [("cleanup.policy", "compact"), ("segment.ms", "100"), ("min.cleanable.dirty.ratio", "0.01")];
     let mut queue = Queue::with_topic_configs(peer, "g", &configs)?;
-    // Offsets 2 and 3 remain of the first batch, none of the second, and 6 and 7.
+    // Compaction leaves offsets 2 and 3 of the first batch, nothing of the second, and offsets 6 and 7 of the third.
     queue.write(&[4, 2, 2])?;
     // A later record closes the segment.
     std::thread::sleep(std::time::Duration::from_millis(300));

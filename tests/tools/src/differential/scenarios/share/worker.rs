@@ -18,7 +18,7 @@ pub(super) const REJECT: i8 = 3;
 pub(super) const RENEW: i8 = 4;
 /// The epoch that closes a session.
 pub(super) const CLOSE: i32 = -1;
-/// For a fetch that gets records: it ends when they are there.
+/// The wait of a fetch that expects records. The fetch ends as soon as they are there.
 const LONG_WAIT_MS: i32 = 15_000;
 const SHORT_WAIT_MS: i32 = 300;
 
