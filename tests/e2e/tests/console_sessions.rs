@@ -15,8 +15,8 @@ use lockgate_harness::console::{LinkSession, ask};
 use lockgate_harness::http::{Request, reply};
 use lockgate_harness::issuer::{Issuer, now};
 use lockgate_harness::operator::Operator;
-use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, Login, check, tls_config};
+use lockgate_harness::{step, until};
 use serde_json::{Value, json};
 
 /// Lifetime of the token and of the certificate (seconds).
@@ -133,6 +133,7 @@ fn sessions_end_with_their_token_or_certificate() -> Result<()> {
 
 #[test]
 fn single_sign_on_lasts_until_the_issuer_refuses_the_refresh_token() -> Result<()> {
+    step("start the issuer and the broker");
     let issuer = Issuer::start()?;
     let endpoint = TcpListener::bind("127.0.0.1:0")?;
     let tables = format!(
@@ -166,6 +167,7 @@ fn single_sign_on_lasts_until_the_issuer_refuses_the_refresh_token() -> Result<(
         Ok(())
     });
 
+    step("sign on");
     let origin = format!("http://{}", broker.http_address());
     let cookies = tempfile::NamedTempFile::new()?;
     let post = |path: &str, form: &str| {
@@ -179,6 +181,8 @@ fn single_sign_on_lasts_until_the_issuer_refuses_the_refresh_token() -> Result<(
     let login = post("oauth", &format!("code=granted&state={state}"))?;
     let path = login.lines().find_map(|line| line.strip_prefix("location: ")).with_context(|| login.clone())?;
     let session = LinkSession { url: format!("{origin}{path}"), cookies };
+
+    step("refresh the token until the issuer refuses");
     let mut statuses = Vec::new();
     until(timeout, "the session ends", || {
         let status = session.status().ok()?;
@@ -230,6 +234,7 @@ fn only_trusted_proxies_name_the_address_and_none_names_a_user() -> Result<()> {
 
 #[test]
 fn a_link_works_once_at_any_broker_behind_a_proxy() -> Result<()> {
+    step("start the cluster");
     let tables = vec!["[console]\npublic_url = 'https://ops.example/kafka'".to_owned()];
     let mut cluster = Cluster::start(2, &Options { tables, ..Options::default() })?;
     let maker = &cluster.brokers[1];
@@ -266,6 +271,7 @@ fn a_link_works_once_at_any_broker_behind_a_proxy() -> Result<()> {
     let [at_maker, at_other] = [maker, other].map(Broker::http_address);
     let follow = |address, form: &str| send(address, "link", ["--data", form]);
 
+    step("use a link twice");
     let mut new_link = link_of("old")?;
     let used = new_link()?;
     let unused = new_link()?;
@@ -279,9 +285,12 @@ fn a_link_works_once_at_any_broker_behind_a_proxy() -> Result<()> {
     }
     assert!(follow(at_maker, &new_link()?)?.starts_with("HTTP/1.1 303"));
 
+    step("change the password");
     let orphan = link_of("new")?()?;
     assert!(topics()?.starts_with("HTTP/1.1 401"));
     assert!(follow(at_other, &unused)?.starts_with("HTTP/1.1 403"));
+
+    step("stop the broker that made a link");
     drop(cluster.brokers.pop());
     assert!(follow(at_other, &orphan)?.contains("does not answer"));
     Ok(())

@@ -19,8 +19,8 @@ use lockgate_harness::requests::{
 };
 use lockgate_harness::segments::{segment_files, stored_batches};
 use lockgate_harness::terraform::Terraform;
-use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, Login, check, tls_config};
+use lockgate_harness::{step, until};
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -225,6 +225,7 @@ fn retention_grace_period_and_a_full_disk_remove_the_data() -> Result<()> {
 
 #[test]
 fn page_works_as_written_and_only_for_administrators() -> Result<()> {
+    step("follow the page");
     let page = Guide::read("docs/deleted-topics.md")?;
     let top = vec![page.block("toml")?];
     let broker = Broker::start(&Options { top, ..options() })?;
@@ -239,6 +240,7 @@ fn page_works_as_written_and_only_for_administrators() -> Result<()> {
     }
     ensure!(printed.contains(&page.block("text")?), "{printed}");
 
+    step("restore one of two topics with the same name");
     run(&broker, "for i in 1 2; do lockgate topic create payments; lockgate topic delete payments; done")?;
     is_refused(&broker, "lockgate topic purge payments", "Choose one with --id")?;
     let id = json(&broker, "topic list --deleted")?[0]["id"].as_str().context("no id")?.to_owned();
@@ -247,6 +249,7 @@ fn page_works_as_written_and_only_for_administrators() -> Result<()> {
     let planned = json(&broker, &format!("topic restore --id {id} --dry-run"))?;
     ensure!(planned["acls"][0]["resource_name"] == "payments" && planned["acls"][1].is_null(), "{planned}");
 
+    step("refuse a user who is not an administrator");
     run(&broker, "lockgate acl create --principal User:guest --cluster-resource --operation Describe")?;
     let login = Login { user: "guest".to_owned(), password: PASSWORD.to_owned() };
     let mut guest = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &login)?;
@@ -257,6 +260,8 @@ fn page_works_as_written_and_only_for_administrators() -> Result<()> {
         ensure!(code == ResponseError::ClusterAuthorizationFailed.code(), "{request:?} has returned {code}");
     }
     ensure!(deleted_names(&operator).is_some_and(|names| names == ["payments"; 2]), "a deleted topic has changed");
+
+    step("check the audit log");
     for operation in ["ListDeletedTopics", "RestoreTopic", "PurgeTopic"] {
         let is_entry = |line: &str| ["lockgate::audit", "User:admin", operation].iter().all(|part| line.contains(part));
         until(TIMEOUT, &format!("{operation} is audited"), || broker.log_text().lines().any(is_entry).then_some(()))?;

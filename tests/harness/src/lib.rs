@@ -52,6 +52,15 @@ pub mod workload;
 pub use lockgate_seed::longer;
 use std::time::{Duration, Instant};
 
+/// Begins the next step of a long test, and prints its name and place.
+///
+/// Nextest shows the output of a failed test, so the last step in it is the one that returned an error, panicked or hung.
+#[track_caller]
+pub fn step(name: &str) {
+    // Errors and panics go to the same stream, so they follow the step directly.
+    eprintln!("step: {name} ({})", std::panic::Location::caller());
+}
+
 /// Repeats `probe` until it returns a value. Fails with `what` after `limit`.
 pub fn until<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
     let start = Instant::now();

@@ -5,7 +5,7 @@ use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Guide;
 use lockgate_harness::mirrors::TIMEOUT;
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 
 use super::{options, prompt_of, restored};
 
@@ -17,6 +17,7 @@ fn with_registry() -> Options {
 
 #[test]
 fn commands_of_the_page_restore_a_cluster_beside_the_original() -> Result<()> {
+    step("start the cluster and fill it");
     let cluster = Cluster::of_folder(2, |_| with_registry())?;
     let source = Broker::start(&Options::default())?;
     cluster.settled()?;
@@ -45,6 +46,8 @@ fn commands_of_the_page_restore_a_cluster_beside_the_original() -> Result<()> {
         {}",
         register("int")
     ))?;
+
+    step("create a restore point");
     let as_alice = alice(&cluster.brokers[0]);
     prompt.fails("lockgate backup restore --to file://$PWD/none", "there is no restore point")?;
     prompt.fails(&format!("{as_alice} backup create"), "Alter")?;
@@ -54,27 +57,39 @@ fn commands_of_the_page_restore_a_cluster_beside_the_original() -> Result<()> {
     prompt.prints(&block("### Create")?, "manual complete")?;
     let id = prompt.run("lockgate --json backup list | jq -j '.[0].id'")?;
 
+    step("change the cluster and copy the point");
     let later_id = prompt.run(&register("long"))?;
     prompt.run("lockgate topic delete orders --yes; lockgate acl create -p User:alice -o Alter --cluster-resource")?;
     prompt.prints(&block("### Copy")?, "0 were there already")?;
     prompt.prints(&block("### Copy")?, ": 0 objects")?;
+
+    step("refuse invalid copies, restores and deletions");
     prompt.fails("lockgate backup copy --to $LOCKGATE_CLUSTER", "has a cluster")?;
     prompt.fails("lockgate backup restore --to $LOCKGATE_CLUSTER", "is not empty")?;
     prompt.fails("lockgate backup restore --to $BACKUP", "is not empty")?;
     prompt.fails(&format!("{as_alice} backup delete {id} --yes"), "super user")?;
+
+    step("delete the point at the original");
     prompt.run(&format!("{as_alice} backup create; lockgate backup delete {id} --yes"))?;
     let outside = prompt.run("find backup -type f ! -path 'backup/private/*'")?;
     ensure!(outside.is_empty(), "the backup has {outside}");
 
+    step("restore the copy");
     let new = restored(&prompt, &block("### Restore")?, &with_registry())?;
     let at_new = prompt_of(&new)?;
+
+    step("compare the restored cluster with the point");
     ensure!(at_new.run(content)? == before, "{}\ninstead of\n{before}", at_new.run(content)?);
     at_new.prints("lockgate mirror list", "paused")?;
     at_new.prints(&format!("{} consume orders -b -e | wc -l", alice(&new.brokers[0])), "100")?;
     at_new.fails(&format!("{} backup create", alice(&new.brokers[0])), "Alter")?;
+
+    step("write to the restored cluster");
     let new_id = at_new.run(&register("string"))?;
     ensure!(new_id.trim().parse::<i32>()? > later_id.trim().parse()?, "schema id {new_id} after {later_id}");
     at_new.run("echo new | lockgate produce orders; lockgate backup create; lockgate cluster check")?;
+
+    step("check that the original is undisturbed");
     ensure!(!cluster.log_tails().contains("peer refused"), "{}", cluster.log_tails());
     cluster.settled()
 }

@@ -16,6 +16,7 @@ use lockgate_harness::requests::{
     PRODUCE, commit, committed, fetch, init_producer_id, log_start, produce, produce_request, produced,
 };
 use lockgate_harness::segments::stored_batches;
+use lockgate_harness::step;
 use lockgate_harness::volume::{NestedVolumes, Volume};
 use lockgate_harness::wire::{Connection, tls_config};
 use lockgate_harness::workload::{GROUP, Load, PARTITIONS, TOPIC, Target, WorkloadHistory, read_all, records};
@@ -142,6 +143,8 @@ fn power_cuts_under_load_lose_nothing() -> Result<()> {
 #[test]
 fn duplicate_batch_is_acknowledged_after_original_is_durable() -> Result<()> {
     let Some(mut rig) = NestedVolumes::build()? else { return Ok(()) };
+
+    step("store the first record");
     let options = Options { data: Some(rig.data()), reserve_bytes: Some(4 << 20), ..Options::default() };
     let mut broker = Broker::start(&options)?;
     let topic = Operator::of(&broker)?.topic(TOPIC, 1, &[])?;
@@ -156,6 +159,7 @@ fn duplicate_batch_is_acknowledged_after_original_is_durable() -> Result<()> {
     };
     ensure!(produce(&mut first, TOPIC, 0, batch(0))? == 0, "the first record has offset 0");
 
+    step("send a batch twice while flushes are held");
     let frozen = rig.hold_flushes()?;
     for connection in [&mut first, &mut second] {
         connection.send(&produce_request(TOPIC, 0, -1, batch(1)), PRODUCE)?;
@@ -165,14 +169,19 @@ fn duplicate_batch_is_acknowledged_after_original_is_durable() -> Result<()> {
     }
     let fetched = fetch(&mut reader, TOPIC, 0, 0, 0)?;
     ensure!(fetched.high_watermark == 1, "a record is visible before it is durable: {}", fetched.high_watermark);
+
+    step("cut the power");
     rig.cut_power(&mut broker, frozen)?;
     broker.start_again()?;
 
+    step("retry the batch");
     let mut third = target.connect()?;
     let fetched = fetch(&mut third, TOPIC, 0, 0, 0)?;
     ensure!(fetched.high_watermark == 1, "the unflushed record survived the simulated power cut");
     ensure!(produce(&mut third, TOPIC, 0, batch(1))? == 1, "the retry is stored behind the first record");
     ensure!(produce(&mut third, TOPIC, 0, batch(1))? == 1, "a second retry is a duplicate");
+
+    step("read the stored records");
     let status = broker.stop()?;
     ensure!(status.success(), "the broker stopped with {status}");
     let stored = records(&stored_batches(broker.data(), topic, 0)?)?;

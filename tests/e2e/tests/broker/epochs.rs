@@ -9,6 +9,7 @@ use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::requests::{FetchResult, delete_records, fetch_request, fetch_with, produce, topic_name};
 use lockgate_harness::segments::segment_files;
+use lockgate_harness::step;
 use lockgate_harness::wire::{Connection, tls_config};
 
 const TOPIC: &str = "epochs";
@@ -91,6 +92,7 @@ fn ask(connection: &mut Connection, first: i32, last: i32) -> Result<()> {
 
 #[test]
 fn consumers_detect_truncation_by_leader_epoch() -> Result<()> {
+    step("write records in two epochs");
     let mut broker = Broker::start(&Options::default())?;
     let topic = Operator::of(&broker)?.topic(TOPIC, 1, &[])?;
     append(&mut connect(&broker)?, 3)?;
@@ -106,6 +108,7 @@ fn consumers_detect_truncation_by_leader_epoch() -> Result<()> {
     ensure!(last >= first + 2, "the epochs are {first} and {last}");
     ask(&mut connection, first, last)?;
 
+    step("lose the last record");
     // A crash removes the last record, which a consumer has read. Another record gets its offset.
     broker.kill()?;
     let path = segment_files(broker.data(), topic, 0)?.pop().context("no segment file")?;
@@ -119,6 +122,7 @@ fn consumers_detect_truncation_by_leader_epoch() -> Result<()> {
     ensure!(fetched.records.is_empty(), "records were returned after the divergence");
     ensure!(end_of(&mut connection, -1, last)? == (0, (last, 4)), "wrong end offset of the old epoch");
 
+    step("delete records");
     // Deleted records cannot be compared, so no divergence is reported for them.
     delete_records(&mut connection, TOPIC, 2)?;
     let fetched = read(&mut connection, 1, -1, last - 1)?;

@@ -7,8 +7,8 @@ use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::requests::{commit, committed, delete_records, produce};
-use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, tls_config};
+use lockgate_harness::{step, until};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -22,6 +22,7 @@ fn has_line(broker: &Broker, line: &str) -> Result<bool> {
 
 #[test]
 fn group_lag_metric_exists_until_group_is_deleted() -> Result<()> {
+    step("commit an offset behind the end");
     let broker = Broker::start(&Options::default())?;
     let operator = Operator::of(&broker)?;
     operator.topic("lag", 1, &[])?;
@@ -35,6 +36,8 @@ fn group_lag_metric_exists_until_group_is_deleted() -> Result<()> {
     ensure!(has_line(&broker, "lockgate_group_members{group=\"behind\"} 0")?, "the group has no members");
     ensure!(has_line(&broker, "lockgate_group_state{group=\"behind\",state=\"Empty\"} 1")?, "the group is empty");
     ensure!(has_line(&broker, "lockgate_group_series_omitted 0")?, "there is room for one group");
+
+    step("produce and delete records");
     produce(&mut connection, "lag", 0, Batch::of(["d"]).encode().freeze())?;
     ensure!(has_line(&broker, &lag(3))?, "expected a lag of 3:\n{}", broker.metrics()?);
     // Deleted records cannot be read.
@@ -44,6 +47,8 @@ fn group_lag_metric_exists_until_group_is_deleted() -> Result<()> {
     ensure!(described.len() == 1 && described[0].lag == Some(1), "{described:?}");
     delete_records(&mut connection, "lag", 4)?;
     ensure!(has_line(&broker, &lag(0))?, "the topic is empty:\n{}", broker.metrics()?);
+
+    step("catch up and delete the group");
     commit(&mut connection, "behind", "lag", 4)?;
     ensure!(has_line(&broker, &lag(0))?, "expected a lag of 0:\n{}", broker.metrics()?);
     operator.wait(operator.admin().delete_groups(&["behind"]))?;

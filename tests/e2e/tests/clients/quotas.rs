@@ -19,6 +19,7 @@ use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::program::{ProgramEnvironment, installed, run, workspace};
 use lockgate_harness::requests::{FETCH, PRODUCE, fetch_request, produce_request, produced, topic_name};
+use lockgate_harness::step;
 use lockgate_harness::wire::{Connection, Login, tls_config};
 
 const MIB: f64 = 1_048_576.0;
@@ -117,6 +118,7 @@ fn throttle(connection: &mut Connection, bytes: usize) -> Result<i32> {
 
 #[test]
 fn throttled_client_gets_throttle_time_and_changes_apply_at_once() -> Result<()> {
+    step("set a producer quota");
     let broker = Broker::start(&Options::default())?;
     let operator = Operator::of(&broker)?;
     operator.topic("limited", 1, &[])?;
@@ -126,6 +128,7 @@ fn throttled_client_gets_throttle_time_and_changes_apply_at_once() -> Result<()>
     let listed = operator.wait(operator.admin().list_quotas(&client(), true))?;
     ensure!(listed.len() == 1 && listed[0].values.get("producer_byte_rate") == Some(&100_000.0), "{listed:?}");
 
+    step("exceed the producer quota");
     // Sends three requests at once. The responses to the later ones arrive after the mute of the first.
     let batch = Batch::of([Bytes::from(vec![7; 200_000])]).encode().freeze();
     let request = produce_request("limited", 0, -1, batch);
@@ -140,10 +143,12 @@ fn throttled_client_gets_throttle_time_and_changes_apply_at_once() -> Result<()>
     ensure!(waits[1].1 >= waits[0].0 && waits[2].1 >= waits[0].0 + waits[1].0 - 100, "{waits:?}: not muted");
     ensure!((1500..2300).contains(&waits[2].0), "{waits:?}");
 
+    step("raise the producer quota");
     set(&operator, client(), "producer_byte_rate", Some(100_000_000.0))?;
     ensure!(throttle(&mut connection, 200_000)? == 0, "the higher quota was not applied");
     set(&operator, client(), "producer_byte_rate", None)?;
 
+    step("exceed a consumer quota");
     set(&operator, client(), "consumer_byte_rate", Some(100_000.0))?;
     let read = fetch_request("limited", 0, 0, 500, 8 << 20);
     let mut other = login(&broker)?;
@@ -164,6 +169,7 @@ fn broker_stop(mut broker: Broker) -> Result<bool> {
 
 #[test]
 fn request_mutation_and_connection_rates_are_enforced() -> Result<()> {
+    step("exceed the request quota");
     let mut broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
     let operator = Operator::of(&broker)?;
     let mut connection = login(&broker)?;
@@ -175,6 +181,7 @@ fn request_mutation_and_connection_rates_are_enforced() -> Result<()> {
     ensure!((1..=1000).contains(&throttled), "{throttled} ms for processor time");
     set(&operator, client(), "request_percentage", None)?;
 
+    step("exceed the mutation quota");
     set(&operator, client(), "controller_mutation_rate", Some(1.0))?;
     let mut create = |name: &str, version| {
         let topic = CreatableTopic::default().with_name(topic_name(name)).with_num_partitions(14);
@@ -192,6 +199,7 @@ fn request_mutation_and_connection_rates_are_enforced() -> Result<()> {
     let (code, wait) = create("third", 5)?;
     ensure!(code == 0 && wait > 3000, "an old version must be throttled without an error: {code}, {wait} ms");
 
+    step("exceed the connection quota after a restart");
     // Quotas survive a restart.
     let local = QuotaEntity { ip: named("127.0.0.1"), ..QuotaEntity::default() };
     set(&operator, local.clone(), "connection_creation_rate", Some(3.0))?;

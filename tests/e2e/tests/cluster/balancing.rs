@@ -9,7 +9,7 @@ use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::fetch;
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 use serde_json::Value;
 
 use super::operating::done;
@@ -29,10 +29,12 @@ fn new_brokers_get_partitions_by_command_and_by_load() -> Result<()> {
 }
 
 fn grow(cluster: &mut Cluster, options: &Options) -> Result<()> {
+    step("create a topic on two brokers");
     cluster.settled()?;
     Operator::of(&cluster.brokers[cluster.controller()?])?.topic("orders", PARTITIONS, &[])?;
     expect_leaders(cluster, &[6, 6])?;
 
+    step("add a third broker and rebalance");
     // The third broker gets a shard, which is all that an idle cluster does by itself.
     cluster.join(options)?;
     cluster.settled()?;
@@ -49,6 +51,7 @@ fn grow(cluster: &mut Cluster, options: &Options) -> Result<()> {
     expect_leaders(cluster, &[4, 4, 4])?;
     ensure!(done(follower, &["cluster", "rebalance"])? == "Nothing to move.\n");
 
+    step("add a fourth broker under load");
     // The fourth broker needs a new shard, and the balancer adds one only under load.
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let line = format!("key:{}\n", "x".repeat(RECORD_BYTES));
@@ -58,6 +61,8 @@ fn grow(cluster: &mut Cluster, options: &Options) -> Result<()> {
     let controller = &cluster.brokers[cluster.controller()?];
     read_until_moved(cluster, controller)?;
     expect_leaders(cluster, &[3, 3, 3, 3])?;
+
+    step("check the balancer's moves and metrics");
     let (after, balancer) = status(controller)?;
     ensure!(after.shards.len() == 5, "one shard is added: {after:?}");
     let automatic = balancer.moves.iter().filter(|moved| moved.cause == "balancer" && moved.topic == "orders");

@@ -15,8 +15,8 @@ use lockgate_harness::kcat::Kcat;
 use lockgate_harness::moves::{move_and_wait, reassign};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::sequence::{SequenceProducer, each_once};
-use lockgate_harness::until;
 use lockgate_harness::wire::Login;
+use lockgate_harness::{step, until};
 
 use super::operating::{done, refused};
 
@@ -111,6 +111,7 @@ fn stuck_consumer(kcat: &Kcat) -> Result<Process> {
 
 #[test]
 fn flipped_bit_in_the_wal_is_reported_and_repaired() -> Result<()> {
+    step("write records");
     let (mut cluster, kcat) = start(1, &[])?;
     let bucket = cluster.bucket();
     let operator = Operator::of(&cluster.brokers[0])?;
@@ -119,6 +120,8 @@ fn flipped_bit_in_the_wal_is_reported_and_repaired() -> Result<()> {
         operator.allow(user, AclResourceType::Cluster, "kafka-cluster", &[operation])?;
     }
     produce(&kcat, 0..5, 10)?;
+
+    step("flip a bit and restart");
     cluster.brokers[0].kill()?;
     run(&bucket, "check", 0)?;
     let object = find(&bucket, "wal", "record-2-")?;
@@ -132,6 +135,7 @@ fn flipped_bit_in_the_wal_is_reported_and_repaired() -> Result<()> {
     let refusals = reassign(&mut cluster.connect(0)?, &[((TOPIC.to_owned(), 0), vec![0])])?;
     ensure!(refusals.values().any(|refusal| refusal.contains("wal/")), "{refusals:?}");
 
+    step("check and plan the repair");
     let broker = &cluster.brokers[0];
     let login = |user: &str| Login { user: user.to_owned(), password: "password".to_owned() };
     ensure!(refused(broker, &login("viewer"), &["cluster", "check"])?.contains("needs Alter"));
@@ -141,11 +145,14 @@ fn flipped_bit_in_the_wal_is_reported_and_repaired() -> Result<()> {
     ensure!(plan.contains("offsets may be used again") && plan.contains("come back in __consumer_offsets"));
     ensure!(lost(&bucket, "check")? == [2]);
 
+    step("repair the shard");
     let damaged = fs::read(&object.0)?;
     run(&bucket, "repair", 0)?;
     ensure!(broker.log_text().lines().any(|line| line.contains("RepairShard") && line.contains("User:admin")));
     ensure!(files(&bucket.join("set-aside")).iter().any(|file| fs::read(file).is_ok_and(|kept| kept == damaged)));
     until_gauge(&cluster, "lockgate_shards_damaged", false)?;
+
+    step("produce and consume after the repair");
     produce(&kcat, 5..6, 10)?;
     ensure!(offsets(&kcat)? == [0, 1, 3, 4, 5]);
     ensure!(done(broker, &["consume", TOPIC, "--from-beginning", "--max-messages", "5"])?.contains("record-5-"));
@@ -202,6 +209,7 @@ fn flipped_bit_in_an_l0_file_costs_one_block_and_merges_resume() -> Result<()> {
 #[test]
 #[ignore = "a minute: make test-damage"]
 fn catalog_is_repaired_without_a_login_and_a_copy_without_its_original() -> Result<()> {
+    step("write records");
     let (mut cluster, kcat) = start(1, &[])?;
     let bucket = cluster.bucket();
     let operator = Operator::of(&cluster.brokers[0])?;
@@ -209,6 +217,7 @@ fn catalog_is_repaired_without_a_login_and_a_copy_without_its_original() -> Resu
     operator.topic("later", 1, &[])?;
     produce(&kcat, 0..3, 10)?;
 
+    step("damage and repair a copy of the bucket");
     let folder = tempfile::tempdir()?;
     let copy = folder.path().join("copy");
     cluster.brokers[0].pause()?;
@@ -220,12 +229,15 @@ fn catalog_is_repaired_without_a_login_and_a_copy_without_its_original() -> Resu
     run(&copy, "repair", 0)?;
     ensure!(copy.join("set-aside").exists() && !bucket.join("set-aside").exists());
 
+    step("damage the catalog");
     cluster.brokers[0].kill()?;
     fs::remove_file(find(&bucket, "wal", "forgotten")?.0)?;
     cluster.brokers[0].launch()?;
     until_gauge(&cluster, "lockgate_shards_damaged", true)?;
     let (status, why) = cluster.brokers[0].health("/readyz")?;
     ensure!(status == 503 && why.contains("catalog's shard is damaged") && why.contains("wal/"), "{why}");
+
+    step("repair the catalog");
     ensure!(run(&bucket, "repair --dry-run", 0)?.contains("Older values come back in the catalog"));
     run(&bucket, "repair --direct", 0)?;
     ensure!(fs::read_to_string(&files(&bucket.join("logs/audit"))[0])?.contains("RepairShard"));

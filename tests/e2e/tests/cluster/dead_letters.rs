@@ -11,8 +11,8 @@ use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::produce;
-use lockgate_harness::until;
 use lockgate_harness::wire::Login;
+use lockgate_harness::{step, until};
 use serde_json::Value;
 
 use super::operating::{done, refused};
@@ -30,6 +30,7 @@ fn total(broker: &Broker, name: &str) -> Option<i64> {
 
 #[test]
 fn lag_and_dead_letters_cross_brokers_and_follow_a_new_leader() -> Result<()> {
+    step("create and fill the topics");
     let cluster = Cluster::start(2, &Options::default())?;
     cluster.settled()?;
     let through = &cluster.brokers[0];
@@ -64,6 +65,8 @@ fn lag_and_dead_letters_cross_brokers_and_follow_a_new_leader() -> Result<()> {
         let sum = || brokers.iter().map(|broker| total(broker, name)).sum::<Option<i64>>();
         until(TIMEOUT, &format!("{name} is {wanted}"), || (sum()? == wanted as i64).then_some(()))
     };
+
+    step("create the share group");
     run("group reset-offsets jobs --share --topic orders --to-earliest")?;
     await_lags((1..=PARTITIONS).collect())?;
     for broker in &cluster.brokers {
@@ -71,6 +74,7 @@ fn lag_and_dead_letters_cross_brokers_and_follow_a_new_leader() -> Result<()> {
         ensure!(message.contains("needs Read on all topics that the group reads"), "{message}");
     }
 
+    step("reject all records");
     // The dead letter topic does not accept them yet.
     let pending = "lockgate_share_dead_letters_pending";
     run(&format!("consume orders -g jobs -n {} --acknowledge reject", expected.len()))?;
@@ -83,6 +87,8 @@ fn lag_and_dead_letters_cross_brokers_and_follow_a_new_leader() -> Result<()> {
         ensure!(waiting.iter().map(|letters| letters["records"].clone()).eq(1..=PARTITIONS), "{group}");
         ensure!(waiting[0]["reason"].to_string().contains("does not accept dead letters"), "{group}");
     }
+
+    step("drain and resume a broker");
     let listed = connections[1].call(&MetadataRequest::default(), 12)?.brokers;
     let second = listed.iter().find(|broker| broker.port == i32::from(cluster.brokers[1].address().port()));
     let id = second.context("the second broker is not listed")?.node_id.0;
@@ -91,12 +97,14 @@ fn lag_and_dead_letters_cross_brokers_and_follow_a_new_leader() -> Result<()> {
     run(&format!("broker resume {id}"))?;
     cluster.settled()?;
 
+    step("deliver the dead letters");
     run("config set --topic dlq.jobs errors.deadletterqueue.group.enable=true")?;
     ensure!(run("consume orders -g jobs --exit-at-end")?.is_empty(), "a rejected record is delivered again");
     let letters = run(r"consume dlq.jobs -b -e -f %p:%v\n")?;
     ensure!(letters.lines().map(str::to_owned).collect::<BTreeSet<_>>() == expected, "{letters}");
     await_lags(vec![0; PARTITIONS as usize])?;
 
+    step("resend the dead letters and add a partition");
     // The group has no members now.
     run("group resend-dead-letters jobs --topic orders")?;
     run(&format!("topic alter orders --partitions {}", PARTITIONS + 1))?;

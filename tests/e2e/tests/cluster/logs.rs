@@ -8,8 +8,8 @@ use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
-use lockgate_harness::until;
 use lockgate_harness::wire::Login;
+use lockgate_harness::{step, until};
 use serde_json::Value;
 
 use super::operating::{done, refused};
@@ -37,6 +37,7 @@ fn failed_start(cluster: &mut Cluster, number: usize) -> Result<(Option<i32>, Va
 
 #[test]
 fn log_outlives_a_killed_broker_and_a_failed_start_leaves_its_reason() -> Result<()> {
+    step("write log and audit entries");
     let environment = vec![("LOCKGATE_LOG__BUCKET", "true".to_owned()), ("LOCKGATE_REVISION", "r7".to_owned())];
     let mut cluster = Cluster::start_on_store(2, &Options { environment, ..Options::default() })?;
     let victim = &cluster.brokers[1];
@@ -54,6 +55,8 @@ fn log_outlives_a_killed_broker_and_a_failed_start_leaves_its_reason() -> Result
             broker.metrics().ok()?.lines().any(|line| line == "lockgate_log_pending_bytes 0").then_some(())
         })?;
     }
+
+    step("kill a broker and read its logs");
     cluster.brokers[1].kill()?;
     cluster.settled_with(0, 1)?;
 
@@ -67,6 +70,7 @@ fn log_outlives_a_killed_broker_and_a_failed_start_leaves_its_reason() -> Result
     ensure!(log.matches("broker ready").count() == 1 && log.contains(&format!("/{id} broker ready")), "{log}");
     ensure!(!log.contains("mallory") && !log.contains("broker stopping"), "{log}");
 
+    step("fail to start with an invalid config");
     let path = cluster.brokers[1].config_path();
     let config = std::fs::read_to_string(&path)?;
     std::fs::write(&path, format!("node_id = \n{config}"))?;
@@ -75,6 +79,8 @@ fn log_outlives_a_killed_broker_and_a_failed_start_leaves_its_reason() -> Result
     ensure!(status == Some(64) && has_reason(&failure, "line 1: invalid TOML"), "{status:?} {failure}");
     ensure!(failure["is_bad_setting"] == true && failure["is_repeated"] == false, "{failure}");
     ensure!(failure["revision"] == "r7" && failure["host"] == changes[0]["host"], "{failure}");
+
+    step("fail to start with a port in use");
     std::fs::write(&path, config)?;
     let taken_port = TcpListener::bind(cluster.brokers[1].http_address())?;
     let (status, failure) = failed_start(&mut cluster, 1)?;
@@ -82,6 +88,7 @@ fn log_outlives_a_killed_broker_and_a_failed_start_leaves_its_reason() -> Result
     ensure!(failure["is_bad_setting"] == false && failure["is_repeated"] == true, "{failure}");
     drop(taken_port);
 
+    step("restart and stop the broker");
     cluster.put_object(EXPIRED, "{}")?;
     cluster.brokers[1].start_again()?;
     until(TIMEOUT, "the expired object is deleted", || cluster.object(EXPIRED).is_err().then_some(()))?;

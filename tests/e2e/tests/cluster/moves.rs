@@ -15,8 +15,8 @@ use lockgate_harness::moves::{
 };
 use lockgate_harness::operator::Operator;
 use lockgate_harness::sequence::{Reader, SequenceProducer, each_once};
-use lockgate_harness::until;
 use lockgate_harness::wire::Connection;
+use lockgate_harness::{step, until};
 use lockgate_tools::kafka_tools::Jvm;
 use serde_json::json;
 
@@ -46,6 +46,7 @@ fn clients_lose_nothing_while_partitions_move_and_brokers_are_killed() -> Result
 }
 
 fn move_under_load(cluster: &mut Cluster) -> Result<()> {
+    step("start the clients");
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     // The small batch is stored in a row, and the large one in a data object.
     for size in [1, 20_000] {
@@ -67,6 +68,7 @@ fn move_under_load(cluster: &mut Cluster) -> Result<()> {
     aborted.kill()?;
     aborted.wait()?;
 
+    step("move the partitions through all brokers");
     // Three moves lead through all brokers and back.
     let controller = cluster.controller()?;
     let mut connection = cluster.connect((controller + 1) % 3)?;
@@ -83,13 +85,19 @@ fn move_under_load(cluster: &mut Cluster) -> Result<()> {
     let logs: String = cluster.brokers.iter().map(|broker| broker.log_text()).collect();
     let audited = logs.lines().filter(|line| line.contains("lockgate::audit") && line.contains("partition moved"));
     ensure!(audited.filter(|line| line.contains("User:admin")).count() >= partitions.len(), "moves are not audited");
+
+    step("move a partition with Kafka's tool");
     kafka_tool_moves_a_partition(cluster, &mut connection)?;
 
+    step("kill the controller during a move");
     let before = start_moves(&mut connection, &partitions)?;
     cluster.brokers[controller].kill()?;
     finished(&mut connection, &partitions, &before)?;
+
+    step("move partitions to a broker that fails");
     move_to_a_broker_that_fails(cluster, &partitions, controller)?;
 
+    step("check the records");
     commit(long)?;
     let count = producer.finish()?;
     drop(member);

@@ -9,8 +9,8 @@ use lockgate_client::admin::ClusterStatus;
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::{Operator, admin_login};
-use lockgate_harness::until;
 use lockgate_harness::wire::Login;
+use lockgate_harness::{step, until};
 use serde_json::Value;
 
 /// Runs a command as this user, with only this broker's address.
@@ -47,6 +47,7 @@ fn balanced(through: &Broker, brokers: &str) -> Result<ClusterStatus> {
 
 #[test]
 fn status_and_drain_work_through_any_broker() -> Result<()> {
+    step("read the status");
     let cluster = Cluster::start(3, &Options::default())?;
     let operator = Operator::of(&cluster.brokers[0])?;
     operator.topic("orders", 8, &[])?;
@@ -57,6 +58,7 @@ fn status_and_drain_work_through_any_broker() -> Result<()> {
     ensure!(before.shards.len() == 5 && before.shards.iter().all(|shard| shard.owner.is_some()), "{before:?}");
     ensure!(before.shards[1..].iter().map(|shard| shard.partitions).sum::<u64>() >= 8, "{before:?}");
 
+    step("drain the controller");
     let controller = before.controller.context("no controller")?;
     let through = &cluster.brokers[(cluster.controller()? + 1) % 3];
     let id = controller.to_string();
@@ -66,10 +68,12 @@ fn status_and_drain_work_through_any_broker() -> Result<()> {
     let table = done(through, &["cluster", "status"])?;
     ensure!(table.contains(" drained "), "{table}");
 
+    step("resume the drained broker");
     done(through, &["broker", "resume", &id])?;
     let resumed = balanced(through, "3")?;
     ensure!(!resumed.shards_of(controller).is_empty(), "{resumed:?}");
 
+    step("refuse an unknown broker and a user without permissions");
     let admin = admin_login(through)?;
     let unknown = refused(through, &admin, &["broker", "drain", "77"])?;
     ensure!(unknown.contains("no broker 77 is registered"), "{unknown}");

@@ -9,6 +9,7 @@ use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::bucket::{BUCKET, Bucket};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
+use lockgate_harness::step;
 use lockgate_harness::store_proxy::{Faults, StoreOutage, StoreProxy, Traffic};
 
 /// The status of the response. An error if there is none.
@@ -28,6 +29,8 @@ fn ask(proxy: &StoreProxy, method: &str, key: &str, header: &str, body: &str) ->
 #[test]
 fn proxy_enforces_roles_counts_requests_and_injects_faults() -> Result<()> {
     const ABSENT: &str = "If-None-Match: *\r\n";
+
+    step("count requests");
     let bucket = Bucket::start()?;
     let proxy = StoreProxy::start(bucket.address(), BUCKET, "a")?;
     ensure!(ask(&proxy, "PUT", "a/public/ca.pem", ABSENT, "12345")? == 200);
@@ -39,6 +42,7 @@ fn proxy_enforces_roles_counts_requests_and_injects_faults() -> Result<()> {
     ensure!(puts("shards/wal") == Traffic { requests: 1, sent: 3, received: puts("shards/wal").received });
     ensure!(proxy.take_counted().is_empty());
 
+    step("inject faults");
     proxy.set(Faults { overwrites: true, ..Faults::default() });
     ensure!(ask(&proxy, "PUT", "a/public/ca.pem", ABSENT, "other")? == 200, "the proxy must ignore conditions now");
     ensure!(&bucket.get("a/public/ca.pem")?[..] == b"other");
@@ -53,6 +57,7 @@ fn proxy_enforces_roles_counts_requests_and_injects_faults() -> Result<()> {
     ensure!(ask(&proxy, "DELETE", "a/public/ca.pem", "", "").is_err());
     ensure!(bucket.list("a/public/")?.is_empty(), "a write must be applied although its response is lost");
 
+    step("restrict the folders");
     proxy.set(Faults::default());
     proxy.allow_only(&["public/", "admin/"]);
     ensure!(ask(&proxy, "GET", "a/public/none", "", "")? == 404);

@@ -7,6 +7,7 @@ use lockgate_client::admin::{AclOperation, AclResourceType, QuotaAlteration, Quo
 use lockgate_harness::guide::shell;
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::operator::{Operator, login_of};
+use lockgate_harness::step;
 use lockgate_harness::terraform::Terraform;
 
 use super::PASSWORD;
@@ -83,6 +84,7 @@ fn committed(operator: &Operator) -> Option<i64> {
 
 #[test]
 fn migration_guide_works_in_both_directions() -> Result<()> {
+    step("start both clusters and fill Kafka");
     let fixture = MirrorFixture::start()?;
     populate(&fixture)?;
     let folder = fixture.folder()?;
@@ -93,14 +95,18 @@ fn migration_guide_works_in_both_directions() -> Result<()> {
     }
     let read = fixture.from.read_as("billing", TOPIC)?;
     ensure!(read.len() == before.len(), "{read:?}");
+
+    step("move topics, ACLs, users and quotas");
     let terraform = move_objects(&fixture, folder)?;
 
+    step("copy records and offsets");
     write_settings(&fixture, folder, "## 2. Records and offsets", &["clusters.properties", "to-lockgate.properties"])?;
     let mut mirror = fixture.start_mirror_maker(&std::fs::read_to_string(folder.join("mm2.properties"))?)?;
     let all = Some(before.len() as i64);
     fixture
         .until(&mut mirror, "the offset is translated", || (committed(&fixture.at_lockgate) == all).then_some(()))?;
 
+    step("move the consumer");
     // The consumer moves first. The producer still uses Kafka.
     shell(folder, &fixture.guide.section("## 3. Consumers")?.block("shell")?)?;
     let consumer = at_lockgate(&fixture, "billing");
@@ -111,10 +117,13 @@ fn migration_guide_works_in_both_directions() -> Result<()> {
     })?;
     ensure!(read.len() == 1 && read[0].value() == "four", "{read:?}");
 
+    step("move the producer");
     // The producer stops, the copy is complete, and copying back starts.
     let compare = fixture.guide.section("## 4. Producers")?.block("shell")?;
     fixture.until(&mut mirror, "both clusters have the same end offsets", || shell(folder, &compare).ok())?;
     mirror.stop()?;
+
+    step("copy back to Kafka");
     write_settings(&fixture, folder, "## 5. The way back", &["to-kafka.properties"])?;
     // A cluster of one node has a replication factor of one.
     let one_copy = "replication.factor = 1\nconfig.storage.replication.factor = 1\noffset.storage.replication.factor = 1\n\
@@ -138,6 +147,7 @@ fn migration_guide_works_in_both_directions() -> Result<()> {
     ensure!(fixture.from.read_as("billing", TOPIC)?.is_empty(), "duplicate records");
     mirror.stop()?;
 
+    step("remove MirrorMaker's user");
     // Copying back is no longer needed.
     terraform.remove("mirror.tf")?;
     terraform.apply()?.includes("0 added, 0 changed, 5 destroyed")?;

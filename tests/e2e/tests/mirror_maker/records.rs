@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::TopicPartition;
 use lockgate_harness::kcat::{Kcat, KcatRecord};
 use lockgate_harness::operator::Operator;
+use lockgate_harness::step;
 use lockgate_harness::transaction::Transaction;
 
 use super::fixture::{MirrorFixture, count};
@@ -74,6 +75,7 @@ fn read(kcat: &Kcat, wanted: usize) -> Option<Vec<KcatRecord>> {
 
 #[test]
 fn migration_keeps_all_records_and_group_offsets() -> Result<()> {
+    step("start both clusters and fill Kafka");
     let fixture = MirrorFixture::start()?;
     fixture.at_kafka.topic(TOPIC, PARTITIONS, &[])?;
     fixture.at_lockgate.topic(TOPIC, PARTITIONS, &[])?;
@@ -85,10 +87,12 @@ fn migration_keeps_all_records_and_group_offsets() -> Result<()> {
     let middle = commit_midway(&fixture, &source)?;
     ensure!(fixture.from.read_as(CAUGHT_UP, TOPIC)?.len() == ALL, "a group does not get everything on Kafka");
 
+    step("copy the records");
     let mut mirror = fixture.mirror()?;
     let target = fixture.until(&mut mirror, "the records are copied", || read(&fixture.to, ALL))?;
     ensure!(contents(&target) == contents(&source), "the records differ from those on Kafka");
 
+    step("translate the offsets");
     let all = contents(&target);
     let ends: BTreeMap<i32, i64> = all.iter().map(|(&partition, records)| (partition, records.len() as i64)).collect();
     let caught_up = fixture.until(&mut mirror, "the offsets of the caught-up group are exact", || {
@@ -98,6 +102,7 @@ fn migration_keeps_all_records_and_group_offsets() -> Result<()> {
     // MirrorMaker keeps few old offset mappings, and none for some partitions, where a group starts at the beginning.
     let translated = committed(&fixture.at_lockgate, BEHIND)?;
 
+    step("resume the groups on Lockgate");
     // Consumers with lag miss no record, and only repeat records after the translated offset.
     let resumed = contents(&fixture.to.read_as(BEHIND, TOPIC)?);
     for (partition, all) in &all {
@@ -110,6 +115,7 @@ fn migration_keeps_all_records_and_group_offsets() -> Result<()> {
     let again = fixture.to.read_as(CAUGHT_UP, TOPIC)?;
     ensure!(again.is_empty(), "a group that had read everything gets {again:?}");
 
+    step("copy new records after a kill");
     // MirrorMaker is killed and restarted.
     drop(mirror);
     let late: Vec<String> = (0..PARTITIONS).map(|partition| format!("late {partition}")).collect();

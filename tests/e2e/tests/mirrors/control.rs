@@ -12,7 +12,7 @@ use lockgate_harness::kcat::Kcat;
 use lockgate_harness::mirrors::{TIMEOUT, plain_spec};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::transaction::Transaction;
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 
 const PASSWORD: &str = "a-password-that-is-never-shown";
 
@@ -37,6 +37,7 @@ fn ends(status: &MirrorStatus, topic: &str) -> Vec<Option<i64>> {
 /// The broker is its own source, through its listener with TLS and SASL.
 #[test]
 fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()> {
+    step("start the broker and fill it");
     let broker = Broker::start(&plaintext())?;
     let operator = Operator::plain(broker.plaintext_address())?;
     let kcat = Kcat::plain(broker.plaintext_address());
@@ -60,6 +61,7 @@ fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()
     let spec = MirrorSpec { source, topics, topic_prefix, deletion_protection: true, ..MirrorSpec::default() };
     let secrets = |password: &str| MirrorSecrets { password: Some(password.into()), client_key: None };
 
+    step("refuse a user without Alter");
     let reader = Admin::new(operator.wait(Profile::resolve(Settings {
         bootstrap_servers: Some(vec![broker.bootstrap()]),
         tls: Some(TlsSettings { ca_file: Some(broker.ca_path()), ..TlsSettings::default() }),
@@ -80,6 +82,8 @@ fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()
         let result = operator.wait(reader.mirror_request(&request));
         ensure!(result.as_ref().is_err_and(|error| error.is_denied()), "{request:?}: {result:?}");
     }
+
+    step("create the mirror");
     ensure!(operator.create_mirror("own", spec.clone(), secrets("wrong")).is_err(), "a wrong password is accepted");
     let mirror = operator.create_mirror("own", spec.clone(), secrets(PASSWORD))?;
     refusal(operator.create_mirror("own", spec.clone(), secrets(PASSWORD)).map(drop), "already exists")?;
@@ -90,6 +94,7 @@ fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()
         "the copies are not the reader's"
     );
 
+    step("update, pause and resume the mirror");
     let update = |spec: MirrorSpec| {
         mirror.send(|name| MirrorRequest::Update { name, spec: Box::new(spec), secrets: <_>::default() })
     };
@@ -104,6 +109,7 @@ fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()
     let status = mirror.reaches("copy-orders", 0, 3)?;
     ensure!(state(&status, "copy-orders-by-key") == Some(MirrorState::Stopped), "{status:#?}");
 
+    step("delete the mirror");
     let delete =
         || Ok(operator.wait(operator.admin().mirror_request(&MirrorRequest::Delete { name: "own".to_owned() }))?);
     refusal(delete(), "protected against deletion")?;
@@ -116,6 +122,7 @@ fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()
     until(TIMEOUT, "a record is accepted", || kcat.produce("copy-orders", 0, "none", "d:4\n").ok())?;
     ensure!(kcat.read("copy-orders")?.len() == 4);
 
+    step("check the audit log");
     until(TIMEOUT, "the last audit entry is written", || broker.log_text().contains("delete mirror").then_some(()))?;
     let log = broker.log_text();
     for operation in ["create", "pause", "resume", "update"] {

@@ -13,7 +13,7 @@ use lockgate_harness::mirrors::TIMEOUT;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::delete_records;
 use lockgate_harness::transaction::Transaction;
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 
 use super::compare::{committed, same_records, values};
 
@@ -88,6 +88,7 @@ impl Drill {
     }
 
     fn set_up(&self) -> Result<()> {
+        step("set up the standby");
         let primary = &self.primary;
         let standby = &self.standby;
         for topic in [ORDERS, PAYMENTS] {
@@ -111,12 +112,14 @@ impl Drill {
     }
 
     fn fail_over(&mut self) -> Result<()> {
+        step("lose the primary");
         // The last payment does not reach the standby before the region fails.
         self.standby.cluster.brokers[0].kill()?;
         self.primary.write(PAYMENTS, "stranded")?;
         self.primary.cluster.brokers.iter_mut().try_for_each(Broker::kill)?;
         self.standby.cluster.brokers[0].start_again()?;
 
+        step("fail over");
         let began = Instant::now();
         let report = self.run("### Fail over", 0)?;
         println!("the failover took {:?}:\n{report}", began.elapsed());
@@ -131,6 +134,7 @@ impl Drill {
     }
 
     fn go_back(&mut self) -> Result<()> {
+        step("check the primary");
         self.primary.cluster.brokers.iter_mut().try_for_each(Broker::launch)?;
         self.primary.cluster.brokers.iter_mut().try_for_each(Broker::wait_ready)?;
         self.primary.cluster.settled()?;
@@ -142,6 +146,8 @@ impl Drill {
         let plan = self.run("### Check the primary", 0)?;
         ensure!(plan.contains("payments-back") && !plan.contains("orders-back"), "{plan}");
         self.run("### Check the primary", 1)?;
+
+        step("go back to the primary");
         self.run("### Go back", 0)?;
         ensure!(primary.write(ORDERS, "early").is_err(), "a topic that continues in place accepts a producer");
         standby.write(ORDERS, "five")?;
@@ -157,6 +163,7 @@ impl Drill {
         primary.write(ORDERS, "seven")?;
         primary.consumes(&["six", "seven"])?;
 
+        step("make the standby follow again");
         let resumed = standby.operator.mirror("standby").send(|name| MirrorRequest::Resume { name });
         ensure!(resumed.is_err(), "a mirror that has failed over was resumed: {resumed:?}");
         self.run("### Go back", 2)?;
@@ -170,6 +177,7 @@ impl Drill {
     }
 
     fn undo_mistakes(&self) -> Result<()> {
+        step("restore a deleted topic");
         let primary = &self.primary;
         let standby = &self.standby;
         let good = primary.kcat.read(ORDERS)?;
@@ -186,10 +194,12 @@ impl Drill {
         let end = all.last().context("no records")?.offset + 1;
         standby.operator.mirror("standby").reaches(ORDERS, 0, end)?;
 
+        step("undo wrong records");
         self.run("### Wrong records", 0)?;
         has_records(&primary.kcat, "orders-restored", &good)?;
         primary.write("orders-restored", "right")?;
 
+        step("recover deleted records");
         let mut connections = (0..2).map(|number| primary.cluster.connect(number)).collect::<Result<Vec<_>>>()?;
         until(TIMEOUT, "the leader deletes the records", || {
             connections.iter_mut().find_map(|connection| delete_records(connection, ORDERS, end).ok())

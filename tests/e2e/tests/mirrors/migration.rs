@@ -11,7 +11,7 @@ use lockgate_harness::kcat::Kcat;
 use lockgate_harness::mirrors::TIMEOUT;
 use lockgate_harness::operator::{Operator, login_of};
 use lockgate_harness::terraform::Terraform;
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 
 use super::compare::{committed, same_records, values};
 use super::sources::{TOPIC, fill};
@@ -60,6 +60,7 @@ fn guide_moves_records_offsets_and_users_from_apache_kafka() -> Result<()> {
 }
 
 fn follow_guide(kafka: &Kafka, lockgate: &Broker) -> Result<()> {
+    step("fill Kafka");
     let guide = Guide::read(GUIDE)?;
     let folder = folder(kafka, lockgate)?;
     let folder = folder.path();
@@ -75,6 +76,7 @@ fn follow_guide(kafka: &Kafka, lockgate: &Broker) -> Result<()> {
     from.read_as(GROUP, TOPIC)?;
     from.produce(TOPIC, 1, "none", "key:unread\n")?;
 
+    step("start the mirror");
     let commands = guide.section("## 1. Start the mirror")?.blocks("shell");
     let [admit, start] = commands.as_slice() else { anyhow::bail!("expected two blocks: {commands:?}") };
     shell(folder, admit)?;
@@ -85,6 +87,7 @@ fn follow_guide(kafka: &Kafka, lockgate: &Broker) -> Result<()> {
     shell(folder, start)?;
     same_records(&from, &to, TOPIC)?;
 
+    step("move the other objects with Terraform");
     let commands = guide.section(OBJECTS)?.blocks("shell");
     let [export, apply] = commands.as_slice() else { anyhow::bail!("expected two blocks: {commands:?}") };
     shell(folder, export)?;
@@ -105,6 +108,7 @@ fn follow_guide(kafka: &Kafka, lockgate: &Broker) -> Result<()> {
     };
     run_terraform(&apply)?;
 
+    step("move the consumer");
     let expected = committed(&at_kafka, GROUP)?;
     until(TIMEOUT, "the offsets are copied", || {
         committed(&at_lockgate, GROUP).ok().filter(|found| *found == expected)
@@ -115,6 +119,7 @@ fn follow_guide(kafka: &Kafka, lockgate: &Broker) -> Result<()> {
     ensure!(values(&read) == ["unread"], "{read:?}");
     ensure!(client.produce(TOPIC, 1, "none", "key:early\n").is_err(), "a mirrored topic accepts a producer");
 
+    step("move the producer");
     from.produce(TOPIC, 1, "none", "key:last\n")?;
     shell(folder, &guide.section("## 4. Producers")?.block("shell")?)?;
     same_records(&from, &to, TOPIC)?;
@@ -123,6 +128,7 @@ fn follow_guide(kafka: &Kafka, lockgate: &Broker) -> Result<()> {
     let read = client.read_as(GROUP, TOPIC)?;
     ensure!(values(&read) == ["last", "first"], "{read:?}");
 
+    step("import the topics into Terraform");
     let import = guide.section("## 5. Topics in Terraform")?.block("shell")?;
     let import = import.replace("terraform apply", &format!("LOCKGATE_SASL_PASSWORD='{password}' terraform apply"));
     run_terraform(&import)?.includes("1 imported, 0 added, 0 changed, 0 destroyed")?;

@@ -6,6 +6,7 @@ use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::guide::{Guide, shell};
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::operator::Operator;
+use lockgate_harness::step;
 use lockgate_harness::transaction::Transaction;
 
 const PASSWORD: &str = "correct horse battery staple";
@@ -18,6 +19,7 @@ fn includes(text: &str, part: &str) -> Result<()> {
 
 #[test]
 fn commands_of_the_page_create_change_and_end_mirrors() -> Result<()> {
+    step("start both brokers and fill the source");
     let options = Options { plaintext: true, ..Options::default() };
     let source = Broker::start(&options)?;
     let target = Broker::start(&options)?;
@@ -45,6 +47,7 @@ fn commands_of_the_page_create_change_and_end_mirrors() -> Result<()> {
     let page = Guide::read("docs/mirrors.md")?;
     let follow = |heading: &str| run(&page.section(heading)?.block("shell")?);
 
+    step("try dry runs");
     let from_url =
         format!("lockgate mirror create dry --dry-run --topic 'o*' --from file://{}", source.data().display());
     includes(&run(&from_url)?, "Would create the mirror dry.")?;
@@ -53,13 +56,17 @@ fn commands_of_the_page_create_change_and_end_mirrors() -> Result<()> {
     includes(&run(&format!("LOCKGATE_MIRROR_PASSWORD=$(cat mirror.password) {as_mirror}"))?, "orders orders")?;
     includes(&fails("lockgate mirror status dry", 1)?, "does not exist")?;
 
+    step("create the mirror");
     includes(&follow("## Create a mirror")?, "TLS, SCRAM-SHA-512 as mirror")?;
     ensure!(target_kcat.read("orders")? == source_kcat.read("orders")?, "the mirror had not caught up");
+
+    step("watch and change the mirror");
     includes(&follow("## Watch and change a mirror")?, "The mirror old-cluster is paused.")?;
     includes(&fails("lockgate mirror alter old-cluster --source-sasl-mechanism PLAIN", 1)?, "again")?;
     let status: MirrorStatus = serde_json::from_str(&run("lockgate --json mirror status old-cluster")?)?;
     ensure!(status.state == MirrorState::Mirroring && status.spec.topics.len() == 2, "{status:?}");
 
+    step("fail over a topic with an open transaction");
     // An open transaction holds a promotion back, but not a failover.
     let open = Transaction::open(source.plaintext_address(), "open", "payments-eu", 1)?;
     let timed_out = fails("lockgate mirror promote old-cluster --topic payments-eu --timeout 1", 1)?;
@@ -68,10 +75,12 @@ fn commands_of_the_page_create_change_and_end_mirrors() -> Result<()> {
     includes(&fails("lockgate mirror promote old-cluster --topic payments-eu", 1)?, "Not promoted but failed over")?;
     open.end(false)?;
 
+    step("make the topics writable");
     source_kcat.produce("orders", 0, "none", "c:3\n")?;
     includes(&follow("## Make the topics writable")?, "orders 0 3 ")?;
     target_kcat.produce("orders", 0, "none", "d:4\n")?;
 
+    step("restore to a point in time");
     let restore = page.section("## Restore to a point in time")?.block("shell")?;
     includes(&run(&restore.replace("2026-01-31T14:00:00Z", "0s"))?, "orders-restored orders promoted")?;
     ensure!(target_kcat.read("orders-restored")?.len() == 4, "{:?}", target_kcat.read("orders-restored"));

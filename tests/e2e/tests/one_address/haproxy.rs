@@ -15,6 +15,7 @@ use lockgate_harness::moves::ClusterMetadata;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::program::{ProgramEnvironment, installed, run, workspace};
 use lockgate_harness::requests::{fetch, produce};
+use lockgate_harness::step;
 use lockgate_harness::streams::{PREFIX, Streams, output_tail};
 
 use super::{DOMAIN, connect, forwarded_bytes, id_of, listener, proxy_header};
@@ -41,6 +42,8 @@ fn clients_use_transactions_while_brokers_are_killed_added_and_removed() -> Resu
     if !has_own_hosts("one_address::haproxy::clients_use_transactions_while_brokers_are_killed_added_and_removed")? {
         return Ok(());
     }
+
+    step("start the cluster and HAProxy");
     let [front] = free_ports();
     let ports = free_ports::<4>();
     let folder = tempfile::tempdir()?;
@@ -61,6 +64,7 @@ fn clients_use_transactions_while_brokers_are_killed_added_and_removed() -> Resu
     )?;
     let _haproxy = Process(Command::new("haproxy").args(["-db", "-q", "-f"]).arg(folder.path().join("cfg")).spawn()?);
 
+    step("start the clients");
     let operator = Operator::of(&cluster.brokers[0])?;
     let first = &cluster.brokers[0];
     for topic in [
@@ -92,6 +96,7 @@ fn clients_use_transactions_while_brokers_are_killed_added_and_removed() -> Resu
         std::thread::spawn(move || run(&program, &["spread"], &environment).context(name))
     });
 
+    step("kill, add and stop brokers");
     let pause = || std::thread::sleep(Duration::from_secs(8));
     pause();
     cluster.brokers[1].kill()?;
@@ -103,6 +108,8 @@ fn clients_use_transactions_while_brokers_are_killed_added_and_removed() -> Resu
     pause();
     cluster.brokers[0].kill()?;
     cluster.brokers[0].start_again()?;
+
+    step("check the clients' results");
     let have_seen_all = clients.iter().all(|client| !client.is_finished());
     for client in clients {
         println!("{:?}", client.join().map_err(|_| anyhow!("it panicked"))?.with_context(|| cluster.log_tails())?);

@@ -9,6 +9,7 @@ use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Prompt;
 use lockgate_harness::kdc::Kdc;
 use lockgate_harness::operator::Operator;
+use lockgate_harness::step;
 
 use super::haproxy::has_own_hosts;
 use super::{DOMAIN, forwarded_bytes, listener};
@@ -25,6 +26,8 @@ fn kcat_reaches_all_brokers_with_kerberos_and_with_a_certificate() -> Result<()>
     if !has_own_hosts("one_address::logins::kcat_reaches_all_brokers_with_kerberos_and_with_a_certificate")? {
         return Ok(());
     }
+
+    step("create the keytab and the certificates");
     let kdc = Kdc::start()?;
     let mut prompt = Prompt::new(String::new())?;
     kdc.add_principal("alice")?;
@@ -37,6 +40,7 @@ fn kcat_reaches_all_brokers_with_kerberos_and_with_a_certificate() -> Result<()>
     }
     fs::write(folder.join("keytab"), keytab)?;
 
+    step("start the cluster");
     // All names lead to the first broker.
     let ports = [free_ports::<2>(), free_ports::<2>()];
     let cluster = Cluster::of_folder(2, |index| {
@@ -65,6 +69,7 @@ fn kcat_reaches_all_brokers_with_kerberos_and_with_a_certificate() -> Result<()>
     for (name, user, config) in
         [("tickets", "alice", Kdc::kcat_config(&tickets, &ca)), ("certificates", "CN=bob", with_certificate)]
     {
+        step(&format!("produce and consume with {name}"));
         operator.topic(name, 8, &[])?;
         operator.allow(user, AclResourceType::Topic, name, &[AclOperation::Read, AclOperation::Write])?;
         fs::write(folder.join("kcat.conf"), config)?;

@@ -15,8 +15,8 @@ use lockgate_harness::mirrors::TIMEOUT;
 use lockgate_harness::moves::ClusterMetadata;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::requests::{fetch, produce};
-use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, Login, tls_config};
+use lockgate_harness::{step, until};
 
 const DOMAIN: &str = "kafka.example.com";
 
@@ -56,6 +56,7 @@ fn id_of(cluster: &Cluster, index: usize) -> Result<i32> {
 
 #[test]
 fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
+    step("start the cluster");
     let ports = [free_ports::<2>(), free_ports::<2>()];
     let mut cluster = Cluster::of_folder(2, |index| Options {
         tables: vec![listener("open", ports[index][0], 443, false), listener("proxied", ports[index][1], 9095, true)],
@@ -78,6 +79,7 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
     prompt.run("lockgate acl create -p User:app -o Read,Write -t orders --host 192.0.2.7")?;
     ensure!(!cluster.object("public/cluster.json")?.contains(DOMAIN), "clients in the network connect directly");
 
+    step("connect without forwarding");
     for served in [DOMAIN, &format!("b{own}.{DOMAIN}"), "127.0.0.1"] {
         let mut connection = connect(near, open, &[], served)?;
         connection.authenticate(&admin)?;
@@ -91,6 +93,7 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
     ensure!(forwarded_bytes(near, "open")? == 0.0);
     ensure!(connect(near, open, &[], &format!("b77.{DOMAIN}")).is_err(), "an unknown id is served");
 
+    step("produce and fetch through another broker");
     let leaders = ClusterMetadata::of(&mut cluster.connect(0)?)?.leaders;
     let partition =
         leaders.iter().find(|(at, leader)| at.0 == "orders" && leader.broker == other).context("no partition")?.0.1;
@@ -106,6 +109,7 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
     ensure!(write_from(proxied, &proxy_header(8, &[])).is_err(), "the ACL's host is ignored");
     until(TIMEOUT, "the refusal is audited", || far.log_text().contains("host=192.0.2.8").then_some(()))?;
 
+    step("refuse forged addresses");
     let signed = proxy_header(7, &[&[0xE7, 0, 44][..], &[0; 44]].concat());
     let twice = [proxy_header(8, &[]), proxy_header(7, &[])].concat();
     for (port, first) in [(open, proxy_header(7, &[])), (open, signed.clone()), (proxied, signed), (proxied, twice)] {
@@ -113,6 +117,7 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
     }
     ensure!(connect(near, proxied, &[], DOMAIN).is_err(), "the header is optional");
 
+    step("exceed the connection limit of an address");
     // The limit of an address counts at the target too, and not for the load balancer.
     let held = (0..30).map_while(|_| connect(near, proxied, &proxy_header(9, &[]), &name).ok()).collect::<Vec<_>>();
     ensure!((20..=22).contains(&held.len()), "{} connections are not the limit and its reserve", held.len());
@@ -121,6 +126,7 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
         connect(near, port, &proxy_header(10, &[]), DOMAIN)?;
     }
 
+    step("stop the forwarding broker");
     ensure!(cluster.brokers[0].stop()?.success() && !cluster.brokers[0].log_text().contains("still open"));
     ensure!(connection.api_versions().is_err(), "the connection has outlived its broker");
     Ok(())

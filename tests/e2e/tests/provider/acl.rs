@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
 use lockgate_harness::operator::Operator;
+use lockgate_harness::step;
 
 use super::fixture::ProviderFixture;
 
@@ -47,6 +48,7 @@ fn delete(operator: &Operator, operation: AclOperation) -> Result<()> {
 
 #[test]
 fn acl_resource_supports_create_import_update_drift_and_delete() -> Result<()> {
+    step("create, update and import");
     let fixture = ProviderFixture::new()?;
     fixture.applies(&config(r#""Write""#), "1 added, 0 changed, 0 destroyed")?;
     // The id format of the other provider's documentation, without encoding, and this provider's with several
@@ -64,6 +66,7 @@ fn acl_resource_supports_create_import_update_drift_and_delete() -> Result<()> {
         .run(&["import", "lockgate_acl.it", "User:CN=a|b|10.0.0.1|Describe,Read|Allow|Topic|orders|Prefixed"])?
         .succeeded()?;
 
+    step("correct drift");
     create(&fixture.operator, AclOperation::Alter)?;
     fixture.plans_nothing()?;
     fixture.drifts("0 to add, 1 to change, 0 to destroy", "an operation gone", |o| delete(o, AclOperation::Read))?;
@@ -71,6 +74,8 @@ fn acl_resource_supports_create_import_update_drift_and_delete() -> Result<()> {
         delete(o, AclOperation::Read)?;
         delete(o, AclOperation::Describe)
     })?;
+
+    step("replace");
     fixture.replaces(
         &second,
         &[
@@ -83,6 +88,7 @@ fn acl_resource_supports_create_import_update_drift_and_delete() -> Result<()> {
         ],
     )?;
 
+    step("destroy");
     fixture.destroys(1)?;
     let filter = AclFilter { principal: Some(PRINCIPAL.to_owned()), ..AclFilter::default() };
     let left = fixture.operator.wait(fixture.operator.admin().list_acls(&filter))?;

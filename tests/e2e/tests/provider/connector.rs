@@ -8,6 +8,7 @@ use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::guide::Prompt;
 use lockgate_harness::program::{installed, workspace};
 use lockgate_harness::sshd::Sshd;
+use lockgate_harness::step;
 use lockgate_harness::terraform::Terraform;
 
 /// The secret is a part of the path of the connector's file, a config that Kafka Connect does not treat as secret.
@@ -53,6 +54,7 @@ fn example_is_valid() -> Result<()> {
 #[test]
 #[ignore = "make test-connect"]
 fn connector_is_validated_run_paused_and_imported_without_showing_secrets() -> Result<()> {
+    step("start the broker and the worker");
     let broker = Broker::start(&Options::default())?;
     let ssh = Sshd::start()?;
     let [port] = free_ports();
@@ -87,10 +89,13 @@ fn connector_is_validated_run_paused_and_imported_without_showing_secrets() -> R
     let change = |terraform: &Terraform, from: &str, to: &str| terraform.write("main.tf", &config.replace(from, to));
     let lines = "lockgate consume lines --from-beginning --exit-at-end --format '%v,'; echo end";
 
+    step("create the connector");
     // The worker is still starting.
     terraform.apply()?;
     terraform.plans_nothing()?;
     prompt.until(lines, "one,two,end")?;
+
+    step("refuse invalid configs");
     for (from, to, error) in [
         ("= 10", "= \"many\"", "batch.size: Invalid value many"),
         ("FileStreamSource", "Missing", "Failed to find any class"),
@@ -102,6 +107,7 @@ fn connector_is_validated_run_paused_and_imported_without_showing_secrets() -> R
         output.includes(error)?;
     }
 
+    step("pause the connector through SSH");
     change(&terraform, "secrets_wo_version", "paused = true\nsecrets_wo_version")?;
     terraform.set("LOCKGATE_SSH", &ssh.address());
     terraform.set("PATH", &ssh.path_with_config("")?);
@@ -112,11 +118,14 @@ fn connector_is_validated_run_paused_and_imported_without_showing_secrets() -> R
     prompt.prints("rest /config", SECRET)?;
     terraform.set("TF_VAR_file", &file.to_string_lossy());
 
+    step("import the connector");
     terraform.write("main.tf", &config)?;
     terraform.imports("lockgate_connector.c", "a file")?;
     let plan = terraform.plans("0 to add, 1 to change, 0 to destroy")?;
     ensure!(!plan.text.contains(SECRET) && !terraform.state()?.contains(SECRET), "{}", plan.text);
     terraform.apply()?;
+
+    step("correct drift");
     prompt.run(&format!(
         r#"rest /config -X PATCH --json '{{"topic": "{SECRET}", "added": "{SECRET}"}}' >/dev/null; rest /pause -X PUT"#
     ))?;
@@ -124,12 +133,14 @@ fn connector_is_validated_run_paused_and_imported_without_showing_secrets() -> R
     terraform.apply()?;
     terraform.plans_nothing()?;
 
+    step("destroy and create again");
     terraform.run(&["destroy", "-auto-approve"])?.succeeded()?;
     fs::write(&file, "one\ntwo\nthree\n")?;
     terraform.apply()?;
     prompt.until(lines, "three")?;
     prompt.prints(&format!("({lines}) | tr , '\\n' | grep -c one"), "1")?;
 
+    step("hide the secret in the error of a failed task");
     // A sink cannot create a file below a file.
     terraform
         .write("main.tf", &config.replace("Source\", topic", "Sink\", topics").replace("\"a file\"", "\"sink\""))?;

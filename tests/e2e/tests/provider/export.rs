@@ -12,6 +12,7 @@ use lockgate_client::admin::{
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::kafka::Kafka;
 use lockgate_harness::operator::Operator;
+use lockgate_harness::step;
 use lockgate_harness::terraform::Terraform;
 use serde_json::Value;
 
@@ -150,6 +151,7 @@ fn files(folder: &Path) -> Result<String> {
 
 /// Exports, and imports everything with terraform.
 fn takes_over(operator: &Operator, connection: &[&str]) -> Result<()> {
+    step("export");
     populate(operator)?;
     let before = contents(operator)?;
     let folder = tempfile::tempdir()?;
@@ -168,6 +170,7 @@ fn takes_over(operator: &Operator, connection: &[&str]) -> Result<()> {
     }
     ensure!(!files(&first)?.contains(PASSWORD), "a secret is in a file");
 
+    step("export again");
     let second = folder.path().join("second");
     exported(connection, &second, &[])?;
     ensure!(files(&first)? == files(&second)?, "the export is not deterministic");
@@ -179,6 +182,7 @@ fn takes_over(operator: &Operator, connection: &[&str]) -> Result<()> {
     );
     exported(connection, &first, &["--force"])?;
 
+    step("import the export");
     // Apache Kafka itself sets min.insync.replicas for all brokers.
     let total =
         wanted.iter().map(|(_, count)| count).sum::<u64>() + summary["configs"].as_u64().context("no configs")?;
@@ -230,6 +234,8 @@ fn export_of_lockgate_is_imported_without_changes() -> Result<()> {
     let cluster = format!("file://{}", broker.data().display());
     // The broker's own first users, admin and terraform, are not exported: Terraform could delete them.
     takes_over(&operator, &["--cluster", &cluster]).with_context(|| broker.log_tail())?;
+
+    step("export as a user with few permissions");
     let ca = broker.ca_path().display().to_string();
     let servers = broker.bootstrap();
     let guest = ["--bootstrap-servers", &servers, "--tls-ca-file", &ca, "--sasl-username", "guest"];
@@ -241,6 +247,8 @@ fn export_of_apache_kafka_is_imported_without_changes() -> Result<()> {
     let kafka = Kafka::shared()?;
     let operator = Operator::plain(kafka.plaintext_address())?;
     takes_over(&operator, &["--bootstrap-servers", &kafka.plaintext_address().to_string()])?;
+
+    step("export as a user with few permissions");
     let servers = kafka.sasl_address().to_string();
     exports_only_visible_objects(&operator, &["--bootstrap-servers", &servers, "--sasl-username", "guest"])
 }

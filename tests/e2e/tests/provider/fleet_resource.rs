@@ -10,6 +10,7 @@ use lockgate_harness::bucket::BUCKET;
 use lockgate_harness::lab::{Lab, Machine};
 use lockgate_harness::program::workspace;
 use lockgate_harness::sshd::Sshd;
+use lockgate_harness::step;
 use lockgate_harness::terraform::Terraform;
 
 /// Time limit of an apply that installs or restarts brokers.
@@ -160,6 +161,7 @@ fn is_running(machine: &Machine) -> Result<bool> {
 #[test]
 #[ignore = "minutes: make lab"]
 fn fleet_resource_creates_and_operates_cluster() -> Result<()> {
+    step("create the fleet");
     let Some(lab) = Lab::boot(&["b1", "b2", "b3"])? else { return Ok(()) };
     let store = lab.store()?;
     let url = format!("s3://{BUCKET}/kafka?endpoint=http://{}", store.address());
@@ -178,6 +180,7 @@ fn fleet_resource_creates_and_operates_cluster() -> Result<()> {
     let state = terraform.state()?;
     ensure!(state.contains("ssh-ed25519 AAAA") && !state.contains(SECRET), "{state}");
 
+    step("change the config");
     terraform.write("main.tf", &fleet(&machines, "config = { \"limits.connections\" = 5000 }"))?;
     let output = terraform.plans("0 to add, 1 to change, 0 to destroy")?;
     output.includes("The apply changes 3 hosts")?;
@@ -186,16 +189,19 @@ fn fleet_resource_creates_and_operates_cluster() -> Result<()> {
     terraform.plans_nothing()?;
     ensure!(b2.run("cat /etc/lockgate/lockgate.toml")?.contains("limits.connections = 5000"));
 
+    step("start a stopped broker");
     b2.run("systemctl disable --now lockgate")?;
     terraform.plans("0 to add, 1 to change, 0 to destroy")?.includes("b2: start")?;
     terraform.apply().with_context(|| lab.journals())?;
     ensure!(is_running(b2)?, "the broker was not started again");
 
+    step("plan another cluster URL");
     let settings = "config = { \"limits.connections\" = 5000 }";
     terraform.write("main.tf", &config(&format!("{url}&region=us-east-1"), &machines, b1.key(), settings))?;
     terraform.plans("0 to add, 1 to change, 0 to destroy")?.includes("cluster.url")?;
     terraform.write("main.tf", &fleet(&machines, settings))?;
 
+    step("reinstall wiped hosts");
     for machine in [b1, b2, b3] {
         machine.run("systemctl disable --now lockgate && rm -r /usr/bin/lockgate /etc/lockgate /var/lib/lockgate")?;
     }
@@ -204,6 +210,7 @@ fn fleet_resource_creates_and_operates_cluster() -> Result<()> {
     restored.succeeded().with_context(|| lab.journals())?;
     terraform.plans_nothing().context("the topic has not come back")?;
 
+    step("remove a host");
     machines.remove("b3");
     let unprotected = "config = { \"limits.connections\" = 5000 }\n  deletion_protection = false";
     terraform.run(&["destroy", "-auto-approve"])?.refused(1, "The fleet is protected from deletion")?;
@@ -212,6 +219,7 @@ fn fleet_resource_creates_and_operates_cluster() -> Result<()> {
     ensure!(is_running(b1)? && !is_running(b3)?, "b3 is still a broker");
     terraform.plans_nothing()?;
 
+    step("import the fleet");
     let started = || b1.run("systemctl show --value --property ExecMainStartTimestampMonotonic lockgate");
     let before = started()?;
     use_ssh_config(&mut terraform, b1.key())?;
@@ -221,6 +229,7 @@ fn fleet_resource_creates_and_operates_cluster() -> Result<()> {
     terraform.plans_nothing()?;
     ensure!(started()? == before, "the import has restarted a broker");
 
+    step("destroy the fleet");
     terraform.run(&["destroy", "-auto-approve"])?.succeeded()?;
     ensure!(!is_running(b1)? && !is_running(b2)?, "brokers still run");
     ensure!(!store.list("")?.is_empty(), "the data was deleted");

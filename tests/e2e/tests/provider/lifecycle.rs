@@ -5,6 +5,7 @@ use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::kafka::{Kafka, SUPER_USER};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::workspace;
+use lockgate_harness::step;
 use lockgate_harness::terraform::Terraform;
 
 use super::access::Access;
@@ -51,6 +52,7 @@ output "cluster_id" {{
 
 /// Creates and destroys everything, on the cluster that the provider block names.
 fn lifecycle(block: &str) -> Result<()> {
+    step("create");
     let first =
         resources(2, r#""retention.ms" = "86400000", "max.message.bytes" = "500000""#, 1, r#""Read", "Describe""#);
     let mut terraform = Terraform::new(&with(block, &first))?;
@@ -59,11 +61,13 @@ fn lifecycle(block: &str) -> Result<()> {
     terraform.plans_nothing()?;
     ensure!(!terraform.state()?.contains(PASSWORD), "the password is in the state");
 
+    step("update");
     let second = resources(3, r#""retention.ms" = "3600000""#, 2, r#""Describe", "Write""#);
     terraform.write("main.tf", &with(block, &second))?;
     terraform.apply()?.includes("Resources: 0 added, 3 changed, 0 destroyed")?;
     terraform.plans_nothing()?;
 
+    step("import");
     terraform.imports("lockgate_topic.orders", "orders")?;
     terraform.imports("lockgate_acl.alice", "User:alice|*|Describe,Write|Allow|Topic|orders|Literal")?;
     terraform.plans_nothing()?;
@@ -72,12 +76,15 @@ fn lifecycle(block: &str) -> Result<()> {
     terraform.apply()?;
     terraform.plans_nothing()?;
 
+    step("refuse to delete the protected topic");
     let protected = "has deletion_protection on";
     terraform.run(&["destroy", "-auto-approve"])?.refused(1, protected)?;
     terraform.run(&["apply", "-auto-approve", "-replace=lockgate_topic.orders"])?.refused(1, protected)?;
     let renamed = second.replace("name       = \"orders\"", "name       = \"orders-2\"");
     terraform.write("main.tf", &with(block, &renamed))?;
     terraform.run(&["plan"])?.refused(1, protected)?;
+
+    step("destroy");
     let open = second.replace("name       = \"orders\"", "name = \"orders\"\n  deletion_protection = false");
     terraform.write("main.tf", &with(block, &open))?;
     terraform.apply()?.includes("0 added, 1 changed, 0 destroyed")?;
@@ -93,8 +100,11 @@ fn lifecycle_works_from_first_apply_to_destroy() -> Result<()> {
 }
 
 fn lifecycle_leaves_nothing(access: Access) -> Result<()> {
+    step(&format!("start a broker for {access:?}"));
     let way = access.open()?;
     lifecycle(&way.block).with_context(|| way.broker.log_tail())?;
+
+    step("check that nothing is left");
     let operator = Operator::of(&way.broker)?;
     let admin = operator.admin();
     ensure!(operator.wait(admin.describe_topics(&["orders"]))?["orders"].as_ref().is_err_and(|e| e.is_not_found()));
@@ -111,6 +121,7 @@ fn lifecycle_works_on_apache_kafka() -> Result<()> {
     let server = kafka.plaintext_address().to_string();
     lifecycle(&format!("provider \"lockgate\" {{\n  bootstrap_servers = [{server:?}]\n}}\n"))?;
 
+    step("apply equivalent values");
     let operator = Operator::plain(kafka.plaintext_address())?;
     operator.user(SUPER_USER, PASSWORD)?;
     let server = kafka.sasl_address().to_string();
@@ -121,6 +132,8 @@ fn lifecycle_works_on_apache_kafka() -> Result<()> {
     let mut terraform = Terraform::new(&block)?;
     terraform.set("TF_VAR_password", PASSWORD);
     equivalent_values_are_no_change(&terraform, &block)?;
+
+    step("change resources that share objects");
     // This part takes as long as all other steps, so it runs only when `LOCKGATE_ACCESS` selects another kind of connection.
     match Access::of_this_run()? {
         Access::Cluster => Ok(()),

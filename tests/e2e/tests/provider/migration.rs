@@ -10,6 +10,7 @@ use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::guide::Guide;
 use lockgate_harness::operator::{Operator, login_of};
 use lockgate_harness::program::workspace;
+use lockgate_harness::step;
 use lockgate_harness::terraform::Terraform;
 use serde_json::{Value, json};
 
@@ -155,6 +156,7 @@ fn contents(operator: &Operator) -> Result<String> {
 
 #[test]
 fn migration_guide_imports_state_of_mongey_kafka() -> Result<()> {
+    step("create the cluster and the old state");
     let guide = Guide::read(GUIDE)?;
     let broker = Broker::start(&Options::default())?;
     let operator = Operator::of(&broker)?;
@@ -164,12 +166,16 @@ fn migration_guide_imports_state_of_mongey_kafka() -> Result<()> {
     let mut terraform = Terraform::new("")?;
     terraform.set("TF_VAR_kafka_password", &login_of(&broker, "terraform")?.password);
     terraform.write("terraform.tfstate", &old_state().to_string())?;
+
+    step("run the guide's commands");
     let commands = guide.blocks("shell");
     let [write_imports, let_go, _] = commands.as_slice() else { anyhow::bail!("expected three steps: {commands:?}") };
     for commands in [write_imports, let_go] {
         terraform.write("step.sh", commands)?;
         terraform.script("step.sh")?.succeeded()?;
     }
+
+    step("import with the guide's configuration");
     let configurations = guide.blocks("terraform");
     let [separate, joined] = configurations.as_slice() else {
         anyhow::bail!("expected two configurations: {configurations:?}")
@@ -183,6 +189,7 @@ fn migration_guide_imports_state_of_mongey_kafka() -> Result<()> {
     terraform.remove("imports.tf")?;
     terraform.plans_nothing()?;
 
+    step("join two ACLs");
     // After the migration, two ACLs of one operation each become one resource.
     terraform
         .run(&["state", "rm", "lockgate_acl.billing[\"Describe\"]", "lockgate_acl.billing[\"Read\"]"])?

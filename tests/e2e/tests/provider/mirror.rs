@@ -7,6 +7,7 @@ use lockgate_harness::guide::Guide;
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::workspace;
+use lockgate_harness::step;
 
 use super::PASSWORD;
 use super::fixture::ProviderFixture;
@@ -15,6 +16,7 @@ const CHANGED: &str = "0 added, 1 changed, 0 destroyed";
 
 #[test]
 fn mirror_resource_keeps_its_secret_and_never_resumes_after_a_failover() -> Result<()> {
+    step("start both brokers");
     let source = Broker::start(&Options { plaintext: true, ..Options::default() })?;
     let operator = Operator::of(&source)?;
     operator.user("mirror", PASSWORD)?;
@@ -27,12 +29,14 @@ fn mirror_resource_keeps_its_secret_and_never_resumes_after_a_failover() -> Resu
     let examples = workspace().join("provider/examples/resources/lockgate_mirror");
     let example = |file: &str| std::fs::read_to_string(examples.join(file)).map(here);
 
+    step("apply the page's configuration");
     let on_page = here(Guide::read("docs/mirrors.md")?.block("hcl")?);
     fixture.applies(&on_page, "1 added, 0 changed, 0 destroyed")?;
     fixture.operator.mirror("old-cluster").reaches("orders", 0, 1)?;
     ensure!(!fixture.state()?.contains(PASSWORD), "the password is in the state");
     fixture.run(&["destroy", "-auto-approve"])?.refused(1, "has deletion_protection on")?;
 
+    step("import with the examples");
     let config = example("resource.tf")?;
     fixture.configure(&config)?;
     fixture.lose_state()?;
@@ -43,6 +47,7 @@ fn mirror_resource_keeps_its_secret_and_never_resumes_after_a_failover() -> Resu
     fixture.apply()?.includes("1 imported, 0 added, 0 changed, 0 destroyed")?;
     fixture.remove("import.tf")?;
 
+    step("change the password and resume");
     // The source's check shows which password was sent.
     operator.user("mirror", "the second password")?;
     let config = config.replace("var.password", "var.password, password_wo_version = 2");
@@ -56,12 +61,14 @@ fn mirror_resource_keeps_its_secret_and_never_resumes_after_a_failover() -> Resu
     fixture.applies(&config, CHANGED)?;
     ensure!(mirror.status()?.state == MirrorState::Mirroring, "the mirror was not resumed");
 
+    step("apply after a failover");
     mirror.send(|name| MirrorRequest::Failover { name, topics: Vec::new() })?;
     mirror.until("the mirror has failed over", |status| status.state == MirrorState::FailedOver)?;
     fixture.plans_nothing()?;
     fixture.applies(&config.replace("  groups =", "  deletion_protection = false\n  groups ="), CHANGED)?;
     ensure!(mirror.status()?.state == MirrorState::FailedOver, "an apply has resumed the mirror");
 
+    step("apply after a deletion outside Terraform");
     let operator = &fixture.operator;
     let name = "old-cluster".to_owned();
     operator.wait(operator.admin().mirror_request(&MirrorRequest::Delete { name }))?;
@@ -71,6 +78,8 @@ fn mirror_resource_keeps_its_secret_and_never_resumes_after_a_failover() -> Resu
         .and_then(|()| output.includes("was deleted outside Terraform"))?;
     let replaced = fixture.run(&["apply", "-auto-approve", "-replace=lockgate_mirror.old_cluster"])?.succeeded()?;
     replaced.includes("orders is skipped")?;
+
+    step("destroy");
     fixture.destroys(1)?;
     ensure!(operator.wait(operator.admin().list_mirrors())?.is_empty(), "the mirror still exists");
     ensure!(

@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::Operator;
+use lockgate_harness::step;
 use lockgate_harness::terraform::Terraform;
 
 use super::fixture::{ProviderFixture, only};
@@ -57,6 +58,7 @@ fn protection_is_checked_without_broker() -> Result<()> {
 
 #[test]
 fn plan_fails_for_another_cluster_and_warns_of_recreated_topic() -> Result<()> {
+    step("create the resources");
     let mut broker = Broker::start(&Options::default())?;
     let terraform = Terraform::new("")?;
     // The provider connects by the broker's address, because a cluster's URL would always lead to the same cluster.
@@ -75,6 +77,7 @@ fn plan_fails_for_another_cluster_and_warns_of_recreated_topic() -> Result<()> {
     terraform.write("main.tf", &with(&servers(&broker)?, &all))?;
     terraform.apply()?;
 
+    step("recreate the topic outside Terraform");
     let operator = Operator::of(&broker)?;
     only(operator.wait(operator.admin().delete_topics(&["orders"]))?)?;
     operator.topic("orders", 1, &[])?;
@@ -82,6 +85,7 @@ fn plan_fails_for_another_cluster_and_warns_of_recreated_topic() -> Result<()> {
     output.includes("Topic \"orders\" was recreated outside Terraform")?;
     output.includes("No changes.")?;
 
+    step("replace the cluster");
     broker.stop()?;
     let other = broker.data().with_file_name("other");
     broker.use_data(&other)?;

@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{QuotaAlteration, QuotaEntity, QuotaName};
 use lockgate_harness::operator::Operator;
+use lockgate_harness::step;
 
 use super::fixture::{ProviderFixture, map, only};
 
@@ -56,6 +57,7 @@ resource "lockgate_quota" "address" {{
 
 #[test]
 fn quota_resource_supports_create_import_update_drift_and_delete() -> Result<()> {
+    step("create and import");
     let fixture = ProviderFixture::new()?;
     let operator = &fixture.operator;
     fixture.applies(
@@ -71,6 +73,7 @@ fn quota_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     fixture.run(&["import", "lockgate_quota.alice", "alice"])?.includes("is not a valid quota id")?;
     fixture.run(&["import", "lockgate_quota.alice", "user=alice"])?.succeeded()?;
 
+    step("update");
     // An update in place removes a rate that is not in the configuration any more, and keeps one that was set
     // elsewhere.
     alter(operator, pair(), &[("controller_mutation_rate", Some(7.0))])?;
@@ -82,6 +85,7 @@ fn quota_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     alter(operator, pair(), &[("consumer_byte_rate", Some(9.0))])?;
     fixture.plans_nothing()?;
 
+    step("correct drift");
     alter(operator, alice(), &[("request_percentage", Some(3.25))])?;
     alter(operator, address(), &[("connection_creation_rate", Some(6.0))])?;
     let output = fixture.drifts("0 to add, 3 to change, 0 to destroy", "each rate", |operator| {
@@ -93,9 +97,12 @@ fn quota_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     fixture.drifts("1 to add, 0 to change, 0 to destroy", "removed by somebody else", |operator| {
         alter(operator, alice(), &[("request_percentage", None)])
     })?;
+
+    step("replace");
     fixture
         .replaces(&second, &[("\"alice\"\n", "\"bob\"\n"), ("reports, daily", "reports"), ("10.0.0.7", "<default>")])?;
 
+    step("destroy");
     fixture.destroys(3)?;
     ensure!(rates(operator, &pair())? == [("consumer_byte_rate".to_owned(), 9.0), unmanaged]);
     ensure!(rates(operator, &alice())?.is_empty() && rates(operator, &address())?.is_empty());

@@ -6,6 +6,7 @@ use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::guide::Prompt;
 use lockgate_harness::operator::admin_login;
 use lockgate_harness::requests::produce;
+use lockgate_harness::step;
 use lockgate_harness::terraform::Terraform;
 use lockgate_harness::wire::{Connection, tls_config};
 
@@ -22,6 +23,7 @@ fn topics(config: &str) -> String {
 
 #[test]
 fn plan_and_command_line_count_the_records_that_a_change_deletes() -> Result<()> {
+    step("create and fill the topics");
     let top = vec!["topic_deletion_grace_ms = 86400000".to_owned()];
     let broker = &Broker::start(&Options { top, ..Options::default() })?;
     let terraform = Terraform::new("")?;
@@ -35,10 +37,13 @@ fn plan_and_command_line_count_the_records_that_a_change_deletes() -> Result<()>
     prompt.run(
         "echo new:1 | lockgate produce orders -K : --partition 0; seq 10 | lockgate produce plain --partition 0",
     )?;
+
+    step("switch to compaction");
     configure(&topics(COMPACT))?;
     terraform.apply()?.includes("Of the 3 records of topic orders, compaction keeps only the last of each key.")?;
     let lost = "With retention.ms=604800000, topic orders loses 2 of its 3 records now";
 
+    step("plan changes that delete records");
     configure(&topics(""))?;
     terraform.run(&["apply", "-auto-approve"])?.refused(1, &format!("the cluster's default. {lost}"))?;
     prompt.prints("lockgate config describe --topic orders", "cleanup.policy compact")?;
@@ -55,6 +60,7 @@ fn plan_and_command_line_count_the_records_that_a_change_deletes() -> Result<()>
     plan.includes("With retention.ms=7, topic plain loses 10 of its 10 records now.")?;
     ensure!(!plan.flat().contains("topic orders loses"), "{}", plan.text);
 
+    step("try such changes on the command line");
     let alter = |arguments: &str| format!("lockgate {arguments} --dry-run 2>&1");
     prompt.prints(&alter("config delete --topic orders cleanup.policy"), lost)?;
     prompt.prints(&alter("topic alter plain -c retention.bytes=1"), "topic plain loses 10 of its 10")?;
@@ -62,10 +68,13 @@ fn plan_and_command_line_count_the_records_that_a_change_deletes() -> Result<()>
     let harmless = prompt.run(&alter("topic alter plain -c retention.ms=3600000 -c retention.bytes=1000000"))?;
     ensure!(!harmless.contains("warning"), "{harmless}");
 
+    step("spell the cleanup policy differently");
     let spelled = topics("\"cleanup.policy\" = \"compact,delete,\", \"retention.ms\" = -1");
     configure(&spelled)?;
     terraform.apply()?.includes("0 added, 1 changed, 0 destroyed")?;
     terraform.plans_nothing()?;
+
+    step("delete a topic outside Terraform");
     prompt.run("lockgate topic delete plain --yes")?;
     terraform.plans("1 to add, 0 to change, 0 to destroy")?.includes("The deleted topic \"plain\" can be restored")
 }

@@ -12,7 +12,7 @@ use lockgate_harness::program::workspace;
 use lockgate_harness::requests::produce;
 use lockgate_harness::sshd::Sshd;
 use lockgate_harness::terraform::{RunningCommand, Terraform};
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 
 /// The id in the examples of an import.
 const FIRST: &str = "4f1c09be77d2";
@@ -106,6 +106,7 @@ fn cluster_status(url: &str, arguments: &[&str]) -> Result<Output> {
 
 #[test]
 fn rollout_fails_with_reason_and_then_rolls_back_and_succeeds() -> Result<()> {
+    step("apply the first revision");
     let mut cluster = Cluster::start(2, &with_revision(FIRST))?;
     let url = format!("file://{}", cluster.bucket().display());
     let jump_host = Sshd::start()?;
@@ -115,6 +116,7 @@ fn rollout_fails_with_reason_and_then_rolls_back_and_succeeds() -> Result<()> {
     ensure!(!jump_host.tunnels().is_empty(), "the jump host was not used");
     Operator::of(&cluster.brokers[0])?.topic("orders", 1, &[])?;
 
+    step("roll out a broken revision");
     let apply = start_rollout(&mut terraform, "broken")?;
     cluster.launch_another(&Options { top: vec!["default_partitions = 0".to_owned()], ..with_revision("broken") })?;
     apply.wait()?.refused(1, REASON)?;
@@ -130,10 +132,12 @@ fn rollout_fails_with_reason_and_then_rolls_back_and_succeeds() -> Result<()> {
     let output = cluster_status(&url, &["--wait-revision", "broken"])?;
     ensure!(output.status.code() == Some(1) && String::from_utf8_lossy(&output.stderr).contains(REASON), "{output:?}");
 
+    step("roll back");
     terraform.set("TF_VAR_revision", FIRST);
     terraform.apply()?.includes(r#""incomplete" -> "complete""#)?;
     has_packages(&terraform, &[FIRST])?;
 
+    step("import with the examples");
     let forget = ["state", "rm", "lockgate_rollout.cluster"];
     terraform.run(&forget)?.succeeded()?;
     terraform.write("import.sh", &example("import.sh")?)?;
@@ -143,6 +147,7 @@ fn rollout_fails_with_reason_and_then_rolls_back_and_succeeds() -> Result<()> {
     terraform.apply()?.includes("1 imported, 0 added")?;
     terraform.remove("import.tf")?;
 
+    step("roll out a working revision");
     let apply = start_rollout(&mut terraform, "second")?;
     for old in 0..2 {
         cluster.join(&with_revision("second"))?;
@@ -159,6 +164,7 @@ fn rollout_fails_with_reason_and_then_rolls_back_and_succeeds() -> Result<()> {
     let output = cluster_status(&url, &["--wait-version", "0.0.1", "--timeout", "0"])?;
     ensure!(String::from_utf8_lossy(&output.stderr).contains("do not run version 0.0.1"), "{output:?}");
 
+    step("plan and destroy without brokers");
     cluster.brokers.clear();
     terraform.run(&["plan", "-detailed-exitcode"])?.succeeded()?.includes("versions were not refreshed")?;
     terraform.run(&["destroy", "-auto-approve"])?.succeeded()?.includes("3 destroyed")

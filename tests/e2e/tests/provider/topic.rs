@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource, NewPartitions};
 use lockgate_harness::operator::Operator;
+use lockgate_harness::step;
 
 use super::fixture::{ProviderFixture, map, only};
 
@@ -26,6 +27,7 @@ fn delete(operator: &Operator) -> Result<()> {
 
 #[test]
 fn topic_resource_supports_create_import_update_drift_and_delete() -> Result<()> {
+    step("create, update and import");
     let fixture = ProviderFixture::new()?;
     // The cluster always has one replica, so another replication factor is no difference.
     let first = "partitions = 2\n  replication_factor = 3\n  config = { \"retention.ms\" = \"1000\" }";
@@ -39,6 +41,7 @@ fn topic_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     fixture.plans_nothing()?;
     fixture.finds_no_drift()?;
 
+    step("correct drift");
     alter(&fixture.operator, "max.message.bytes", set("2000"))?;
     fixture.plans_nothing()?;
     let changed = "0 to add, 1 to change, 0 to destroy";
@@ -57,6 +60,7 @@ fn topic_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     let third = second.replace("= 3", "= 4");
     fixture.applies(&third, "0 added, 0 changed, 0 destroyed")?;
 
+    step("replace");
     // Changes that Kafka cannot make in place are refused while the topic is protected, and replace it afterwards.
     let renamed = third.replace("\"orders\"", "\"orders-2\"");
     fixture.configure(&renamed)?;
@@ -67,6 +71,7 @@ fn topic_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     fixture.applies(&open, "0 added, 1 changed, 0 destroyed")?;
     fixture.applies(&open.replace("\"orders\"", "\"orders-2\""), "1 added, 0 changed, 1 destroyed")?;
 
+    step("adopt an existing topic");
     // An existing topic is only adopted if the configuration says so.
     fixture.operator.topic("orders", 1, &[])?;
     let named = "\"orders\"\n  deletion_protection = false\n  adopt_existing = true";
@@ -77,6 +82,8 @@ fn topic_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     fixture.configure(&both("\"orders\""))?;
     fixture.run(&["apply", "-auto-approve"])?.refused(1, "Topic \"orders\" already exists")?;
     fixture.applies(&both(named), "1 added, 0 changed, 0 destroyed")?;
+
+    step("destroy");
     fixture.destroys(2)?;
     let left = fixture.operator.wait(fixture.operator.admin().describe_topics(&["orders", "orders-2"]))?;
     ensure!(left.values().all(|topic| topic.as_ref().is_err_and(|e| e.is_not_found())), "{left:?}");

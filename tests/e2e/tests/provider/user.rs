@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 use lockgate_client::ErrorCode;
 use lockgate_client::admin::{ScramMechanism, ScramUpsert};
 use lockgate_harness::operator::Operator;
+use lockgate_harness::step;
 
 use super::PASSWORD;
 use super::fixture::{ProviderFixture, only};
@@ -40,6 +41,7 @@ fn set(operator: &Operator, mechanism: ScramMechanism, iterations: i32) -> Resul
 
 #[test]
 fn user_resource_supports_create_import_update_drift_and_delete() -> Result<()> {
+    step("create, update and import");
     let fixture = ProviderFixture::new()?;
     fixture.applies(&config(SHA_512, 4096, 1), "1 added, 0 changed, 0 destroyed")?;
     let second = config(r#""SCRAM-SHA-256", "SCRAM-SHA-512""#, 8192, 1);
@@ -53,6 +55,7 @@ fn user_resource_supports_create_import_update_drift_and_delete() -> Result<()> 
     }
     fixture.plans_nothing()?;
 
+    step("correct drift");
     let changed = "0 to add, 1 to change, 0 to destroy";
     fixture.drifts(changed, "a mechanism gone", |o| delete(o, ScramMechanism::Sha256))?;
     fixture.drifts(changed, "other iterations", |o| set(o, ScramMechanism::Sha512, 4096))?;
@@ -60,8 +63,11 @@ fn user_resource_supports_create_import_update_drift_and_delete() -> Result<()> 
         delete(operator, ScramMechanism::Sha256)?;
         delete(operator, ScramMechanism::Sha512)
     })?;
+
+    step("replace");
     fixture.replaces(&second, &[("\"alice\"", "\"bob\"")])?;
 
+    step("destroy and keep other mechanisms");
     // Other mechanisms of the user are neither shown nor changed.
     fixture.applies(&config(SHA_512, 8192, 1), "0 added, 1 changed, 0 destroyed")?;
     set(&fixture.operator, ScramMechanism::Sha256, 4096)?;
@@ -70,6 +76,7 @@ fn user_resource_supports_create_import_update_drift_and_delete() -> Result<()> 
     let left = only(fixture.operator.wait(fixture.operator.admin().describe_users(Some(&["alice"])))?)?;
     ensure!(left.len() == 1 && left[0].mechanism == ScramMechanism::Sha256, "{left:?}");
 
+    step("refuse to create an existing user");
     // An apply sends this request when it has found no such user. If another apply was faster, no mechanism may be set.
     let creations = [ScramMechanism::Sha512, ScramMechanism::Sha256].map(|mechanism| ScramUpsert {
         user: "alice".to_owned(),

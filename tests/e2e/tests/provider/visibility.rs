@@ -3,6 +3,7 @@
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::step;
 use serde_json::json;
 
 use super::fixture::{ProviderFixture, only};
@@ -21,6 +22,7 @@ const LIST: &str =
 
 #[test]
 fn hidden_topic_is_an_error_and_stays_in_state() -> Result<()> {
+    step("create the topics and the user");
     let fixture = ProviderFixture::new()?;
     fixture.applies(TOPICS, "2 added, 0 changed, 0 destroyed")?;
     fixture.operator.user("half", PASSWORD)?;
@@ -33,6 +35,7 @@ fn hidden_topic_is_an_error_and_stays_in_state() -> Result<()> {
         fixture.broker().ca_path()
     );
 
+    step("plan as a user who sees one topic");
     fixture.write("main.tf", &with(&half, TOPICS))?;
     let refused = "TOPIC_AUTHORIZATION_FAILED";
     fixture.run(&["plan"])?.refused(1, refused)?;
@@ -47,11 +50,13 @@ fn hidden_topic_is_an_error_and_stays_in_state() -> Result<()> {
     let output = fixture.run(&["plan", "-target=lockgate_topic.topics[\"seen\"]"])?.succeeded()?;
     output.includes("Plan: 1 to add, 0 to change, 0 to destroy.")?;
 
+    step("recreate the topics as an administrator");
     // An admin can prove the absence.
     fixture.configure(TOPICS)?;
     fixture.plans("2 to add, 0 to change, 0 to destroy")?;
     fixture.applies(TOPICS, "2 added, 0 changed, 0 destroyed")?;
 
+    step("read data sources as that user");
     fixture.write(
         "main.tf",
         &with(

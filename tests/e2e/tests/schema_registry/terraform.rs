@@ -3,6 +3,7 @@
 use anyhow::Result;
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::operator::admin_login;
+use lockgate_harness::step;
 use lockgate_harness::terraform::Terraform;
 use serde_json::json;
 
@@ -28,12 +29,14 @@ resource "lockgate_schema" "order" {
 
 #[test]
 fn schemas_are_planned_changed_exported_and_deleted() -> Result<()> {
+    step("create the schemas");
     let fixture = Fixture::start(1, "")?;
     let admin = fixture.admin(0)?;
     let mut terraform = Terraform::new(CONFIG)?;
     terraform.set("LOCKGATE_CLUSTER", &fixture.cluster_url());
     terraform.apply()?.includes("2 added")?;
 
+    step("plan equivalent, invalid and incompatible schemas");
     terraform.write("main.tf", &CONFIG.replace("{ Money", "{ /* net */ .Money"))?;
     terraform.plans_nothing()?;
     terraform.write("main.tf", &CONFIG.replace("int64 cents", "int65 cents"))?;
@@ -44,6 +47,7 @@ fn schemas_are_planned_changed_exported_and_deleted() -> Result<()> {
     terraform.write("main.tf", &incompatible.replace("FULL", "NONE"))?;
     terraform.plans("0 to add, 1 to change, 0 to destroy")?;
 
+    step("add versions");
     let extended = CONFIG.replace("cents = 1;", "cents = 1; string currency = 2;");
     terraform.write("main.tf", &extended)?;
     terraform.apply()?.includes("2 changed")?;
@@ -52,8 +56,10 @@ fn schemas_are_planned_changed_exported_and_deleted() -> Result<()> {
     terraform.apply()?.includes("1 changed")?;
     assert_eq!(admin.get("/subjects/orders-value/versions")?, json!([1, 3]));
 
+    step("export");
     export(&fixture)?;
 
+    step("destroy");
     terraform.run(&["destroy", "-auto-approve"])?.includes("is protected")?;
     terraform.write("main.tf", &extended.replace("= true", "= false"))?;
     terraform.apply()?;
@@ -65,6 +71,7 @@ fn schemas_are_planned_changed_exported_and_deleted() -> Result<()> {
 
 /// Takes over a subject that has a level, goes back to an older version, and replaces and destroys it with incompatible schemas.
 fn existing_subject(fixture: &Fixture, terraform: &Terraform) -> Result<()> {
+    step("take over an existing subject");
     let admin = fixture.admin(0)?;
     let configure = |kind: &str, more: &str| {
         let attributes =
@@ -84,6 +91,7 @@ fn existing_subject(fixture: &Fixture, terraform: &Terraform) -> Result<()> {
     terraform.plans_nothing()?;
     assert_eq!(admin.get("/config/count")?["compatibilityLevel"], "FULL");
 
+    step("go back to an older version");
     configure("long", "compatibility = \"BACKWARD\"")?;
     assert!(!terraform.apply()?.flat().contains("older version"));
     configure("int", "")?;
@@ -100,6 +108,7 @@ fn existing_subject(fixture: &Fixture, terraform: &Terraform) -> Result<()> {
         assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains(warning), "{output:?}");
     }
 
+    step("replace and destroy with incompatible schemas");
     configure("string", "")?;
     terraform.run(&["plan"])?.refused(1, "-replace=ADDRESS")?;
     terraform.run(&["apply", "-auto-approve", "-replace=lockgate_schema.count"])?.succeeded()?;

@@ -11,8 +11,8 @@ use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::{
     AlterConfigsRequest, CreatePartitionsRequest, DeleteRecordsRequest, DeleteTopicsRequest, TopicName,
 };
-use lockgate_harness::until;
 use lockgate_harness::wire::Connection;
+use lockgate_harness::{step, until};
 use serde_json::json;
 
 use super::fixture::{Fixture, TIMEOUT, assert_fails, record_schema};
@@ -30,6 +30,7 @@ fn write_versions(fixture: &Fixture, versions: impl IntoIterator<Item = (String,
 
 #[test]
 fn topic_of_another_registry_is_read_only_until_it_is_taken_over() -> Result<()> {
+    step("read the topic of another registry");
     let mut fixture = Fixture::start(1, "")?;
     let admin = fixture.admin(0)?;
     fixture.operator.topic("_schemas", 1, &[])?;
@@ -39,6 +40,7 @@ fn topic_of_another_registry_is_read_only_until_it_is_taken_over() -> Result<()>
     assert_fails(fixture.lockgate("schema take-over --yes"), "cleanup.policy=compact");
     assert_eq!(fixture.cluster.batches("_schemas", 0)?.len(), 1, "nothing was written");
 
+    step("take the topic over");
     fixture.lockgate("config set --topic _schemas cleanup.policy=compact")?;
     fixture.lockgate("schema take-over --yes")?;
     assert_eq!(admin.register("new", "New")?, 42);
@@ -47,12 +49,14 @@ fn topic_of_another_registry_is_read_only_until_it_is_taken_over() -> Result<()>
     fixture.cluster.brokers[0].start_again()?;
     assert_eq!(admin.register("newer", "Newer")?, 43);
 
+    step("detect a write of another registry");
     write_versions(&fixture, [("late".to_owned(), 1, 44, record_schema("Late"))])?;
     assert_fails(admin.register("newest", "Newest"), "Another registry has written");
     assert_topic_is_protected(&fixture)?;
     // Until a take-over, the ids of another registry reach the catalog only within a second.
     fixture.lockgate("schema take-over --yes")?;
 
+    step("delete the topic");
     restart_with_registry(&mut fixture, false)?;
     fixture.lockgate("topic delete _schemas --yes")?;
     restart_with_registry(&mut fixture, true)?;

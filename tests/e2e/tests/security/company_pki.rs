@@ -15,8 +15,8 @@ use lockgate_harness::guide::Guide;
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::operator::admin_login;
 use lockgate_harness::program::{ProgramEnvironment, installed, java_client, run, workspace};
-use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, tls_config};
+use lockgate_harness::{step, until};
 
 /// Interval of attempts to connect. Brokers need up to half a minute for a new certificate.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -107,6 +107,7 @@ fn brokers_trust_each_other_and_clients_trust_company() -> Result<()> {
 }
 
 fn adopt(cluster: &mut Cluster) -> Result<()> {
+    step("adopt the company's authority");
     let folder = tempfile::tempdir()?;
     let bucket = cluster.bucket();
     let root = folder.path().join("root.pem");
@@ -120,17 +121,21 @@ fn adopt(cluster: &mut Cluster) -> Result<()> {
         };
         until(Duration::from_secs(60), "the broker's certificate chains to the root", connect)?;
     }
+
+    step("connect clients that trust only the root");
     let environment =
         ProgramEnvironment { ca: root, ..ProgramEnvironment::of_cluster(cluster, login, "SCRAM-SHA-256", "company-") };
     let librdkafka = [installed("venv/bin/python")?, workspace().join("tests/clients/python/confluent_client.py")];
     run(&librdkafka, &["admin"], &environment)?;
     run(&java_client("4.4.0")?, &["admin"], &environment)?;
 
+    step("restart a broker");
     // A restart makes the brokers connect to each other again, with certificates of the new authority.
     cluster.brokers[1].stop()?;
     cluster.brokers[1].start_again()?;
     cluster.settled()?;
 
+    step("present certificates as another broker");
     // The same certificate is accepted from the cluster's authority only, although the company's root signed that.
     let certificate = |name: &str, ca: &str, key: &str| -> Result<PathBuf> {
         let description: serde_json::Value = serde_json::from_str(&cluster.object("public/cluster.json")?)?;

@@ -18,6 +18,7 @@ use lockgate_harness::issuer::{Issuer, now};
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::program::{ProgramEnvironment, installed, run, workspace};
+use lockgate_harness::step;
 use lockgate_harness::wire::{Connection, Login, tls_config};
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Value, json};
@@ -124,6 +125,7 @@ fn closed(connection: &mut Connection) -> Result<()> {
 
 #[test]
 fn reasons_for_refused_tokens_are_in_audit_log_only() -> Result<()> {
+    step("send invalid tokens");
     let fixture = Fixture::start(&[])?;
     let issuer = &fixture.issuer;
     let invalid = json!({"status": "invalid_token"});
@@ -147,6 +149,8 @@ fn reasons_for_refused_tokens_are_in_audit_log_only() -> Result<()> {
         fixture.audited(&["authentication failed", reason])?;
         tokens.push(token);
     }
+
+    step("send invalid messages");
     // A valid token for another audience, and text that is not a token.
     let good = issuer.sign(&issuer.claims(300))?;
     for message in [format!("n,a=admin,\u{1}auth=Bearer {good}\u{1}\u{1}"), format!("Bearer {good}")] {
@@ -157,6 +161,8 @@ fn reasons_for_refused_tokens_are_in_audit_log_only() -> Result<()> {
         closed(&mut connection)?;
     }
     fixture.audited(&["authentication failed", "app", "authorization id"])?;
+
+    step("check the log and the metrics");
     ensure!(fixture.login(&good).is_ok(), "a good token works");
     tokens.push(good);
     let log = fixture.broker.log_text();
@@ -211,6 +217,7 @@ fn token_keys_are_read_over_https_with_configured_ca() -> Result<()> {
 
 #[test]
 fn connection_closes_when_its_last_token_expires() -> Result<()> {
+    step("reauthenticate with a request in flight");
     let fixture = Fixture::start(&[])?;
     let token = |seconds| fixture.issuer.sign(&fixture.issuer.claims(seconds));
     let (mut connection, _) = fixture.login(&token(300)?)?;
@@ -225,6 +232,7 @@ fn connection_closes_when_its_last_token_expires() -> Result<()> {
     let answer = send(&mut connection, format!("n,,\u{1}auth=Bearer {}\u{1}\u{1}", token(300)?))?;
     ensure!(answer.error_code == 0, "{answer:?}");
 
+    step("let sessions expire");
     // One session is renewed in time, one after its end, and one never.
     let (mut renewed, _) = fixture.login(&token(5)?)?;
     let answer = bearer(&mut renewed, &token(300)?)?;

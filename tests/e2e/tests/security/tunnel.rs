@@ -12,6 +12,7 @@ use lockgate_harness::command::stdout_of;
 use lockgate_harness::kafka::Kafka;
 use lockgate_harness::proxy::Proxy;
 use lockgate_harness::sshd::Sshd;
+use lockgate_harness::step;
 use lockgate_harness::terraform::Terraform;
 use lockgate_ssh::{SshSession, SshSettings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -189,6 +190,7 @@ fn consumer_continues_after_ssh_connection_was_lost() -> Result<()> {
 
 #[test]
 fn terraform_manages_cluster_through_ssh() -> Result<()> {
+    step("apply through the SSH host");
     let host = SshHost::start("")?;
     let broker = Broker::start(&Options::default())?;
     let config = format!(
@@ -233,10 +235,14 @@ resource "lockgate_user" "alice" {{
     terraform.plans_nothing()?;
     let tunnels = host.sshd.tunnels();
     ensure!(!tunnels.is_empty() && tunnels.iter().all(|target| *target == broker.bootstrap()), "{tunnels:?}");
+
+    step("plan through a proxy command");
     let direct = host.sshd.connections();
     host.sshd.path_with_config(Sshd::PROXY_COMMAND)?;
     terraform.plans_nothing()?;
     ensure!(host.sshd.connections() == direct && host.sshd.tunnels().len() > tunnels.len(), "the proxy was not used");
+
+    step("refuse wrong keys");
     host.sshd.make_key("other", "ed25519")?;
     terraform.set("TF_VAR_key", &std::fs::read_to_string(host.sshd.file("other"))?);
     let refused = terraform.run(&["plan"])?;

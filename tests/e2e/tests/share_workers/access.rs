@@ -13,6 +13,7 @@ use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::produce;
 use lockgate_harness::share::AcknowledgeType::Accept;
 use lockgate_harness::share::{Delivery, ShareMember, ShareSession, deliveries, partitions_of};
+use lockgate_harness::step;
 use lockgate_harness::wire::{Connection, Login, tls_config};
 
 use super::{FROM_EARLIEST, GROUP, TOPIC};
@@ -76,6 +77,7 @@ fn accept_error(session: &mut ShareSession, delivery: Delivery) -> Result<i16> {
 
 #[test]
 fn workers_need_read_on_group_and_topic_for_each_request() -> Result<()> {
+    step("grant one permission after the other");
     let fixture = Fixture::start(1, 10)?;
     assert_eq!(fetch_error(&mut fixture.session()?)?, GroupAuthorizationFailed.code());
     fixture.allow(AclResourceType::Group, GROUP)?;
@@ -85,6 +87,7 @@ fn workers_need_read_on_group_and_topic_for_each_request() -> Result<()> {
     let held = *session.poll(WAIT_MS)?.first().context("no record")?;
     assert_eq!(held.count, 1, "refused fetches are no deliveries");
 
+    step("use the member id as another user");
     // A member id is no secret: another user gets neither its session nor its records, not even a super user.
     let connect = || Connection::plain(fixture.broker.plaintext_address());
     let mut other = fixture.member.session(connect()?, [0]);
@@ -94,6 +97,7 @@ fn workers_need_read_on_group_and_topic_for_each_request() -> Result<()> {
     assert_eq!(other.poll(0)?, []);
     assert_eq!(accept_error(&mut other, held)?, InvalidRecordState.code());
 
+    step("revoke the permissions");
     fixture.revoke(AclResourceType::Topic)?;
     produce(&mut connect()?, TOPIC, 0, Batch::of(["secret"]).encode().freeze())?;
     assert_eq!(fetch_error(&mut session)?, TopicAuthorizationFailed.code());
@@ -102,6 +106,8 @@ fn workers_need_read_on_group_and_topic_for_each_request() -> Result<()> {
     assert_eq!(accept_error(&mut session, held)?, 0);
     fixture.revoke(AclResourceType::Group)?;
     assert_eq!(accept_error(&mut session, held)?, GroupAuthorizationFailed.code());
+
+    step("check the audit log");
     let log = fixture.broker.log_text();
     let denials: Vec<_> =
         log.lines().filter(|line| line.contains("lockgate::audit") && line.contains("denied")).collect();

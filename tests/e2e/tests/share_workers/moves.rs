@@ -11,8 +11,8 @@ use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::produce;
 use lockgate_harness::share::AcknowledgeType::{Accept, Reject, Release};
 use lockgate_harness::share::{Delivery, ShareMember, ShareSession, connect_to_coordinator};
-use lockgate_harness::until;
 use lockgate_harness::wire::Connection;
+use lockgate_harness::{step, until};
 
 use super::{FROM_EARLIEST, GROUP, TIMEOUT, TOPIC};
 
@@ -32,6 +32,7 @@ fn delivery_state_survives_moves_and_a_failover() -> Result<()> {
 }
 
 fn move_and_kill(cluster: &mut Cluster) -> Result<()> {
+    step("acquire and acknowledge records");
     let operator = Operator::of(&cluster.brokers[0])?;
     operator.configure_group(GROUP, &[FROM_EARLIEST])?;
     let member = ShareMember::new(GROUP, TOPIC, operator.topic(TOPIC, 1, &[])?);
@@ -45,10 +46,12 @@ fn move_and_kill(cluster: &mut Cluster) -> Result<()> {
     session.acknowledge_all(&held[1..2], Accept)?;
     session.acknowledge_all(&held[3..4], Reject)?;
 
+    step("move the coordinator");
     // The leader keeps its locks, and stores the next state with the new coordinator.
     move_and_wait(&mut admin, &coordinator_partition(OFFSETS_TOPIC, GROUP))?;
     session.acknowledge_all(&held[2..3], Release)?;
 
+    step("move the partition");
     move_and_wait(&mut admin, &(TOPIC.to_owned(), 0))?;
     let late = session.acknowledge(&[(held[0], Accept)])?;
     ensure!(late.responses[0].partitions[0].error_code == ResponseError::NotLeaderOrFollower.code(), "{late:?}");
@@ -57,6 +60,7 @@ fn move_and_kill(cluster: &mut Cluster) -> Result<()> {
     session.acknowledge_all(&held[..1], Accept)?;
     session.acknowledge_all(&held[1..3], Release)?;
 
+    step("kill the leader");
     let leader = session.connection.socket().peer_addr()?;
     cluster.brokers.iter_mut().find(|broker| broker.plaintext_address() == leader).context("no leader")?.kill()?;
     let (_, held) = acquire(cluster, &member)?;

@@ -9,7 +9,7 @@ use lockgate_harness::command::Process;
 use lockgate_harness::guide::{Guide, shell};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::{QUICK_JVM, installed};
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 
 use super::{GROUP, TIMEOUT};
 
@@ -28,6 +28,7 @@ fn python_worker_of_the_page_finishes_all_jobs() -> Result<()> {
 }
 
 fn follow(heading: &str, language: &str, file: &str, mut interpreter: Command) -> Result<()> {
+    step("create the queue and start the worker");
     let page = Guide::read("docs/share-groups.md")?;
     let broker = Broker::start(&Options::default())?;
     let folder = tempfile::tempdir()?;
@@ -46,6 +47,7 @@ fn follow(heading: &str, language: &str, file: &str, mut interpreter: Command) -
     interpreter.arg(file).current_dir(folder).stdout(File::create(&output)?).stderr(File::create(&errors)?);
     let _process = Process(interpreter.spawn()?);
 
+    step("wait for the jobs");
     let operator = Operator::of(&broker)?;
     let delayed = "lockgate_share_records_delayed{group=\"workers\",topic=\"jobs\"} 1\n";
     let waits = until(TIMEOUT, "the released job waits", || broker.metrics().ok()?.contains(delayed).then_some(()));
@@ -57,6 +59,8 @@ fn follow(heading: &str, language: &str, file: &str, mut interpreter: Command) -
     });
     finished.with_context(|| std::fs::read_to_string(&errors).unwrap_or_default())?;
     assert_eq!(std::fs::read_to_string(output)?, "letter.txt: 6 bytes\n");
+
+    step("handle the dead letters");
     let dead_letters = page.section("## Dead letters")?;
     for (commands, printed) in dead_letters.blocks("sh").iter().zip(dead_letters.blocks("text")) {
         assert_eq!(run(commands)?, printed);

@@ -12,7 +12,7 @@ use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::init_transactions;
 use lockgate_harness::streams::{Streams, output_tail};
 use lockgate_harness::terraform::Terraform;
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 use serde_json::json;
 
 use super::{PASSWORD, connect, login, prompt};
@@ -25,6 +25,7 @@ fn example(folder: &str) -> Result<Terraform> {
 
 #[test]
 fn team_runs_streams_and_dead_letters_with_its_own_login() -> Result<()> {
+    step("apply the platform's configuration");
     let broker = Broker::start(&Options::default())?;
     let prompt = prompt(&broker)?;
     let mut platform = example("platform")?;
@@ -41,6 +42,7 @@ fn team_runs_streams_and_dead_letters_with_its_own_login() -> Result<()> {
     platform.imports("lockgate_namespace.payments", "payments.")?;
     platform.plans_nothing()?;
 
+    step("apply the team's configuration and start Kafka Streams");
     team.set("TF_VAR_bootstrap_servers", &json!([broker.bootstrap()]).to_string());
     team.set("TF_VAR_ca_file", &broker.ca_path().display().to_string());
     team.set("LOCKGATE_SASL_PASSWORD", PASSWORD);
@@ -52,6 +54,7 @@ fn team_runs_streams_and_dead_letters_with_its_own_login() -> Result<()> {
     let state = folder.path().join("state").display().to_string();
     let application = streams.start_with_prefix("payments.", &["Numbering", &state], &log)?;
 
+    step("refuse plans that break the rules");
     let topic =
         |label: &str, name: &str| format!("resource \"lockgate_topic\" \"{label}\" {{\n name = \"{name}\"\n}}\n");
     team.write("more.tf", &(topic("good", "payments.good") + &topic("bad", "payments.Bad")))?;
@@ -64,6 +67,8 @@ fn team_runs_streams_and_dead_letters_with_its_own_login() -> Result<()> {
     prompt.run("echo key:7 | as payments-app produce payments.counted-in -K :")?;
     let read = prompt.until("as search-ci consume payments.numbered -b -e --isolation-level read_committed", "1 7");
     read.map_err(|error| error.context(output_tail(&log)))?;
+
+    step("produce and consume as the teams");
     drop(application);
     prompt.fails("as search-ci consume payments.counted-in -b -e", "TOPIC_AUTHORIZATION_FAILED")?;
     prompt.run("echo poison | as payments-app produce payments.refunds")?;
@@ -71,6 +76,7 @@ fn team_runs_streams_and_dead_letters_with_its_own_login() -> Result<()> {
         .run("as payments-app consume payments.refunds --group payments.workers --share --acknowledge reject -n 1")?;
     prompt.until("as payments-ci consume dlq.payments.refunds -b -e", "poison")?;
 
+    step("show the usage");
     let usage = prompt.prints("as payments-ci namespace usage", "2 of 200")?;
     ensure!(
         usage.contains("User:payments-ci") && !usage.contains("search") && !usage.contains("payments-app"),
@@ -78,6 +84,8 @@ fn team_runs_streams_and_dead_letters_with_its_own_login() -> Result<()> {
     );
     prompt.fails("as payments-app namespace usage", "needs Describe on the cluster")?;
     prompt.prints("lockgate --json namespace usage | jq '.namespaces[0] | .stored_bytes > 0 and .produced_bytes > 0 and .fetched_bytes > 0'", "true")?;
+
+    step("change the namespace outside Terraform");
     prompt.run("lockgate namespace alter payments. --limit groups=5")?;
     platform.plans("0 to add, 1 to change, 0 to destroy")?;
     platform.run(&["plan", "-destroy"])?.includes("Allow User:search-ci from *: Read on Topic payments.numbered")
@@ -85,6 +93,7 @@ fn team_runs_streams_and_dead_letters_with_its_own_login() -> Result<()> {
 
 #[test]
 fn rules_hold_on_every_way_to_a_topic() -> Result<()> {
+    step("follow the page");
     let top = ["auto_create_topics = true", "topic_deletion_grace_ms = 86400000"].map(str::to_owned).into();
     let tables = vec!["[share_groups]\nauto_create_dead_letter_topics = true".to_owned()];
     let broker = Broker::start(&Options { top, tables, plaintext: true, ..Options::default() })?;
@@ -100,6 +109,7 @@ fn rules_hold_on_every_way_to_a_topic() -> Result<()> {
     );
     prompt.run("lockgate namespace alter payments. --limit partitions=5")?;
 
+    step("break the rules on each way to a topic");
     let refusal = "(rule of namespace 'payments.')";
     prompt.fails("as payments-ci topic create payments.a.v1 -c cleanup.policy=compact,delete", "but must be one of")?;
     prompt.run("as payments-ci topic create payments.a.v1 payments.app-store-changelog")?;
@@ -128,20 +138,27 @@ fn rules_hold_on_every_way_to_a_topic() -> Result<()> {
         broker.log_text().contains("topic 'dlq.payments.x': the name").then_some(())
     })?;
 
+    step("report violations without refusing them");
     prompt.run(
         "lockgate namespace alter payments. --report-only --limit acls=2; as payments-ci topic create payments.Any",
     )?;
     ensure!(broker.log_text().contains("namespace rule violated"));
+
+    step("restrict the owner's ACLs");
     prompt.run("lockgate acl create -p User:payments-ci -t payments.old -o Write --deny")?;
     prompt.fails("echo x | as payments-ci produce payments.old", "TOPIC_AUTHORIZATION_FAILED")?;
     prompt.fails("as payments-ci acl delete -p User:payments-ci --yes", "needs Alter on the cluster")?;
     prompt.fails("as payments-ci acl create -p User:b -t payments.old -o Write,Delete", "its limit is 2")?;
     prompt.fails("as payments-ci namespace alter payments. --limit acls=9", "needs Alter on the cluster")?;
+
+    step("refuse invalid prefixes");
     for (prefix, error) in
         [("pay", "overlaps"), ("dlq.", "overlaps"), ("_a", "not a valid prefix"), ("'a*'", "not a valid prefix")]
     {
         prompt.fails(&format!("lockgate namespace create {prefix}"), error)?;
     }
+
+    step("remove the owner");
     prompt.prints("lockgate namespace alter payments. --remove-owner User:payments-ci", "Deny User:payments-ci")?;
     prompt.fails("as payments-ci topic create payments.b.v1", "TOPIC_AUTHORIZATION_FAILED").map(drop)
 }

@@ -23,8 +23,8 @@ use kafka_protocol::messages::{
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_harness::broker::Options;
 use lockgate_harness::requests::{commit, committed, topic_name, when_loaded};
-use lockgate_harness::until;
 use lockgate_harness::wire::Connection;
+use lockgate_harness::{step, until};
 
 use super::{Fixture, is};
 
@@ -110,6 +110,7 @@ impl Client {
 
 #[test]
 fn requests_need_permissions_on_the_group_and_its_topics() -> Result<()> {
+    step("send requests without permissions");
     let fixture = Fixture::start()?;
     let allow = |resource, name, operation| fixture.operator.allow("guest", resource, name, &[operation]);
     let mut admin = Client::new(fixture.admin()?, "jobs");
@@ -120,6 +121,7 @@ fn requests_need_permissions_on_the_group_and_its_topics() -> Result<()> {
     assert_eq!(guest.describe()?, Err(GroupAuthorizationFailed));
     assert_eq!(guest.offsets(&both)?, Err(GroupAuthorizationFailed));
 
+    step("allow Describe on the group");
     allow(AclResourceType::Group, "jobs", AclOperation::Describe)?;
     assert_eq!(guest.describe()?, Ok(0));
     assert_eq!(guest.offsets(&[])?, topics(&[("open-b", Ok(1))]));
@@ -127,6 +129,7 @@ fn requests_need_permissions_on_the_group_and_its_topics() -> Result<()> {
     assert_eq!(guest.heartbeat("a", Some("open-a"))?, Err(GroupAuthorizationFailed));
     assert_eq!(guest.alter(&both, 2)?, Err(GroupAuthorizationFailed));
 
+    step("allow Read and Delete");
     allow(AclResourceType::Group, "jobs", AclOperation::Read)?;
     assert_eq!(guest.alter(&both, 2)?, topics(&[("secret", Err(denied)), ("open-b", Err(denied))]));
     allow(AclResourceType::Topic, "open-", AclOperation::Read)?;
@@ -137,6 +140,7 @@ fn requests_need_permissions_on_the_group_and_its_topics() -> Result<()> {
     assert_eq!(guest.delete(&both)?, topics(&[("secret", Err(denied)), ("open-b", Ok(()))]));
     assert_eq!(admin.offsets(&[])?, topics(&[("secret", Ok(1))]));
 
+    step("join the group");
     assert_eq!(guest.heartbeat("a", Some("secret"))?, Err(denied));
     assert_eq!((guest.heartbeat("a", Some("open-a"))?, guest.describe()?), (Ok(3), Ok(1)));
     assert_eq!(admin.heartbeat("b", Some("secret"))?, Ok(2));
@@ -146,6 +150,7 @@ fn requests_need_permissions_on_the_group_and_its_topics() -> Result<()> {
 
 #[test]
 fn refused_requests_change_nothing() -> Result<()> {
+    step("send share requests for classic and unknown groups");
     let tables = vec!["[share_groups]".to_owned(), "max_size = 2".to_owned()];
     let fixture = Fixture::with_options(&Options { tables, ..Options::default() })?;
     let mut jobs = Client::new(fixture.admin()?, "jobs");
@@ -162,6 +167,7 @@ fn refused_requests_change_nothing() -> Result<()> {
     assert_eq!(jobs.heartbeat(&"m".repeat(37), Some("open-b"))?, Err(InvalidRequest));
     assert_eq!((jobs.describe()?, has_format_8()), (Err(GroupIdNotFound), false));
 
+    step("fill the group");
     assert_eq!(jobs.heartbeat(&"m".repeat(36), Some("open-b"))?, Ok(1));
     assert_eq!(jobs.heartbeat("a", Some("open-b"))?, Ok(1));
     assert_eq!(jobs.heartbeat("b", Some("open-b"))?, Err(GroupMaxSizeReached));
@@ -175,12 +181,15 @@ fn refused_requests_change_nothing() -> Result<()> {
 
 #[test]
 fn other_protocols_do_not_take_over_a_share_group() -> Result<()> {
+    step("create the share group");
     let fixture = Fixture::start()?;
     let mut jobs = Client::new(fixture.admin()?, "jobs");
     let mut other = fixture.admin()?;
     let id = GroupId("jobs".into());
     let delete = DeleteGroupsRequest::default().with_groups_names(vec![id.clone()]);
     jobs.alter(&["open-b"], 1)??;
+
+    step("send requests of other protocols");
     for (topic, members) in [(Some("open-b"), 1), (None, 0)] {
         jobs.heartbeat("a", topic)??;
         let join = JoinGroupRequest::default()
@@ -211,6 +220,8 @@ fn other_protocols_do_not_take_over_a_share_group() -> Result<()> {
         }
         assert_eq!((jobs.describe()?, jobs.offsets(&[])?), (Ok(members), topics(&[("open-b", Ok(1))])));
     }
+
+    step("delete the empty group");
     assert_eq!(other.call(&delete, 2)?.results[0].error_code, 0);
     assert_eq!((jobs.describe()?, jobs.offsets(&[])?), (Err(GroupIdNotFound), topics(&[])));
     commit(&mut other, "jobs", "open-b", 0)

@@ -15,7 +15,7 @@ use lockgate_harness::bucket::BUCKET;
 use lockgate_harness::cloud::Receiver;
 use lockgate_harness::emulator::Emulator;
 use lockgate_harness::lab::{HOST, Lab, Machine};
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 
 use self::machines::CloudMachines;
 use self::monitoring::Monitoring;
@@ -39,6 +39,7 @@ fn form_cluster(
     serves: impl Fn(&Machine) -> bool,
     leave: impl Fn(&Machine) -> Result<()>,
 ) -> Result<()> {
+    step("create the cluster");
     let machine = |name| place.lab.machine(name);
     let addresses: [Ipv4Addr; 3] = BROKERS.map(|name| machine(name).address);
     let _clients = Balancer::start(HOST, CLIENTS, &addresses)?;
@@ -54,15 +55,19 @@ fn form_cluster(
         until(Duration::from_secs(30), "the cloud is notified that the broker serves", notified)?;
     }
 
+    step("connect through the jump host");
     let host_key = place.make_jump_host(&user_data.jump_host)?;
     place.pass_jump_host(&publish(&host_key)?)?;
 
+    step("start the monitoring machines");
     let stock = Monitoring::on_stock_image(place, &user_data.monitoring)?;
     let both = [&stock, &Monitoring::on_monitoring_image(place, &user_data.monitoring_image)?];
     let scraped = |count| both.iter().try_for_each(|monitoring| monitoring.scrapes(count));
     scraped(3)?;
     stock.has_figures_of_machines(3)?;
     stock.shows_dashboards()?;
+
+    step("remove a broker without an alert");
     leave(machine("b3"))?;
     place.brokers(2)?;
     scraped(2)?;
@@ -72,6 +77,7 @@ fn form_cluster(
     thread::sleep(fired.saturating_duration_since(Instant::now()));
     both.iter().try_for_each(|monitoring| monitoring.has_been_silent())?;
 
+    step("kill a broker and get the alert");
     // A killed broker loses the entries of its last seconds, so this one has to be in the bucket before.
     let log_of_b2 = || place.ops("lockgate logs --since 1h --host b2").ok().filter(|log| log.contains("broker ready"));
     until(TIMEOUT, "the broker has uploaded its log", log_of_b2)?;
@@ -84,6 +90,8 @@ fn form_cluster(
     }
     scraped(1)?;
     until(TIMEOUT, "another broker serves the log of the killed one", log_of_b2)?;
+
+    step("start the killed broker again");
     machine("b2").run("systemctl start lockgate")?;
     scraped(2)?;
     start_script_has_run(machine("b2"))
@@ -171,6 +179,8 @@ fn aws_machines_form_cluster() -> Result<()> {
     let zones = ["eu-central-1a", "eu-central-1b", "eu-central-1c"];
     let publish = |host_key: &str| store.put("events/public/jump_host.pub", host_key).map(|()| String::new());
     form_cluster(&place, "aws", zones, publish, serves, |machine| end(&place, machine))?;
+
+    step("replace an unhealthy machine");
     unhealthy_machine_is_replaced(place.lab.machine("b1"), store.address())
 }
 

@@ -8,6 +8,7 @@ use lockgate_harness::kdc::Kdc;
 use lockgate_harness::lab::Lab;
 use lockgate_harness::lab_cluster::started;
 use lockgate_harness::packages;
+use lockgate_harness::step;
 use serde_json::json;
 
 const INSTALLED: &str = "/etc/lockgate/secrets/broker.keytab";
@@ -15,6 +16,7 @@ const INSTALLED: &str = "/etc/lockgate/secrets/broker.keytab";
 #[test]
 #[ignore = "make lab"]
 fn both_tools_install_and_replace_a_keytab() -> Result<()> {
+    step("install the keytab with Ansible");
     let Some(lab) = Lab::boot(&["kafka-1"])? else { return Ok(()) };
     let machine = lab.machine("kafka-1");
     let folder = tempfile::tempdir()?;
@@ -40,6 +42,7 @@ fn both_tools_install_and_replace_a_keytab() -> Result<()> {
     logs_in()?;
     ensure!(machine.run(&format!("stat -c '%a %U %G' {INSTALLED}"))?.trim() == "640 root lockgate");
 
+    step("plan with fleet");
     let without_keytab = format!(
         "ssh = {{ user = \"root\", private_key_file = {}, known_hosts_file = {} }}\nhosts.kafka-1.address = \"{}\"\n",
         json!(lab.key()),
@@ -52,12 +55,14 @@ fn both_tools_install_and_replace_a_keytab() -> Result<()> {
     )?;
     fleet.done(&["plan", "--detailed-exitcode"]).context("the tools write different files")?;
 
+    step("replace the keytab with each tool");
     kdc.change_key(&service, "aes256-cts-hmac-sha1-96")?;
     fleet.done(&["apply", "--yes"])?;
     logs_in()?;
     kdc.change_key(&service, "aes256-cts-hmac-sha1-96")?;
     ensure!(lab.play("site", &[])?.changes == 1, "more than the keytab has changed");
 
+    step("refuse the keytab of another principal");
     std::fs::copy(kdc.keytab("alice"), &keytab)?;
     for refusal in [fleet.refused(&["apply", "--yes"])?.1, lab.refused("site", &[])?] {
         ensure!(refusal.contains("kerberos.keytab"), "{refusal}");
@@ -65,6 +70,7 @@ fn both_tools_install_and_replace_a_keytab() -> Result<()> {
     logs_in()?;
     ensure!(started(machine)? == start, "the broker was restarted");
 
+    step("remove the keytab");
     FleetFile::with_text(folder.path(), &without_keytab)?.done(&["apply", "--yes"])?;
     machine.run(&format!("test ! -e {INSTALLED} && ! grep GSSAPI /etc/lockgate/lockgate.toml")).map(drop)
 }

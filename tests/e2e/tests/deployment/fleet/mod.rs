@@ -22,7 +22,7 @@ use lockgate_harness::lab_cluster::{LabCluster, USER, started};
 use lockgate_harness::sequence::Reader;
 use lockgate_harness::sequence::SequenceProducer;
 use lockgate_harness::sshd::Sshd;
-use lockgate_harness::{packages, until};
+use lockgate_harness::{packages, step, until};
 use rand::Rng;
 use serde_json::{Value, json};
 
@@ -118,6 +118,7 @@ fn plan_reports_problems_of_all_hosts() -> Result<()> {
 #[test]
 #[ignore = "minutes: make lab"]
 fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
+    step("create the cluster");
     let Some(cluster) = boot(&["b1", "b2", "b3", "b4"])? else { return Ok(()) };
     let lab = &cluster.lab;
     // An earlier build: the release in BASELINE, or the same program with another checksum.
@@ -132,6 +133,7 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     let creation_steps = run.text();
     ensure!(run.hosts("installing") == LabCluster::BROKERS, "{}", run.text());
 
+    step("apply without changes");
     let starts = cluster.starts()?;
     // The fastest of some runs counts, because this machine may be busy.
     let mut fastest = f64::MAX;
@@ -150,6 +152,7 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     }
     ensure!(cluster.starts()? == starts, "a run that changes nothing restarts brokers");
 
+    step("upgrade under load");
     let flow = cluster.flow()?;
     let reader = Reader::start(&cluster.user()?, USER, "orders")?;
     let current = fleet(&cluster, &LabCluster::BROKERS, "")?;
@@ -159,6 +162,7 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     current.run(&["upgrade"])?;
     ensure!(cluster.starts()? == starts, "a repeated upgrade restarts brokers");
 
+    step("change the config and restart");
     let changed = fleet(&cluster, &LabCluster::BROKERS, "config = { limits = { connections = 5000 } }")?;
     let plan = changed.command(&["plan", "--detailed-exitcode"]).output()?;
     let text = String::from_utf8(plan.stdout)?;
@@ -167,19 +171,25 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     changed.done(&["plan", "--detailed-exitcode"])?;
     restarted(&cluster, &starts, || changed.run(&["restart"]).map(drop))?;
 
+    step("remove a broker");
     changed.run(&["remove", "b3"])?;
     let removed = lab.machine("b3").run("systemctl is-enabled lockgate || systemctl is-active lockgate || true")?;
     ensure!(removed.lines().eq(["disabled", "inactive"]), "{removed}");
     cluster.balanced("2")?;
+
+    step("add a broker");
     refuses_host_that_is_cut_off(&cluster)?;
     let rest = fleet(&cluster, &["b1", "b2", "b4"], "config = { limits = { connections = 5000 } }")?;
     let run = rest.run(&["apply", "--yes"])?;
     ensure!(run.hosts("installing") == ["b4"] && run.hosts("restarting").is_empty(), "{}", run.text());
     rest.done(&["status", "--check"])?;
     cluster.balanced("3")?;
+
+    step("check the records");
     reader.finish()?;
     cluster.delivered(flow)?;
 
+    step("show status and logs");
     let status = rest.done(&["status"])?;
     ensure!(status.lines().filter(|line| line.contains("running") && line.ends_with("yes")).count() == 3, "{status}");
     let logs = rest.done(&["logs", "b1", "b4", "--lines", "5"])?;
@@ -188,6 +198,8 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     filter(lab.machine("b4"), "input", "tcp dport 9094 ct state new reject")?;
     let (status, errors) = rest.refused(&["status", "--check"])?;
     ensure!(status == Some(1) && errors.contains(":9094 cannot be reached from b1, b2"), "{status:?} {errors}");
+
+    step("create a support bundle");
     lab.machine("b1").run(&format!(
         "printf 'KEY=\"-----BEGIN PRIVATE KEY-----\\n{SECRET}\\n-----END PRIVATE KEY-----\"\\nexport OLD={SECRET}\\n' \
          >>/etc/lockgate/environment && systemctl restart --no-block lockgate"
@@ -201,6 +213,8 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
     let content = String::from_utf8_lossy(&content);
     ensure!(content.contains("broker ready") && !content.contains(SECRET), "logs are missing or contain a secret");
     ensure!(content.contains("AWS_SECRET_ACCESS_KEY\nKEY\n"), "the names of the variables are missing");
+
+    step("check the durations");
     // The times are checked last, so that a busy machine does not hide other failures.
     ensure!(creation < NEW_CLUSTER_TIMEOUT, "{creation_steps}");
     ensure!(fastest < UNCHANGED_RATIO, "a run that changes nothing takes {fastest:.1} times as long as the status");

@@ -10,7 +10,7 @@ use lockgate_harness::guide::{Guide, shell};
 use lockgate_harness::lab_cluster::LabCluster;
 use lockgate_harness::program::installed;
 use lockgate_harness::terraform::Terraform;
-use lockgate_harness::{packages, until};
+use lockgate_harness::{packages, step, until};
 use serde_json::{Value, json};
 
 use super::changed_nothing;
@@ -26,6 +26,7 @@ const DATABASE: &str = r#"set -e
 #[test]
 #[ignore = "minutes: make lab"]
 fn rows_reach_their_topic_while_a_worker_is_killed() -> Result<()> {
+    step("install the broker and the database");
     let Some(cluster) = LabCluster::boot(&["b1", "c1", "c2", "watch"])? else { return Ok(()) };
     let lab = &cluster.lab;
     let folder = cluster.folder.path();
@@ -51,6 +52,7 @@ fn rows_reach_their_topic_while_a_worker_is_killed() -> Result<()> {
     let insert =
         |round: u64| sql(format!("insert into orders select generate_series({}, {})", round * 100, round * 100 + 99));
 
+    step("write the files of the page");
     let checksums = shell(
         folder,
         &format!(
@@ -81,6 +83,8 @@ fn rows_reach_their_topic_while_a_worker_is_killed() -> Result<()> {
         let script = format!("{command} >output 2>&1 || {{ tail -n 60 output >&2; exit 1; }}; cat output");
         stdout_of(lab.ansible("sh")?.args(["-c", &script]).current_dir(folder))
     };
+
+    step("refuse invalid variables");
     let connect = commands[0].trim().replace(" lockgate.cluster.site", "");
     for (variables, error) in [
         (json!({"connect_logins": {}}), "admits everyone"),
@@ -89,10 +93,13 @@ fn rows_reach_their_topic_while_a_worker_is_killed() -> Result<()> {
         let output = play(&format!("! {connect} -e '{variables}'"))?;
         ensure!(output.contains(error) && changed_nothing(&output), "{output}");
     }
+
+    step("install the workers");
     play(commands[0].trim())?;
     let again = play(&format!("{connect} --diff -v"))?;
     ensure!(changed_nothing(&again) && !again.contains("größe"), "{again}");
 
+    step("create the connector with Terraform");
     insert(0)?;
     let mut terraform = Terraform::complete(&here(page.block("hcl")?))?;
     for file in ["connect-ca.pem", "rest.password"] {
@@ -109,6 +116,7 @@ fn rows_reach_their_topic_while_a_worker_is_killed() -> Result<()> {
     terraform.script("page.sh")?.succeeded()?;
     ensure!(!terraform.state()?.contains("database secret"), "the password is in the state");
 
+    step("check the protection of the REST API");
     let rest = |worker: usize, request: &str| {
         let login = "--cacert connect-ca.pem --noproxy '*' --user \"terraform:$(cat rest.password)\"";
         shell(folder, &format!("curl -s {login} https://{}:8083/{request}", workers[worker].address))
@@ -121,6 +129,7 @@ fn rows_reach_their_topic_while_a_worker_is_killed() -> Result<()> {
     let refusal = rest(0, &format!("connectors --json '{stolen}'"))?;
     ensure!(refusal.contains("Invalid value ${file:"), "{refusal}");
 
+    step("kill the worker that runs the task");
     let status: Value = serde_json::from_str(&rest(0, "connectors/shop/status")?)?;
     let runs_task = |worker: &usize| status["tasks"][0]["worker_id"] == format!("{}:8083", workers[*worker].address);
     let killed = (0..2).find(runs_task).with_context(|| status.to_string())?;
@@ -139,10 +148,13 @@ fn rows_reach_their_topic_while_a_worker_is_killed() -> Result<()> {
         }
     }
     has_rows(10)?;
+
+    step("restart the workers");
     play(&format!("{connect} -e connect_restart=true"))?;
     insert(10)?;
     has_rows(11)?;
 
+    step("raise the alert for a failed task");
     // The workers' user may not write this topic.
     let failing = json!({"name": "failing", "config": {"connector.class": "FileStreamSource", "topic": "other", "file": "/etc/hosts"}});
     rest(1, &format!("connectors --json '{failing}'"))?;

@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::lab::{Lab, Machine};
 use lockgate_harness::lab_cluster::started;
-use lockgate_harness::{packages, until};
+use lockgate_harness::{packages, step, until};
 use serde_json::{Value, json};
 
 use super::{CLIENTS, METRICS, change_monitoring, changed_nothing, use_local_repository};
@@ -114,6 +114,7 @@ fn mistakes_leave_firewall_unchanged(lab: &Lab) -> Result<()> {
 #[test]
 #[ignore = "minutes: make lab"]
 fn changes_take_effect_at_restart() -> Result<()> {
+    step("boot the machines");
     let Some(lab) = Lab::boot(&["broker", "watch"])? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let broker = lab.machine("broker");
@@ -134,6 +135,7 @@ fn changes_take_effect_at_restart() -> Result<()> {
         })
     };
 
+    step("install without package lists");
     // Neither machine has package lists, and the broker's package needs one that is missing.
     let clock =
         "Package: clock\nVersion: 1\nArchitecture: all\nMaintainer: none\nProvides: time-daemon\nDescription: none";
@@ -146,6 +148,7 @@ fn changes_take_effect_at_restart() -> Result<()> {
     site(&[], json!({"broker_data": "/srv/kafka data"}))?;
     let first = started(broker)?;
 
+    step("change the client port");
     let sources = [watch.address.to_string(), "fd77::12".to_owned()];
     let more = json!({"broker_port": 9193, "broker_metrics_token": 12345, "hardening_monitoring_sources": sources});
     let changed = site(&["watch"], more)?.text;
@@ -156,6 +159,7 @@ fn changes_take_effect_at_restart() -> Result<()> {
     let old = format!("{}:{METRICS}", broker.address);
     scrapes(&old)?;
 
+    step("change the HTTP port and the host");
     site(&["watch"], json!({"broker_http_port": 9645, "broker_host": "fd77::11"}))?;
     broker.run(&format!("! nft list ruleset | grep 'dport {CLIENTS}'"))?;
     watch.run(&format!("grep -F {old} /etc/prometheus/prometheus.yml && curl -skf https://{old}/readyz"))?;
@@ -163,9 +167,11 @@ fn changes_take_effect_at_restart() -> Result<()> {
     scrapes("[fd77::11]:9645")?;
     broker.run("timeout 5 bash -c '</dev/tcp/fd77::11/9193'")?;
 
+    step("remove the metrics token");
     site(&[], json!({"broker_metrics_token": ""}))?;
     broker.run(&format!("curl -skf -H \"Authorization: Bearer $(cat {TOKEN})\" https://127.0.0.1:9645/metrics"))?;
 
+    step("change monitoring while the broker is down");
     // The only broker's machine is down, so its certificate authority has to be kept.
     let trusted = watch.run("cat /etc/prometheus/lockgate-ca.pem")?;
     lab.inventory(&["broker"], &["watch"], &vars)?;

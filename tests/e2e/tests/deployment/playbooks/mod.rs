@@ -24,7 +24,7 @@ use lockgate_harness::lab_cluster::{LabCluster, USER, started};
 use lockgate_harness::packages;
 use lockgate_harness::program::{installed, workspace};
 use lockgate_harness::sequence::Reader;
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 use serde_json::{Value, json};
 
 /// Ports of brokers.
@@ -78,6 +78,7 @@ fn differences(text: &str) -> Vec<&str> {
 #[test]
 #[ignore = "minutes: make lab"]
 fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
+    step("boot the machines");
     let Some(lab) = Lab::boot(&["alone", "watch"])? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let package = packages::deb(folder.path(), None)?;
@@ -86,6 +87,7 @@ fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
     let alone = lab.machine("alone");
     let watch = lab.machine("watch");
 
+    step("check and install");
     let wrong = lab.refused("site", &["-e", "broker_port=many"])?;
     ensure!(wrong.contains("broker_port") && changed_nothing(&wrong), "{wrong}");
     lab.play("site", &["--check", "--diff"])?;
@@ -98,11 +100,13 @@ fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
     let again = lab.play("site", &[])?;
     ensure!(again.changes == 0, "the second run changes something:\n{}", again.text);
 
+    step("preview a change");
     let more = json!({"broker_extra_config": "[log]\nlevel = \"debug\""}).to_string();
     let checked = lab.play("site", &["--check", "--diff", "-e", &more])?;
     ensure!(differences(&checked.text) == ["+[log]", "+level = \"debug\""], "{}", checked.text);
     ensure!(checked.changes == 1 && !alone.run("cat /etc/lockgate/lockgate.toml")?.contains("debug"));
 
+    step("produce and consume");
     let stored: Value = serde_json::from_str(&alone.run("cat /var/lib/lockgate/admin/admin.json")?)?;
     let password = stored["current"]["password"].as_str().context("no password")?;
     let lockgate = "lockgate --cluster file:///var/lib/lockgate";
@@ -113,6 +117,7 @@ fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
     kcat.produce("orders", 0, "lz4", "1:first\n")?;
     ensure!(kcat.read("orders")?.len() == 1);
 
+    step("check monitoring and the firewall");
     until(Duration::from_secs(60), "Prometheus scrapes the broker", || {
         let query = "curl -sf '127.0.0.1:9090/api/v1/query?query=up%7Bjob=%22lockgate%22%7D==1'";
         watch.run(query).ok()?.contains("\"alone\"").then_some(())
@@ -129,6 +134,7 @@ fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
     let open: Vec<_> = listening.into_iter().filter(|port| reaches(watch, alone, *port)).collect();
     ensure!(open == [22, 9100, METRICS], "ports open to the monitoring machine: {open:?}");
 
+    step("check the permissions of files");
     let kept = "/etc/lockgate/lockgate.toml /etc/lockgate/secrets/metrics.token /var/lib/lockgate";
     let modes = alone.run(&format!("stat --format '%a %U %G' {kept}"))?;
     ensure!(modes.lines().eq(["644 root root", "640 root lockgate", "700 lockgate lockgate"]), "{modes}");
@@ -136,6 +142,7 @@ fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
     let open = alone.run(&format!("{secrets} -perm /077"))?;
     ensure!(open.is_empty() && alone.run(secrets)?.contains("private/ca.pem"), "world-readable: {open}");
 
+    step("reload and purge the package");
     alone.run("systemctl reload lockgate && systemctl is-active lockgate")?;
     let removed = alone.run("apt-get purge --yes lockgate 2>&1")?;
     ensure!(removed.contains("/var/lib/lockgate and the user lockgate still exist"), "{removed}");
@@ -145,6 +152,7 @@ fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
 #[test]
 #[ignore = "minutes: make lab"]
 fn playbooks_operate_independent_brokers() -> Result<()> {
+    step("install the old version");
     let Some(lab) = Lab::boot(&["one", "other"])? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let [old, new] = ["0.0.1", "0.0.2"].map(|version| packages::deb(&folder.path().join(version), Some(version)));
@@ -152,6 +160,8 @@ fn playbooks_operate_independent_brokers() -> Result<()> {
     let new = new?;
     lab.inventory(&["one", "other"], &[], &json!({"broker_package": old}))?;
     lab.play("site", &[])?;
+
+    step("upgrade");
     lab.inventory(&["one", "other"], &[], &json!({"broker_package": new}))?;
     check_shows_upgrade(&lab, &new)?;
     lab.play("upgrade", &[])?;
@@ -163,19 +173,26 @@ fn playbooks_operate_independent_brokers() -> Result<()> {
     let running = other.run("readlink /proc/$(systemctl show --value --property MainPID lockgate)/exe")?;
     let installed = installed_version(other)?;
     ensure!(running.trim() == "/usr/bin/lockgate" && installed.contains("0.0.2"), "{running} {installed}");
+
+    step("rotate the certificates");
     let secrets = || other.run("cd /var/lib/lockgate; sha256sum public/ca.pem admin/admin.json");
     let before = secrets()?;
     lab.play("rotate_certificates", &[])?;
     let after = secrets()?;
     ensure!(!before.lines().any(|secret| after.contains(secret)), "the second broker has kept one of these: {before}");
+
+    step("restart and show the status");
     let before = started(other)?;
     lab.play("rolling_restart", &[])?;
     ensure!(started(other)? != before, "the second broker was not restarted");
     let status = lab.play("status", &[])?.text;
     ensure!(status.matches("BROKER").count() == 2, "{status}");
+
+    step("refuse to remove the last broker");
     let last = lab.refused("remove_broker", &["--limit", "one"])?;
     ensure!(last.contains("is the last broker of its cluster"), "{last}");
 
+    step("downgrade");
     let downgrade = ["--limit", "other", "-e", &format!("broker_package={}", old.display())];
     let running = lab.refused("upgrade", &downgrade)?;
     ensure!(running.contains("restore the copy of") && installed_version(other)? == "0.0.2", "{running}");
@@ -288,6 +305,7 @@ impl MonitoredCluster {
 #[test]
 #[ignore = "a quarter of an hour: make lab"]
 fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
+    step("install as the page says");
     let Some(monitored) = MonitoredCluster::boot()? else { return Ok(()) };
     let cluster = &monitored.cluster;
     let lab = &monitored.cluster.lab;
@@ -302,19 +320,24 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
     let flow = cluster.flow()?;
     let reader = Reader::start(&cluster.user()?, USER, "orders")?;
 
+    step("upgrade under load");
     monitored.inventory(&LabCluster::BROKERS, None)?;
     rollout_stops_at_failed_broker(cluster, "upgrade")?;
     let upgraded = cluster.starts()?;
     lab.play("upgrade", &[])?;
     ensure!(cluster.starts()? == upgraded, "a repeated upgrade restarts brokers");
+
+    step("restart under load");
     rollout_stops_at_failed_broker(cluster, "rolling_restart")?;
     reader.finish()?;
     cluster.delivered(flow)?;
 
+    step("replace the secrets");
     secrets_are_replaced(cluster)?;
     let again = lab.play("site", &[])?;
     ensure!(again.changes == 0, "new secrets did not reach all hosts:\n{}", again.text);
 
+    step("raise the alert for a stopped broker");
     let flow = cluster.flow()?;
     let gone = lab.machine("b3");
     gone.run("systemctl stop lockgate")?;
@@ -322,6 +345,7 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
     gone.run("systemctl start lockgate")?;
     monitored.alerts("LockgateBrokerDown", false)?;
 
+    step("disconnect a broker");
     // The cluster works without an unreachable broker, which rejoins automatically.
     b1.connect(false)?;
     until(Duration::from_secs(60), "the cluster drops an unreachable broker", || {
@@ -336,6 +360,7 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
     b1.connect(true)?;
     cluster.balanced("3")?;
 
+    step("remove a broker");
     // The broker is found at the port that it uses, although the inventory has another one.
     let removed = lab.play("remove_broker", &["--limit", "b3", "-e", "broker_peer_port=9194"])?;
     ensure!(removed.changes == 2, "the broker was not both drained and stopped:\n{}", removed.text);
@@ -345,6 +370,8 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
     let discovery = "monitoring_discovery=brokers monitoring_retention=7d";
     lab.play("site", &["--limit", "watch", "-e", discovery])?;
     monitored.watches(2)?;
+
+    step("add a broker");
     monitored.inventory(&["b1", "b2", "b4"], None)?;
     let b4 = lab.machine("b4");
     let limited = lab.refused("add_broker", &["--limit", "b4"])?;
@@ -354,11 +381,13 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
     monitored.watches(3)?;
     lab.play("status", &[])?;
 
+    step("downgrade a broker");
     let before = started(b4)?;
     let older = json!({"broker_package": first["broker_package"]});
     lab.play("upgrade", &["--limit", "b4", "-e", &older.to_string()])?;
     ensure!(installed_version(b4)? == "0.0.1" && started(b4)? != before, "the broker was not downgraded");
 
+    step("check the records");
     cluster.delivered(flow)
 }
 
