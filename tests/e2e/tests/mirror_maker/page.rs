@@ -132,6 +132,7 @@ fn migration_guide_works_in_both_directions() -> Result<()> {
     let mut mirror =
         fixture.start_mirror_maker(&(std::fs::read_to_string(folder.join("mm2-back.properties"))? + one_copy))?;
     mirror.wait_for_output("previously uncommitted partitions")?;
+    // The page tells its reader to wait ten seconds after this line of the log.
     std::thread::sleep(std::time::Duration::from_secs(10));
     at_lockgate(&fixture, "shop").produce(TOPIC, 0, "gzip", "key:five\n")?;
     let back = fixture.until(&mut mirror, "the record is mirrored back to Kafka", || {

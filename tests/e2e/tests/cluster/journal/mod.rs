@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use lockgate_harness::availability::leaders;
 use lockgate_harness::batch::Batch;
-use lockgate_harness::broker::Options;
+use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::{
@@ -154,6 +154,18 @@ impl OpenTransaction {
     }
 }
 
+/// Whether the broker's metrics have this line.
+fn has_metric(broker: &Broker, line: &str) -> bool {
+    broker.metrics().is_ok_and(|metrics| metrics.lines().any(|found| found == line))
+}
+
+/// Whether a coordinator has completed one commit and one abort, and the bucket has all of its writes.
+fn has_stored_both_ends(coordinator: &Broker) -> bool {
+    has_metric(coordinator, r#"lockgate_transactions{state="CompleteCommit"} 1"#)
+        && has_metric(coordinator, r#"lockgate_transactions{state="CompleteAbort"} 1"#)
+        && has_metric(coordinator, "lockgate_undurable_bytes 0")
+}
+
 /// Loses the markers of a committed and an aborted transaction. Returns whether the leader had to ask the coordinator.
 fn lose_markers() -> Result<bool> {
     const UNTIL_IN_BUCKET: Duration = Duration::from_millis(2_500);
@@ -166,12 +178,15 @@ fn lose_markers() -> Result<bool> {
     let mut committed = begin("committed")?;
     let mut aborted = begin("aborted")?;
     let _running = begin("running")?;
+    // The records have to reach the bucket, and the new cluster has to begin using its journal, which no metric shows while idle.
     thread::sleep(UNTIL_IN_BUCKET);
 
     cluster.proxies[owner].set(Faults { cut: Some(StoreOutage::Refuse), ..Faults::default() });
     committed.end(true)?;
     aborted.end(false)?;
-    thread::sleep(UNTIL_IN_BUCKET);
+    // A timeout is not an error: if the journal is out of use, the transactions are completed only after the restart.
+    let coordinator = &cluster.brokers[1 - owner];
+    let _ = until(UNTIL_IN_BUCKET, "the bucket has both ends", || has_stored_both_ends(coordinator).then_some(()));
     cluster.brokers.iter_mut().try_for_each(|broker| broker.kill())?;
     cluster.proxies[owner].set(Faults::default());
     cluster.brokers.iter_mut().try_for_each(|broker| broker.launch())?;
