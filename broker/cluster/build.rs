@@ -5,7 +5,7 @@ use std::error::Error;
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(["proto/cluster.proto", "proto/moves.proto", "proto/balancer.proto"], ["."])?;
-    // Without tonic's own transport: `rpc` brings its own. Bytes are slices of what was received.
+    // `rpc` has its own transport, so tonic's is left out. Fields of bytes are slices of the received buffer.
     tonic_prost_build::configure().build_transport(false).bytes(".").compile_fds(descriptors)?;
     Ok(())
 }

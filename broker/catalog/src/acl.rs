@@ -17,7 +17,7 @@ macro_rules! wire_enums {
                 self as i8
             }
 
-            /// `None` for an unknown code and for the codes that only filters may use (any, match).
+            /// Returns `None` for an unknown code, and for the codes that only filters may use (any, match).
             pub fn from_code(code: i8) -> Option<Self> {
                 Self::VARIANTS.iter().copied().find(|variant| variant.code() == code)
             }
@@ -40,7 +40,7 @@ wire_enums! {
 
     /// How an ACL matches resource names.
     pub enum PatternType {
-        /// The name itself, or `*` for every name.
+        /// Matches the name itself, or every name if it is `*`.
         Literal = 3,
         Prefixed = 4,
     }

@@ -16,7 +16,7 @@ impl CatalogImage {
             let load = self.shard_loads.get(&shard).copied().unwrap_or(0);
             (own.get(&shard).copied().unwrap_or(0), load, shard)
         };
-        // Ordered by preference: the first one gets the next partition.
+        // The set is ordered by preference: the first shard gets the next partition.
         let mut shards: BTreeSet<(usize, i64, u32)> = (1..=self.data_shards).map(of).collect();
         let mut next = || {
             let (own, load, shard) = shards.pop_first()?;

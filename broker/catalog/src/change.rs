@@ -48,7 +48,7 @@ impl Catalog {
             .map_err(ChangeError::Refused)
     }
 
-    /// Boxed and not generic, so that it is compiled once for all changes.
+    /// Runs the attempts of a change. It is boxed and not generic, so that it is compiled once for all changes.
     fn store_change<'a>(&'a self, decide: Decide<'a>) -> BoxFuture<'a, Result<(), ChangeError<()>>> {
         Box::pin(async move {
             let Some(controller) = &self.controller else {

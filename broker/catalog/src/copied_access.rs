@@ -18,7 +18,7 @@ pub enum AccessItem {
 }
 
 impl AccessItem {
-    /// The records that create it as it is in the image; none if it is absent.
+    /// The records that create this item as it is in the image; none if the image lacks it.
     pub fn records(&self, image: &CatalogImage) -> Vec<CatalogRecord> {
         match self {
             Self::Acl(acl) => Vec::from_iter(image.acls.contains(acl).then(|| CatalogRecord::Acl(acl.clone()))),
@@ -65,7 +65,8 @@ impl fmt::Display for AccessItem {
 }
 
 impl CatalogImage {
-    /// A mirror follows each of its changes with [`CatalogRecord::AccessCopied`].
+    /// Makes the item that `record` changes this cluster's own. If the change is a mirror's, a
+    /// [`CatalogRecord::AccessCopied`] follows and marks the item as a copy again.
     pub(crate) fn forget_copy(&mut self, record: &CatalogRecord) {
         let item = match record {
             _ if self.copied_access.is_empty() => return,

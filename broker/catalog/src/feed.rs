@@ -135,8 +135,8 @@ impl Catalog {
     ///
     /// # Errors
     ///
-    /// `Feed` if the update does not follow this broker's version: subscribe again from that version. `Unreadable` if
-    /// this release does not know a record.
+    /// Returns `Feed` if the update does not follow this broker's version: subscribe again from that version. Returns
+    /// `Unreadable` if this release does not know a record.
     pub fn apply(&self, update: CatalogUpdate) -> Result<u64, CatalogError> {
         let CatalogUpdate { base, version, records } = update;
         if self.is_usable() && version <= self.image().version {

@@ -13,7 +13,7 @@ use super::topic_config::{ConfigDefinition, ConfigType, ValidValues};
 const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 const ASSIGNOR_OFFLOAD: &str = "share.assignor.offload.enable";
-/// Kafka hides these, or does not have them.
+/// The configs that are described only if a group sets them, because Kafka hides them or does not have them.
 pub const DESCRIBED_IF_SET: [&str; 7] = [
     ASSIGNOR_OFFLOAD,
     share_config::REDELIVERY_BACKOFF,

@@ -27,17 +27,17 @@ pub struct Topic {
     pub id: Uuid,
     pub name: TopicName,
     pub partitions: i32,
-    /// Only reported to clients. Durability does not depend on it.
+    /// The factor is only reported to clients. Durability does not depend on it.
     pub replication_factor: i16,
     /// Configs that were set for this topic, under Kafka's names.
     pub configs: BTreeMap<String, String>,
     /// The shard of each partition, which only a [move](crate::moves) changes. Empty with a single broker.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shards: Vec<u32>,
-    /// Set if a mirror fills the topic, or has filled it.
+    /// The topic's origin, if a mirror fills the topic or has filled it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<Box<TopicMirror>>,
-    /// The principal for which its partitions count. Earlier releases ignore it.
+    /// The principal whose usage includes this topic's partitions. Earlier releases ignore the field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<Box<str>>,
 }
@@ -108,13 +108,14 @@ pub struct CatalogImage {
     pub schema_ids: SchemaIds,
     /// The highest format that a record has switched to; 0 before format 5.
     pub format: u8,
-    /// What requests wait for all brokers to activate.
+    /// The features that requests are waiting for, and that all brokers are asked to activate.
     pub requested_features: Vec<Feature>,
     pub moves: Moves,
     pub mirrors: Arc<BTreeMap<String, Arc<Mirror>>>,
-    /// When each mirror last reached its source. Apart from `mirrors`, because it changes regularly.
+    /// When each mirror last reached its source. This is not part of `mirrors`, because it changes regularly.
     pub mirror_contacts: Arc<BTreeMap<Uuid, i64>>,
-    /// The source of each ACL, quota and user that mirrors follow. It outlives a mirror, so that the next one goes on.
+    /// The source cluster of each ACL, quota and user that mirrors follow. An entry outlives its mirror, so that the
+    /// next mirror keeps following the item.
     pub copied_access: Arc<BTreeMap<AccessItem, String>>,
     pub restored: Option<Restored>,
     pub namespaces: Arc<Namespaces>,

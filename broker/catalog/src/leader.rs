@@ -20,9 +20,9 @@ use super::{Catalog, CatalogError, CatalogImage, CatalogLog};
 pub(super) struct CatalogLeader {
     writer: tokio::sync::Mutex<CatalogLogWriter>,
     barrier: Arc<dyn VersionBarrier>,
-    /// Changes for followers. Locked while an image is published, so that both always match.
+    /// The newest changes, for followers. The lock is held while an image is published, so that both always match.
     pub(super) history: Mutex<UpdateHistory>,
-    /// Cancelled when this broker stops leading.
+    /// This token is cancelled when the broker stops leading.
     pub(super) stop: CancellationToken,
 }
 
@@ -73,8 +73,8 @@ impl Catalog {
     ///
     /// # Errors
     ///
-    /// Those of the log; `Behind` if the log ends before this broker's version; `Unknown` if [`Self::stop_leading`] was
-    /// called meanwhile.
+    /// Returns the errors of the log, `Behind` if the log ends before this broker's version, and `Unknown` if
+    /// [`Self::stop_leading`] was called meanwhile.
     pub async fn lead(&self, log: Box<dyn CatalogLog>, barrier: Arc<dyn VersionBarrier>) -> Result<u64, CatalogError> {
         let term = self.role.lock().term;
         let (writer, image) = CatalogLogWriter::open(log).await?;
@@ -108,7 +108,7 @@ impl Catalog {
     ///
     /// # Errors
     ///
-    /// `NoController` if this broker does not lead, or cannot decode the records.
+    /// Returns `NoController` if this broker does not lead, or cannot decode the records.
     pub async fn propose(self: &Arc<Self>, proposal: CatalogProposal) -> Result<u64, ProposeError> {
         let catalog = Arc::clone(self);
         let accepted = tokio::spawn(async move { catalog.accept_proposal(proposal).await }).await;

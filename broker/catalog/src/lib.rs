@@ -79,7 +79,7 @@ pub enum CatalogError {
 }
 
 impl CatalogError {
-    /// The Kafka error for admin clients, which retry both.
+    /// The Kafka error for admin clients. They retry after either of the two.
     pub fn code(&self) -> ResponseError {
         match self {
             CatalogError::NoController(_) | CatalogError::Unknown(_) => ResponseError::RequestTimedOut,
@@ -118,12 +118,12 @@ pub trait CatalogLog: Send + Sync + 'static {
 pub struct Catalog {
     image: ArcSwap<CatalogImage>,
     version: watch::Sender<u64>,
-    /// Held while an image is published, so that versions only increase and a previous controller cannot publish. Lock
-    /// order: this first, then [`UpdateHistory`](feed::UpdateHistory).
+    /// This lock is held while an image is published, so that versions only increase and a previous controller cannot
+    /// publish. Lock order: this first, then [`UpdateHistory`](feed::UpdateHistory).
     role: parking_lot::Mutex<CatalogRole>,
     /// Sends changes to the controller; `None` for a single broker.
     controller: Option<Arc<dyn ControllerClient>>,
-    /// Held while this broker decides on a change that it proposes to another one.
+    /// This lock is held while the broker decides on a change that it proposes to another one.
     proposal_turn: tokio::sync::Mutex<()>,
 }
 
@@ -203,7 +203,7 @@ impl Catalog {
         while !self.is_usable() && versions.changed().await.is_ok() {}
     }
 
-    /// Callers hold the role's lock, except in a constructor.
+    /// Makes `image` the newest one. Callers hold the role's lock, except in a constructor.
     fn publish(&self, image: CatalogImage) {
         let version = image.version;
         self.image.store(Arc::new(image));

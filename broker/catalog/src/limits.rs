@@ -13,7 +13,8 @@ pub const CONFIG_VALUE: usize = 32 << 10;
 /// Finished moves that the catalog remembers for status and console, with about 200 bytes each. The log has all.
 pub const MOVE_HISTORY: usize = 200;
 
-/// Problems and warnings that a mirror stores of its topics, of its groups, and of its ACLs, quotas and users.
+/// The number of problems and of warnings that a mirror stores for each of three parts: its topics, its groups, and its
+/// ACLs, quotas and users.
 pub const MIRROR_FINDINGS: usize = 100;
 
 /// How long balancing leaves a partition where a person has placed it.
@@ -34,8 +35,8 @@ pub const MAX_OFFSET_METADATA_BYTES: usize = 4_096;
 /// lengths, and a member id is an instance or client id followed by a UUID.
 pub const MAX_NAME_BYTES: usize = 1_000;
 
-/// Namespaces of a cluster. Each has about ten time series at each broker.
+/// The maximum number of namespaces in a cluster. Each has about ten time series at each broker.
 pub const NAMESPACES: usize = 2_000;
 
-/// ACLs inside a namespace beyond which its owners create none, unless it has another limit.
+/// The owners of a namespace can create this many ACLs inside it, unless the namespace has a limit of its own.
 pub const NAMESPACE_ACLS: u64 = 1_000;

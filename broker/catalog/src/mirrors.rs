@@ -18,7 +18,7 @@ pub struct Mirror {
     pub name: String,
     pub created_ms: i64,
     pub spec: MirrorSpec,
-    /// Empty in a final state.
+    /// The secrets for the source. They are empty once the mirror is in a final state.
     pub secrets: MirrorSecrets,
     /// The cluster that answered when the mirror was created. No other one is ever read.
     pub source_cluster_id: String,
@@ -28,7 +28,7 @@ pub struct Mirror {
     /// What the controller has last found at the source.
     #[serde(default, skip_serializing_if = "is_default")]
     pub findings: Findings,
-    /// Its promotion goes on although there are problems.
+    /// Whether the mirror's promotion goes on although there are problems.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_forced: bool,
 }
@@ -45,7 +45,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Takes up to [`MIRROR_FINDINGS`] problems and warnings of the other.
+    /// Adds up to [`MIRROR_FINDINGS`] problems of `other`, and as many warnings.
     pub fn extend(&mut self, other: Self) {
         self.problems.extend(other.problems.into_iter().take(MIRROR_FINDINGS));
         self.warnings.extend(other.warnings.into_iter().take(MIRROR_FINDINGS));
@@ -53,12 +53,12 @@ impl Findings {
 }
 
 impl Mirror {
-    /// A mirror that stops at offsets ends its other partitions at its creation.
+    /// The time at which the mirror stops. If it stops at offsets, partitions without one stop at the mirror's creation.
     pub fn stop_at_ms(&self) -> Option<i64> {
         self.spec.stop_at_ms.or((!self.spec.stop_at_offsets.is_empty()).then_some(self.created_ms))
     }
 
-    /// Whether it reads its source.
+    /// Whether the mirror reads its source.
     pub fn is_running(&self) -> bool {
         matches!(self.state, MirrorState::Mirroring | MirrorState::Promoting)
     }
@@ -67,7 +67,7 @@ impl Mirror {
         CatalogRecord::Mirror(Box::new(self))
     }
 
-    /// The records that cancel its promotions, and give it a state in which it keeps its secrets.
+    /// The records that cancel the mirror's promotions and set it to `state`, which has to be one that keeps the secrets.
     pub fn cancel_records(&self, image: &CatalogImage, state: MirrorState) -> Vec<CatalogRecord> {
         let promoting = [TopicMirrorState::Promoting, TopicMirrorState::Sealed { outcome: MirrorOutcome::Promoted }];
         let topics = image.topics_of_mirror(self.id).filter(|(_, origin)| promoting.contains(&origin.state));
@@ -85,7 +85,7 @@ pub struct TopicMirror {
     pub mirror_name: String,
     pub source_cluster_id: String,
     pub source_name: String,
-    /// `None` if the source has no topic ids.
+    /// The topic's id at the source; `None` if the source has no topic ids.
     pub source_id: Option<Uuid>,
     pub state: TopicMirrorState,
     /// Where each partition ended when the mirror continued in an existing topic. Records below that are the topic's own.
@@ -98,7 +98,7 @@ pub struct TopicMirror {
     pub history: CopyHistory,
 }
 
-/// What has happened to a copy. Each flaw is stored before the copy goes on behind it.
+/// What has happened to a mirrored topic. Each flaw is stored before mirroring continues past it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CopyHistory {
@@ -109,7 +109,7 @@ pub struct CopyHistory {
     pub may_miss_tombstones: bool,
     /// A transaction was left out because it commits after the mirror's stop.
     pub omits_transactions: bool,
-    /// Why it was stopped before its failover.
+    /// Why mirroring of the topic was stopped before its failover.
     pub stop_reason: Option<String>,
 }
 
@@ -133,13 +133,13 @@ pub enum TopicMirrorState {
     Adopting { previous: Option<Box<TopicMirror>> },
     #[default]
     Mirroring,
-    /// It is mirrored until it has all that the source has.
+    /// The topic is mirrored until it has all records of the source.
     Promoting,
-    /// It cannot be mirrored any further, and is sealed until a failover.
+    /// The topic cannot be mirrored any further, and is sealed until a failover.
     Stopped { reason: String },
-    /// Nothing is appended, so that its ends can be recorded.
+    /// Nothing is appended, so that the ends of the partitions can be recorded.
     Sealed { outcome: MirrorOutcome },
-    /// It is writable. `ends` has one past the last mirrored offset of each partition that it had then.
+    /// The topic is writable. `ends` has one past the last mirrored offset of each partition that it had then.
     Ended { outcome: MirrorOutcome, ends: Vec<i64>, at_ms: i64 },
 }
 
@@ -172,7 +172,7 @@ impl Topic {
         LogConfig { mode, ..log_config(&self.configs, defaults, false) }
     }
 
-    /// A topic without a mirror stays as it is.
+    /// Returns a copy of the topic with another mirror state. A topic without a mirror stays as it is.
     pub fn with_mirror_state(&self, state: TopicMirrorState) -> Self {
         let mut topic = self.clone();
         if let Some(origin) = &mut topic.mirror

@@ -16,11 +16,11 @@ const SUBJECT_SUFFIXES: [&str; 2] = ["-key", "-value"];
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredNamespace {
     pub spec: Namespace,
-    /// How the names of its dead letter topics begin. It is stored, so that a change of the brokers' prefix grants nothing.
+    /// The prefix of the namespace's dead letter topics. It is stored, so that a change of the brokers' prefix grants nothing.
     pub dead_letter_prefix: Option<String>,
 }
 
-/// No prefix of a namespace or of its dead letter topics begins with one of another namespace.
+/// All namespaces of a cluster. No prefix of a namespace or of its dead letter topics begins with one of another namespace.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Namespaces {
     by_prefix: BTreeMap<String, Arc<StoredNamespace>>,
@@ -108,7 +108,7 @@ impl StoredNamespace {
         })
     }
 
-    /// Deleted topics count until they are purged, as they do for the cluster.
+    /// The number of partitions in the namespace. Deleted topics count until they are purged, as they do for the cluster.
     pub fn partitions(&self, image: &CatalogImage) -> u64 {
         let is_own = |topic: &&Arc<Topic>| self.topic_prefixes().any(|it| topic.name.as_str().starts_with(it));
         let deleted = image.retained.values().map(|retained| &retained.topic).filter(is_own);

@@ -84,7 +84,7 @@ impl QuotaKey {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct QuotaValue(pub f64);
 
-/// Valid because the value is never NaN.
+/// Equality is total, because the value is never NaN.
 impl Eq for QuotaValue {}
 
 impl Serialize for QuotaValue {

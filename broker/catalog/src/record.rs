@@ -30,7 +30,7 @@ pub enum CatalogRecord {
         topic: Topic,
         deletion: TopicDeletion,
     },
-    /// In a snapshot: a topic was once deleted under this name. Since format 7.
+    /// A topic was once deleted under this name. Only snapshots have this record, since format 7.
     FormerTopicName {
         id: Uuid,
         name: TopicName,
@@ -109,7 +109,7 @@ pub enum CatalogRecord {
     #[serde(rename = "format-10")]
     Format10,
     Restored(Restored),
-    /// A mirror has created or changed the item with the records before. Since format 10.
+    /// The preceding records, which created or changed the item, came from a mirror. Since format 10.
     AccessCopied {
         item: AccessItem,
         source_cluster_id: String,

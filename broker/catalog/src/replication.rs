@@ -52,7 +52,7 @@ pub trait VersionBarrier: Send + Sync + 'static {
     fn wait_until_applied(&self, version: u64) -> BoxFuture<'_, ()>;
 }
 
-/// For a single broker, which need not wait.
+/// The barrier of a single broker, which has no other brokers to wait for.
 pub(super) struct NoFollowers;
 
 impl VersionBarrier for NoFollowers {

@@ -10,13 +10,13 @@ use uuid::Uuid;
 
 use crate::{CatalogImage, CatalogRecord, Topic, TopicName};
 
-/// No topic name has this character.
+/// The first character of an [`id_alias`]. No topic name contains it.
 const ALIAS_PREFIX: char = '#';
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicDeletion {
     pub deleted_ms: i64,
-    /// A principal.
+    /// The principal that deleted the topic.
     pub deleted_by: String,
     /// End of the grace period.
     pub purge_ms: i64,
@@ -28,7 +28,7 @@ pub struct RetainedTopic {
     pub deletion: TopicDeletion,
 }
 
-/// Stands for a topic where formats and messages have only a name: in keys of offsets and in requests for markers.
+/// An alias for a topic's id where formats and messages have only a name: in keys of offsets and in requests for markers.
 pub fn id_alias(id: Uuid) -> Arc<str> {
     format!("{ALIAS_PREFIX}{id}").into()
 }
@@ -128,7 +128,7 @@ mod tests {
         CatalogRecord::TopicRetained { topic, deletion }
     }
 
-    /// Also checks that a snapshot rebuilds the result, and that an interrupted one does not change it.
+    /// Applies records. Also checks that a snapshot rebuilds the result, and that an interrupted one does not change it.
     fn apply(image: &mut CatalogImage, records: impl IntoIterator<Item = CatalogRecord>) {
         for record in records {
             image.apply(&record);

@@ -5,7 +5,8 @@ use uuid::Uuid;
 
 use crate::CatalogRecord;
 
-/// It is stored as a broker config that no request shows. Release 0.1.0 keeps such a config, but stops at a new kind of record.
+/// The hidden broker config that stores [`SchemaIds`]. Release 0.1.0 keeps an unknown config, but stops at a new kind
+/// of record.
 pub(crate) const CONFIG_NAME: &str = "lockgate.schema.ids";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +22,8 @@ impl SchemaIds {
         CatalogRecord::BrokerConfig { name: CONFIG_NAME.to_owned(), value: Some(serde_json::json!(self).to_string()) }
     }
 
-    /// A removal is ignored: release 0.1.0 writes one when AlterConfigs replaces all broker configs.
+    /// Applies a value of the config. A removal is ignored: release 0.1.0 writes one when AlterConfigs replaces all
+    /// broker configs.
     pub(crate) fn apply(&mut self, value: Option<&str>) {
         if let Some(stored) = value.and_then(|value| serde_json::from_str::<Self>(value).ok()) {
             *self = Self { max_id: self.max_id.max(stored.max_id), ..stored };

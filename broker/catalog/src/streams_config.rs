@@ -16,7 +16,7 @@ pub(crate) const SESSION_TIMEOUT: &str = "streams.session.timeout.ms";
 pub(crate) const TASK_OFFSET_INTERVAL: &str = "streams.task.offset.interval.ms";
 pub(crate) const WARMUP_REPLICAS: &str = "streams.num.warmup.replicas";
 
-/// Client tags that count for the placement of standby tasks. Kafka Streams allows as many.
+/// The maximum number of client tags that count for the placement of standby tasks. Kafka Streams has the same limit.
 const MAX_RACK_TAGS: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub struct StreamsConfig<'a> {
     pub task_offset_interval: Duration,
     pub standby_replicas: usize,
     pub acceptable_recovery_lag: i64,
-    /// Separated by commas.
+    /// The client tags that count for the placement of standby tasks, separated by commas.
     pub rack_tags: &'a str,
 }
 

@@ -36,7 +36,7 @@ impl CatalogLogWriter {
     /// Appends records and returns their version: one past the last offset.
     pub(super) async fn append(&mut self, encoded: Vec<Bytes>) -> Result<u64, CatalogError> {
         let count = encoded.len();
-        // Set before the await: if the caller is dropped meanwhile, the outcome is unknown.
+        // The flag is set before the await: if the caller is dropped meanwhile, the outcome is unknown.
         self.stale = true;
         let offset = self.log.append(encoded).await?;
         self.stale = false;

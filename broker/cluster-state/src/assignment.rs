@@ -58,7 +58,7 @@ pub(super) struct Assignment {
     pub(super) reading: Option<(u64, ActiveTime)>,
     /// The last confirmed owner, until it has stopped.
     leased: Option<(Incarnation, Epoch)>,
-    /// Until then, no new owner is confirmed, because an earlier one may still have a lease.
+    /// No new owner is confirmed before this time, because an earlier one may still have a lease.
     free_at: ActiveTime,
     /// An epoch whose predecessors have no leases from their own proofs. An owner that stops before it has settled leaves
     /// that wait to the next one.
@@ -75,7 +75,7 @@ pub(super) struct Assignment {
 }
 
 impl Assignment {
-    /// `free_at`: when all leases of earlier controllers have expired.
+    /// Creates the assignment of a new controller. `free_at`: when all leases of earlier controllers have expired.
     pub(super) fn new(free_at: ActiveTime) -> Self {
         Self {
             phase: AssignmentPhase::Unknown,
@@ -131,8 +131,8 @@ impl Assignment {
         self.failures <= FAILURES_WITHOUT_PAUSE || at.active_time >= self.retry_at
     }
 
-    /// After repeated failures, each broker gets its turn: perhaps only one reaches the journal members, or has a limit
-    /// for the wait.
+    /// Removes the candidates that were tried, after repeated failures. So each broker gets its turn: perhaps only one
+    /// reaches the journal members, or has a limit for the wait.
     pub(super) fn narrow_candidates(&mut self, candidates: &mut Vec<PlacementCandidate>) {
         if candidates.iter().all(|candidate| self.tried.contains(&candidate.incarnation)) {
             self.tried.clear();
@@ -142,7 +142,7 @@ impl Assignment {
         }
     }
 
-    /// Ends the time of an owner, which may reset the count of failures.
+    /// Notes that the current ownership has ended. If it lasted long enough, the count of failures is reset.
     fn end_ownership(&mut self, at: &Moment) {
         if self.held_since.take().is_some_and(|since| at.active_time.since(since) >= FAILURE_RESET_MS) {
             self.failures = 0;
@@ -160,7 +160,8 @@ impl Assignment {
     pub(super) fn update(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry, timing: &ClusterTiming) {
         self.apply_claims(at, shard, registry);
         self.apply_releases(at, shard, registry);
-        // The broker gives up an opening without progress. A second one would only fence it.
+        // The order does not time out while the broker is opening the shard: a second opening would only fence it. The
+        // broker itself gives up an opening without progress.
         if let AssignmentPhase::Ordered { to, since, .. } = &mut self.phase
             && registry.get(*to).is_some_and(|to| to.is_reachable() && to.heartbeat.opening.contains(&shard))
         {
@@ -209,7 +210,7 @@ impl Assignment {
         }
     }
 
-    /// The highest epoch wins: opening the shard has fenced all others.
+    /// Accepts the claim with the highest epoch, whose opening has fenced all others.
     fn apply_claims(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry) {
         let Some(known) = self.epoch else { return };
         // Unreachable brokers cannot be confirmed.
@@ -241,7 +242,7 @@ impl Assignment {
         }
     }
 
-    /// A broker has stopped serving a shard when its heartbeat no longer lists it.
+    /// Frees the shard and its lease when the owner's heartbeat no longer lists it: the broker has stopped serving it.
     fn apply_releases(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry) {
         let gone = |by: Incarnation, epoch: Epoch| {
             registry.get(by).is_some_and(|registration| !claims(registration, shard, epoch))

@@ -56,8 +56,8 @@ pub(super) fn choose_move(
     choose_move_by_size(candidates, is_movable, &BTreeMap::new())
 }
 
-/// Like [`choose_move`], and among equal moves the one that evens out the sizes. So a restarted broker gets a shard with
-/// partitions back, and not an empty one.
+/// Chooses as [`choose_move`] does, and among equal moves the one that evens out the sizes. So a restarted broker gets
+/// a shard with partitions back, and not an empty one.
 pub(super) fn choose_move_by_size(
     candidates: &[PlacementCandidate],
     is_movable: impl Fn(ShardId) -> bool,

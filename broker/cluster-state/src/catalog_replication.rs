@@ -7,13 +7,13 @@ use std::collections::VecDeque;
 
 use super::time::{ActiveTime, Moment};
 
-/// Longer ago than any lease lasts.
+/// An offset that is longer ago than any lease lasts (ms).
 const NEVER_MS: i64 = i64::MIN / 4;
 
 #[derive(Debug)]
 pub(super) struct CatalogReplication {
     max_wait_ms: u64,
-    /// Until then, brokers that are unknown to this controller may have leases from the previous one.
+    /// Until this time, brokers that are unknown to this controller may have leases from the previous one.
     all_registered_at: ActiveTime,
     /// Versions that are not acknowledged yet, with the time of their commit, oldest first.
     committed: VecDeque<(u64, ActiveTime)>,

@@ -2,9 +2,8 @@
 //! brokers.
 //!
 //! The cluster's time is the latest time that any broker has seen. Records get their timestamps from
-//! [`ClusterClock`](lockgate_store_bucket::clock::ClusterClock), which receives this time. It reads the
-//! system's clocks, while this state machine gets all times as arguments and can be simulated. Which broker may write
-//! never depends on clocks.
+//! `ClusterClock` in `lockgate_store_bucket`, which receives this time. It reads the system's clocks, while this state
+//! machine gets all times as arguments and can be simulated. Which broker may write never depends on clocks.
 
 use lockgate_common::clock::ClockTooFarAhead;
 

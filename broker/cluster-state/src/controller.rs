@@ -28,17 +28,18 @@ const MIN_PROOF_INTERVAL_MS: u64 = 50;
 pub(super) struct ControllerState {
     pub(super) timing: ClusterTiming,
     pub(super) controller: ControllerRef,
-    /// From then on, unregistered brokers have been silent for the failover time, so their leases have expired.
+    /// The time at which unregistered brokers have been silent for the failover time, so that their leases have expired.
     pub(super) all_registered_at: ActiveTime,
-    /// From then on, shards are assigned: other brokers have had time to register.
+    /// The time from which shards are assigned. Other brokers have had time to register by then.
     place_shards_at: ActiveTime,
-    /// From then on, features can be activated: all running brokers have had time to register.
+    /// The time from which features can be activated. All running brokers have had time to register by then.
     activate_features_at: ActiveTime,
-    /// The same for the features that no setting asks for. They wait for brokers that are rolled back.
+    /// The features that no setting asks for, each with the time from which it can be activated. They wait for brokers
+    /// that are rolled back.
     delayed_features: Vec<(Feature, ActiveTime)>,
     /// The active features, which the next view shows.
     features: FeatureSet,
-    /// The first controller of a cluster does not have to wait for brokers.
+    /// Whether this is the cluster's first controller, which does not have to wait for brokers.
     is_first: bool,
     pub(super) registry: BrokerRegistry,
     pub(super) suspicion_pauses: SuspicionPauses,
@@ -53,8 +54,7 @@ pub(super) struct ControllerState {
     previous_view: Arc<View>,
     /// The previous controller, if `previous_view` is its view.
     predecessor: Option<Incarnation>,
-    /// From then on, the leases that the predecessor had as a follower have expired. They count from before its
-    /// election.
+    /// The time at which the leases that the predecessor had as a follower have expired. They count from before its election.
     predecessor_leases_end: ActiveTime,
     last_order: u64,
     /// Brokers that an answer has to be sent to.
@@ -122,7 +122,7 @@ impl ControllerState {
         &self.view
     }
 
-    /// `skewed`: the broker's wall clock differs too much from the cluster's time.
+    /// Takes a broker's heartbeat. `skewed`: the broker's wall clock differs too much from the cluster's time.
     pub(super) fn heartbeat(&mut self, at: &Moment, heartbeat: Heartbeat, skewed: bool, effects: &mut Vec<Effect>) {
         let incarnation = heartbeat.broker.incarnation;
         let may_assign_ids = at.active_time >= self.all_registered_at;
@@ -156,7 +156,7 @@ impl ControllerState {
         }
     }
 
-    /// This broker still owned shard 0 at `began`.
+    /// Takes a proof that this broker still owned shard 0 at `began`.
     pub(super) fn proved(&mut self, began: ClockReading) {
         if self.proof.is_none_or(|proof| began.monotonic > proof.monotonic) {
             self.proof = Some(began);
@@ -315,7 +315,7 @@ impl ControllerState {
             && self.previous_view.brokers.values().any(|broker| comes(broker) && !hears(broker))
     }
 
-    /// The view shows an owner once the broker reports that it serves the shard.
+    /// The shard's entry in the view. It has one once the owner reports that it serves the shard.
     fn shard_view(&self, shard: ShardId, assignment: &Assignment) -> Option<ShardView> {
         // An owner serves the shard until it has stopped.
         let (AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. }) = assignment.phase

@@ -152,7 +152,7 @@ impl ControllerElection {
         self.suspicion.is_refused |= self.controller.as_ref().is_some_and(is_there);
     }
 
-    /// Whether a suspicion allows an election, which the failover time does not yet.
+    /// Whether a suspicion allows an election before the failover time has passed.
     fn is_early(&self, at: &Moment) -> bool {
         let allows = |known| self.suspicion.allows_election(at, known, &self.timing);
         self.doublings == 0
@@ -181,8 +181,8 @@ impl ControllerElection {
 
     /// Whether this broker hears the given controller or a newer one, so that a peer should not replace it.
     pub(super) fn hears_controller(&self, at: &Moment, controller: Epoch) -> bool {
-        // Half of the failover time: otherwise, the first broker that misses a dead controller would hear from its
-        // peers that it still lives.
+        // The limit is half of the failover time: otherwise, the first broker that misses a dead controller would hear
+        // from its peers that it still lives.
         let limit = at.extended(self.timing.failover_ms) / 2;
         let recently = self.last_answer.is_some_and(|heard| at.active_time.since(heard) < limit);
         recently && self.controller_epoch() >= controller && !self.suspicion.is_suspected(at, &self.timing)
@@ -237,7 +237,8 @@ impl ControllerElection {
         self.list_if_silent(at, effects);
         match &mut self.step {
             ElectionStep::Following => {
-                // Of two brokers, one is no majority.
+                // With only two brokers, the remaining one is no majority, so it needs an unanswered liveness request
+                // to start early.
                 let may_be_early = candidacy == Candidacy::Unconditional || view.brokers.len() > 2;
                 if candidacy != Candidacy::None && self.is_due(at, own_address, may_be_early) {
                     self.ask_peers(at, view, own_address, request, effects);

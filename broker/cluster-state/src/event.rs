@@ -94,7 +94,7 @@ pub enum Event {
     CatalogApplied {
         version: u64,
     },
-    /// As controller: a catalog change is durable, and its response waits for [`Effect::CatalogReplicated`].
+    /// This controller has made a catalog change durable. Its response waits for [`Effect::CatalogReplicated`].
     CatalogCommitted {
         version: u64,
     },
@@ -177,7 +177,7 @@ pub enum Effect {
     },
     /// [`ClusterNode::view`](super::ClusterNode::view) has changed.
     ViewChanged,
-    /// As controller: all brokers with a lease have applied this catalog version.
+    /// All brokers with a lease have applied this catalog version. Only the controller has this effect.
     CatalogReplicated {
         version: u64,
     },
@@ -194,7 +194,7 @@ pub enum Effect {
     PeerIsolated {
         address: Address,
     },
-    /// As controller: the shards of the broker at this address go to others.
+    /// This controller suspects the broker at this address, and gives its shards to others.
     BrokerSuspected {
         address: Address,
         cause: SuspicionCause,

@@ -2,8 +2,8 @@
 
 use super::time::ClockReading;
 
-/// If the wall clock is set back further than this, all leases end (ms). Smaller corrections are normal, and less than what
-/// leases end too early.
+/// If the wall clock is set back further than this, all leases end (ms). Smaller corrections are normal, and stay
+/// within the margin between the end of a lease and the confirmation of the next owner.
 pub(super) const SET_BACK_MS: i64 = 400;
 
 /// Requests wait for leases while a late one has arrived within this time, and at most this long (ms).
@@ -72,13 +72,13 @@ impl LateLease {
         }
     }
 
-    /// Whether more are expected, so that it is worth waiting.
+    /// Whether more late leases are expected, so that it is worth waiting.
     pub(super) fn is_recent(&self, now: ClockReading) -> bool {
         now.longest_since(self.received) < LATE_LEASE_MS as i64
     }
 
-    /// Whether a request that arrived then may be answered. Only waiting ones count: for a later one, a wall clock that
-    /// was set back could make the lease valid again.
+    /// Whether a request may be answered that arrived at `arrived`. It has to be older than the lease's arrival: for a
+    /// later request, a wall clock that was set back could make the lease valid again.
     pub fn covers(&self, arrived: ClockReading) -> bool {
         self.received.monotonic > arrived.monotonic && (self.counts_after(arrived) || self.lease.holds(arrived))
     }

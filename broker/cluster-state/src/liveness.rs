@@ -27,7 +27,7 @@ pub struct LivenessNote {
     pub address: Address,
     /// The writer knows that the controller is alive, and gets no answers from it.
     pub isolated: bool,
-    /// In a response: the number of brokers in the controller's view.
+    /// The number of brokers in the controller's view. It counts only in a response.
     pub brokers: usize,
 }
 
@@ -83,7 +83,8 @@ impl Liveness {
         }
     }
 
-    /// `asks`: this broker misses the controller. `responds`: it knows that the controller is alive.
+    /// Reads the objects that are due. `asks`: this broker misses the controller. `responds`: it knows that the
+    /// controller is alive.
     pub(super) fn tick(&mut self, at: &Moment, asks: bool, responds: bool, effects: &mut Vec<Effect>) {
         if responds && at.active_time >= self.next_poll {
             self.next_poll = at.active_time + self.timing.failover_ms / 4;
@@ -103,8 +104,8 @@ impl Liveness {
         }
     }
 
-    /// The first request times out before an election is due, so that it delays none. An isolated broker waits until
-    /// the others have had time to restart, and to replace a failed controller.
+    /// How long a request waits for its response. The first one times out before an election is due, so that it delays
+    /// none. An isolated broker waits until the others have had time to restart, and to replace a failed controller.
     fn response_timeout_ms(&self, at: &Moment) -> u64 {
         let usual = if self.note.isolated { 5 * self.timing.failover_ms } else { self.timing.failover_ms * 2 / 3 };
         at.extended(usual)
@@ -115,7 +116,8 @@ impl Liveness {
         Effect::WriteLiveness(object, self.note.clone())
     }
 
-    /// `silent_ms`: time without an answer from the controller.
+    /// Takes the response in the bucket, and writes a request if none is pending. `silent_ms`: time without an answer
+    /// from the controller.
     pub(super) fn response_read(
         &mut self,
         at: &Moment,
@@ -139,7 +141,7 @@ impl Liveness {
         }
     }
 
-    /// `brokers`: the number of brokers in the view.
+    /// Responds to the request in the bucket, unless that was done before. `brokers`: the number of brokers in the view.
     pub(super) fn request_read(
         &mut self,
         at: &Moment,

@@ -37,7 +37,7 @@ impl fmt::Debug for Incarnation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerRef {
     pub epoch: Epoch,
-    /// `None` if the broker became controller before it had an id.
+    /// The controller's id; `None` if the broker became controller before it had one.
     pub id: Option<BrokerId>,
     pub incarnation: Incarnation,
     pub address: Address,
@@ -74,22 +74,22 @@ pub struct Identity {
     pub started_ms: i64,
 }
 
-/// The sender's address is transmitted separately.
+/// A message from one broker to another. The sender's address is transmitted separately.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Message {
-    /// To the controller: registers a broker and renews the registration.
+    /// Registers a broker with the controller, and renews the registration.
     Heartbeat(Box<Heartbeat>),
-    /// To a broker: the response to its heartbeat, repeated whenever something changes for it.
+    /// The controller's response to a heartbeat, repeated whenever something changes for that broker.
     Answer(Box<Answer>),
     /// The newest controller that the sender knows. Sent in response to heartbeats by brokers that are not the
     /// controller, and to all brokers by a new controller.
     Newest(Option<ControllerRef>),
-    /// To a peer: asks whether it hears the controller.
+    /// Asks a peer whether it hears the controller.
     Ask { round: u64, controller: Epoch },
-    /// `heard`: whether this peer got an answer from the controller, or a newer one, within half the failover time,
-    /// and does not suspect it; or is opening shard 0 itself.
+    /// The response to `Ask`. `heard`: the sender got an answer from the controller, or a newer one, within half the
+    /// failover time and does not suspect it; or the sender is opening shard 0 itself.
     Heard { round: u64, heard: bool, newest: Option<ControllerRef> },
-    /// To the broker that has to become controller now, because the sender has stopped writing to shard 0.
+    /// Tells a broker to become controller now, because the sender has stopped writing to shard 0.
     Resign { controller: Epoch },
 }
 
@@ -139,7 +139,7 @@ pub struct Claim {
     pub undurable_ms: u64,
 }
 
-/// Brokers follow orders with increasing ids, and each at most once.
+/// Identifies an order. Brokers follow orders with increasing ids, and each at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OrderId {
     pub controller: Epoch,
@@ -189,7 +189,7 @@ pub enum RegistrationState {
     Registered(BrokerId),
     /// No answer has reached the broker, or a new controller does not know yet which ids are in use.
     Waiting,
-    /// The reason, for the operator.
+    /// The controller refuses the broker, with a reason for the operator.
     Refused(Arc<str>),
 }
 

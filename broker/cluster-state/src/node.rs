@@ -58,7 +58,8 @@ pub struct ClusterNode {
 }
 
 impl ClusterNode {
-    /// `data_shards`: the known number of shards. `seed`: for random delays; has to differ between brokers.
+    /// Creates the state of a new process. `data_shards`: the known number of shards. `seed` is for random delays, and
+    /// has to differ between brokers.
     pub fn new(identity: Identity, timing: ClusterTiming, data_shards: u32, now: ClockReading, seed: u64) -> Self {
         Self {
             clock: ClockMonitor::new(now, timing.max_skew_ms),
@@ -116,7 +117,7 @@ impl ClusterNode {
         effects
     }
 
-    /// `known_epoch`: the epoch of the newest known controller before the event.
+    /// Checks what must hold after every event. `known_epoch`: the epoch of the newest known controller before the event.
     fn assert_invariants(&self, known_epoch: Option<Epoch>) {
         let newest = self.controller().map(|controller| controller.epoch);
         debug_assert!(newest >= known_epoch, "the epoch of the known controller never decreases");
@@ -156,7 +157,7 @@ impl ClusterNode {
                 }
             }
             Event::ControllerCreated { object } => self.controller_object_found(at, &object, effects),
-            // Both are repeated after some time.
+            // Both requests are repeated after some time.
             Event::ControllerListFailed | Event::ControllerCreateFailed { .. } => {}
             Event::EpochRead { request, epoch } => {
                 self.election.epoch_read(request, epoch);
@@ -252,7 +253,8 @@ impl ClusterNode {
         }
     }
 
-    /// A controller object was created or found.
+    /// Takes a controller object that was created or found. If it is the one that this broker wanted, it becomes the
+    /// controller.
     fn controller_object_found(&mut self, at: &Moment, object: &ControllerRef, effects: &mut Vec<Effect>) {
         let predecessor = self.election.controller.clone().map(|known| (known, self.election.known_since));
         let wanted = self.election.is_creating();
@@ -363,7 +365,7 @@ impl ClusterNode {
         self.ownership.active(shard)
     }
 
-    /// Whether reads of a shard may be answered. To be checked after the request has arrived.
+    /// Whether reads of a shard may be answered. Check it after the request has arrived.
     pub fn may_read(&self, shard: ShardId, now: ClockReading) -> bool {
         self.read_lease(shard, now).is_some()
     }

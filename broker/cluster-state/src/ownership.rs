@@ -64,7 +64,7 @@ impl OpenShard {
         }
     }
 
-    /// To be called before the lease is stored.
+    /// Remembers a lease as late if the shard has no valid one left. Call it before the lease is stored.
     fn note_if_late(&mut self, lease: Lease, now: ClockReading) {
         if self.active && self.lease_left_ms(now) == 0 {
             LateLease::update(&mut self.late, lease, now);
@@ -217,7 +217,7 @@ impl ShardOwnership {
         current
     }
 
-    /// No other broker had opened the shard when the proof began.
+    /// Takes a proof that no other broker had opened the shard at `began`.
     pub(super) fn proved(&mut self, at: &Moment, shard: ShardId, epoch: Epoch, began: ClockReading) {
         let lease = Lease::new(began, self.timing.proven_lease_ms);
         if let Some(open) = self.open_mut(shard, epoch) {
@@ -261,14 +261,15 @@ impl ShardOwnership {
         }
     }
 
-    /// Shard 0 is confirmed by the controller object.
+    /// Confirms this broker as the owner of shard 0, after it has created the controller object.
     pub(super) fn confirm_catalog(&mut self) {
         if let Some(ShardHandle::Open(open)) = self.handles.get_mut(&CATALOG_SHARD) {
             open.confirmed = true;
         }
     }
 
-    /// Removes expired leases, which must not become valid again when the wall clock is set back, or all leases.
+    /// Removes expired leases, which must not become valid again when the wall clock is set back. With `all`, removes
+    /// every lease.
     pub(super) fn end_leases(&mut self, now: ClockReading, all: bool) {
         for handle in self.handles.values_mut() {
             if let ShardHandle::Open(open) = handle {
@@ -406,8 +407,8 @@ fn activate(at: &Moment, shard: ShardId, open: &mut OpenShard, effects: &mut Vec
     due
 }
 
-/// The controller always needs a recent proof for shard 0, because the leases of all brokers depend on it. Owners of
-/// other shards prove them only if the controller does not renew their leases.
+/// Requests a proof if one is due. The controller always needs a recent one for shard 0, because the leases of all
+/// brokers depend on it. Other shards are proved only if the controller does not renew their leases.
 fn ask_for_proof(at: &Moment, shard: ShardId, open: &mut OpenShard, timing: &ClusterTiming, effects: &mut Vec<Effect>) {
     let needed = match shard {
         CATALOG_SHARD => true,

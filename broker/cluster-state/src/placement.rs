@@ -123,7 +123,7 @@ impl ControllerState {
     }
 
     fn next_unbalanced_shard(&self, at: &Moment, candidates: &[PlacementCandidate]) -> Option<ShardId> {
-        // The shard would be unavailable for far longer than an even load is worth.
+        // On a slow bucket, a move makes the shard unavailable for far longer than an even load is worth.
         if at.bucket_ms >= SLOW_BUCKET_MS {
             return None;
         }

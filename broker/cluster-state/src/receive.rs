@@ -53,7 +53,7 @@ impl ClusterNode {
         let apart = heartbeat.wall_ms.abs_diff(at.now.wall_ms);
         let skewed = apart > self.timing.max_skew_ms;
         if heartbeat.clock_trusted && !skewed {
-            // Fails only for times that are too far ahead, which `skewed` excludes.
+            // This fails only for times that are too far ahead, which `skewed` excludes.
             let _ = self.clock.observe(at.now, heartbeat.wall_ms);
         }
         state.heartbeat(at, heartbeat, skewed, effects);

@@ -27,7 +27,7 @@ pub(super) struct BrokerRegistration {
     pub(super) sign: Option<(SuspicionCause, ActiveTime)>,
     /// The newest heartbeat when the broker was suspected. The suspicion ends when the answer to a later one has arrived.
     suspected_sequence: Option<u64>,
-    /// Until then the broker may have a lease on the catalog.
+    /// The broker may have a lease on the catalog until this time.
     pub(super) leased_until: ActiveTime,
     /// When the broker last failed to open a shard.
     failed: Option<ActiveTime>,
@@ -56,7 +56,8 @@ impl BrokerRegistration {
         self.suspected_sequence.is_some()
     }
 
-    /// The registration stays: the broker may have a lease on the catalog, which holds back catalog changes.
+    /// Marks the broker as suspected. The registration stays: the broker may have a lease on the catalog, which holds
+    /// back catalog changes.
     pub(super) fn suspect(&mut self) {
         self.suspected_sequence = Some(self.heartbeat.sequence);
         self.is_unreachable = true;
@@ -128,7 +129,8 @@ impl BrokerRegistry {
         FeatureSet::wanted_by_all(brokers.map(|broker| broker.heartbeat.broker.features))
     }
 
-    /// `may_assign_ids`: whether all ids in use are known, so that new ones can be assigned.
+    /// Registers a broker, or renews its registration. `may_assign_ids`: whether all ids in use are known, so that new
+    /// ones can be assigned.
     pub(super) fn heartbeat(
         &mut self,
         at: &Moment,
@@ -152,7 +154,7 @@ impl BrokerRegistry {
         }
         self.supersede(at, &heartbeat.broker);
         let last_heard = self.get(incarnation).map_or(0, |registration| registration.heartbeat.heard);
-        // This heartbeat may be the last one of a killed broker.
+        // A heartbeat alone does not end a suspicion, because it may be the last one of a killed broker.
         let suspected_sequence = self.get(incarnation).and_then(|registration| registration.suspected_sequence);
         let hears = (heartbeat.heard > last_heard || heartbeat.heard + 1 >= heartbeat.sequence)
             && suspected_sequence.is_none_or(|sequence| heartbeat.heard > sequence);

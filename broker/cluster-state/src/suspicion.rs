@@ -52,10 +52,10 @@ impl SuspicionPauses {
     }
 }
 
-/// What a follower holds against the controller that it knows.
+/// The signs that a follower has of a failure of its controller.
 #[derive(Debug, Default)]
 pub(super) struct ControllerSuspicion {
-    /// It has refused connections since its last answer.
+    /// The controller has refused connections since its last answer.
     pub(super) is_refused: bool,
     /// Arrival of its last answer, even one with an old proof: a slow bucket is no reason to hurry.
     answer_at: Option<ActiveTime>,
@@ -78,7 +78,7 @@ impl ControllerSuspicion {
         self.is_suspected(at, timing) && !self.pauses.contains(at, controller.incarnation)
     }
 
-    /// `previous` is no longer the controller.
+    /// Starts again for a new controller. If a suspicion could replace `previous`, further suspicions of it are paused.
     pub(super) fn controller_changed(&mut self, at: &Moment, previous: Option<&ControllerRef>, timing: &ClusterTiming) {
         if let Some(previous) = previous.filter(|previous| self.allows_election(at, previous, timing)) {
             self.pauses.start(at, previous.incarnation, timing);
@@ -92,13 +92,14 @@ impl ControllerState {
     /// Marks suspected brokers as unreachable, so that their shards are opened by others.
     pub(super) fn act_on_suspicions(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let others = || self.registry.iter().filter(|(incarnation, _)| *incarnation != self.controller.incarnation);
-        // Brokers that fall silent together reach the limit one after the other, so half of it counts here.
+        // Brokers that fall silent together reach the limit one after the other, so half of the limit already raises a doubt.
         let late_ms = self.timing.suspect_after_ms / 2;
         let is_doubtful = |broker: &BrokerRegistration| {
             broker.is_suspected() || broker.sign.is_some() || broker.silent_ms(at) >= late_ms
         };
         if others().filter(|(_, broker)| is_doubtful(broker)).count() * 2 > self.registry.iter().count() {
-            // It is more likely that this broker is overloaded or cut off. The others also return one after the other.
+            // With doubts about most brokers, it is more likely that this one is overloaded or cut off. The others
+            // return one after the other, so suspicions are ignored for a while longer.
             self.ignores_suspicions_until = at.active_time + late_ms;
         }
         if at.active_time < self.ignores_suspicions_until {

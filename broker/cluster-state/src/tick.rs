@@ -41,7 +41,8 @@ impl ClusterNode {
         self.continue_drain(at, effects);
     }
 
-    /// A broker with a wrong wall clock releases its shards: its records would get wrong timestamps.
+    /// Compares the wall clock with the bucket's when that is due. A broker with a wrong wall clock releases its
+    /// shards: its records would get wrong timestamps.
     fn check_clock(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let trusted = self.clock.is_trusted();
         if !trusted {
@@ -165,8 +166,8 @@ impl ClusterNode {
         (all_leave && !self.election.is_taking_over()) || self.election.silent_ms(at) >= 2 * self.timing.failover_ms
     }
 
-    /// The same for the controller. It leaves last, because the others learn from it that no broker takes their
-    /// shards.
+    /// Whether a draining controller may stop because no broker can succeed it. It leaves last, because the others
+    /// learn from it that no broker takes their shards.
     fn controller_may_leave(&mut self, at: &Moment) -> bool {
         let Some(state) =
             self.controller_state.as_ref().filter(|state| state.successor(at).is_none() && !state.expects_brokers(at))

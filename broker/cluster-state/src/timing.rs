@@ -8,7 +8,8 @@ const LEASE_MARGIN_MS: u64 = 500;
 /// The controller is suspected this much later than another broker, because replacing it affects all of them (ms).
 const CONTROLLER_GRACE_MS: u64 = 500;
 
-/// Requests to the bucket in a row, with a margin: of a short operation such as reading an epoch, and of opening a shard.
+/// The number of requests to the bucket in a row, with a margin: in a short operation such as reading an epoch, and
+/// (`OPENING_REQUESTS`) in the opening of a shard.
 pub const OPERATION_REQUESTS: u64 = 6;
 pub(super) const OPENING_REQUESTS: u64 = 40;
 /// A bucket counts as slow from this latency on (ms). Opening a shard then takes a quarter of a minute.

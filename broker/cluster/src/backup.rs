@@ -86,7 +86,8 @@ pub fn restore<'a>(
     })
 }
 
-/// The original has used epochs and schema ids since the point, and so may an earlier restore of it.
+/// The age of a point in seconds. A restore skips that many more epochs and schema ids: the original has used some
+/// since the point, and so may an earlier restore of it.
 fn seconds_since(point: &RestorePoint, now_ms: i64) -> u64 {
     now_ms.saturating_sub(point.created_ms).max(0).unsigned_abs() / 1_000
 }

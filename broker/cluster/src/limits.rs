@@ -18,13 +18,13 @@ pub(crate) const SHARD_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// can create, because it takes over those of others.
 pub(crate) const REPORTED_PARTITIONS: usize = 1_000_000;
 
-/// Restore points of a cluster. SlateDB reads a manifest for each of them whenever it collects garbage.
+/// The maximum number of restore points. SlateDB reads a manifest for each of them whenever it collects garbage.
 pub(crate) const RESTORE_POINTS: usize = 100;
 
 /// Limit for one attempt to create a restore point, in which all shards write their memory to the bucket.
 pub(crate) const RESTORE_POINT_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// How long void attempts are repeated. A failover ends well within it.
+/// How long failed attempts to create a restore point are repeated. A failover ends well within this time.
 pub(crate) const RESTORE_POINT_RETRY_TIME: Duration = Duration::from_secs(30);
 
 /// By how much a restore raises leader epochs, besides one for each second since its point. Moves and repairs add 1,000 each.

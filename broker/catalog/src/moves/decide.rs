@@ -93,7 +93,7 @@ impl MovePlan {
         Ok(())
     }
 
-    /// Brings a partition back when its move has finished: its source may be sealed already.
+    /// Moves a partition back after its running move has finished. That move cannot stop: its source may be sealed already.
     pub fn cancel(&mut self, partition: PartitionId, reason: String) -> Result<(), MoveRefusal> {
         self.image.placement(partition).ok_or(MoveRefusal::UnknownPartition)?;
         let running = self.image.moves.running.get(&partition).ok_or(MoveRefusal::NotInProgress)?;
@@ -144,7 +144,7 @@ impl MovePlan {
         self.now_ms.saturating_add(limits::PIN_TIME.as_millis() as i64)
     }
 
-    /// The first record about a move switches the cluster to format 6.
+    /// Adds a record to the plan. The first record about a move switches the cluster to format 6.
     fn push(&mut self, record: CatalogRecord) {
         let switch = (!self.image.has_format(Feature::PartitionMoves)).then_some(CatalogRecord::Format6);
         for record in switch.into_iter().chain([record]) {

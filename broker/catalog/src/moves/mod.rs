@@ -24,13 +24,13 @@ use crate::{CatalogImage, CatalogRecord, Topic, TopicName, limits};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MoveCause {
-    /// A client, with AlterPartitionReassignments.
+    /// A client has sent AlterPartitionReassignments.
     Reassignment,
     /// The way back after a client has cancelled a move.
     Cancellation,
-    /// `lockgate cluster rebalance`.
+    /// An operator has run `lockgate cluster rebalance`.
     Rebalance,
-    /// The controller.
+    /// The controller's balancer has planned the move.
     Balancer,
 }
 
@@ -58,7 +58,7 @@ impl MoveCause {
 pub struct PartitionMove {
     pub topic: Uuid,
     pub index: i32,
-    /// 1 for the partition's first move.
+    /// The number of this move among those of its partition, from 1.
     pub number: u32,
     pub from: u32,
     pub to: u32,
@@ -66,7 +66,7 @@ pub struct PartitionMove {
     /// A phrase for operators; may be empty.
     pub reason: String,
     pub started_ms: i64,
-    /// Starts when this move has finished.
+    /// The move that starts when this one has finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<NextMove>,
 }
@@ -107,11 +107,11 @@ pub struct Placement {
     pub shard: u32,
     /// The move that brought it there; 0 if it was created there.
     pub move_number: u32,
-    /// The leader epoch is the shard's writer epoch plus this.
+    /// The partition's leader epoch is the shard's writer epoch plus this offset.
     pub epoch_offset: i32,
     /// End of the last move; 0 without one.
     pub moved_ms: i64,
-    /// Until then, only a person moves the partition.
+    /// Until this time, only a person moves the partition.
     pub pinned_until_ms: i64,
 }
 
@@ -125,7 +125,7 @@ impl Placement {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Moves {
     pub running: Arc<BTreeMap<PartitionId, PartitionMove>>,
-    /// Oldest first.
+    /// The last finished moves, oldest first.
     pub history: Arc<VecDeque<FinishedMove>>,
     /// Partitions that were ever moved or pinned.
     placed: Arc<BTreeMap<PartitionId, Placement>>,
@@ -202,7 +202,7 @@ fn placed_record(id: PartitionId, placement: Placement) -> CatalogRecord {
 }
 
 impl CatalogImage {
-    /// `None` if the partition does not exist or there are no shards. During a move it is the source.
+    /// Where a partition is, which during a move is the source. `None` if the partition does not exist or there are no shards.
     pub fn placement(&self, id: PartitionId) -> Option<Placement> {
         self.moves.placed(id).or_else(|| self.shard_of(id).map(Placement::created_in))
     }

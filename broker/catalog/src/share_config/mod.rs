@@ -80,9 +80,9 @@ pub struct ShareGroupSettings {
     pub partition_max_record_locks: u32,
     pub min_partition_max_record_locks: u32,
     pub max_partition_max_record_locks: u32,
-    /// Members of a group.
+    /// The maximum number of members in a group.
     pub max_size: usize,
-    /// Share sessions of a broker.
+    /// The maximum number of share sessions at a broker.
     pub max_sessions: usize,
     pub dead_letter_topic_prefix: String,
     pub auto_create_dead_letter_topics: bool,
@@ -118,7 +118,7 @@ impl Default for ShareGroupSettings {
 /// A number that a group can set within the broker's bounds.
 #[derive(Clone, Copy, Debug)]
 pub struct BoundedConfig {
-    /// The group config.
+    /// The name of the group config.
     pub name: &'static str,
     pub default: u32,
     pub min: u32,
@@ -130,7 +130,7 @@ impl BoundedConfig {
         configs.get(self.name)?.parse().ok()
     }
 
-    /// The bounds may have changed since the group's value was set.
+    /// The group's value, or else the default. It is limited to the bounds, which may have changed since it was set.
     fn value(self, configs: &Configs) -> u32 {
         self.own(configs).map_or(self.default, |own| own.max(self.min).min(self.max))
     }
@@ -182,7 +182,7 @@ pub struct DeadLetterConfig {
 }
 
 impl DeadLetterConfig {
-    /// From the configs of a group.
+    /// Reads the configs of a group. Returns `None` if they name no dead letter topic.
     pub fn of(configs: &Configs) -> Option<Self> {
         let topic = configs.get(DEAD_LETTER_TOPIC).filter(|topic| !topic.is_empty())?.clone();
         Some(Self { topic, copies_records: flag(configs, DEAD_LETTER_COPIES).unwrap_or(false) })

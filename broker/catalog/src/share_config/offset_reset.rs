@@ -9,7 +9,7 @@ const NANOS_PER_SECOND: i128 = 1_000_000_000;
 pub enum OffsetReset {
     Earliest,
     Latest,
-    /// At the first record that is at most this old.
+    /// The group starts at the first record that is at most this old.
     ByDuration(Duration),
 }
 
@@ -43,7 +43,7 @@ fn parse_duration(text: &str) -> Option<Duration> {
     (date.is_empty() && nanos >= 0).then(|| Duration::new(seconds as u64, (nanos % NANOS_PER_SECOND) as u32))
 }
 
-/// In nanoseconds.
+/// Parses seconds with an optional fraction, and returns nanoseconds.
 fn parse_seconds(text: &str) -> Option<i128> {
     let (whole, fraction) = text.split_once(['.', ',']).unwrap_or((text, ""));
     if fraction.len() > 9 || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {

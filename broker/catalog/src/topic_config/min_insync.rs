@@ -15,7 +15,7 @@ pub const CONFIGURED_SYNONYM: &str = "configured.min.insync.replicas";
 /// ignore unknown ones, and refuse unknown kinds of records.
 const MARKER: &str = "lockgate.mask.min.insync.replicas";
 
-/// Makes masking the default of a catalog that has never been changed. Others keep theirs.
+/// Makes masking the default of a catalog that has never been changed. Other catalogs keep their default.
 pub async fn mask_in_new_catalog(catalog: &Catalog) -> Result<(), CatalogError> {
     let marked = catalog.change(|image| {
         let marker = CatalogRecord::BrokerConfig { name: MARKER.to_owned(), value: Some("true".to_owned()) };

@@ -44,7 +44,7 @@ pub enum ValidValues {
     Boolean,
     /// An integer from the first to the second number, inclusive.
     Number(i64, i64),
-    /// Like `Number`, or exactly the third number.
+    /// An integer in the range of the first two numbers, or exactly the third number.
     NumberOr(i64, i64, i64),
     /// A fraction from 0 to 1.
     Ratio,
@@ -55,7 +55,7 @@ pub enum ValidValues {
     ThrottledReplicas,
     /// See [`OffsetReset`](crate::share_config::OffsetReset).
     OffsetReset,
-    /// Only this value, with which Kafka does not use the named feature either.
+    /// The only valid value, and the name of the unsupported feature. With this value, Kafka does not use the feature either.
     Unsupported(&'static str, &'static str),
     Any,
 }
@@ -103,9 +103,9 @@ pub fn validate_together(configs: &BTreeMap<String, String>, defaults: &TopicDef
 /// This broker's defaults for all topics.
 #[derive(Clone, Copy, Debug)]
 pub struct TopicDefaults<'a> {
-    /// From the config file, under the names of topic configs.
+    /// The defaults from the config file, under the names of topic configs.
     pub file: &'a BTreeMap<String, String>,
-    /// Set through the API, under the names of broker configs. They take precedence.
+    /// The defaults that were set through the API, under the names of broker configs. They take precedence.
     pub dynamic: &'a BTreeMap<String, String>,
 }
 
@@ -166,12 +166,12 @@ pub enum SubjectNameStrategy {
     RecordName,
 }
 
-/// For keys and for values, the strategy if their schema ids are validated.
+/// Returns the subject name strategies of keys and of values; `None` where schema ids are not validated.
 pub fn schema_validation(
     configs: &BTreeMap<String, String>,
     defaults: &TopicDefaults,
 ) -> [Option<SubjectNameStrategy>; 2] {
-    // Runs for each produce request, so it does not search the table.
+    // This runs for each produce request, so it does not search the table.
     let value = |name: &str| configs.get(name).or_else(|| defaults.file.get(name)).map(|value| value.trim());
     let names = [
         ("confluent.key.schema.validation", "confluent.key.subject.name.strategy"),
@@ -193,7 +193,7 @@ fn text_value<'a>(configs: &'a BTreeMap<String, String>, defaults: &TopicDefault
     EffectiveConfig::of(config, configs, defaults).value.trim()
 }
 
-/// Returns the table's default if the stored value was valid in an earlier release only.
+/// The value of a numeric config. If the stored one was valid only in an earlier release, the table's default applies.
 fn number<T: std::str::FromStr>(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, name: &str) -> T {
     let value = text_value(configs, defaults, name).parse().ok();
     let default = || find(name).and_then(|config| config.default.parse().ok());

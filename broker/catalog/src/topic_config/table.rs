@@ -29,7 +29,7 @@ const ZSTD_LEVEL: &str = "Level for compressing batches when `compression.type` 
 const KEY_VALIDATION: &str = "Refuses records whose key lacks the id of a schema that is registered for the topic.";
 const VALUE_VALIDATION: &str = "Refuses records whose value lacks the id of a schema that is registered for the topic.";
 const STRATEGY: &str = "The serializers' subject name strategy, which selects the subjects for validation.";
-/// In the order of [`SubjectNameStrategy`].
+/// The Java classes of the strategies, in the order of [`SubjectNameStrategy`](super::SubjectNameStrategy).
 pub(super) const STRATEGIES: &[&str] = &[
     "io.confluent.kafka.serializers.subject.TopicNameStrategy",
     "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",

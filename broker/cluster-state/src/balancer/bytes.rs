@@ -13,7 +13,7 @@ use crate::balancer::limits::{END_DIFFERENCE, SIGNIFICANT_LOAD, START_DIFFERENCE
 const MIN_GAIN: f64 = 0.25;
 /// The smallest partitions of a broker stay, up to this share of its bytes: many moves would gain little.
 const SMALL_SHARE: f64 = 0.05;
-/// Bounds the time for a plan. A few passes are usual.
+/// The maximum number of passes, which bounds the time for a plan. A few are usual.
 const MAX_PASSES: usize = 32;
 
 /// The difference between two brokers that is worth a move: above a share of the mean, and above some bytes.
@@ -70,7 +70,7 @@ fn move_partitions(layout: &mut Layout, zones: &BTreeSet<usize>, must_fit: bool)
 
 struct Pass {
     threshold: Threshold,
-    /// Of all brokers.
+    /// The mean bytes of all brokers.
     mean: f64,
     /// The largest partition that each broker has had during the pass.
     largest: Vec<u64>,

@@ -42,7 +42,7 @@ impl Load {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
     pub id: BrokerId,
-    /// Differs after a restart.
+    /// Identifies the broker's process, so it differs after a restart.
     pub incarnation: u128,
     pub zone: Arc<str>,
     pub draining: bool,
@@ -52,7 +52,7 @@ pub struct Broker {
 pub struct Partition {
     pub key: PartitionKey,
     pub shard: ShardId,
-    /// It stays: a person has placed it, or its last move has not finished.
+    /// Whether the partition has to stay: a person has placed it, or its last move has not finished.
     pub is_pinned: bool,
 }
 
@@ -62,9 +62,10 @@ pub struct Cluster {
     /// Number of data shards, which are numbered from 1.
     pub shards: u32,
     pub owners: BTreeMap<ShardId, BrokerId>,
-    /// Of all topics, internal ones included.
+    /// The partitions of all topics, internal ones included.
     pub partitions: Vec<Partition>,
-    /// Without those that have taken longer than [`MOVE_WAIT`](crate::balancer::limits::MOVE_WAIT).
+    /// The number of running moves, without those that have taken longer than
+    /// [`MOVE_WAIT`](crate::balancer::limits::MOVE_WAIT).
     pub moves_in_progress: usize,
     /// All brokers send heartbeats, and no shard is about to change its owner.
     pub shards_are_balanced: bool,
@@ -94,7 +95,7 @@ impl Cluster {
         self.brokers.iter().filter(|broker| !broker.draining)
     }
 
-    /// Afterwards every shard has an owner that accepts shards.
+    /// Checks that every shard has an owner that accepts shards, and that no shard or partition is moving.
     pub(crate) fn check_settled(&self) -> Result<(), Unsettled> {
         let draining: BTreeMap<_, _> = self.brokers.iter().map(|broker| (broker.id, broker.draining)).collect();
         for shard in 1..=self.shards {

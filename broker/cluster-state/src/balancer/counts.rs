@@ -4,7 +4,7 @@ use crate::balancer::Reason;
 use crate::balancer::layout::Layout;
 use crate::balancer::limits::{IDLE_LOAD, SIGNIFICANT_LOAD};
 
-/// Bounds the time for a plan. A few passes are usual.
+/// The maximum number of passes, which bounds the time for a plan. A few are usual.
 const MAX_PASSES: usize = 8;
 
 pub(crate) fn even_out(layout: &mut Layout) {
@@ -16,7 +16,7 @@ pub(crate) fn even_out(layout: &mut Layout) {
     }
 }
 
-/// Returns whether a partition has moved.
+/// Spreads the partitions of one topic, and returns whether one has moved.
 fn spread(layout: &mut Layout, topic: usize) -> bool {
     let partitions = layout.topics[topic].partitions.clone();
     let mut counts = layout.count_by_broker(&partitions);

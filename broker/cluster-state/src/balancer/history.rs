@@ -9,7 +9,7 @@ use crate::balancer::{Load, PartitionKey};
 #[derive(Default)]
 pub(crate) struct LoadHistory {
     lengths: [Duration; 2],
-    /// Only partitions with traffic.
+    /// The two totals of each partition that had traffic.
     totals: HashMap<PartitionKey, [Load; 2]>,
 }
 

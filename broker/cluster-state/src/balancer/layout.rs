@@ -13,10 +13,10 @@ use crate::balancer::{BrokerId, Cluster, Partition, Reason, ShardId};
 pub(crate) struct Layout {
     pub(crate) brokers: Vec<BrokerLoad>,
     pub(crate) zones: Vec<ZoneLoad>,
-    /// Both with the most bytes first.
+    /// The topics and the partitions are both sorted with the most bytes first.
     pub(crate) topics: Vec<TopicLoad>,
     pub(crate) partitions: Vec<PartitionLoad>,
-    /// As they are before the plan.
+    /// The loads of the shards before the plan.
     pub(crate) shards: BTreeMap<ShardId, ShardLoad>,
     /// No broker has a significant load.
     pub(crate) is_quiet: bool,
@@ -53,10 +53,10 @@ pub(crate) struct PartitionLoad {
     pub(crate) topic: usize,
     pub(crate) bytes: u64,
     pub(crate) writes: f64,
-    /// Its broker before and after the plan.
+    /// The partition's broker before the plan. `broker` is the one after it.
     pub(crate) origin: usize,
     pub(crate) broker: usize,
-    /// Of the first step that moved it.
+    /// The reason of the first step that moved the partition.
     pub(crate) reason: Option<Reason>,
 }
 
@@ -163,7 +163,7 @@ impl Layout {
         if stays { Some(partition.partition.shard) } else { self.brokers[partition.broker].shard }
     }
 
-    /// Whether the bytes of a topic say too little, so that its partitions are spread by their number.
+    /// Whether a topic's partitions are spread by their number, because its bytes are too few to decide by.
     pub(crate) fn is_spread_by_count(&self, topic: usize) -> bool {
         self.is_quiet || self.topics[topic].bytes < IDLE_LOAD
     }
@@ -203,7 +203,8 @@ fn empty_brokers(
     shards: &BTreeMap<ShardId, ShardLoad>,
     without_shards_too: bool,
 ) -> (Vec<BrokerLoad>, Vec<ZoneLoad>) {
-    // The last one of a broker stays: a busy shard that cannot be emptied, or else the one that would take the most moves.
+    // Each broker keeps the shard that ranks last: a busy one that cannot be emptied, or else the one that would take
+    // the most moves.
     let mut ranked: Vec<_> = shards.iter().collect();
     ranked.sort_by_key(|(_, shard)| (shard.is_busy(), shard.is_busy() && shard.has_pinned, shard.partitions));
     let mut receiving = BTreeMap::new();

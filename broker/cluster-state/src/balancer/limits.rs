@@ -20,20 +20,20 @@ pub const BUSY_WRITES: f64 = 1.0;
 /// How long a difference has to last, so that a burst or a consumer that catches up moves nothing.
 pub const IMBALANCE_DELAY: Duration = Duration::from_secs(300);
 
-/// The same after a broker has joined or left. Longer than a step of a rolling restart.
+/// How long a difference has to last after a broker has joined or left. It is longer than a step of a rolling restart.
 pub const BROKER_CHANGE_DELAY: Duration = Duration::from_secs(20);
 
-/// For how long the shorter delay applies.
+/// For how long after a broker has joined or left [`BROKER_CHANGE_DELAY`] applies.
 pub const BROKER_CHANGE_PERIOD: Duration = Duration::from_secs(120);
 
 /// Interval at which the controller polls the loads.
 pub const LOAD_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A load is the mean of one to two times this.
+/// The length of a window of measurements. A load is the mean over one to two windows.
 pub const LOAD_WINDOW: Duration = Duration::from_secs(30);
 
 /// Moves that the balancer starts together. They share their writes to the bucket, and their producers pause together.
 pub const MOVES_AT_ONCE: usize = 128;
 
-/// For how long the balancer waits for a move. That of a damaged partition never ends, and must not hold back all others.
+/// How long the balancer waits for a move. The move of a damaged partition never ends, and must not hold back all others.
 pub const MOVE_WAIT: Duration = Duration::from_secs(120);

@@ -12,7 +12,7 @@ pub struct OwnedShard<'a> {
     pub shard: ShardId,
     pub owner: BrokerId,
     pub zone: &'a str,
-    /// Of all topics.
+    /// The number of partitions in the shard, over all topics.
     pub partitions: u64,
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn zone_positions<'a>(names: impl Iterator<Item = &'a str>) -> BTreeM
 mod tests {
     use super::*;
 
-    /// Owner, zone and partitions of the shards from 1 on. Returns the new partitions of each.
+    /// Places partitions, and returns how many each shard gets. `shards`: owner, zone and partitions of the shards from 1 on.
     fn placed(shards: &[(BrokerId, &str, u64)], existing: &[ShardId], count: usize) -> Vec<usize> {
         let shards: Vec<_> = (1..)
             .zip(shards)

@@ -7,7 +7,7 @@ use crate::balancer::history::LoadHistory;
 use crate::balancer::layout::Layout;
 use crate::balancer::{BrokerId, Cluster, PartitionKey, ShardId, bytes, counts, shards, zones};
 
-/// What is worth moves if it lasts.
+/// An imbalance that is worth moves if it lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Finding {
     BusyShards,
@@ -37,7 +37,7 @@ pub enum Reason {
 impl Reason {
     pub const ALL: [Self; 4] = [Self::BusyShards, Self::Zones, Self::Load, Self::PartitionCount];
 
-    /// For status, logs and the label of a metric.
+    /// The name in the status, in logs and in the label of a metric.
     pub fn name(self) -> &'static str {
         match self {
             Self::BusyShards => "busy-shards",
@@ -52,24 +52,24 @@ impl Reason {
 pub struct Move {
     pub partition: PartitionKey,
     pub from_shard: ShardId,
-    /// `None` if the shard has to be added first.
+    /// The target shard; `None` if it has to be added first.
     pub to_shard: Option<ShardId>,
     pub from_broker: BrokerId,
     pub to_broker: BrokerId,
-    /// In and out per second.
+    /// The partition's bytes in and out per second.
     pub bytes: u64,
     pub reason: Reason,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// If there are any, the moves are only a forecast: the plan is made again when the new shards have owners.
+    /// The number of new shards. If there are any, the moves are only a forecast: the plan is made again when they have owners.
     pub shards_to_add: u32,
-    /// The largest first.
+    /// The moves, the largest first.
     pub moves: Vec<Move>,
 }
 
-/// Who asks for a plan. A person also wants what gains nothing at the present load.
+/// Who asks for a plan. A command also makes moves that gain nothing at the present load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trigger {
     Automatic,
@@ -104,7 +104,7 @@ pub(crate) fn plan(cluster: &Cluster, history: &LoadHistory, trigger: Trigger) -
     Plan { shards_to_add: receivers.len().min(room) as u32, moves }
 }
 
-/// With as many shards as brokers, each broker gets one, unless it cannot accept any.
+/// How many shards may be added. With as many shards as brokers, each broker gets one, unless it cannot accept any.
 fn room_for_shards(cluster: &Cluster) -> usize {
     cluster.serving().count().saturating_sub(cluster.shards as usize)
 }

@@ -23,7 +23,8 @@ pub(crate) fn surplus(layout: &Layout) -> BTreeSet<ShardId> {
     surplus.map(|(number, _)| *number).collect()
 }
 
-/// A move to another broker costs the same as one to the owner's other shard, so each partition goes where it fits best.
+/// Empties the surplus shards. A move to another broker costs the same as one to the owner's other shard, so each
+/// partition goes where it fits best.
 pub(crate) fn empty_surplus(layout: &mut Layout) {
     let surplus = surplus(layout);
     let leaves: Vec<_> = layout.partitions.iter().map(|load| surplus.contains(&load.partition.shard)).collect();

@@ -11,7 +11,7 @@ use crate::balancer::{Broker, BrokerId, Cluster, Finding, Load, Move, PartitionK
 /// The loads of the partitions with traffic, by the broker that has reported them.
 pub type LoadReports = BTreeMap<BrokerId, Vec<(PartitionKey, Load)>>;
 
-/// See [`limits`].
+/// The durations of balancing. [`limits`] has their values and reasons.
 #[derive(Clone, Copy, Debug)]
 pub struct BalancerTiming {
     pub poll_interval: Duration,
@@ -38,7 +38,7 @@ impl BalancerTiming {
 pub enum Decision {
     Wait(Wait),
     AddShards(u32),
-    /// Each has a target shard.
+    /// Start these moves, each of which has a target shard.
     Move {
         moves: Vec<Move>,
         by_command: bool,
@@ -68,18 +68,19 @@ impl fmt::Display for Wait {
 pub struct Balancer {
     timing: BalancerTiming,
     history: LoadHistory,
-    /// As last seen.
+    /// The brokers and the owners of shards, as the balancer has last seen them.
     brokers: Vec<Broker>,
     owners: BTreeMap<ShardId, BrokerId>,
     /// Whether the loads of all present brokers are known.
     measured: Result<(), Unsettled>,
-    /// The cluster has been settled since the last poll. Otherwise clients have paused or caught up.
+    /// Whether the cluster has been settled since the last poll. If not, the loads are distorted: clients have paused
+    /// or caught up.
     is_undisturbed: bool,
-    /// Measured time since a broker has joined or left: all, and that with a significant load.
+    /// The measured time since a broker has joined or left. `loaded_since_change` is the part of it with a significant load.
     since_change: Duration,
     loaded_since_change: Duration,
     is_quiet: bool,
-    /// For how long each has lasted.
+    /// The current findings, and how long each has lasted.
     findings: BTreeMap<Finding, Duration>,
     /// The rest of the current plan.
     planned: VecDeque<Move>,
@@ -196,7 +197,8 @@ impl Balancer {
         cluster.check_settled().inspect_err(|_| self.is_undisturbed = false)
     }
 
-    /// Brokers that were added ahead of their load get it as quickly as those that were added for it.
+    /// How long a finding has to last. Only time under load ends the shorter delay after a change of brokers, so
+    /// brokers that were added ahead of their load get it as quickly as those that were added for it.
     fn delay(&self, cluster: &Cluster) -> Duration {
         let since_change = if self.is_quiet { self.since_change } else { self.loaded_since_change };
         if since_change <= self.timing.change_period && !cluster.is_in_maintenance() {

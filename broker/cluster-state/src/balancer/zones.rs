@@ -67,7 +67,7 @@ pub(crate) fn spread(layout: &mut Layout, topic: usize) {
     }
 }
 
-/// Zones with more than their share give those partitions away first whose number belongs to another zone.
+/// Moves partitions out of zones with more than their share, beginning with those whose number belongs to another zone.
 fn move_to_preferred_zones(layout: &mut Layout, topic: usize, counts: &mut [u32]) {
     let partitions = layout.topics[topic].partitions.clone();
     let most = partitions.len().div_ceil(layout.zones.len());

@@ -24,14 +24,15 @@ struct Exceptions {
 }
 
 impl ForgottenMembers {
-    /// `running`: the process at the address in the view of the broker that got the command, which may be newer.
+    /// Declares the earlier processes at an address lost. `running`: the process there in the view of the broker that
+    /// got the command, which may be newer than `view`.
     pub fn forget(&mut self, view: &View, address: Address, running: Option<Incarnation>) {
         self.addresses
             .insert(address, Exceptions { incarnations: running.into_iter().collect(), ..Default::default() });
         self.observe(view);
     }
 
-    /// Needed for every view.
+    /// Exempts the processes and the owned shards of a view from earlier commands. It has to see every view.
     pub fn observe(&mut self, view: &View) {
         for (address, exceptions) in &mut self.addresses {
             let running = view.brokers.values().filter(|broker| broker.address == *address);

@@ -51,14 +51,14 @@ impl<W: JournalWrite> InheritedTails<W> {
         Some(numbered.filter(|(sequence, _)| *sequence > after).collect())
     }
 
-    /// The owner `epoch` serves the shard. Returns the members whose tails are forgotten.
+    /// Forgets the tails of owners before `epoch`, which now serves the shard. Returns the members that had them.
     pub fn forget_before(&mut self, shard: ShardId, epoch: Epoch) -> Vec<Incarnation> {
         let forgotten = self.tails.extract_if(.., |key, tail| key.0 == shard && tail.epoch < epoch);
         forgotten.map(|((_, member), _)| member).collect()
     }
 
-    /// The row `joined` names this process. Once it is durable, this process has all that a new owner needs. Until then,
-    /// the row may be that of a fenced owner. Returns the members whose tails are forgotten.
+    /// Forgets the tails of a shard once the row `joined`, which names this process, is durable: this process then has
+    /// all that a new owner needs. Before that, the row may be from a fenced owner. Returns their members.
     pub fn forget_replaced(&mut self, shard: ShardId, joined: Sequence, durable: Sequence) -> Vec<Incarnation> {
         if durable < joined { Vec::new() } else { self.forget_before(shard, Epoch::MAX) }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::JournalMember;
 use crate::{BrokerView, Incarnation, ShardId, View};
 
-/// With the owner, a write is in the memory of three machines.
+/// The number of members of a journal. With the owner, a write is in the memory of three machines.
 const MEMBERS: usize = 2;
 
 /// Chooses the members of a shard. They are on different machines and in other zones than the owner, if there are such brokers.

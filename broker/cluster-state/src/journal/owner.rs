@@ -20,16 +20,16 @@ struct Follower {
     member: JournalMember,
     /// Number of the row that named it first. It gets all writes after that one.
     joined: Sequence,
-    /// It has all writes up to this one that the bucket may lack.
+    /// The member has all writes up to this one that the bucket may lack.
     held: Sequence,
-    /// It gets no more writes. What it has still counts.
+    /// A failed member gets no more writes. What it has still counts.
     failed: bool,
     is_current: bool,
     is_next: bool,
 }
 
 impl JournalOwner {
-    /// `durable`: the last write in the bucket. There must be no members row.
+    /// Creates an owner without members. `durable` is the last write in the bucket, which must have no members row.
     pub fn new(durable: Sequence) -> Self {
         Self { durable, followers: Vec::new(), next_row: None }
     }

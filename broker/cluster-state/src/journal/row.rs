@@ -31,7 +31,7 @@ impl JournalRow {
         row
     }
 
-    /// `None` if the row is damaged, or has a later version.
+    /// Returns `None` if the row is damaged, or has a later version.
     pub fn decode(row: &[u8]) -> Option<Self> {
         let (version, row) = row.split_first()?;
         let (epoch, mut rest) = row.split_first_chunk()?;

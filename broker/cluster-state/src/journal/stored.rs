@@ -20,7 +20,7 @@ pub struct TailHeader {
     pub member: Incarnation,
     /// The bucket has all writes up to this one. The record at `start` is the next.
     pub durable: Sequence,
-    /// Positions in the stream.
+    /// The part of the stream that counts is from `start` to `end`.
     pub start: u64,
     pub end: u64,
     /// Names the machine's boot, the cluster and the bucket.
@@ -46,7 +46,7 @@ impl TailHeader {
         header
     }
 
-    /// `None` if the header is damaged, or has a later version.
+    /// Returns `None` if the header is damaged, or has a later version.
     pub fn decode(mut header: Bytes) -> Option<Self> {
         if header.try_get_u32().ok()? != crc32c::crc32c(&header) || header.try_get_u8().ok()? != VERSION {
             return None;
@@ -62,13 +62,13 @@ impl TailHeader {
         })
     }
 
-    /// What precedes a write in the stream: its length and its CRC-32C. That starts from the write's number, because
-    /// reused files still contain earlier records.
+    /// The bytes before a write in the stream: its length and its CRC-32C. The checksum starts from the write's number,
+    /// because reused files still contain earlier records.
     pub fn record_prefix(sequence: Sequence, write: &[u8]) -> [u8; 8] {
         ((write.len() as u64) << 32 | u64::from(crc32c::crc32c_append(sequence as u32, write))).to_be_bytes()
     }
 
-    /// `records`: the stream from `start` to `end`. `None` if any part of it is damaged or missing.
+    /// Decodes `records`, the stream from `start` to `end`. Returns `None` if any part of it is damaged or missing.
     pub fn decode_records(&self, mut records: Bytes) -> Option<InheritedTail<Bytes>> {
         if self.end.checked_sub(self.start)? != records.len() as u64 {
             return None;

@@ -10,7 +10,7 @@ use crate::{Epoch, ShardId};
 
 /// A write as a member keeps it.
 pub trait JournalWrite: Clone {
-    /// Its memory (bytes).
+    /// The memory that the write takes (bytes).
     fn size(&self) -> usize;
 }
 
@@ -68,7 +68,7 @@ impl<W: JournalWrite> ShardTail<W> {
 }
 
 impl<W: JournalWrite> JournalTails<W> {
-    /// `max_bytes`: limit for all writes together.
+    /// Creates empty tails. `max_bytes` is the limit for all writes together.
     pub fn new(max_bytes: usize) -> Self {
         Self { shards: BTreeMap::new(), bytes: 0, max_bytes }
     }
@@ -155,7 +155,7 @@ impl<W: JournalWrite> JournalTails<W> {
         Ok(numbered.map(|(sequence, write)| (sequence, write.clone())).collect())
     }
 
-    /// The owner `epoch` serves the shard, so the writes of earlier ones are not needed any more.
+    /// Forgets the writes of owners before `epoch`. That owner serves the shard, so they are not needed any more.
     pub fn forget_before(&mut self, shard: ShardId, epoch: Epoch) {
         let Some(tail) = self.shards.get_mut(&shard).filter(|tail| tail.epoch < epoch) else { return };
         tail.newest = tail.newest.max(epoch);

@@ -19,11 +19,11 @@ const MAX_REPORT_GAP_MS: u64 = 30_000;
 pub enum MemberState {
     /// No broker answers at its address.
     Silent,
-    /// It is registered or accepts connections, but its writes were not read.
+    /// The member is registered or accepts connections, but its writes were not read.
     Running,
     /// Its writes are gone, and only an operator may accept that.
     Restarted,
-    /// It is not waited for any more.
+    /// The member is not waited for any more.
     Settled,
 }
 
@@ -84,7 +84,7 @@ impl AwaitedMember {
 pub struct JournalWaits {
     /// The controller under which the times were measured.
     controller: Epoch,
-    /// With the time of the newest report.
+    /// The awaited members, each with the time of its newest report.
     members: BTreeMap<(ShardId, Epoch, Incarnation), (AwaitedMember, u64)>,
 }
 
@@ -111,7 +111,7 @@ impl JournalWaits {
         Some(awaited)
     }
 
-    /// Ends the waits of shards that have a new owner, and the silence of registered members. Needed for every view.
+    /// Ends the waits of shards that have a new owner, and the silence of registered members. It has to see every view.
     pub fn observe(&mut self, view: &View) {
         if std::mem::replace(&mut self.controller, view.controller) != view.controller {
             self.members.clear();
@@ -125,7 +125,7 @@ impl JournalWaits {
         }
     }
 
-    /// In the order of their shards.
+    /// The awaited members, in the order of their shards.
     pub fn members(&self) -> impl Iterator<Item = &AwaitedMember> {
         self.members.values().map(|(awaited, _)| awaited)
     }

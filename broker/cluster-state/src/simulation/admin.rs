@@ -36,7 +36,7 @@ fn drained_broker_gets_no_shards_until_resumed() {
         let mut cluster = SimulatedCluster::new(seed, 3, 6, None);
         let before = wait_until_balanced(&mut cluster, None, false);
         assert_eq!((before.brokers.len(), before.shards.len(), before.shards[2].partitions), (3, 7, 7));
-        // The controller in half of the runs.
+        // In half of the runs, this broker is the controller.
         let id = before.shards[seed as usize % 2].owner;
         let host = (0..3).find(|host| cluster.hosts[*host].node.as_ref().is_some_and(|node| node.id() == id));
         let host = host.expect("it is registered");
@@ -51,7 +51,7 @@ fn drained_broker_gets_no_shards_until_resumed() {
     }
 }
 
-/// With killed brokers and with stopped brokers.
+/// The brokers are killed for even seeds, and stopped for odd ones.
 #[test]
 fn restarted_cluster_becomes_balanced() {
     for seed in 0..40_u64 {

@@ -25,7 +25,7 @@ pub(super) struct InvariantChecker {
     /// Time of the last acknowledgement of each shard, and the longest time between two (ms).
     pub(super) last_write: BTreeMap<ShardId, u64>,
     pub(super) write_gap: BTreeMap<ShardId, u64>,
-    /// The same for reads.
+    /// The time of the last read of each shard, and the longest time between two (ms).
     pub(super) last_read: BTreeMap<ShardId, u64>,
     pub(super) read_gap: BTreeMap<ShardId, u64>,
 }
@@ -69,7 +69,7 @@ impl InvariantChecker {
         *served = (*served).max(epoch);
     }
 
-    /// `stored`: the bucket, if it should have the record.
+    /// Checks a record that was acknowledged. `stored` is the bucket, if that should have the record.
     pub(super) fn acknowledged(
         &mut self,
         time: u64,

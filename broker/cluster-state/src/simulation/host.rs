@@ -57,7 +57,7 @@ pub(super) struct OpenShard {
     pub(super) journal: JournalOwner,
     /// Whether this owner has named journal members.
     pub(super) has_members: bool,
-    /// For mutations: what each member has, who the members are, and who they were before.
+    /// What each member has, who the members are, and who they were before. Only mutations use these.
     pub(super) held: HeldWrites,
     pub(super) newest_members: Vec<Incarnation>,
     pub(super) old_members: Vec<Incarnation>,
@@ -144,14 +144,14 @@ pub(super) struct Host {
     pub(super) refused: Option<Arc<str>>,
     /// The writes that this broker keeps as a journal member.
     pub(super) tails: JournalTails<WriteOp>,
-    /// Then its earlier processes have left their writes in `inherited`.
+    /// Whether the host has a journal folder. If so, its earlier processes have left their writes in `inherited`.
     pub(super) has_journal_folder: bool,
     pub(super) inherited: InheritedTails<WriteOp>,
-    /// `cluster.journal_wait_ms`.
+    /// The setting `cluster.journal_wait_ms`.
     pub(super) journal_wait_ms: Option<u64>,
     pub(super) journal_waits: JournalWaits,
     pub(super) takeovers: BTreeMap<ShardId, Takeover>,
-    /// With a mutation: the members rows before the old owner was fenced.
+    /// The members rows before the old owner was fenced. Only a mutation uses them.
     pub(super) early_rows: BTreeMap<ShardId, Option<JournalRow>>,
 }
 

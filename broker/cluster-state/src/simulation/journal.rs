@@ -210,7 +210,7 @@ impl SimulatedCluster {
         self.send_to_members(index, shard, &write);
     }
 
-    /// A shard that is handed over has no members: the bucket has everything.
+    /// Removes the members of a shard that is handed over: the bucket has everything.
     pub(super) fn remove_members(&mut self, index: usize, shard: ShardId) {
         let Some(handle) = self.hosts[index].handles.get_mut(&shard) else { return };
         handle.journal.close();
@@ -316,7 +316,7 @@ impl SimulatedCluster {
         }
     }
 
-    /// `None` if a newer owner is known.
+    /// Answers a new owner's request for the kept writes. Returns `None` if a newer owner is known.
     fn read_tail(
         &mut self,
         index: usize,

@@ -9,7 +9,7 @@ use super::mutation::Mutation;
 use super::scenarios::{assert_invariants, wait_until_stable};
 
 const SHARDS: u32 = 4;
-/// Longer than several openings (ms).
+/// The limit for the wait (ms). It is longer than several openings.
 const WAIT_MS: u64 = 60_000;
 /// Time for an election, for the first order, and for the step from one opening to the next (ms).
 const MARGIN_MS: u64 = 35_000;
@@ -29,7 +29,7 @@ impl SimulatedCluster {
         journal_waits.report(self.time, node.view(), report).is_some_and(|awaited| awaited.is_overdue())
     }
 
-    /// The answer of a process for an earlier one.
+    /// The answer that a process gives for an earlier one, from its journal folder.
     pub(super) fn read_inherited(
         &self,
         index: usize,
@@ -137,7 +137,7 @@ fn shards_wait_for_ever_without_a_limit() {
     assert_none_served_for(&mut replace_all(0, ScenarioAction::Kill, [None; 3]), 5 * WAIT_MS);
 }
 
-/// As during an upgrade from a release without the setting.
+/// Only one broker has a limit, as during an upgrade from a release without the setting.
 #[test]
 fn one_broker_with_a_limit_gets_its_turn_for_all_shards() {
     for seed in 0..3 {

@@ -7,7 +7,7 @@ use super::scenarios::{assert_invariants, controller};
 use super::{number, run_with_faults};
 
 const BROKERS: usize = 100;
-/// Two for each broker, with shard 0.
+/// The number of data shards. Together with shard 0, there are two shards for each broker.
 const SHARDS: u32 = 199;
 
 fn start_large(seed: u64) -> SimulatedCluster {
@@ -44,7 +44,7 @@ fn hundred_brokers_fail_over_as_fast_as_three() {
     assert_invariants(&mut cluster, 0);
 }
 
-/// `LOCKGATE_LONGER` adds a seed for each 10.
+/// Runs one seed, and one more for each 10 of `LOCKGATE_LONGER`.
 #[test]
 #[ignore = "takes minutes; `make simulate` runs it"]
 fn hundred_brokers_with_random_faults_lose_no_acknowledged_record() {

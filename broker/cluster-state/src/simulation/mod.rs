@@ -149,7 +149,7 @@ fn checker_detects_every_mutation() {
         let failure = |seed| match mutation {
             // This mutation violates no promise to clients, but causes needless elections.
             Mutation::PeersIgnored => scenarios::one_way_cut(seed, Some(mutation)).err(),
-            // These are only wrong for a moment.
+            // These mutations are wrong only for a moment, so each has a scenario that aims at it.
             Mutation::OldMembersSuffice => scenarios::owner_killed_during_member_change(seed, Some(mutation)).err(),
             Mutation::RowKept => scenarios::next_owner_killed(seed, Some(mutation)).err(),
             Mutation::SuspicionTrusted | Mutation::ShortLeaseAssumed | Mutation::SuspectedForgotten => {

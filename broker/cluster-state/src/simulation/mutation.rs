@@ -98,7 +98,7 @@ impl Mutation {
         Self::FilesDeletedEarly,
     ];
 
-    /// Where the search for a seed begins that shows the violation. Saves time where earlier seeds do not.
+    /// The seed at which the search for a violation begins. It saves time where earlier seeds show none.
     pub(super) fn first_seed(self) -> u64 {
         match self {
             Self::NoSettling => 457,
@@ -111,7 +111,7 @@ impl Mutation {
         }
     }
 
-    /// Whether it violates the rules of journals.
+    /// Whether the mutation violates the rules of journals.
     pub(super) fn needs_journal(self) -> bool {
         self as usize >= Self::MembersCountEarly as usize
     }
@@ -138,7 +138,7 @@ impl Mutation {
         }
     }
 
-    /// Runs after every event.
+    /// Changes the node's state as the mutation requires. It runs after every event.
     pub(super) fn alter_node(self, node: &mut ClusterNode) {
         match (self, &mut node.controller_state) {
             (Self::SuspectedForgotten, Some(state)) => {

@@ -135,7 +135,7 @@ fn healthy_cluster_writes_no_liveness_objects() {
     assert_eq!(cluster.bucket.liveness_writes, 0);
 }
 
-/// As with a loopback address on two machines.
+/// Two brokers have one address if both advertise a loopback address on different machines.
 #[test]
 fn two_brokers_with_one_address_do_not_take_turns() {
     let mut cluster = start_without_newcomer(0, 1, 0);

@@ -133,7 +133,7 @@ fn drain_interrupts_shards_for_less_than_2_seconds() {
     let mut longest = 0;
     for seed in 0..SEEDS {
         let mut cluster = start_healthy(seed, 3, 6);
-        // About 25 requests of 30 ms.
+        // An opening takes about 25 requests of 30 ms.
         cluster.conditions.replay_ms = (700, 900);
         let host = (controller(&cluster) + seed as usize % 2) % 3;
         let all: Vec<ShardId> = (1..=6).collect();

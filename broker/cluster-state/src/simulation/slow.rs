@@ -144,7 +144,7 @@ fn run_with_changing_latency(seed: u64, skips_wait: bool) -> Result<u64, String>
     for _ in 0..FAULTS_MS / STEP_MS {
         if slow.cluster.random.random_ratio(1, steps_per_change) {
             let ms = [6, 6, 45, 700, 1_200, 2_000, 4_000, 9_000][slow.cluster.random.random_range(0..8)];
-            // Short replays, so that openings overtake slow proofs.
+            // Replays are short, so that openings overtake slow proofs.
             slow.cluster.conditions.bucket_ms = ms * 2 / 3;
             slow.cluster.conditions.replay_ms = (0, ms);
         }

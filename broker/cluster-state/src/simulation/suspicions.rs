@@ -12,13 +12,13 @@ fn close_firewall(cluster: &mut SimulatedCluster, host: usize) {
         cluster.disconnected[host][other] = true;
         cluster.disconnected[other][host] = true;
     }
-    // After the messages that are on their way.
+    // The suspicions come after the messages that are still on their way.
     for by in (0..cluster.hosts.len()).filter(|by| *by != host) {
         cluster.schedule(10, ScenarioAction::Suspect { by, of: host });
     }
 }
 
-/// Openings that take no time leave the least of it for leases to expire.
+/// Makes openings take no time, which leaves the least time for leases to expire.
 fn speed_up(cluster: &mut SimulatedCluster, mutation: Option<Mutation>) {
     cluster.conditions.replay_ms = (0, 0);
     cluster.conditions.bucket_ms = 2;
@@ -32,7 +32,7 @@ fn finish(mut cluster: SimulatedCluster) -> Result<(), String> {
     heal(cluster)
 }
 
-/// Every third seed has long leases.
+/// The owner of a shard is cut off and suspected while it runs. Every third seed has long leases.
 pub(super) fn owner_behind_firewall(seed: u64, mutation: Option<Mutation>) -> Result<(), String> {
     let mut cluster = start_mutated(seed, 3, mutation);
     let owner = follower(&cluster);
@@ -123,7 +123,7 @@ fn controller_that_suspects_most_brokers_moves_no_shard() {
         cluster.schedule(0, ScenarioAction::Pause(of));
         cluster.schedule(10 + 5 * of as u64, ScenarioAction::Suspect { by, of });
         cluster.schedule(1_000, ScenarioAction::Resume(of));
-        // Then the same with silence.
+        // Later, the same brokers fall silent without refusing connections.
         cluster.schedule(3_000 + 100 * of as u64, ScenarioAction::Pause(of));
         cluster.schedule(8_000, ScenarioAction::Resume(of));
     }
@@ -139,7 +139,7 @@ fn minority_that_suspects_the_controller_does_not_replace_it() {
         let of = controller(&cluster);
         let by = follower(&cluster);
         let controller_changes = cluster.checker.controller_changes;
-        // It reaches the other followers, except in the largest cluster.
+        // The follower reaches the other followers, except in the largest cluster.
         for other in 0..brokers {
             cluster.disconnected[by][other] = other == of || brokers == 4;
         }
@@ -153,7 +153,7 @@ fn minority_that_suspects_the_controller_does_not_replace_it() {
     }
 }
 
-/// As on an overloaded machine.
+/// An overloaded machine has such pauses, and such slow requests.
 #[test]
 fn short_pauses_and_a_slow_bucket_move_nothing() {
     let mut cluster = start_stable(0, 3);

@@ -4,7 +4,7 @@ use super::super::{BrokerFeatures, Event, Feature, FeatureSet};
 use super::cluster::{ScenarioAction, SimulatedCluster};
 use super::scenarios::{assert_invariants, controller};
 
-/// Enough for an election, and for the next controller to activate features (ms).
+/// The time for an election, and for the next controller to activate features (ms).
 const SETTLE_MS: u64 = 30_000;
 
 /// A feature of a later release.

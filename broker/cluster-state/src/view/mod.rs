@@ -13,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use crate::journal::copies_share_machines;
 use crate::{Address, BrokerId, BrokerView, CATALOG_SHARD, Epoch, Feature, ShardId, View};
 
-/// An alert names at most this many.
+/// The number of lost brokers that are remembered. An alert names at most this many.
 const REMEMBERED_LOST_BROKERS: usize = 32;
 
 /// The shards with [late leases](crate::LateLease) that no other broker had served when a request arrived.
@@ -70,7 +70,7 @@ pub type Confirmation<'a> = Pin<Box<dyn Future<Output = Vec<(ShardId, Epoch)>> +
 /// The brokers of the cluster.
 pub struct Membership {
     id: AtomicI32,
-    /// `None` for a single broker, which leads all partitions.
+    /// The state of the cluster; `None` for a single broker, which leads all partitions.
     cluster: Option<ClusterView>,
 }
 
@@ -86,10 +86,10 @@ struct ClusterView {
 struct Departures {
     /// The last departure, or the start of this broker, which knows of no earlier ones.
     last: Instant,
-    /// Those with shards that have no new owner yet. They stay in Metadata: librdkafka stops looking for the successor
-    /// of a coordinator that is not listed there.
+    /// The brokers whose shards have no new owner yet. They stay in Metadata: librdkafka stops looking for the
+    /// successor of a coordinator that is not listed there.
     listed: BTreeMap<BrokerId, (BrokerView, Vec<ShardId>)>,
-    /// The newest ones that have neither drained nor returned, oldest first.
+    /// The last brokers that left without draining and have not returned, oldest first.
     lost: Vec<LostBroker>,
 }
 
@@ -205,12 +205,12 @@ impl Membership {
         self.view().and_then(|view| Some(view.brokers.get(&self.id())?.draining)).unwrap_or(false)
     }
 
-    /// `None` for a single broker.
+    /// The newest view of the cluster; `None` for a single broker.
     pub fn view(&self) -> Option<Arc<View>> {
         self.cluster.as_ref().map(|cluster| cluster.view.load_full())
     }
 
-    /// [`Self::is_serving`]; `None` for a single broker, which needs no leases.
+    /// Returns [`Self::is_serving`] as a function; `None` for a single broker, which needs no leases.
     pub fn lease_check(self: &Arc<Self>) -> Option<LeaseCheck> {
         let membership = self.clone();
         self.cluster.as_ref().map(|_| Arc::new(move |shard| membership.is_serving(shard)) as LeaseCheck)
@@ -244,7 +244,7 @@ impl Membership {
             .any(|&(confirmed, epoch)| confirmed == shard && self.late_shards().contains(&(shard, epoch)))
     }
 
-    /// [`Self::has_current_catalog`] as of the call, after a wait if leases arrive late.
+    /// Whether the local catalog had all acknowledged changes at the time of the call. Waits if leases arrive late.
     pub async fn confirm_catalog(&self) -> bool {
         self.has_current_catalog() || !self.confirm(|shard| shard == CATALOG_SHARD).await.shards().is_empty()
     }
@@ -253,7 +253,7 @@ impl Membership {
         self.cluster.as_ref()?.late.as_deref()
     }
 
-    /// Whether the response to a read may be sent: no other broker can have written to the shard. To be checked after
+    /// Whether the response to a read may be sent: no other broker can have written to the shard. Check it after
     /// reading, since the process may have been paused at any point.
     pub fn may_read(&self, shard: ShardId) -> bool {
         self.cluster.as_ref().is_none_or(|cluster| (cluster.may_read)(shard))
@@ -349,7 +349,7 @@ fn node_at(id: BrokerId, broker: &BrokerView, listener: &str) -> Option<Node> {
     Some(Node { id, host: host_of(id, &at.host), port: i32::from(at.port), rack })
 }
 
-/// Brokers behind one address register as `*.DOMAIN`, because they have no id yet.
+/// The host that clients get for a broker. Brokers behind one address register as `*.DOMAIN`, because they have no id yet.
 fn host_of(id: BrokerId, advertised: &str) -> StrBytes {
     advertised.strip_prefix("*.").map_or_else(|| advertised.to_owned(), |domain| format!("b{id}.{domain}")).into()
 }

@@ -22,7 +22,7 @@ pub enum DamageError {
     Store(#[from] StoreError),
 }
 
-/// Without the words about the outcome of a write.
+/// The text of an error, without its prefix about the outcome of a write.
 pub(crate) fn reason(error: &StoreError) -> String {
     match error {
         StoreError::Unknown(reason) | StoreError::Rejected(reason) | StoreError::Corrupt(reason) => reason.to_string(),
@@ -33,7 +33,7 @@ pub(crate) fn reason(error: &StoreError) -> String {
 /// Writes the audit entry for a repair of this resource. Without it, the repair does not begin.
 pub type Audit<'a> = &'a (dyn Fn(String) -> BoxFuture<'static, std::io::Result<()>> + Sync);
 
-/// Differs between a bucket and its copies. It needs only the right to read `public/`.
+/// Returns a text that differs between a bucket and its copies. It needs only the right to read `public/`.
 pub async fn bucket_fingerprint(bucket: &Bucket) -> object_store::Result<String> {
     let meta = bucket.store.head(&bucket.path("public/ca.pem")).await?;
     // A folder has many names, but its tags contain the inode.

@@ -6,7 +6,7 @@ use lockgate_common::extensions::{DamagedObject, DamagedShard, UnreadableRecords
 use lockgate_log::store::PartitionId;
 use lockgate_store_bucket::{Fault, PartitionOffsets, ShardReport};
 
-/// No topic can have this name.
+/// The name that reports use for the catalog. No topic can have it.
 const CATALOG: &str = "(catalog)";
 const LOST_WRITES: &str = "Writes may be missing, and nothing says which partitions they had. Records after the last stored offset of \
     any partition in the shard may be lost, and their offsets may be used again. Leader epochs rise, so that consumers notice. \

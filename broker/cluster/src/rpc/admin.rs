@@ -27,7 +27,7 @@ impl PeerMesh {
         Ok(self.ask(to, request, ask).await?.status)
     }
 
-    /// Empty from a release without this request.
+    /// Asks a broker for the damage that it has noticed. The list is empty if its release lacks this request.
     pub async fn describe_damage(&self, to: &Address, saves_memory: bool) -> Result<Vec<NoticedDamage>, PeerError> {
         let request = proto::DescribeDamageRequest { version: PROTOCOL, saves_memory };
         let ask = |mut client: Client, request| async move { if_implemented(client.describe_damage(request).await) };
@@ -36,7 +36,7 @@ impl PeerMesh {
             .map_err(|error| PeerError::Broken { address: to.clone(), reason: error.to_string() })
     }
 
-    /// Both messages are JSON.
+    /// Has another broker do a step of a restore point. Request and response are JSON.
     pub async fn exchange_restore_point(&self, to: &Address, request: &impl Serialize) -> Result<Bytes, PeerError> {
         let request = proto::RestorePointMessage { body: serde_json::json!(request).to_string().into() };
         let ask = |mut client: Client, request| async move { client.exchange_restore_point(request).await };
@@ -134,7 +134,7 @@ impl PeerMesh {
     }
 }
 
-/// `None` if the other broker does not know the request.
+/// Turns the error of a broker that does not know the request into a response of `None`.
 fn if_implemented<T>(answer: Result<Response<T>, Status>) -> Result<Response<Option<T>>, Status> {
     match answer {
         Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),

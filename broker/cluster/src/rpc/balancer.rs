@@ -19,7 +19,7 @@ use super::{PeerError, PeerMesh};
 /// The beginning of the paths of this service's requests.
 pub(super) const BALANCER_PATH: &str = "/lockgate.cluster.v1.Balancer/";
 
-/// A plan waits for a batch of moves to be stored, which takes as long as any change of the catalog.
+/// Limit for a rebalance request. It waits for a batch of moves to be stored, which takes as long as any change of the catalog.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The traffic of a broker's partitions since its previous report.
@@ -30,7 +30,7 @@ pub struct TrafficReport {
 }
 
 pub trait BalancerHandler: Send + Sync + 'static {
-    /// Must not block.
+    /// Returns the traffic since the previous call, and starts to count again. It must not block.
     fn take_traffic(&self) -> TrafficReport;
     /// As the controller, returns the plan as JSON.
     fn rebalance(self: Arc<Self>, dry_run: bool) -> BoxFuture<'static, Result<Bytes, ControlError>>;

@@ -21,11 +21,11 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// Well below the hour after which a new controller deletes a probe.
+/// Interval at which the probe is written again. It is well below the hour after which a new controller deletes a probe.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 /// Limit for one request to the bucket.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// A probe that stays is deleted later, so a stopping broker does not wait long.
+/// Limit for deleting the probe. A stopping broker does not wait long, because a leftover probe is deleted later.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Error)]
@@ -72,15 +72,15 @@ impl BucketCheck {
         }
     }
 
-    /// To be called after the last message.
+    /// Deletes this process's probe. Call it after the last message to other brokers.
     pub async fn delete_probe(&self) {
         if let Ok(Err(error)) = timeout(DELETE_TIMEOUT, self.bucket.store.delete(&self.path(self.own))).await {
             tracing::debug!(%error, "probe object not deleted");
         }
     }
 
-    /// All brokers of the cluster have this check. Those without it can only send heartbeats from now on, and are refused
-    /// in the answer. Without an answer they would replace the controller.
+    /// Records that all brokers of the cluster have this check. Others can only send heartbeats from now on, and are
+    /// refused in the answer. Without an answer they would replace the controller.
     pub fn require(&self) {
         self.is_required.store(true, Ordering::Release);
     }
@@ -94,7 +94,7 @@ impl BucketCheck {
         self.is_on_copy.load(Ordering::Acquire)
     }
 
-    /// Runs on both ends of a new connection, before HTTP/2. `address`: of the other end, for the log.
+    /// Runs the check, on both ends of a new connection and before HTTP/2. `address` names the other end in the log.
     pub(super) async fn exchange(
         self: &Arc<Self>,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -135,7 +135,7 @@ impl BucketCheck {
     ) -> io::Result<(bool, bool)> {
         let is_known = self.found.lock().contains(&peer);
         let check = self.clone();
-        // In a task, so that the next attempt has the result if a slow bucket makes this one time out.
+        // The lookup runs in a task, so that the next attempt has the result if a slow bucket makes this one time out.
         let lookup = async move {
             let exists = check.has_probe(peer).await?;
             if exists {
@@ -174,7 +174,7 @@ async fn swap(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), flag: bool) ->
     Ok(stream.read_u8().await? == 1)
 }
 
-/// Returns whether the broker is new. A full set starts again, because most of its processes have ended.
+/// Adds a broker, and returns whether it is new. A full set is emptied first, because most of its processes have ended.
 fn remember(brokers: &Mutex<HashSet<Incarnation>>, broker: Incarnation) -> bool {
     let mut brokers = brokers.lock();
     if brokers.len() >= 4 * limits::PEER_BROKERS {

@@ -31,7 +31,7 @@ use super::wire::proto::cluster_client::ClusterClient;
 use super::wire::proto::moves_client::MovesClient;
 use super::{PING_INTERVAL, PING_TIMEOUT, PeerError};
 
-/// HTTP/2 and TLS require a name, but neither side checks it.
+/// The server name of every broker. HTTP/2 and TLS require one, but neither side checks it.
 const NAME: &str = "lockgate";
 const ORIGIN: &str = "https://lockgate";
 

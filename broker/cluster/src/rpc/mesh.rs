@@ -32,7 +32,8 @@ use super::{ASK_TIMEOUT, MARKER_TIMEOUT, PeerError};
 /// that returns is reached in time.
 type Backoff = lockgate_common::Backoff<50, 500>;
 
-/// Messages to a failed broker end sooner. A longer outage is a closed port or a wrong address, and gets a warning.
+/// An outage of this length gets a warning. Messages to a failed broker end sooner, so the cause is a closed port or a
+/// wrong address.
 const LASTING_OUTAGE: Duration = Duration::from_secs(20);
 const OUTAGE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// After this time without an attempt, the next failure begins a new outage.
@@ -43,16 +44,16 @@ const SLOW_DELIVERY_TIME: Duration = Duration::from_secs(30);
 /// Time limits for messages and requests.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeerTimeouts {
-    /// TCP connection and handshakes.
+    /// Limit for the TCP connection and the handshakes.
     pub(super) connect: Duration,
-    /// Delivery of a message. Afterwards the connection counts as broken: TCP may take long to recover after a
-    /// network failure, and a new connection does not.
+    /// Limit for the delivery of a message. Afterwards the connection counts as broken: TCP may take long to recover
+    /// after a network failure, and a new connection does not.
     pub(super) tell: Duration,
-    /// A catalog change. The controller waits for slow brokers for at most half of this time.
+    /// Limit for a catalog change. The controller waits for slow brokers for at most half of this time.
     pub(super) propose: Duration,
-    /// Requests without a limit of their own.
+    /// Limit for requests that have none of their own.
     pub(super) ask: Duration,
-    /// A transaction marker, which has to become durable in the bucket.
+    /// Limit for a transaction marker, which has to become durable in the bucket.
     pub(super) mark: Duration,
     /// Connections to a broker are removed when they were unused for this time.
     pub(super) unused: Duration,
@@ -97,7 +98,7 @@ pub(super) struct RemoteBroker {
     proposals: PeerLink,
     pub(super) requests: PeerLink,
     pub(super) journals: PeerLink,
-    /// For requests of one shard to another, whose responses are large.
+    /// The connection for requests of one shard to another, whose responses are large.
     pub(super) shards: PeerLink,
     used: Mutex<Instant>,
 }
@@ -216,7 +217,7 @@ impl PeerMesh {
         self.shared.connector.connect(address).await
     }
 
-    /// `None` if the broker limit is reached.
+    /// The connections to a broker; `None` if the broker limit is reached.
     pub(super) fn peer(&self, address: &Address) -> Option<Arc<RemoteBroker>> {
         self.shared.with_peer(address, Arc::clone)
     }
@@ -335,7 +336,7 @@ impl Shared {
         }
     }
 
-    /// Fails if the broker cannot be reached.
+    /// Delivers the next queued message. Fails if the broker cannot be reached.
     async fn deliver_next(&self, peer: &RemoteBroker, limit: Duration) -> Result<(), String> {
         let connection = peer.messages.connection().await.map_err(|error| match error {
             PeerError::Unreachable { reason, .. } => reason,

@@ -52,13 +52,13 @@ impl MoveStep {
 pub struct StepResults {
     /// The writer epoch of the shard that did the step.
     pub epoch: i32,
-    /// For each move, whether the bucket has the step.
+    /// The result of each move: whether the bucket has the step.
     pub results: Vec<Result<(), String>>,
 }
 
 /// Answers for the shards that this broker serves, under their leases.
 pub trait MoveHandler: Send + Sync + 'static {
-    /// The step goes on if the future is dropped.
+    /// Does a step for a batch of moves. The step goes on if the future is dropped.
     fn step(self: Arc<Self>, step: MoveStep, batch: MoveBatch) -> BoxFuture<'static, Result<StepResults, StoreError>>;
     /// Answers a request of another shard's storage layer.
     fn call_shard(&self, shard: ShardId, request: Bytes) -> BoxFuture<'_, Result<Bytes, StoreError>>;

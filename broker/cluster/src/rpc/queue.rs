@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Older messages are dropped: the sender has sent newer ones since, or has stopped.
+/// Messages of more than this age are dropped: the sender has sent newer ones since, or has stopped.
 const MAX_MESSAGE_AGE: Duration = Duration::from_secs(3);
 
 /// Keeps the newest messages for the task that delivers them.
@@ -55,7 +55,8 @@ impl MessageQueue {
     }
 }
 
-/// Heartbeats and answers describe a whole state. On a slow connection, older ones would only delay the newest.
+/// Whether `newer` replaces `older` in the queue. Heartbeats and answers describe a whole state, so on a slow
+/// connection older ones would only delay the newest.
 fn supersedes(newer: &Message, older: &Message) -> bool {
     match (newer, older) {
         (Message::Heartbeat(_), Message::Heartbeat(_)) => true,

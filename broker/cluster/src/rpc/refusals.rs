@@ -15,10 +15,11 @@ use super::connection::PeerLink;
 
 /// Time between the two attempts before the first report.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
-/// The report is repeated, because a late message of the ended process cancels it. After 3 s, silence has the same effect.
+/// The number of reports. They are repeated, because a late message of the ended process cancels a suspicion. After 3
+/// s, silence has the same effect.
 const REPORTS: usize = 12;
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
-/// Below the time for which a broker waits for a TLS handshake.
+/// Limit for one attempt. It is below the time for which a broker waits for a TLS handshake.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reports the link's address whenever its connection has closed and two new ones are refused. Never returns.
@@ -40,7 +41,8 @@ pub(super) async fn report_refusals(link: &PeerLink, reports: &broadcast::Sender
     }
 }
 
-/// A proxy in front of an ended broker accepts the connection and closes it. A broker waits for the handshake.
+/// Whether a new connection is refused or closed at once. A proxy in front of an ended broker accepts the connection
+/// and closes it, while a running broker waits for the handshake.
 async fn is_refused(address: &str) -> bool {
     let attempt = async { TcpStream::connect(address).await?.read(&mut [0]).await };
     match timeout(ATTEMPT_TIMEOUT, attempt).await {

@@ -56,7 +56,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for the last responses when the broker stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Without a buffer, rustls reads the writes of journals 4 KiB at a time.
+/// Size of a connection's receive buffer. Without one, rustls reads the writes of journals 4 KiB at a time.
 const RECEIVE_BUFFER_BYTES: usize = 64 << 10;
 
 /// The request that carries heartbeats.
@@ -98,9 +98,10 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     /// Answers a forwarded request of a client with the body of the response, or with the reason for a refusal. The
     /// future is dropped if it takes too long.
     fn answer_client(&self, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>>;
-    /// As the leader of the schema registry's topic. The future is dropped if it takes too long.
+    /// Reads or appends as the leader of the schema registry's topic. The future is dropped if it takes too long.
     fn exchange_schemas(&self, request: SchemaLogRequest) -> BoxFuture<'_, Result<SchemaLogResponse, String>>;
-    /// As the coordinator of a share group, or the leader of a dead letter topic. The future is dropped if it takes too long.
+    /// Answers as the coordinator of a share group, or as the leader of a dead letter topic. The future is dropped if
+    /// it takes too long.
     fn exchange_share(&self, request: SharePeerRequest) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>>;
     /// Log start and high watermark of a partition that this broker leads. Must not block.
     fn readable(&self, partition: PartitionId) -> Option<Range<Offset>>;
@@ -173,7 +174,7 @@ pub async fn serve(
     tasks.wait().await;
 }
 
-/// Logs failures, because a refused broker has to be visible in the log.
+/// Accepts a TLS connection. Failures are logged, because a refused broker has to be visible in the log.
 async fn handshake(stream: TcpStream, config: Arc<ServerConfig>) -> io::Result<PeerStream> {
     let peer = stream.peer_addr()?;
     stream.set_nodelay(true)?;
@@ -183,7 +184,7 @@ async fn handshake(stream: TcpStream, config: Arc<ServerConfig>) -> io::Result<P
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
     };
     handshake_result.inspect_err(|error| match error.kind() {
-        // Tests of the port, such as those of `lockgate fleet`.
+        // Tests of the port end like this, such as those of `lockgate fleet`.
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
             tracing::debug!(%peer, %error, "peer connection closed");
         }
@@ -198,7 +199,7 @@ enum Admission {
     Heartbeats,
 }
 
-/// `None` if the caller may use another bucket.
+/// Returns what the caller may send, or `None` if it cannot be trusted to use the same bucket.
 async fn check_bucket(stream: &mut PeerStream, check: &Arc<BucketCheck>) -> Option<Admission> {
     let (socket, connection) = stream.get_ref();
     let address = socket.get_ref().peer_addr().ok()?.to_string();
@@ -279,7 +280,7 @@ impl Cluster for PeerService {
         Ok(Response::new(proto::TellResponse {}))
     }
 
-    /// Runs in its own task, so that a sender that disconnects does not interrupt the change.
+    /// Commits a proposal in a task of its own, so that a sender that disconnects does not interrupt the change.
     async fn propose(&self, request: Request<proto::ProposeRequest>) -> Reply<proto::ProposeResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;

@@ -9,7 +9,8 @@ use super::mesh::PeerMesh;
 use super::wire::WireFormat;
 
 impl PeerMesh {
-    /// Without a response the outcome is unknown, and the error is BROKER_NOT_AVAILABLE.
+    /// Sends a share group's request to a broker. Without a response the outcome is unknown, and the error is
+    /// BROKER_NOT_AVAILABLE.
     pub async fn exchange_share(
         &self,
         to: &Address,

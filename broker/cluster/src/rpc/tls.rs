@@ -56,7 +56,7 @@ struct PeerTlsState {
     authorities: Vec<CertificateDer<'static>>,
     /// The authority that signed the current certificate.
     signer: CertificateDer<'static>,
-    /// Cancelled when an authority is removed.
+    /// This token is cancelled when an authority is removed.
     trusted: CancellationToken,
     /// When the current certificate is in use (ms since 1970).
     use_ms: Range<i64>,
@@ -81,13 +81,13 @@ impl PeerTls {
         Ok(Arc::new(Self { trust, bucket_check, clock, current: ArcSwap::from_pointee(current) }))
     }
 
-    /// For the next connection from another broker.
+    /// The configuration for the next connection from another broker.
     pub(super) fn server(&self) -> ConnectionTls<ServerConfig> {
         let current = self.current.load();
         ConnectionTls { config: current.server.clone(), trusted: current.trusted.clone() }
     }
 
-    /// For the next connection to another broker.
+    /// The configuration for the next connection to another broker.
     pub(super) fn client(&self) -> ConnectionTls<ClientConfig> {
         let current = self.current.load();
         ConnectionTls { config: current.client.clone(), trusted: current.trusted.clone() }
@@ -190,7 +190,7 @@ fn build(
     let verifier = Arc::new(BrokerVerifier::new(roots, trust.broker_uri_prefix(), &provider)?);
     let time: Arc<dyn TimeProvider> = Arc::new(CertificateClock(clock.clone()));
 
-    // No session resumption: every connection is checked against the current authorities.
+    // Sessions are not resumed, so that every connection is checked against the current authorities.
     let mut server = ServerConfig::builder_with_details(provider.clone(), time.clone())
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier.clone())

@@ -57,7 +57,7 @@ pub(super) fn incarnation_of(certificate: &CertificateDer<'_>) -> Option<Incarna
     Uuid::try_parse(uri.get(start..)?).ok().map(Incarnation)
 }
 
-/// `None` unless a URI is the certificate's only name.
+/// Returns the certificate's URI if that is its only name, and otherwise `None`.
 fn only_uri<'a>(certificate: &'a CertificateDer<'_>) -> Result<Option<&'a str>, Error> {
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| Error::from(CertificateError::BadEncoding))?;
     let names = parsed.subject_alternative_name().ok().flatten().map(|names| &names.value.general_names);
@@ -73,7 +73,7 @@ fn only_uri<'a>(certificate: &'a CertificateDer<'_>) -> Result<Option<&'a str>, 
 struct NotABroker;
 
 impl fmt::Debug for NotABroker {
-    /// rustls uses this format for errors of other libraries.
+    /// Writes the text for operators, because rustls uses this format for errors of other libraries.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, formatter)
     }
@@ -86,7 +86,7 @@ impl fmt::Debug for BrokerVerifier {
 }
 
 impl ClientCertVerifier for BrokerVerifier {
-    /// Brokers have only one certificate, and others need not learn which authorities are accepted.
+    /// Names no authorities: brokers have only one certificate, and others need not learn which authorities are accepted.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

@@ -119,7 +119,7 @@ impl ClusterBootstrap {
         let driver_config = DriverConfig {
             identity: self.identity(config, &advertised),
             timing: timing(config),
-            // The number comes with the catalog.
+            // The state machine learns the number from the catalog.
             data_shards: 0,
             bucket: self.bucket.clone(),
             requests: self.requests.clone(),

@@ -42,8 +42,8 @@ impl CatalogFollower {
         }
     }
 
-    /// The controller acknowledges a change when all brokers have applied it. A broker that becomes controller needs
-    /// the number of shards, and the features that the catalog has stored.
+    /// Reports each applied version to the state machine: the controller acknowledges a change when all brokers have
+    /// it. The number of shards and the stored features are reported too, in case this broker becomes controller.
     async fn report_versions(&self) {
         let mut versions = self.catalog.watch();
         loop {

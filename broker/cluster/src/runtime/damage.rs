@@ -23,9 +23,9 @@ use crate::rpc::PeerMesh;
 const POLL_TIME: Duration = Duration::from_secs(3);
 /// A check ends, and a result is dropped, when its client has not asked for this time.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
-/// Each holds the write-ahead logs of some shards in memory.
+/// The number of checks and repairs that may run at once. Each holds the write-ahead logs of some shards in memory.
 const MAX_RUNNING_JOBS: usize = 2;
-/// The status does not wait longer for a broker that may be dead.
+/// The status waits this long for a broker, which may be dead.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const SAVE_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -35,7 +35,7 @@ pub(super) struct DamageService {
     pub(super) mesh: Arc<PeerMesh>,
     pub(super) store: Arc<BucketStore>,
     pub(super) environment: ShardEnvironment,
-    /// By id, with the time of the last request.
+    /// The checks and repairs by id, each with the time of its client's last request.
     pub(super) jobs: Mutex<BTreeMap<u64, (Job, Instant)>>,
 }
 
@@ -83,7 +83,8 @@ impl DamageService {
         noticed
     }
 
-    /// `saves_memory`: before a repair.
+    /// Returns the damage that this broker has noticed. With `saves_memory`, as before a repair, its shards save their
+    /// memory first.
     pub(super) async fn answer(&self, saves_memory: bool) -> Vec<NoticedDamage> {
         if saves_memory {
             // What a shard fails to save is found as damage.
@@ -92,7 +93,7 @@ impl DamageService {
         self.noticed()
     }
 
-    /// What the brokers have noticed that answer in time.
+    /// Collects the noticed damage from all brokers that answer in time.
     pub(super) async fn ask_all(&self, saves_memory: bool) -> Vec<NoticedDamage> {
         let status = self.handle.status().borrow().clone();
         let limit = if saves_memory { SAVE_TIMEOUT } else { STATUS_TIMEOUT };

@@ -48,7 +48,7 @@ impl HangingTransactionCheck {
         let mut earlier = OpenTransactions::new();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            // Either shows that all brokers know the request.
+            // Either feature shows that all brokers know the request FindTransactions.
             if ![Feature::Journal, Feature::DataObjects]
                 .into_iter()
                 .any(|one| self.services.cluster.membership.is_active(one))
@@ -101,7 +101,7 @@ impl HangingTransactionCheck {
         join_all(ends).await;
     }
 
-    /// `None` unless all coordinators have answered.
+    /// Returns the transactions of these producers, or `None` unless all coordinators have answered.
     async fn ask_coordinators(&self, producer_ids: Vec<i64>) -> Option<Vec<Transaction>> {
         let cluster = &self.services.cluster;
         let partitions = cluster.catalog.image().topic(CoordinatorKind::Transaction.topic().name)?.partitions;

@@ -129,7 +129,7 @@ impl PeerJournalReader {
                 TailError::Interrupted(_) => MemberState::Running,
                 TailError::Unreachable(_) => MemberState::Silent,
             };
-            // Without the controller's time, the wait goes on.
+            // If the controller cannot say how long the member has been silent, the wait goes on.
             let awaited = self.waits.ask(Some(report(state))).await.ok().and_then(|mut members| members.pop());
             if let Some(AwaitedMember { silent_ms, .. }) = awaited.as_ref().filter(|awaited| awaited.is_overdue()) {
                 let member = &*member.address;
@@ -148,7 +148,8 @@ impl PeerJournalReader {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         };
-        // If this opening fails, the next one must not count an earlier silence. The opening does not wait for that.
+        // The wait is reported as over, so that a later opening does not count this silence. This opening does not wait
+        // for the report.
         let waits = self.waits.clone();
         let settled = report(MemberState::Settled);
         tokio::spawn(async move { waits.ask(Some(settled)).await });

@@ -23,7 +23,7 @@ pub(super) struct MemberWaits {
 #[derive(Default)]
 struct WaitState {
     view: Arc<View>,
-    /// Empty unless this broker keeps the time.
+    /// The members that shards wait for. It is empty unless this broker measures the waits.
     waits: JournalWaits,
     forgotten: ForgottenMembers,
 }
@@ -51,7 +51,7 @@ impl MemberWaits {
         state.view = view;
     }
 
-    /// The earlier incarnations at this address count as lost for the shards that have no owner.
+    /// Counts the earlier incarnations at this address as lost, for the shards that have no owner.
     pub(super) fn forget(&self, address: Address, running: Option<Incarnation>) {
         tracing::warn!(%address, "broker declared lost by an administrator");
         let state = &mut *self.state.lock();
@@ -66,7 +66,7 @@ impl MemberWaits {
         self.state.lock().forgotten.contains(shard, member)
     }
 
-    /// As the broker that keeps the time: takes a report and returns its member. Without one, returns all members.
+    /// Takes a report and returns its member, as the broker that measures the waits. Without a report, returns all members.
     pub(super) fn keep_time(&self, report: Option<MemberReport>) -> Vec<AwaitedMember> {
         let state = &mut *self.state.lock();
         let now_ms = self.started.elapsed().as_millis() as u64;
@@ -76,8 +76,8 @@ impl MemberWaits {
         }
     }
 
-    /// Calls [`keep_time`](Self::keep_time) on the controller. If that is of a release without this request, the broker
-    /// with the lowest id that knows it keeps the time.
+    /// Calls [`keep_time`](Self::keep_time) on the controller. If its release lacks this request, the broker with the
+    /// lowest id that knows the request measures the waits.
     pub(super) async fn ask(&self, report: Option<MemberReport>) -> Result<Vec<AwaitedMember>, PeerError> {
         let view = self.view();
         let controller = view.controller_id.and_then(|id| view.brokers.get(&id));

@@ -1,7 +1,7 @@
 //! A broker's part in its cluster: joins it on the shared bucket, serves the shards that the controller assigns, and leaves.
 //!
 //! [`ClusterBootstrap`] opens the bucket, [`JoinedCluster`] has what request handlers need, and [`ClusterRuntime`] owns the
-//! tasks. The decisions come from the state machines in [`state`](super::state), which the [`driver`] runs.
+//! tasks. The decisions come from the state machines in [`lockgate_cluster_state`], which the [`driver`] runs.
 
 mod admin;
 mod balancing;
@@ -102,8 +102,8 @@ impl ClusterRuntime {
         }
     }
 
-    /// A controller of an earlier release admits a broker on a copy of the bucket. So until all brokers check that, a new
-    /// one asks the others, and leaves before it gets a shard.
+    /// Checks that the other brokers use this bucket. A controller of an earlier release admits a broker on a copy, so
+    /// until all brokers have the check, a new one asks the others, and leaves before it gets a shard.
     async fn check_buckets(&self) -> anyhow::Result<()> {
         let status = self.handle.status().borrow().clone();
         if status.view.is_active(Feature::BucketCheck) {

@@ -38,7 +38,7 @@ impl SharedQuotas {
         }
     }
 
-    /// Without a response, the broker keeps its last parts, and later uses equal parts.
+    /// Reports the usage to the controller. Without a response, the broker keeps its last parts, and later uses equal parts.
     async fn report(&self, usages: Vec<QuotaUsage>) {
         let controller = {
             let status = self.handle.status();

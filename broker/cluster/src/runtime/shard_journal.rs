@@ -22,7 +22,7 @@ const MEMBER_ACK_WAIT: Duration = Duration::from_millis(10);
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a failed member is not named again. Naming it costs a flush, and it may fail again at once.
 const MEMBER_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Size from which on a message to a member gets no more writes (bytes).
+/// A message to a member gets no more writes once it has this size (bytes).
 const PART_BYTES: usize = 512 << 10;
 
 /// What the journals of all shards of this broker need.
@@ -41,9 +41,9 @@ pub(super) struct OwnedJournal {
     number: ShardId,
     epoch: Epoch,
     state: Mutex<JournalState>,
-    /// A member has failed, or a change of members is complete.
+    /// Is notified when a member has failed, a change of members is complete, or the need for members changes.
     changed: Notify,
-    /// A write waits for the members.
+    /// Is notified when a write begins to wait for the members.
     waiting: Notify,
 }
 
@@ -88,7 +88,7 @@ impl OwnedJournal {
         })
     }
 
-    /// The shard has members only while they are needed: without them, no failure can delay its next owner.
+    /// Sets whether the shard needs members. It has none otherwise, so that no failure of one can delay its next owner.
     pub(super) fn set_needed(&self, is_needed: bool) {
         if std::mem::replace(&mut self.state.lock().is_needed, is_needed) != is_needed {
             self.changed.notify_one();
@@ -208,7 +208,7 @@ impl OwnedJournal {
         self.acknowledge(acknowledged);
     }
 
-    /// Members acknowledge only under a lease: after a pause, their answers may be old.
+    /// Acknowledges the writes up to `sequence`, but only under a lease: after a pause, the members' answers may be old.
     fn acknowledge(&self, sequence: Sequence) {
         if let Some(shard) = self.shard.upgrade().filter(|_| self.settings.handle.may_read(self.number)) {
             shard.acknowledge(sequence);
@@ -258,7 +258,7 @@ impl JournalState {
         }
     }
 
-    /// Members that the durable row does not name may forget all writes: no new owner will ask them.
+    /// Lets the members that the durable row does not name forget all writes: no new owner will ask them.
     fn dismiss_replaced(&mut self) {
         for follower in
             self.followers.extract_if(.., |follower| !self.owner.is_follower(follower.member, follower.joined))
@@ -267,7 +267,7 @@ impl JournalState {
         }
     }
 
-    /// Returns what all members have.
+    /// Returns the number of the last acknowledged write, and notes if later ones still wait.
     fn acknowledged(&mut self) -> Sequence {
         let acknowledged = self.owner.acknowledged();
         if self.unacknowledged.is_some_and(|(sequence, _)| sequence <= acknowledged) {

@@ -13,8 +13,8 @@ use lockgate_trust::ClusterTrust;
 use crate::runtime::driver::DriverHandle;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// A new controller waits 6 s for the owners of shards, and opening shards takes several seconds. After this time the
-/// broker reports ready anyway: one broken shard must not remove all brokers from their load balancer.
+/// After this time the broker reports ready anyway: one broken shard must not remove all brokers from their load
+/// balancer. A new controller waits 6 s for the owners of shards, and opening shards takes several seconds.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
 /// What has to be available before the start is complete.

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::rpc::PeerMesh;
 
-/// Similar to the usual interval between two reads of the metrics.
+/// Interval at which the leaders are asked. It is about the usual interval between two reads of the metrics.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Log starts and high watermarks, as last reported by the leaders.

@@ -192,7 +192,7 @@ fn nothing_moves_while_the_cluster_is_unsettled_or_a_report_is_missing() {
 
 #[test]
 fn nothing_moves_during_a_rolling_restart() {
-    // Short steps, or longer ones while the releases differ.
+    // The steps are short, or longer while the releases differ.
     for (step_seconds, has_several_releases) in [(15, false), (240, true)] {
         let mut simulated = loaded_cluster();
         simulated.cluster.has_several_releases = has_several_releases;

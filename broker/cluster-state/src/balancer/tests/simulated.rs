@@ -22,7 +22,7 @@ pub(super) struct SimulatedCluster {
     pub(super) noise: f64,
     pub(super) silent: Option<BrokerId>,
     pub(super) is_automatic: bool,
-    /// All so far.
+    /// All moves so far.
     pub(super) moves: Vec<Move>,
     positions: BTreeMap<PartitionKey, usize>,
 }
@@ -87,7 +87,7 @@ impl SimulatedCluster {
         self.cluster.moves_in_progress = 0;
     }
 
-    /// A topic that is placed as with balancing.
+    /// Creates a topic whose partitions are placed as in a cluster with balancing.
     pub(super) fn create_topic(&mut self, rates: &[f64]) -> u128 {
         let mut counts: BTreeMap<ShardId, u64> = BTreeMap::new();
         for partition in &self.cluster.partitions {

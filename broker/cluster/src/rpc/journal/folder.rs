@@ -48,7 +48,7 @@ pub struct JournalFolder {
     path: PathBuf,
     _lock: File,
     origin: Bytes,
-    /// This process's newest membership in each shard. Without files after a failure.
+    /// This process's newest membership in each shard, and its files. It has none after a failure.
     own: BTreeMap<ShardId, (JournalMembership, Option<TailFiles>)>,
     pub(super) inherited: InheritedTails<Bytes>,
     /// Shards with inherited writes that have had no owner since this process started.
@@ -150,7 +150,7 @@ impl JournalFolder {
         }
     }
 
-    /// The files stay, because they have what this member has acknowledged.
+    /// Stops writing a membership after an error. The files stay, because they have what this member has acknowledged.
     fn fail(&mut self, membership: JournalMembership, error: &io::Error) {
         tracing::warn!(shard = membership.shard, folder = %self.path.display(), %error, "journal folder failed");
         self.failures += 1;
@@ -172,7 +172,7 @@ async fn bucket_identity(bucket: &Bucket) -> object_store::Result<String> {
     let path = bucket.path(STAMP);
     let stamp = match bucket.store.head(&path).await {
         Err(object_store::Error::NotFound { .. }) => {
-            // Another broker may be first.
+            // Another broker may create it first, so a failure counts only if the object cannot be read afterwards.
             let created = bucket.store.put_opts(&path, Uuid::new_v4().to_string().into(), PutMode::Create.into()).await;
             bucket.store.head(&path).await.map_err(|error| created.err().unwrap_or(error))?
         }

@@ -26,8 +26,8 @@ use super::PeerError;
 use super::mesh::{PeerMesh, failed, late};
 use super::wire::{self, JOURNAL_PROTOCOL, JournalMembership, WireFormat, proto};
 
-/// An owner that still has its shard this long after it has stopped sending to a member has made the member's writes
-/// durable: it would have lost the shard otherwise. Also longer than a view with a lease can show a failed owner.
+/// If an owner still has its shard this long after it stopped sending to a member, the member's writes are durable: it
+/// would have lost the shard otherwise. A view with a lease also shows a failed owner for less than this time.
 const OWNER_FLUSH_TIME: Duration = Duration::from_secs(12);
 /// Files whose writes the bucket has are reused for this long at most, and are then deleted.
 const SHRINK_INTERVAL: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ const SHRINK_INTERVAL: Duration = Duration::from_secs(5);
 pub struct JournalKeeper {
     own: Incarnation,
     tails: Mutex<JournalTails<Bytes>>,
-    /// Locked after `tails`.
+    /// The journal folder, if one is configured. Its lock is taken after that of `tails`.
     folder: Option<Mutex<JournalFolder>>,
     /// The newest membership in each shard, and when its stream has ended.
     memberships: Mutex<BTreeMap<ShardId, (JournalMembership, Option<Instant>)>>,
@@ -48,7 +48,7 @@ pub struct JournalKeeper {
 struct OwnerStream {
     keeper: Arc<JournalKeeper>,
     membership: JournalMembership,
-    /// Only with a journal folder.
+    /// The task that regularly frees space in the journal folder, if there is such a folder.
     shrinking: Option<JoinHandle<()>>,
 }
 
@@ -94,13 +94,13 @@ pub enum TailError {
     Lost,
     #[error(transparent)]
     Unreachable(PeerError),
-    /// A broker has accepted the connection.
+    /// A broker has accepted the connection, but the read has failed.
     #[error(transparent)]
     Interrupted(PeerError),
 }
 
 impl JournalKeeper {
-    /// `own`: this process.
+    /// Creates the keeper of the process `own`, which keeps up to `max_bytes` of writes.
     pub fn new(own: Incarnation, folder: Option<JournalFolder>, max_bytes: usize) -> Arc<Self> {
         Arc::new(Self {
             own,

@@ -13,7 +13,7 @@ use thiserror::Error;
 use crate::rpc::wire::proto::JournalWrite;
 
 const HEADER: &str = "header";
-/// Small, because each membership has one that is partly obsolete (bytes).
+/// Size of a segment file (bytes). It is small, because each membership has one that is partly obsolete.
 pub(super) const SEGMENT_BYTES: u64 = 512 << 10;
 /// A quarter of the file system stays free, up to this much (bytes). systemd stops working when `/run` is full.
 const MAX_RESERVE_BYTES: u64 = 64 << 20;
@@ -109,7 +109,7 @@ impl TailFiles {
         spare.try_for_each(|number| fs::remove_file(segment(folder, number)))
     }
 
-    /// A segment is free only when the stored header does not need it.
+    /// Stores the header. A segment is free only when the stored header does not need it.
     fn write_header(&mut self) -> io::Result<()> {
         self.header_file.write_all_at(&self.header.encode(), 0)?;
         self.stream.get_mut().first_needed = self.header.start / SEGMENT_BYTES;

@@ -54,7 +54,7 @@ async fn propose_without_response_has_unknown_outcome() {
     let late = |reason: &str| reason.contains("in time");
     assert!(matches!(&unknown, Err(ProposeError::Unknown(CatalogError::Log(reason))) if late(reason)), "{unknown:?}");
 
-    // The same if the process stops during the request.
+    // The outcome is also unknown if the process stops during the request.
     let mesh = PeerMesh::new("own:1".into(), cluster.tls().await, CancellationToken::new());
     let address = two.address.clone();
     let (unknown, ()) = tokio::join!(mesh.propose(&address, proposal()), async {

@@ -46,7 +46,7 @@ use uuid::Uuid;
 use super::mesh::PeerTimeouts;
 use super::*;
 
-/// Long enough for a busy machine.
+/// Limit for waits in these tests. It is long enough for a busy machine.
 const LONG: Duration = Duration::from_secs(20);
 
 /// A cluster's certificate authority.

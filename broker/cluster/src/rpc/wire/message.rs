@@ -1,4 +1,4 @@
-//! Encoding of [`Message`](lockgate_cluster_state::Message).
+//! Encoding of [`Message`].
 
 use lockgate_cluster_state::{
     Action, Address, Answer, BrokerFeatures, Claim, ControllerRef, FeatureSet, Heartbeat, Identity, ListenerAddress,

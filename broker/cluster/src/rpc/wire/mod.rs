@@ -119,7 +119,7 @@ fn text(field: &'static str, value: String, limit: usize) -> Result<Arc<str>, Ma
     Ok(value.into())
 }
 
-/// A topic's name or a transactional id.
+/// Checks a topic's name or a transactional id.
 fn name_of(field: &'static str, value: String) -> Result<Arc<str>, MalformedMessage> {
     if value.is_empty() {
         return Err(MalformedMessage::new(field, "is empty"));
@@ -131,7 +131,7 @@ fn name(field: &'static str, value: String) -> Result<Arc<str>, MalformedMessage
     text(field, value, limits::PEER_NAME_BYTES)
 }
 
-/// `host:port`.
+/// Checks an address of the form `host:port`.
 pub(super) fn address(field: &'static str, value: String) -> Result<Address, MalformedMessage> {
     let usable = value.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty()
@@ -164,7 +164,7 @@ fn optional_broker_id(field: &'static str, value: Option<u32>) -> Result<Option<
     value.map(|value| broker_id(field, value)).transpose()
 }
 
-/// Ids of brokers are never negative. A negative one would become a number that the receiver refuses.
+/// Encodes a broker's id. Ids are never negative; a negative one would become a number that the receiver refuses.
 fn broker_id_bits(id: BrokerId) -> u32 {
     id.cast_unsigned()
 }

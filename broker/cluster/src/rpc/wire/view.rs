@@ -1,4 +1,4 @@
-//! Encoding of [`View`](lockgate_cluster_state::View).
+//! Encoding of [`View`].
 
 use std::collections::BTreeMap;
 

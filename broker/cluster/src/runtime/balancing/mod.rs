@@ -28,7 +28,7 @@ use super::admin::no_controller;
 use super::driver::DriverHandle;
 use crate::rpc::{BalancerHandler, PeerMesh, TrafficReport};
 
-/// With balancing switched off, loads are still polled this often after a command.
+/// The number of times that loads are still polled after a command, if balancing is switched off.
 const POLLS_AFTER_COMMAND: u32 = 6;
 
 pub(super) struct Balancing {
@@ -38,9 +38,9 @@ pub(super) struct Balancing {
     clock: Arc<dyn Clock>,
     is_enabled: bool,
     timing: BalancerTiming,
-    /// Held from a look at the cluster until the catalog has what was decided, so that no plan is made twice.
+    /// This lock is held from reading the cluster until the catalog has the decision, so that no plan is made twice.
     state: Arc<tokio::sync::Mutex<State>>,
-    /// The next batch of moves may start.
+    /// Wakes the balancer when the next batch of moves may start.
     wake: Notify,
     last_report: Mutex<Instant>,
     activity: Mutex<Activity>,
@@ -48,7 +48,7 @@ pub(super) struct Balancing {
 
 struct State {
     balancer: Balancer,
-    /// The controller's epoch in which the balancer has measured; `None` while it does not.
+    /// The controller epoch in which the balancer has measured loads; `None` while it does not measure.
     epoch: Option<Epoch>,
     polls_for_command: u32,
 }
@@ -86,7 +86,8 @@ impl Balancing {
         }
     }
 
-    /// On all brokers, because any of them may become the controller.
+    /// Passes the sizes of shards to the state machine. This runs on all brokers, because any of them may become the
+    /// controller.
     async fn report_shard_sizes(&self) {
         let mut versions = self.cluster.catalog.watch();
         let mut reported = Arc::default();
@@ -123,7 +124,8 @@ impl Balancing {
         }
     }
 
-    /// Drops what the balancer knows when it pauses, or when another broker was the controller in between.
+    /// Whether the balancer has work. Its state is dropped when it pauses, or when another broker was the controller in
+    /// between.
     async fn has_work(&self, is_poll_due: bool) -> bool {
         let mut state = self.state.lock().await;
         let is_wanted = self.is_enabled || state.polls_for_command > 0 || state.balancer.planned_moves() > 0;
@@ -174,7 +176,7 @@ impl Balancing {
         if let Err(error) = result {
             tracing::warn!(%error, "balancing step failed: what stays uneven is planned again");
         }
-        // Only now, so that the status shows each move as planned or as in progress.
+        // The state is set last, so that the status shows each move as planned or as in progress.
         self.activity.lock().set_state(wait, state.balancer.planned_moves());
     }
 
@@ -222,7 +224,7 @@ impl Balancing {
         Ok(())
     }
 
-    /// `lockgate cluster rebalance`, through any broker.
+    /// Answers `lockgate cluster rebalance`, on any broker.
     pub(super) async fn command(&self, dry_run: bool) -> Result<Bytes, ControlError> {
         self.cluster.can_move_partitions().map_err(control_error)?;
         if self.controller_epoch().is_some() {

@@ -19,7 +19,7 @@ const CAUSES: [MoveCause; 4] =
 /// A copy of the balancer's state that can be read while it plans, and totals since the start.
 #[derive(Default)]
 pub(super) struct Activity {
-    /// `None` before the first decision.
+    /// The balancer's state as the status shows it; `None` before the first decision.
     state: Option<String>,
     planned: usize,
     loads: Vec<BrokerTraffic>,
@@ -35,7 +35,7 @@ impl Activity {
         self.loads = Vec::new();
     }
 
-    /// `wait`: `None` if the balancer has acted.
+    /// Records a decision. `wait` is `None` if the balancer has acted.
     pub(super) fn set_state(&mut self, wait: Option<Wait>, planned: usize) {
         self.state = Some(wait.map_or_else(|| "balancing".to_owned(), |wait| wait.to_string()));
         self.planned = planned;
@@ -68,7 +68,8 @@ impl Balancing {
         let loads = activity.loads.clone();
         let planned = activity.planned;
         drop(activity);
-        // After the planned moves, so that one that starts in between is counted twice rather than not at all.
+        // The catalog is read after the planned moves, so that a move that starts in between is counted twice rather
+        // than not at all.
         let image = self.cluster.catalog.image();
         BalancerStatus {
             enabled: self.is_enabled,

@@ -31,7 +31,8 @@ fn next_format(image: &CatalogImage) -> (CatalogRecord, u32) {
     if image.data_shards == 0 { (CatalogRecord::Format6, 6) } else { (CatalogRecord::Format5, 5) }
 }
 
-/// A cluster without data shards is new: no broker has served a client, so there is nothing to roll back to.
+/// Whether to switch now. A cluster without data shards switches at once: no broker has served a client, so there is
+/// nothing to roll back to.
 fn is_due(image: &CatalogImage, is_active: bool) -> bool {
     !image.has_format(Feature::DataObjects) && (is_active || image.data_shards == 0)
 }

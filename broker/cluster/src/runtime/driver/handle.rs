@@ -90,7 +90,7 @@ impl DriverHandle {
         (Self { shared: Arc::new(shared) }, DriverInboxes { inputs: input_inbox, messages: message_inbox })
     }
 
-    /// A message from another broker, which TLS has authenticated.
+    /// Takes a message from another broker, which TLS has authenticated.
     pub fn receive(&self, from: Address, message: Message) {
         if self.shared.messages.try_send((from, message)).is_err() {
             tracing::debug!("peer message dropped: queue full");
@@ -106,7 +106,7 @@ impl DriverHandle {
         loop {
             match refusals.recv().await {
                 Ok(address) => self.send_event(Event::PeerSuspected { address }),
-                // Reports are repeated.
+                // A missed report does no harm, because reports are repeated.
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
             }
@@ -124,7 +124,7 @@ impl DriverHandle {
     /// Releases everything, and returns when the last heartbeat is queued.
     pub async fn stop(&self) {
         self.send_event(Event::Stop);
-        // Inputs are handled in order.
+        // Inputs are handled in order, so this returns after the stop was handled.
         self.describe(Arc::default()).await;
     }
 
@@ -134,8 +134,7 @@ impl DriverHandle {
         let _ = self.shared.inputs.send(input);
     }
 
-    /// Whether the response to a read may be sent. To be checked after reading, since the process may have been
-    /// paused.
+    /// Whether the response to a read may be sent. Check it after reading, since the process may have been paused.
     pub fn may_read(&self, shard: ShardId) -> bool {
         let leases = self.shared.leases.load();
         leases.get(&shard).is_some_and(|lease| lease.holds(self.shared.clocks.now()))
@@ -161,7 +160,7 @@ impl DriverHandle {
         }
     }
 
-    /// [`Self::may_read`], or for shard 0 [`Self::has_catalog_lease`].
+    /// Whether this broker has a lease for reads of a shard, or for shard 0 the lease on the catalog.
     pub fn has_lease(&self, shard: ShardId) -> bool {
         if shard == CATALOG_SHARD { self.has_catalog_lease() } else { self.may_read(shard) }
     }
@@ -176,7 +175,7 @@ impl DriverHandle {
         BUCKET_TIMEOUT + Duration::from_millis(OPERATION_REQUESTS * self.shared.bucket_ms.load(Ordering::Relaxed))
     }
 
-    /// Returns the previous latency.
+    /// Stores the bucket's latency, and returns the previous one.
     pub(super) fn set_bucket_ms(&self, ms: u64) -> u64 {
         self.shared.bucket_ms.swap(ms, Ordering::Relaxed)
     }
@@ -223,7 +222,7 @@ impl StatusPublisher {
         Self { handle }
     }
 
-    /// Has to run after every event and before its effects.
+    /// Publishes the node's state. It has to run after every event and before its effects.
     pub(super) fn publish(&self, node: &ClusterNode, now: ClockReading, isolation: Option<Arc<str>>) {
         let shared = &self.handle.shared;
         let leases: BTreeMap<_, _> = node.read_leases(now).collect();

@@ -41,7 +41,7 @@ use self::shards::OpenShards;
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// Latencies are rounded down to this, so that those of a healthy bucket change no time limit (ms).
 const LATENCY_STEP_MS: u64 = 100;
-/// Time limits grow up to this latency (ms). Beyond it, the controller's proofs are too old to count.
+/// Time limits grow with the bucket's latency up to this one (ms). Beyond it, the controller's proofs are too old to count.
 const MAX_LATENCY_MS: u64 = 5_000;
 /// A request needs about this many turns of the scheduler. If they explain its latency, the cause is not the bucket.
 const TURNS_PER_REQUEST: u32 = 16;
@@ -49,7 +49,7 @@ const SLOW_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Sends messages to other brokers. Messages may be lost.
 pub trait PeerSender: Send + Sync + 'static {
-    /// Must not block.
+    /// Queues a message. It must not block.
     fn send(&self, to: Address, message: Message);
     /// Whether the last message to this address has arrived, or why not. `None` before the first result.
     fn last_delivery(&self, to: &Address) -> Option<Result<(), Arc<str>>>;
@@ -65,12 +65,12 @@ pub enum DriverNotice {
         epoch: Epoch,
     },
     StatusChanged,
-    /// As controller: all brokers with a lease have applied this catalog version.
+    /// All brokers with a lease have applied this catalog version. Only the controller gets this notice.
     CatalogReplicated {
         version: u64,
     },
-    /// The controller refuses the registration, with a reason for the operator. `lasting`: too long for a leftover
-    /// registration of the same broker to be the cause.
+    /// The controller refuses the registration, with a reason for the operator. `lasting`: it has done so for too long
+    /// for a leftover registration of the same broker to be the cause.
     Refused {
         reason: Arc<str>,
         lasting: bool,

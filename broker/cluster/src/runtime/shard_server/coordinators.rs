@@ -17,12 +17,12 @@ struct Claim {
     coordinator: Arc<dyn DynCoordinator>,
 }
 
-/// For each partition of a coordinator on this broker, the shard that has it.
+/// The shard that has each partition of a coordinator on this broker.
 #[derive(Default)]
 pub(in crate::runtime) struct CoordinatorClaims(Mutex<HashMap<PartitionId, Claim>>);
 
 impl CoordinatorClaims {
-    /// Comes before a shard opens the partition. A shard with an outdated catalog gets no claim.
+    /// Claims a partition for a shard, before the shard opens it. A shard with an outdated catalog gets no claim.
     pub(super) fn claim(
         &self,
         id: PartitionId,

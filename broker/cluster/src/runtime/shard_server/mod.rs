@@ -39,7 +39,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Opens, configures and deletes the partitions of data shards.
 pub(super) struct ShardServer {
-    /// `None` if the bucket acknowledges all writes.
+    /// The settings of journals; `None` if the bucket acknowledges all writes.
     pub(super) journal: Option<JournalSettings>,
     pub(super) handle: DriverHandle,
     pub(super) config: Arc<Config>,
@@ -127,7 +127,7 @@ impl ShardServer {
         }
     }
 
-    /// Leaves alone what another shard of this broker has opened since.
+    /// Releases partitions of a shard. It leaves alone those that another shard of this broker has opened since.
     fn release(&self, shard: &Shard, ids: &[PartitionId]) {
         for id in ids {
             self.coordinators.release(*id, shard.number(), u32::MAX);
@@ -155,7 +155,7 @@ impl ShardServer {
         }
         let wanted = image.partitions_of_shard(shard.number());
         if let Some(journal) = journal {
-            // The journal is ready when a partition arrives.
+            // Partitions that are moving here count too, so that the journal is ready when they arrive.
             let arriving = image.moves.running.values().filter(|running| running.to == shard.number());
             let arriving = arriving.filter_map(|running| image.stored_topic(running.topic));
             let mut topics = wanted.iter().map(|(_, topic)| *topic).chain(arriving);
@@ -193,7 +193,7 @@ impl ShardServer {
             is_complete = wanted.iter().all(|(id, _)| stored.contains(id));
             wanted.retain(|(id, _)| stored.contains(id));
         }
-        // Producers of a moved partition are waiting, and a creation waits for the bucket.
+        // Stored partitions come first: producers of a moved one are waiting, and a creation waits for the bucket.
         wanted.sort_by_key(|(id, _)| !stored.contains(id));
         open_partitions.started.extend(wanted.iter().map(|(id, _)| *id));
         let mut configs: HashMap<_, Arc<LogConfig>> = HashMap::new();
@@ -212,7 +212,7 @@ impl ShardServer {
         while let Some((id, result, topic)) = opening.next().await {
             match result {
                 Ok(()) => _ = open_partitions.partitions.insert(id, (topic, image.broker_configs.clone())),
-                // It is being sealed, or the catalog has changed meanwhile.
+                // The partition is being sealed, or the catalog has changed meanwhile.
                 Err(LogError::NotLeader) if self.has_left(id, image) => is_complete = false,
                 Err(error) => {
                     first_failure.get_or_insert((topic, id.index, error));
@@ -220,7 +220,7 @@ impl ShardServer {
                 }
             }
         }
-        // One message, because all partitions fail when their shard does.
+        // Only the first failure is logged, because all partitions fail when their shard does.
         let Some((topic, partition, error)) = first_failure else { return is_complete };
         tracing::warn!(topic = %topic.name.as_str(), partition, partitions, %error, "partition not opened, retrying");
         false
@@ -295,7 +295,8 @@ impl ShardServer {
         deleted.is_ok()
     }
 
-    /// Needs a catalog that is newer than the opening of the shard: in an older one, new topics are missing too.
+    /// Warns of stored partitions that the catalog lacks. The catalog has to be newer than the opening of the shard: in
+    /// an older one, new topics are missing too.
     fn warn_of_unknown_partitions(&self, shard: &Shard) {
         let partitions = shard.stored_partitions();
         // The list is read before the image, so a partition created in between is in the image.

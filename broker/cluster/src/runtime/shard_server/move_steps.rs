@@ -18,7 +18,8 @@ use crate::rpc::{MoveBatch, MoveHandler, MoveStep, StepResults};
 
 impl MoveHandler for ShardServer {
     fn step(self: Arc<Self>, step: MoveStep, batch: MoveBatch) -> BoxFuture<'static, Result<StepResults, StoreError>> {
-        // A task of its own, so that coordinators and partitions stay consistent if the controller disconnects.
+        // The step runs in a task of its own, so that coordinators and partitions stay consistent if the controller
+        // disconnects.
         let task = tokio::spawn(async move { self.run_step(step, batch).await });
         task.map(|joined| joined.unwrap_or_else(|error| Err(StoreError::Unknown(error.to_string().into())))).boxed()
     }
@@ -55,7 +56,7 @@ impl ShardServer {
         if is_leased { Ok(shard) } else { Err(not_served(number)) }
     }
 
-    /// The results are about the bucket, so they stay true if the lease ends meanwhile.
+    /// Seals or imports a batch. The results are about the bucket, so they stay true if the lease ends meanwhile.
     async fn run_step(&self, step: MoveStep, batch: MoveBatch) -> Result<StepResults, StoreError> {
         let mut versions = self.catalog.watch();
         let current = async { versions.wait_for(|version| *version >= batch.catalog_version).await.is_ok() };
