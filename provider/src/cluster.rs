@@ -25,7 +25,7 @@ pub use crate::shared_read::ReadError;
 /// What the brokers say of a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicInfo {
-    /// In Kafka's text form; `None` when the broker has no topic ids.
+    /// The topic id in Kafka's text form; `None` when the broker has no topic ids.
     pub id: Option<String>,
     pub internal: bool,
     pub partitions: i64,
@@ -99,7 +99,7 @@ pub struct NewCredential {
 /// the provider made; all others ask the cluster.
 #[async_trait]
 pub trait ClusterAdmin: Send + Sync {
-    /// For lists and warnings, which a cluster in memory does not have.
+    /// The client itself, which lists and warnings need. A cluster in memory has none.
     fn client(&self) -> Option<&Admin> {
         None
     }
@@ -123,7 +123,7 @@ pub trait ClusterAdmin: Send + Sync {
 
     async fn namespaces(&self, request: &NamespaceRequest) -> Result<Vec<NamespaceStatus>>;
 
-    /// Checks more partitions against the limit of a namespace.
+    /// Checks whether the topic's namespace allows it this number of partitions.
     async fn validate_partitions(&self, _topic: &str, _total: i32) -> Result<()> {
         Ok(())
     }
@@ -160,7 +160,7 @@ pub trait ClusterAdmin: Send + Sync {
         Vec::new()
     }
 
-    /// The same after the deletion of a topic.
+    /// Warnings about share groups whose dead letters wait after this topic is deleted.
     async fn deletion_warnings(&self, _topic: &str) -> Vec<String> {
         Vec::new()
     }
@@ -292,7 +292,7 @@ impl BrokerAdmin {
     }
 }
 
-/// An invalid credential would fail the request for the other users in it.
+/// Converts and checks credentials before they are sent: an invalid one would fail the request for the other users in it.
 fn checked_upserts(user: &str, set: &[NewCredential]) -> Result<Vec<ScramUpsert>> {
     let upserts = set.iter().map(|new| ScramUpsert {
         user: user.to_owned(),

@@ -126,7 +126,7 @@ impl ClusterCache {
     }
 }
 
-/// The same for all topic names that collide.
+/// A key that is equal for all topic names that collide.
 fn collision_key(name: &str) -> String {
     name.replace('.', "_")
 }

@@ -30,7 +30,7 @@ pub(crate) struct FakeContents {
     pub(crate) brokers: Vec<BrokerStatus>,
     pub(crate) start_failures: Vec<StartFailure>,
     pub(crate) topics: BTreeMap<String, FakeTopic>,
-    /// Of all brokers, and of groups.
+    /// The configs of all brokers, and those of groups.
     pub(crate) configs: BTreeMap<ConfigResource, BTreeMap<String, String>>,
     pub(crate) acls: BTreeSet<(AclScope, AclOperation)>,
     pub(crate) users: BTreeMap<String, BTreeMap<ScramMechanism, (i32, String)>>,

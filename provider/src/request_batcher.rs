@@ -92,7 +92,8 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
         while let Some(batch) = self.take_batch() {
             let (items, callers) = batch.into_iter().map(|call| (call.item, call.result)).unzip();
             let request = (self.send)(items);
-            // In its own task: a panic drops the senders of one request, which fails its calls, and the queue continues.
+            // Each request runs in its own task: a panic drops the senders of one request, which fails its calls, and the
+            // queue continues.
             let _ = spawn(Box::pin(async move { deliver_results(request.await, callers) })).await;
         }
     }
@@ -124,7 +125,7 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
     }
 }
 
-/// Not generic, so that tokio's task code is compiled once instead of twice for each kind of request.
+/// This function is not generic, so that tokio's task code is compiled once instead of twice for each kind of request.
 fn spawn(task: Pin<Box<dyn Future<Output = ()> + Send>>) -> JoinHandle<()> {
     tokio::spawn(task)
 }

@@ -66,11 +66,11 @@ pub struct ClusterConnection {
 /// How long the provider tries to connect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectionTimeouts {
-    /// One attempt to reach the cluster.
+    /// The limit for one attempt to reach the cluster.
     pub connect: Duration,
     /// How long an apply waits for the cluster to be ready.
     pub ready: Duration,
-    /// The same for an apply that only deletes, and so creates no cluster: enough for a broker that restarts.
+    /// How long an apply waits that only deletes, and so creates no cluster. It is enough for a broker that restarts.
     pub deletion: Duration,
 }
 
@@ -102,7 +102,7 @@ pub struct ConnectionFailure {
     waited: Option<Duration>,
     /// The call was for an existing resource, so the cluster has existed.
     cluster_existed: bool,
-    /// For a cluster that the apply may have created.
+    /// What to check after a timeout, if the apply may have created the cluster.
     advice: TimeoutAdvice,
 }
 
@@ -116,7 +116,7 @@ impl ConnectionFailure {
         Self { cluster_existed: true, ..self.clone() }
     }
 
-    /// A cluster that refuses a login or a certificate has been reached.
+    /// The first line of the error. A cluster that refuses a login or a certificate is not called unreachable.
     fn summary(&self) -> &'static str {
         match &self.error {
             Error::Authentication { .. } => "The cluster refused the login",
@@ -286,7 +286,7 @@ impl Session {
             SessionConfig::WithoutCluster(_) => return Err(Arc::new(ConnectionFailure::new(no_cluster_error()))),
         };
         if change == ChangeKind::CreateOrUpdate {
-            // Before the lock: a deletion that holds it then waits longer, for this change.
+            // This is stored before the lock is taken, so that a deletion that holds the lock already gets the longer limit.
             configured.creates_or_updates.store(true, Ordering::SeqCst);
         }
         let mut state = configured.state.lock().await;

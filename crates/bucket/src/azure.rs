@@ -73,7 +73,7 @@ fn container_url(
     Ok(url)
 }
 
-/// With the spellings that object_store accepts.
+/// Whether a boolean setting is true, in any spelling that object_store accepts.
 fn is_enabled(builder: &MicrosoftAzureBuilder, key: AzureConfigKey) -> bool {
     let value = builder.get_config_value(&key).unwrap_or_default().to_ascii_lowercase();
     matches!(&*value, "1" | "true" | "on" | "yes" | "y")

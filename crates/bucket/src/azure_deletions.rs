@@ -64,7 +64,7 @@ fn failure(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error
     Error::Generic { store: "MicrosoftAzure", source: source.into() }
 }
 
-/// Without details: the store prints its credentials.
+/// Prints no details, because the store would print its credentials.
 impl fmt::Debug for SingleDeletionStore {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, formatter)

@@ -20,7 +20,7 @@ pub enum SetupError {
     Unreachable { host: String, source: HttpError },
     #[error("{host} refused the request: {reason}")]
     Refused { host: String, status: StatusCode, reason: String },
-    /// Only the reason, because object_store's errors may quote a secret.
+    /// The reason of an error of object_store. The error itself may quote a secret.
     #[error("{0}")]
     Store(String),
     #[error("TLS cannot be set up: {0}")]

@@ -22,7 +22,7 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use crate::error::{Result, SetupError};
 
-/// For one whole request, the largest of which are parts of some MiB. Slower ones are repeated.
+/// The limit for one whole request. The largest requests are parts of some MiB. Slower ones are repeated.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Requests that send less get their response within some tens of milliseconds (bytes). Size and times are what AWS recommends.
 const SMALL_REQUEST: usize = 512 << 10;
@@ -36,7 +36,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(4);
 /// sooner than that.
 const TOO_MANY_REQUESTS_PAUSE: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// For one request to the instance's metadata service, which is near.
+/// The limit for one request to the instance's metadata service, which is near.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An extension that gives a request connections of its own. A connection's task stays on the runtime that opened it, so a
@@ -84,7 +84,7 @@ pub fn client(connect_timeout: Duration) -> Result<Client> {
 
 fn native_roots() -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
-    // Without any, endpoints without TLS can still be reached, and others fail with an error that says so.
+    // Without any authorities, endpoints without TLS can still be reached, and others fail with an error that says so.
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     Arc::new(roots)
 }
@@ -115,7 +115,7 @@ fn build_client(builder: ClientBuilder, roots: Arc<RootCertStore>) -> Result<Cli
 #[derive(Debug)]
 struct StoreHttpService {
     client: Client,
-    /// For [`BackgroundRequest`].
+    /// The client for requests that are marked with [`BackgroundRequest`].
     background: Client,
     /// Opens a new connection for every request, since a connection on which no response comes may lead to a broken server. The
     /// metadata service needs none.

@@ -36,13 +36,13 @@ pub struct Bucket {
     pub store: Arc<dyn ObjectStore>,
     /// The prefix of all of the cluster's objects.
     pub prefix: Path,
-    /// As the user wrote it; holds nothing secret.
+    /// The URL as the user wrote it. It holds nothing secret.
     pub url: String,
     /// A directory on this machine. It can create an object only if absent, but not replace one only if unchanged.
     pub local: bool,
 }
 
-/// Stores print the credentials that they hold.
+/// Leaves out the store, which would print the credentials that it holds.
 impl fmt::Debug for Bucket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Bucket").field("url", &self.url).finish_non_exhaustive()

@@ -10,7 +10,7 @@ use object_store::{Error, ObjectStore, ObjectStoreExt};
 
 use super::Bucket;
 
-/// Far more than any text under `public/` and `admin/` has (bytes).
+/// The size limit of a text (bytes). It is far more than any text under `public/` and `admin/` has.
 const MAX_TEXT: u64 = 1 << 20;
 /// Longest part of a store's error message that is shown (characters).
 const MAX_REASON: usize = 300;

@@ -11,7 +11,7 @@ pub(super) struct TextResponse {
     pub(super) body: String,
 }
 
-/// Only for requests that may be carried out twice. The response may have any status.
+/// Sends a request, and repeats it after transient errors, so it must be safe to carry out twice. The response may have any status.
 pub(super) async fn send_with_retries(client: &HttpClient, request: &HttpRequest) -> Result<TextResponse, HttpError> {
     let config = retry_config();
     let deadline = Instant::now() + config.retry_timeout;

@@ -15,9 +15,9 @@ use super::url::OpenError;
 use super::{AwsIdentity, is_http, retry_config, setup_error};
 
 const REGION_HEADER: &str = "x-amz-bucket-region";
-/// For stores that know no regions.
+/// The region for stores that know no regions.
 const DEFAULT_REGION: &str = "us-east-1";
-/// The names of directory buckets (S3 Express One Zone) end so.
+/// How the names of directory buckets (S3 Express One Zone) end.
 const DIRECTORY_BUCKET_SUFFIX: &str = "--x-s3";
 
 /// `identity` replaces the standard credentials.

@@ -39,7 +39,7 @@ pub(super) fn may_be_unsigned(builder: &AmazonS3Builder, variables: &Variables) 
 }
 
 pub(super) struct UnsignedPayloadStore {
-    /// One for each of [`MODES`].
+    /// One client for each of [`MODES`].
     clients: [AmazonS3; MODES.len()],
     /// Index of the first mode that was not refused.
     mode: AtomicUsize,
@@ -132,7 +132,7 @@ fn is_refusal(error: &Error) -> bool {
     }
 }
 
-/// Without details: clients print their credentials.
+/// Prints no details, because the clients would print their credentials.
 impl fmt::Debug for UnsignedPayloadStore {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, formatter)

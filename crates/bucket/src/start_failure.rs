@@ -14,7 +14,7 @@ use super::{Bucket, ReadError};
 /// A broker that failed before it had joined its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartFailure {
-    /// By the broker's clock.
+    /// The time of the failure, by the broker's clock.
     pub time_ms: i64,
     /// The name of the broker's machine.
     pub host: String,
@@ -29,7 +29,7 @@ pub struct StartFailure {
 }
 
 impl StartFailure {
-    /// With texts that are short, on one line, and safe for a terminal.
+    /// Makes the texts short, of one line, and safe for a terminal.
     fn printable(self) -> Self {
         let printable = |text: String| -> String {
             let characters = text.chars().take(START_FAILURE_CHARACTERS);
@@ -73,7 +73,7 @@ fn object_name(slot: u32) -> String {
     format!("admin/start-failures/{slot}.json")
 }
 
-/// The same in every process and release, unlike the hashers of the standard library.
+/// The number of the object for a host's failures. Unlike the standard hashers, this hash is the same in every process and release.
 fn slot_of(host: &str) -> u32 {
     host.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into())) % START_FAILURE_OBJECTS
 }

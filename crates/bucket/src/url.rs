@@ -189,7 +189,7 @@ impl UrlOptions {
 }
 
 impl ClusterUrl {
-    /// With a profile or role for [`Self::open_as_client`]. Only `s3://` uses them.
+    /// Sets a profile or role for [`Self::open_as_client`]. Only `s3://` uses them.
     pub fn with_aws_identity(self, identity: AwsIdentity) -> Self {
         Self { aws: (identity != AwsIdentity::default()).then(|| Arc::new(identity)), ..self }
     }

@@ -15,7 +15,7 @@ use crate::logs::line::{format_time, printable};
 use crate::output::{Table, join_list, or_dash};
 use crate::{CliError, CliResult, ConnectionArgs, Output};
 
-/// Longer than a broker tries to create a point.
+/// How long the command waits for a new point, which is longer than a broker tries to create one.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(150);
 const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 /// Users and ACLs that the text of a restore lists.

@@ -66,7 +66,7 @@ struct BenchResult {
     seconds: f64,
     records_per_second: f64,
     mib_per_second: f64,
-    /// From passing a record to the producer until its acknowledgement.
+    /// The time from passing a record to the producer until its acknowledgement.
     #[serde(skip_serializing_if = "Option::is_none")]
     latency: Option<Latency>,
 }

@@ -138,7 +138,8 @@ async fn try_logins(profile: &Profile, args: &ClientConfigArgs, password: &Secre
     Err(refusal.expect("one mechanism was tried").into())
 }
 
-/// The config is still useful where the brokers cannot be reached, or do not tell.
+/// Chooses a mechanism by the user's stored credentials. It never fails: the config is still useful where the brokers
+/// cannot be reached, or do not tell.
 async fn look_up_mechanism(profile: &Profile, args: &ClientConfigArgs) -> SaslMechanism {
     let admin = Admin::new(profile.clone());
     let user = args.user.as_str();

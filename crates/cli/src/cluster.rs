@@ -97,7 +97,7 @@ struct MetricsTokenView<'a> {
     token: &'a str,
 }
 
-/// With a cluster's URL, only the CA file there has to be readable.
+/// Prints the CA bundle. With a cluster's URL, only the CA file there has to be readable.
 async fn print_authorities(connection: &ConnectionArgs, output: Output) -> CliResult {
     if let Some(url) = connection.resolved()?.cluster {
         let ca_pem = discovery::authorities(&url.parse().map_err(lockgate_client::Error::from)?).await?;

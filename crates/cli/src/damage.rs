@@ -185,7 +185,7 @@ fn records(shard: &DamagedShard) -> Table {
     table
 }
 
-/// For `lockgate cluster status`.
+/// The table of noticed damage that `lockgate cluster status` prints.
 pub(super) fn status_text(noticed: &[NoticedDamage]) -> String {
     let mut table = Table::new(&["SHARD", "DAMAGE", "COUNT", "DETAIL"]);
     for one in noticed {

@@ -20,7 +20,7 @@ impl NewFile {
         Self { name: name.into(), content: content.into(), mode: 0o666 }
     }
 
-    /// Only its owner may read it.
+    /// A file that only its owner may read.
     pub(super) fn secret(name: &str, text: &str) -> Self {
         Self { mode: 0o600, ..Self::new(name, text) }
     }

@@ -183,7 +183,7 @@ pub fn block_on<T>(work: impl Future<Output = CliResult<T>>) -> CliResult<T> {
 fn block_on_threads<T>(workers: usize, work: impl Future<Output = CliResult<T>>) -> CliResult<T> {
     init_log();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build()?;
-    // In a container: the kernel drops signals for which process 1 has no handler.
+    // In a container this may be process 1, and the kernel drops signals for which process 1 has no handler.
     if std::process::id() == 1 {
         let mut terminate = runtime.block_on(async { signal(SignalKind::terminate()) })?;
         runtime.spawn(async move {
@@ -251,7 +251,7 @@ fn init_log() {
     let _ = subscriber.with_ansi(std::io::stderr().is_terminal()).try_init();
 }
 
-/// For commands that ship this program to brokers' machines.
+/// Warns if this is a development build. Commands call it that ship this program to brokers' machines.
 fn warn_of_development_build() {
     if cfg!(debug_assertions) {
         eprintln!("lockgate: warning: {}", lockgate_common::version::DEVELOPMENT_WARNING);

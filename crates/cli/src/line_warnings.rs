@@ -18,7 +18,7 @@ impl LineWarnings {
         });
     }
 
-    /// For a record whose partition the user has left to the default partitioner.
+    /// Warns once if the default partitioner may send a record to another partition than the one that has its key.
     pub(super) fn check_partition(&mut self, line: u64, content: &RecordContent, partitions: i32) {
         warn_once(&mut self.has_warned_of_partition, line, || {
             let key = Some(content.key.as_deref()?);

@@ -42,7 +42,7 @@ pub(super) fn unreadable(path: &Path, error: io::Error) -> CliError {
     CliError::File(format!("The password file {} cannot be read", path.display()), error)
 }
 
-/// Editors do not show them, and a refused login does not name them.
+/// Warns of whitespace around a password. Editors do not show it, and a refused login does not name it.
 pub(super) fn warn_of_spaces(path: &Path, password: &str) {
     if password.trim() != password {
         let place = if path.as_os_str() == "-" { Path::new("standard input") } else { path };

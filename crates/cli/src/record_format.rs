@@ -111,7 +111,7 @@ struct RecordView<'a> {
     partition: i32,
     offset: i64,
     timestamp: i64,
-    /// Only in share groups.
+    /// How often the record was delivered, which only share groups count.
     #[serde(skip_serializing_if = "Option::is_none")]
     delivery_count: Option<i16>,
     #[serde(flatten)]

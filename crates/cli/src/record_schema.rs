@@ -15,7 +15,7 @@ use serde::de::IgnoredAny;
 use super::failure::CliResult;
 use super::record_line::{RecordContent, describe_syntax_error, json_text};
 
-/// Binary data can look like any id.
+/// The cache of schemas is limited, because binary data can look like any id.
 const MAX_CACHED_IDS: usize = 1_000;
 
 #[derive(Debug, Args)]
@@ -45,7 +45,7 @@ fn notation(logical_types: bool) -> Notation {
 
 pub(super) struct RecordEncoder<'a> {
     args: &'a EncodingArgs,
-    /// With their ids.
+    /// The schemas of keys and values, each with its id.
     key: Option<(i32, Schema)>,
     value: Option<(i32, Schema)>,
     has_warned: Cell<bool>,
@@ -125,9 +125,9 @@ impl DecodingArgs {
 pub(super) struct RecordDecoder<'a> {
     args: &'a DecodingArgs,
     registry: Registry,
-    /// By id and subject. `None` if the registry does not know the id.
+    /// The schemas by id and subject. `None` if the registry does not know the id.
     schemas: HashMap<(SchemaId, String), Option<Schema>>,
-    /// Those for which a key or value has looked like a number.
+    /// The ids and subjects that were checked because a key or value looked like a number.
     checked: HashSet<(SchemaId, String)>,
 }
 

@@ -11,7 +11,7 @@ use super::failure::{CliError, CliResult};
 
 struct ObservedCluster {
     settings: Settings,
-    /// `None` after an error: the addresses under the cluster's URL may have changed.
+    /// The open connection. It is dropped after an error, because the addresses under the cluster's URL may have changed.
     admin: Option<Admin>,
     failure_reader: StartFailureReader,
 }

@@ -159,7 +159,7 @@ pub(super) async fn run(command: SchemaCommand, connection: &ConnectionArgs, out
 
 async fn register(args: &SchemaArgs, registry: &Registry, output: Output) -> CliResult {
     let schema = args.read()?;
-    // First, so that a refused schema does not change the level.
+    // The check comes first, so that a refused schema does not change the level.
     let (problems, warnings) = args.check(registry, &schema).await?;
     if !problems.is_empty() {
         return Err(CliError::Items(

@@ -41,7 +41,7 @@ pub fn path(route: &str, name: &str) -> String {
 }
 
 impl ConnectClient {
-    /// Opens no connection. Of `cluster` it uses only the SSH host.
+    /// Checks the settings, and opens no connection. It uses `cluster` only for the SSH host.
     pub fn new(settings: ConnectSettings, cluster: &Settings) -> Result<Self> {
         let ssh = cluster.ssh.clone().map(|ssh| SharedSshSession::new(ssh, cluster.cluster_url()?)).transpose()?;
         let parse = |text: &String| parse_url(text, settings.allow_plain_http || ssh.is_some());

@@ -10,7 +10,7 @@ use lockgate_common::Secret;
 
 const CLUSTER: &str = "public/cluster.json";
 const CA: &str = "public/ca.pem";
-/// Written by the jump host that the Terraform modules make.
+/// The host key that is written by the jump host that the Terraform modules make.
 const JUMP_HOST_KEY: &str = "public/jump_host.pub";
 const METRICS_TOKEN: &str = "admin/metrics.token";
 const PUBLIC_ROLE: &str = "clients, operators and brokers may read what is under public/; run as one of them";
@@ -29,7 +29,7 @@ pub(crate) struct ClusterFiles {
     pub(crate) cluster_id: String,
     pub(crate) bootstrap_servers: Vec<String>,
     pub(crate) ca_pem: String,
-    /// Current first, then next.
+    /// The current credential, then the next one.
     pub(crate) credentials: Vec<Credential>,
 }
 
@@ -117,7 +117,7 @@ async fn read(bucket: &Bucket, name: &str, what: &'static str, who: &'static str
     read_with_hint(bucket, name, what, who, NOT_STARTED).await
 }
 
-/// `hint`: why it may be missing.
+/// Reads a text below the cluster's URL. `hint` says why it may be missing.
 async fn read_with_hint(
     bucket: &Bucket,
     name: &str,

@@ -98,7 +98,7 @@ impl Error {
         }
     }
 
-    /// No ACL allows it.
+    /// Whether the broker refused the request because no ACL allows it.
     pub fn is_denied(&self) -> bool {
         matches!(
             self.code(),
@@ -111,7 +111,7 @@ impl Error {
         )
     }
 
-    /// The thing named does not exist, and the broker said so in as many words.
+    /// Whether the broker said explicitly that the named object does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(
             self.code(),
@@ -167,7 +167,7 @@ pub(crate) fn error_code(code: i16) -> ErrorCode {
     ErrorCode::try_from_code(code).unwrap_or(ErrorCode::Unknown(code))
 }
 
-/// Also the errors that Kafka's clients handle by themselves, and therefore do not count as retriable.
+/// Whether a retry may help. This includes errors that Kafka's clients handle by themselves, and so do not count as retriable.
 fn is_retriable(code: ErrorCode) -> bool {
     use ErrorCode::*;
     code.is_retriable()

@@ -19,7 +19,8 @@ impl Partitioner {
         }
     }
 
-    /// A random one for a record without a key. Unlike in librdkafka, an empty key keeps to one partition.
+    /// The partition of a key, or a random one for a record without a key. Unlike in librdkafka, an empty key keeps to one
+    /// partition.
     pub fn partition(self, key: Option<&[u8]>, partitions: i32) -> i32 {
         (key.map_or_else(rand::random, |key| self.hash(key)) % partitions.unsigned_abs()) as i32
     }

@@ -28,7 +28,7 @@ pub struct Profile {
     tls: Option<TlsCredentials>,
     /// The CA of `tls` is the system's list.
     has_system_ca: bool,
-    /// Tried in order; empty means no SASL.
+    /// The logins to try, in order. Empty means no SASL.
     logins: Vec<Login>,
     cluster: Option<ClusterUrl>,
     cluster_id: Option<String>,
@@ -56,7 +56,7 @@ pub enum SaslMechanism {
 }
 
 impl SaslMechanism {
-    /// The strongest first.
+    /// All mechanisms, the strongest first.
     pub const BY_STRENGTH: [Self; 3] = [Self::ScramSha512, Self::ScramSha256, Self::Plain];
 
     pub fn name(self) -> &'static str {
@@ -92,7 +92,7 @@ impl Profile {
         Self::from_settings(settings.or(env)?).await
     }
 
-    /// The same, without the environment.
+    /// Finds and reads everything that the settings name, without the process's environment.
     pub async fn from_settings(settings: Settings) -> Result<Self> {
         let connect_timeout = settings.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
         let request_timeout = settings.request_timeout.unwrap_or(REQUEST_TIMEOUT).max(connect_timeout);
@@ -169,7 +169,7 @@ impl Profile {
         }
     }
 
-    /// The same servers, and the same way there, for another user.
+    /// A profile for another user, with the same servers and the same way to them.
     pub fn with_user(&self, sasl: &SaslSettings) -> Result<Self> {
         Ok(Self { logins: vec![sasl.login(&AwsIdentity::default(), |_| true)?], ..self.clone() })
     }

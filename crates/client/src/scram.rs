@@ -17,7 +17,8 @@ use lockgate_common::Secret;
 const GS2_HEADER: &str = "n,,";
 /// Characters of the client's part of the nonce.
 const NONCE_LENGTH: usize = 32;
-/// Fewer would let a hostile server find the password from the proof; more would keep the client busy.
+/// The accepted numbers of iterations. Fewer would let a hostile server find the password from the proof; more would keep
+/// the client busy.
 const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=1_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]

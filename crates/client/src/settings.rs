@@ -50,7 +50,7 @@ pub struct TlsSettings {
     pub server_name: Option<String>,
 }
 
-/// Without the PEM texts: a certificate's may have the key beside it.
+/// Leaves out the PEM texts, because that of a certificate may also contain the key.
 impl fmt::Debug for TlsSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = |pem: bool| if pem { "given" } else { "none" };

@@ -10,7 +10,7 @@ const UNITS: [(char, i64); 4] = [('s', 1_000), ('m', 60_000), ('h', 3_600_000), 
 /// As seconds these are the years 2001 to 2286, and as milliseconds a few months of 1970.
 const LIKELY_SECONDS: Range<i64> = 1_000_000_000..10_000_000_000;
 
-/// In milliseconds.
+/// An age or a point in time, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeArgument {
     Ago(i64),
@@ -56,12 +56,12 @@ fn parse_date(text: &str) -> Option<(i64, bool)> {
 pub enum RecordTime {
     Millis(i64),
     Written(TimeArgument),
-    /// Taken as UTC, although the user may mean local time.
+    /// A time without a zone. It is taken as UTC, although the user may mean local time.
     WithoutZone(i64),
 }
 
 impl RecordTime {
-    /// Never negative, because ListOffsets gives negative times other meanings.
+    /// The time in milliseconds since 1970. It is never negative, because ListOffsets gives negative times other meanings.
     pub fn time_ms(self, now_ms: i64) -> i64 {
         match self {
             Self::Millis(time_ms) | Self::WithoutZone(time_ms) => time_ms,

@@ -68,7 +68,7 @@ features! {
 }
 
 impl Feature {
-    /// Those that have a format, the oldest first.
+    /// The features that have a format, the oldest first.
     pub fn with_formats() -> impl Iterator<Item = (Self, u8)> {
         Self::ALL.iter().filter_map(|feature| Some((*feature, feature.format()?)))
     }

@@ -8,9 +8,9 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
 /// The reserve is a tenth of the limit.
 const RESERVE_DIVISOR: u64 = 10;
-/// A hundredth of the limit is little.
+/// A principal may use the reserve while it holds at most a hundredth of the limit.
 const LITTLE_DIVISOR: u64 = 100;
-/// Of a small limit, this is little: one client has several connections or sessions.
+/// However small the limit, a principal that holds this much may use the reserve: one client has several connections or sessions.
 const LEAST_LITTLE: u64 = 4;
 /// Holders that a report names for each limit.
 pub const NAMED_HOLDERS: usize = 10;
@@ -44,7 +44,8 @@ impl SharedLimit {
         more == 0 || after <= self.0 || (after - self.0 <= self.reserve() && held().is_some_and(is_little))
     }
 
-    /// For a use that a failover can take far beyond the limit: the reserve is then what those who hold little have.
+    /// Whether `more` may be added where a failover can take the use far beyond the limit. Only the principals that hold
+    /// little then count against the reserve.
     pub fn admits_after_failover(self, amounts: impl Iterator<Item = u64>, held: u64, more: u64) -> bool {
         held + more <= self.little() && amounts.filter(|it| *it <= self.little()).sum::<u64>() + more <= self.reserve()
     }
@@ -98,7 +99,7 @@ impl Holdings {
         limit.admits(self.total(), more, || holder.map(|holder| self.held_by(holder)))
     }
 
-    /// Like [`Self::admits`], where a failover adds to `used` without asking.
+    /// Whether `more` may be added to `used`, which a failover can raise without asking.
     pub fn admits_at(&self, limit: SharedLimit, used: u64, holder: Option<&str>, more: u64) -> bool {
         limit.admits(used, more, || holder.map(|holder| self.held_by(holder)))
             || holder.map(|holder| self.held_by(holder)).is_some_and(|held| {
@@ -164,7 +165,7 @@ impl Holding {
         }
     }
 
-    /// An empty one of the same holder, without a search.
+    /// An empty holding of the same holder, which needs no lookup of its account.
     pub fn sibling(&self) -> Self {
         Self { all: self.all.clone(), account: self.account.clone(), amount: 0 }
     }

@@ -5,9 +5,9 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-/// Far above any password, key, CA bundle or config file (bytes).
+/// The size limit of a file, which is far above any password, key, CA bundle or config file (bytes).
 const MAX_BYTES: u64 = 16 << 20;
-/// Read at once when UTF-16 is converted (bytes).
+/// The number of bytes that are read at once when UTF-16 is converted.
 const CHUNK: usize = 64 << 10;
 const UTF8_MARK: [u8; 3] = [0xEF, 0xBB, 0xBF];
 const UTF16_LE_MARK: [u8; 2] = [0xFF, 0xFE];
@@ -71,9 +71,9 @@ fn invalid(reason: impl Into<String>) -> io::Error {
 pub struct Utf8Reader<R> {
     inner: R,
     encoding: Encoding,
-    /// Read from `inner`, and not yet converted.
+    /// Bytes that were read from `inner`, and are not converted yet.
     raw: Vec<u8>,
-    /// Converted; those before `at` are already read.
+    /// Converted bytes. Those before `at` are already read.
     ready: Vec<u8>,
     at: usize,
 }

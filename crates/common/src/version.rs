@@ -10,7 +10,7 @@ pub const DESCRIPTION: &str = if cfg!(debug_assertions) {
     env!("CARGO_PKG_VERSION")
 };
 
-/// For commands that are about to install a development build on other machines.
+/// The warning of commands that are about to install a development build on other machines.
 pub const DEVELOPMENT_WARNING: &str = "this lockgate is a development build, which is several times slower than a release build. \
     For production, use the program from `cargo install --locked --path broker`, or a package from `make dist`.";
 

@@ -44,7 +44,7 @@ pub struct FleetDefinition {
     pub ssh: SshDefinition,
     /// More settings of the brokers, as in `docs/configuration.md`.
     pub config: toml::Table,
-    /// By name.
+    /// The hosts, by name.
     pub hosts: BTreeMap<String, HostDefinition>,
 }
 

@@ -37,7 +37,7 @@ pub(crate) type SentBytes<'a> = &'a (dyn Fn(u64, u64) + Send + Sync);
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Readiness {
     Ready,
-    /// With the reason.
+    /// The broker is not ready yet, for this reason.
     Waiting(String),
     /// The broker has ended, and is not started again.
     Failed(String),
@@ -45,7 +45,7 @@ pub(crate) enum Readiness {
 
 /// What a new configuration is checked with before anything changes.
 pub(crate) struct ConfigCheck<'a> {
-    /// `None`: the installed program.
+    /// The program or package that checks it. `None` means the installed program.
     pub payload: Option<&'a Payload>,
     /// Files as they will be.
     pub files: &'a [HostFile],
@@ -53,7 +53,7 @@ pub(crate) struct ConfigCheck<'a> {
 
 /// The port of another host, to which a connection is tried.
 pub(crate) struct ProbeTarget {
-    /// Of the host in the fleet.
+    /// The name of the host in the fleet.
     pub name: String,
     pub host: String,
     pub port: u16,
@@ -66,9 +66,9 @@ pub(crate) enum ProbeResult {
     Connected {
         greeting: String,
     },
-    /// By a machine on which nothing listens, or by a firewall.
+    /// The connection was refused, by a machine on which nothing listens or by a firewall.
     Refused,
-    /// With the reason.
+    /// The connection failed for this reason.
     Failed(String),
 }
 

@@ -28,11 +28,11 @@ pub(crate) struct Inspection {
     pub version: Option<String>,
     /// Free space by folder (bytes).
     pub free: BTreeMap<String, u64>,
-    /// By path.
+    /// The states of the inspected files, by path.
     pub files: BTreeMap<String, FileState>,
     pub marks: BTreeSet<Mark>,
     pub service: ServiceState,
-    /// Ports, without `probe_port`.
+    /// The ports on which something listens, except `probe_port`.
     pub listening: BTreeSet<u16>,
     /// Port of the temporary listener with which a run tests connections. A killed run leaves it for a while.
     pub probe_port: Option<u16>,
@@ -44,9 +44,9 @@ pub(crate) struct Inspection {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct FileState {
     pub sha256: String,
-    /// As `stat` prints them: `644 root root`.
+    /// Mode, owner and group as `stat` prints them: `644 root root`.
     pub permissions: String,
-    /// In UTC, in a form that sorts by time.
+    /// The time of the last change in UTC, in a form that sorts by time.
     pub modified: String,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct ServiceState {
     /// The broker has told systemd that its start is complete.
     pub is_active: bool,
     pub has_process: bool,
-    /// In the form of [`FileState::modified`].
+    /// The time of the service's start, in the form of [`FileState::modified`].
     pub started: String,
     /// The broker's process runs a program that is no longer there.
     pub runs_replaced_program: bool,
@@ -193,7 +193,7 @@ impl ServiceState {
             // A broker that reloads its configuration keeps serving.
             "ActiveState" => self.is_active = matches!(value, "active" | "reloading"),
             "MainPID" => self.has_process = value != "0",
-            // Such as: Thu 2026-12-24 07:49:46.123456 UTC
+            // The value looks like this: Thu 2026-12-24 07:49:46.123456 UTC
             "ExecMainStartTimestamp" => {
                 let time = value.split_once(' ').map_or("", |(_, time)| time.trim_end_matches(" UTC"));
                 self.started = time.chars().take(TIME_LENGTH).collect();

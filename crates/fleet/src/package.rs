@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-/// Far above the size of a package's description (bytes).
+/// The size limit of a package's description (bytes), far above any real one.
 const MAX_CONTROL_BYTES: u64 = 16 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub(crate) struct PackageDescription {
     pub format: PackageFormat,
     pub name: String,
     pub version: String,
-    /// As `uname -m` prints it. `None` if the package fits all.
+    /// The architecture as `uname -m` prints it. `None` if the package fits all.
     pub architecture: Option<&'static str>,
 }
 

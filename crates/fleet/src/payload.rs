@@ -11,7 +11,7 @@ use lockgate_common::version::ProgramVersion;
 
 use crate::package::{self, PackageFormat};
 
-/// Far above the size of the program and of its packages (bytes).
+/// The size limit of a payload (bytes), far above that of the program and of its packages.
 const MAX_BYTES: u64 = 1 << 30;
 
 /// A program or package that hosts get, with what they need for it.
@@ -19,7 +19,7 @@ const MAX_BYTES: u64 = 1 << 30;
 pub(crate) struct Payload {
     pub kind: PayloadKind,
     pub version: String,
-    /// As `uname -m` prints it. `None` for packages that fit all.
+    /// The architecture as `uname -m` prints it. `None` for packages that fit all.
     pub architecture: Option<&'static str>,
     /// SHA-256 of the installed or uploaded file, in hexadecimal digits.
     pub sha256: String,

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct FleetPlan {
-    /// By name.
+    /// The plans of the hosts, by name.
     pub hosts: BTreeMap<String, HostPlan>,
     /// Addresses of brokers of the cluster that the definition does not name. They are reported and never touched.
     pub unlisted_brokers: Vec<String>,

@@ -29,7 +29,7 @@ pub enum Step {
     Draining,
     Starting,
     Restarting,
-    /// With the reason that the broker or the cluster gives.
+    /// The broker is not ready yet, for the reason that it or the cluster gives.
     WaitingUntilReady {
         reason: String,
     },
@@ -48,7 +48,7 @@ pub trait Progress: Send + Sync {
     fn report(&self, event: Event);
 }
 
-/// Ignores them.
+/// Ignores all events.
 impl Progress for () {
     fn report(&self, _: Event) {}
 }

@@ -47,12 +47,12 @@ impl Account {
 }
 
 impl Budget {
-    /// For schemas that a user sends, and for comparisons with them.
+    /// The budget for schemas that a user sends, and for comparisons with them.
     pub fn for_request() -> Self {
         Self::with_limits(MAX_REQUEST_STEPS, MAX_REQUEST_MEMORY_BYTES)
     }
 
-    /// Without limits: a schema that a registry has stored always loads.
+    /// A budget without limits: a schema that a registry has stored always loads.
     pub fn for_stored() -> Self {
         Self { is_for_stored: true, ..Self::with_limits(usize::MAX, usize::MAX) }
     }
@@ -66,7 +66,7 @@ impl Budget {
         }
     }
 
-    /// Like [`Self::for_stored`], and cancelled together with this budget.
+    /// A budget without limits that is cancelled together with this one.
     pub fn without_limits(&self) -> Self {
         Self { cancelled: self.cancelled.clone(), ..Self::for_stored() }
     }

@@ -9,7 +9,7 @@ pub(crate) const MAX_DECIMAL_DIGITS: usize = 1_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Decimal {
     is_negative: bool,
-    /// Without leading zeros, so empty for 0.
+    /// The digits without leading zeros. The number 0 has none.
     digits: String,
     exponent: i64,
 }
@@ -32,7 +32,7 @@ impl Decimal {
         Self { is_negative: is_negative && !digits.is_empty(), digits, exponent }
     }
 
-    /// From the big-endian two's complement of the digits. `None` beyond [`MAX_DECIMAL_DIGITS`].
+    /// Reads the big-endian two's complement of the digits. `None` beyond [`MAX_DECIMAL_DIGITS`].
     pub(crate) fn from_bytes(bytes: &[u8], scale: i64) -> Option<Self> {
         let mut magnitude = shortest(bytes).to_vec();
         if magnitude.len() > MAX_DECIMAL_DIGITS / 2 || scale.unsigned_abs() > MAX_DECIMAL_DIGITS as u64 {
@@ -84,7 +84,7 @@ impl Decimal {
         -self.exponent
     }
 
-    /// Without trailing zeros, so that equal numbers are equal.
+    /// The same number without trailing zeros, so that equal numbers are equal.
     pub(crate) fn normalized(&self) -> Self {
         let digits = self.digits.trim_end_matches('0');
         let exponent = if digits.is_empty() { 0 } else { self.exponent + (self.digits.len() - digits.len()) as i64 };

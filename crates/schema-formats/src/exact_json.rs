@@ -15,11 +15,11 @@ const NODE_BYTES: usize = 48;
 pub(crate) enum Json<'a> {
     Null,
     Bool(bool),
-    /// As it was written.
+    /// A number as it was written.
     Number(Cow<'a, str>),
     String(Cow<'a, str>),
     Array(Vec<Self>),
-    /// Sorted by key. Of equal keys the last one counts.
+    /// An object's entries, sorted by key. The last of equal keys counts.
     Object(Vec<(Cow<'a, str>, Self)>),
 }
 
@@ -56,12 +56,12 @@ impl<'a> Json<'a> {
         if let Self::Number(text) = self { text.parse().ok() } else { None }
     }
 
-    /// Empty unless this is an array.
+    /// The items of an array. Other values have none.
     pub(crate) fn items(&self) -> &[Self] {
         if let Self::Array(items) = self { items } else { &[] }
     }
 
-    /// Empty unless this is an object.
+    /// The entries of an object. Other values have none.
     pub(crate) fn entries(&self) -> &[(Cow<'a, str>, Self)] {
         if let Self::Object(entries) = self { entries } else { &[] }
     }
@@ -113,7 +113,7 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// Without whitespace.
+    /// The JSON text, without whitespace.
     pub(crate) fn to_text(&self) -> String {
         let mut out = String::new();
         self.write(&mut out, String::push_str);

@@ -21,7 +21,7 @@ pub fn split(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
     }
 }
 
-/// The schema's id and the input of [`crate::Schema::decode`], for a key or value and its header.
+/// The schema's id and the input of [`crate::Schema::decode_text`], for a key or value and its header.
 pub fn unframe(data: &[u8], header: Option<&[u8]>) -> Option<(SchemaId, Vec<u8>)> {
     match header {
         // The index of a Protobuf message follows the id, also in the header.

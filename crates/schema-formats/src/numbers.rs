@@ -1,6 +1,6 @@
 //! Keys and values without a schema, as the number serializers of Kafka's Java client write them: big-endian, in a fixed size.
 
-/// Of `ShortSerializer`, `IntegerSerializer` or `LongSerializer`.
+/// Decodes a value of `ShortSerializer`, `IntegerSerializer` or `LongSerializer`.
 pub fn integer(bytes: &[u8]) -> Option<i64> {
     match bytes.len() {
         2 => Some(i16::from_be_bytes(bytes.try_into().ok()?).into()),
@@ -9,7 +9,7 @@ pub fn integer(bytes: &[u8]) -> Option<i64> {
     }
 }
 
-/// Of `FloatSerializer` or `DoubleSerializer`, with the fewest digits that identify it.
+/// Prints a value of `FloatSerializer` or `DoubleSerializer`, with the fewest digits that identify it.
 pub fn float(bytes: &[u8]) -> Option<String> {
     match bytes.len() {
         4 => Some(format!("{:?}", f32::from_be_bytes(bytes.try_into().ok()?))),

@@ -14,22 +14,22 @@ const LARGEST_WITH_FRACTION: f64 = (1u64 << 52) as f64 - 0.5;
 /// How JSON shows the logical types of Avro.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notation {
-    /// Like their underlying types, as in Avro's JSON encoding. The input may also have a number for a decimal.
+    /// They are written like their underlying types, as in Avro's JSON encoding. The input may also have a number for a decimal.
     Underlying,
-    /// As people write them: `19.99`, `"2024-01-31"`.
+    /// They are written as people write them: `19.99`, `"2024-01-31"`.
     Logical,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct EncodedRecord {
-    /// Without the schema's id.
+    /// The encoded record, without the schema's id.
     pub bytes: Vec<u8>,
-    /// About the first value that may not be stored as it was meant.
+    /// A warning about the first value that may not be stored as it was meant.
     pub warning: Option<String>,
 }
 
 impl Schema {
-    /// `message`: for Protobuf, the name of another message than the first.
+    /// Encodes a record that is given as JSON. For Protobuf, `message` may name another message than the first.
     pub fn encode_text(
         &self,
         text: &str,

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 /// Characters that OpenSSH refuses in host names, because a config may pass them to a shell, and those with a meaning in `known_hosts`.
 const FORBIDDEN_IN_HOST: &str = "'`\"$\\;&<>|(){},/@*?!";
-/// The same for user names.
+/// Characters that are refused in user names, because a config may pass them to a shell.
 const FORBIDDEN_IN_USER: &str = "'`\";&<>|(){}";
 
 /// A host to connect to. `host` may be a name of `~/.ssh/config`; what is not set comes from there.
@@ -18,7 +18,7 @@ pub struct SshAddress {
 }
 
 impl SshAddress {
-    /// What is wrong with it, for one that was not read from a text.
+    /// Checks an address that was not parsed from a text.
     pub(crate) fn check(&self) -> Result<(), String> {
         check_host(&self.host)?;
         self.user.as_deref().map_or(Ok(()), check_user)?;

@@ -13,7 +13,7 @@ use tokio::net::UnixStream;
 use crate::text_file;
 
 pub(crate) struct CertificateFile {
-    /// For messages.
+    /// What messages call the file.
     name: String,
     pub(crate) certificate: Certificate,
 }
@@ -36,7 +36,7 @@ impl CertificateFile {
         self.certificate.public_key() == key.key_data()
     }
 
-    /// For messages. Certificates often last for hours only, so that is the usual reason for a refusal.
+    /// Describes the certificate for messages. Certificates often last for hours only, so that is the usual reason for a refusal.
     pub(crate) fn description(&self) -> String {
         #[expect(clippy::disallowed_methods, reason = "the host compares it with the real time")]
         let now = std::time::SystemTime::now();

@@ -74,7 +74,7 @@ pub(crate) enum NewHostKeys {
 }
 
 impl HostConfig {
-    /// Of an address that was checked.
+    /// Reads the config that applies to an address, which must have been checked.
     pub(crate) async fn read(address: &SshAddress, settings: &SshSettings) -> Result<Self, SshError> {
         let file = settings.config_file.as_deref();
         let set = Self::set(address, settings);
@@ -339,7 +339,7 @@ mod tests {
     use super::*;
 
     impl HostConfig {
-        /// Of a host that no config mentions, without any files.
+        /// The config of a host that no config file mentions. It names no files and no agent.
         pub(crate) fn plain(host_name: &str) -> Self {
             let address = SshAddress { user: Some("admin".to_owned()), host: host_name.to_owned(), port: None };
             let text = "user admin\nuserknownhostsfile none\nglobalknownhostsfile none\nidentityagent none\n";

@@ -69,7 +69,7 @@ pub(crate) fn lines_for(host: &str, file: Option<&Path>) -> Result<String, SshEr
     let mut lines = String::new();
     let own = std::env::home_dir().map(|home| home.join(".ssh/config"));
     let files = match file {
-        // As OpenSSH has it.
+        // As in OpenSSH, `none` means that no file is read.
         Some(file) if file == Path::new("none") => Vec::new(),
         Some(file) => vec![file.to_owned()],
         None => own.into_iter().chain([PathBuf::from("/etc/ssh/ssh_config")]).collect(),

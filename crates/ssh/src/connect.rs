@@ -26,7 +26,7 @@ use crate::settings::{HostKeyPolicy, SshSettings};
 use crate::tcp;
 use crate::transport::{Transport, WRITE_TIMEOUT, WatchedTransport};
 
-/// For each step, if neither the settings nor the config say another time.
+/// The limit for each step, if neither the settings nor the config say another time.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// After this time without a message from the host, it is asked for one. Firewalls forget silent connections after some minutes.
@@ -40,7 +40,7 @@ const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What is known about a connection apart from its channels.
 pub(crate) struct Connection {
-    /// For messages: the address as it was given.
+    /// The address as it was given, for messages.
     pub(crate) host: String,
     check: HostKeyCheck,
     host_key: OnceLock<Result<PublicKey, SshError>>,
@@ -80,7 +80,7 @@ impl client::Handler for Events {
     }
 }
 
-/// The library's words are for developers.
+/// Describes an error for users. The library's own words are for developers.
 fn reason(error: &russh::Error) -> String {
     match error {
         russh::Error::IO(error) if error.kind() == ErrorKind::UnexpectedEof => "closed by the host".to_owned(),

@@ -12,10 +12,10 @@ use crate::error::SshError;
 use crate::session::SshSession;
 use crate::settings::SshSettings;
 
-/// Longer ways are mistakes.
+/// The longest chain of jump hosts. A longer one is a mistake.
 const MAX_JUMP_HOSTS: usize = 8;
 
-/// All that are in use.
+/// All jump hosts that are in use.
 static JUMP_HOSTS: Mutex<Vec<Weak<JumpHost>>> = Mutex::new(Vec::new());
 
 /// A connection that carries others, or the attempt to make it.

@@ -27,7 +27,7 @@ pub enum KeyRole {
 /// A key that a file lists for a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownKey {
-    /// From 1.
+    /// The number of the line, from 1.
     pub line: usize,
     pub role: KeyRole,
     pub key: PublicKey,

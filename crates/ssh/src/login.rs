@@ -28,7 +28,7 @@ const CERTIFICATE_SUFFIX: &str = "-cert.pub";
 
 /// A key that may be tried, read before the connection is made.
 pub(crate) struct KeyFile {
-    /// For messages.
+    /// What messages call the key.
     name: String,
     key: Result<Arc<PrivateKey>, KeyProblem>,
     /// Known even for some keys that cannot be used, which an agent may have.
@@ -37,9 +37,9 @@ pub(crate) struct KeyFile {
 
 /// The keys to try.
 pub(crate) struct Keys {
-    /// The one that the settings name. It has to work.
+    /// The key that the settings name. It has to work.
     set: Option<KeyFile>,
-    /// Those of `~/.ssh`.
+    /// The user's own keys, from `~/.ssh`.
     own: Vec<KeyFile>,
     /// Each is tried with its key, wherever that is.
     certificates: Vec<CertificateFile>,
@@ -127,7 +127,7 @@ impl KeyFile {
         Self { name, key, public_key }
     }
 
-    /// Those that the config names and that exist.
+    /// Reads the key files that the config names and that exist.
     fn all_of(config: &HostConfig, passphrase: Option<&Secret>) -> Vec<Self> {
         let read = |file: &PathBuf| match Self::read(file, passphrase) {
             Ok(key) => Some(key),
@@ -217,7 +217,7 @@ impl<'a, H: Handler> Login<'a, H> {
 
     /// `Refused` if no key is left.
     pub(crate) async fn run(&mut self, keys: &Keys) -> Attempt {
-        // As OpenSSH does: the answer lists the methods, and some servers have other means to know the user.
+        // Like OpenSSH, first try without a key: the answer lists the methods, and some servers know the user by other means.
         let first = self.handle.authenticate_none(self.user).await;
         let mut state = self.outcome(first);
         if state == Attempt::Refused && !self.methods.contains(&MethodKind::PublicKey) {
@@ -420,7 +420,7 @@ impl<'a, H: Handler> Login<'a, H> {
     }
 }
 
-/// Those that the config names come first, since servers allow few attempts.
+/// Sorts the agent's keys so that those that the config names come first, since servers allow few attempts.
 fn in_order(identities: Vec<AgentIdentity>, keys: &Keys) -> Vec<AgentIdentity> {
     let mut placed: Vec<_> = identities
         .into_iter()

@@ -35,7 +35,7 @@ pub(crate) enum KeyProblem {
 }
 
 impl KeyProblem {
-    /// Of a key that an agent may have, although it cannot be used itself.
+    /// The public part of a key that cannot be used itself, but that an agent may have.
     pub(crate) fn public_key(&self) -> Option<&PublicKey> {
         match self {
             Self::Encrypted(key) => key.as_deref(),
@@ -47,7 +47,7 @@ impl KeyProblem {
 
 /// A new key pair for logins.
 pub struct SshKeyPair {
-    /// In OpenSSH's format, without a passphrase.
+    /// The private key in OpenSSH's format, without a passphrase.
     pub private_key: Secret,
     /// The line for `authorized_keys`.
     pub public_key: String,
@@ -85,7 +85,7 @@ pub(crate) fn read(text: &str, passphrase: Option<&Secret>) -> Result<PrivateKey
 /// The part between a BEGIN and an END line.
 struct Block<'a> {
     label: &'a str,
-    /// Of OpenSSL's old form: how it is encrypted.
+    /// The cipher of an encrypted key in OpenSSL's old form.
     cipher: Option<&'a str>,
     base64: String,
 }

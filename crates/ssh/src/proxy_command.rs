@@ -39,7 +39,7 @@ const NOT_STARTED: [i32; 2] = [126, 127];
 /// The command of one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProxyCommand {
-    /// With its tokens replaced. It may contain a password, so no message shows it.
+    /// The command line with its tokens replaced. It may contain a password, so no message shows it.
     pub(crate) text: String,
     /// `ProxyUseFdpass`: the program returns a connected socket and ends.
     pub(crate) passes_socket: bool,

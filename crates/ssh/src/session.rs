@@ -27,7 +27,7 @@ const PARALLEL_COMMANDS: usize = 10;
 /// How long a command waits for another one to end if the host allows no further one. Some never end.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// The same if a connection has no command: the server may not have noticed yet that the last one has ended.
+/// How long a command waits if a connection has no command: the server may not have noticed yet that the last one has ended.
 const IDLE_SLOT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A refused command is tried again after this time, or at once when another one ends. If it is still refused, it gets a connection.
@@ -68,11 +68,11 @@ pub(crate) struct Link {
     pub(crate) connection: Arc<Connection>,
     pub(crate) host_name: Option<String>,
     pub(crate) host_key: String,
-    /// For one step, such as a TCP connection from there.
+    /// The limit for one step, such as a TCP connection from there.
     pub(crate) step_timeout: Duration,
-    /// Those that are running.
+    /// The number of commands that are running.
     pub(crate) commands: AtomicUsize,
-    /// Carries this connection.
+    /// The jump host that carries this connection.
     pub(crate) _jump_host: Option<Arc<JumpHost>>,
 }
 

@@ -9,21 +9,21 @@ use crate::address::SshAddress;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SshSettings {
-    /// For addresses without a user.
+    /// The user for addresses that name none.
     pub user: Option<String>,
     pub private_key_file: Option<PathBuf>,
     /// The text of a private key, instead of a file.
     pub private_key: Option<Secret>,
-    /// Of the private key, if it is encrypted.
+    /// The passphrase of the private key, if it is encrypted.
     pub passphrase: Option<Secret>,
     /// Hosts on the way, the nearest first. `None`: those of `~/.ssh/config`.
     pub jump_hosts: Option<Vec<SshAddress>>,
     pub host_key: HostKeyPolicy,
-    /// Instead of the files in `~/.ssh/config`.
+    /// A file that replaces the `known_hosts` files of `~/.ssh/config`.
     pub known_hosts_file: Option<PathBuf>,
-    /// Instead of `~/.ssh/config` and the machine's config, as with `ssh -F`.
+    /// A file that replaces `~/.ssh/config` and the machine's config, as with `ssh -F`.
     pub config_file: Option<PathBuf>,
-    /// For TCP, and again for the handshake and the login.
+    /// The limit for the TCP connection, and again for the handshake and the login.
     pub connect_timeout: Option<Duration>,
 }
 
@@ -37,6 +37,6 @@ pub enum HostKeyPolicy {
     KnownHostsOr(String),
     /// This one, as in a public key file: `ssh-ed25519 AAAA…`.
     Exactly(String),
-    /// Any. The caller stores [`SshSession::host_key`](crate::SshSession::host_key), and requires it from then on.
+    /// Any key. The caller stores [`SshSession::host_key`](crate::SshSession::host_key), and requires it from then on.
     First,
 }

@@ -19,7 +19,7 @@ const BUFFERED_BYTES: usize = 64 << 20;
 /// A TCP connection that the host makes for us. Closed when dropped.
 pub struct SshStream {
     incoming: UnboundedReceiver<Incoming>,
-    /// Received, but not read yet.
+    /// Data that was received, but not read yet.
     rest: Option<Data>,
     end: Option<End>,
     writer: Box<dyn AsyncWrite + Send + Sync + Unpin>,

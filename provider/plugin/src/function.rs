@@ -14,7 +14,7 @@ pub struct Parameter {
 /// The parameters and the result of a function.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Signature {
-    /// One line.
+    /// A description of one line.
     pub summary: &'static str,
     pub description: &'static str,
     pub parameters: Vec<Parameter>,
@@ -28,7 +28,7 @@ impl Signature {
             name: parameter.name.to_owned(),
             r#type: kind(&parameter.kind),
             allow_null_value: false,
-            // Otherwise Terraform makes the whole result unknown, and for_each needs a map with known keys.
+            // Without this, Terraform makes the whole result unknown, and for_each needs a map with known keys.
             allow_unknown_values: true,
             description: parameter.description.to_owned(),
             description_kind: wire::StringKind::Markdown.into(),

@@ -1,7 +1,7 @@
 //! Terraform's plugin protocol, version 6: everything between Terraform and a provider's own logic.
 //!
 //! A provider implements [`Provider`], [`Resource`], [`DataSource`] and [`Function`] with a [`Schema`] and a typed model for
-//! each, and calls [`serve`]. This layer does the handshake, mutual TLS, the wire encoding, the part of planning that follows
+//! each, and calls [`serve()`]. This layer does the handshake, mutual TLS, the wire encoding, the part of planning that follows
 //! from the schema, and the RPCs. It knows nothing of Kafka.
 
 mod diagnostics;

@@ -14,7 +14,7 @@ use super::{Attribute, Diagnostic, Diagnostics, DynResource, PrivateState, Schem
 /// The identity of a type of resource, and how to find all that exist.
 #[async_trait]
 pub trait ListResource: Send + Sync + 'static {
-    /// That of the resource.
+    /// The type name of the resource that is listed.
     fn type_name(&self) -> &'static str;
 
     fn identity_attributes(&self) -> Vec<Attribute>;
@@ -52,7 +52,7 @@ impl ListEntry {
         }
     }
 
-    /// `None` without a resource, and while the identity is unknown.
+    /// The encoded identity of a state. `None` without a resource, and while the identity is unknown.
     pub(super) fn identity(&self, state: &Value) -> Result<Option<ResourceIdentityData>, Status> {
         let identity = self.handler.identity(state);
         if state.is_null() || !identity.is_wholly_known() {

@@ -1,6 +1,6 @@
 //! Typed models: one struct for the attributes of each schema.
 //!
-//! [`model!`] defines the struct with its conversions from and to [`Value`]. Its fields have the names of the attributes; a
+//! The macro `model!` defines the struct with its conversions from and to [`Value`]. Its fields have the names of the attributes; a
 //! test of the provider compares every model with its schema.
 
 use std::collections::BTreeMap;
@@ -205,7 +205,7 @@ impl<T: TypedValue> TypedValue for BTreeMap<String, T> {
 /// A set of strings, some of which may be null or unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StringSet(
-    /// Sorted, so that equal sets are equal values. Two unknown elements may turn out to be different ones.
+    /// The elements are sorted, so that equal sets are equal values. Two unknown elements may turn out to be different ones.
     Vec<Field<String>>,
 );
 
@@ -312,7 +312,7 @@ impl ModelAttributes {
     }
 }
 
-/// `type` for the field `r#type`.
+/// The name of the attribute for a field: `type` for `r#type`.
 fn attribute_name(field: &str) -> &str {
     field.trim_start_matches("r#")
 }

@@ -54,17 +54,17 @@ impl Attribute {
         }
     }
 
-    /// Must be in the configuration.
+    /// An attribute that must be in the configuration.
     pub fn required(name: &'static str, kind: Type, description: &'static str) -> Self {
         Self { required: true, ..Self::new(name, AttributeShape::Plain(kind), description) }
     }
 
-    /// May be in the configuration.
+    /// An attribute that may be in the configuration.
     pub fn optional(name: &'static str, kind: Type, description: &'static str) -> Self {
         Self { optional: true, ..Self::new(name, AttributeShape::Plain(kind), description) }
     }
 
-    /// Never in the configuration: the provider sets it.
+    /// An attribute that only the provider sets. It is never in the configuration.
     pub fn computed(name: &'static str, kind: Type, description: &'static str) -> Self {
         Self { computed: true, ..Self::new(name, AttributeShape::Plain(kind), description) }
     }
@@ -120,7 +120,7 @@ impl Attribute {
         self
     }
 
-    /// In the configuration only: neither in plan nor in state. Not for attributes in lists and maps of objects.
+    /// Keeps the attribute out of plan and state. This does not work for attributes in lists and maps of objects.
     #[must_use]
     pub fn write_only(mut self) -> Self {
         self.write_only = true;

@@ -65,7 +65,7 @@ pub fn serve(provider: impl Provider) -> BoxFuture<(), ServeError> {
     serve_boxed(GrpcProvider::new(provider))
 }
 
-/// Not generic, so that the server is compiled in this crate, and not again in each one that awaits it.
+/// This function is not generic, so that the server is compiled in this crate, and not again in each one that awaits it.
 fn serve_boxed(provider: GrpcProvider) -> BoxFuture<(), ServeError> {
     Box::pin(handshake_and_serve(provider))
 }

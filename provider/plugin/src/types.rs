@@ -11,7 +11,7 @@ pub enum Type {
     Number,
     String,
     List(Box<Type>),
-    /// Like a list, but order-free and without duplicates.
+    /// A collection without order and without duplicates.
     Set(Box<Type>),
     Map(Box<Type>),
     /// Fixed attribute names, each with its own type.

@@ -192,7 +192,7 @@ impl<T: Into<Value>> From<Option<T>> for Value {
     }
 }
 
-/// Like `collect`, which would compile a sort for each type of iterator, and so several for each model.
+/// Builds a map without `collect`, which would compile a sort for each type of iterator, and so several for each model.
 pub(crate) fn string_map<K: Into<String>, V>(entries: impl IntoIterator<Item = (K, V)>) -> BTreeMap<String, V> {
     let mut map = BTreeMap::new();
     for (key, value) in entries {

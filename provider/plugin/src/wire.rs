@@ -168,8 +168,8 @@ fn to_msgpack(value: &Value, kind: &Type, path: &AttributePath) -> Result<rmpv::
         (Value::Unknown, _) => rmpv::Value::Ext(0, vec![0]),
         (Value::Bool(b), Type::Bool) => rmpv::Value::Boolean(*b),
         (Value::String(s), Type::String) => rmpv::Value::from(s.as_str()),
-        // Always as text: to `plan -refresh-only -detailed-exitcode`, Terraform 1.11 takes an integer in msgpack and the same
-        // integer in its JSON state for different numbers.
+        // Numbers are always sent as text: to `plan -refresh-only -detailed-exitcode`, Terraform 1.11 takes an integer in
+        // msgpack and the same integer in its JSON state for different numbers.
         (Value::Number(number), Type::Number) => rmpv::Value::from(number.to_string()),
         (Value::List(elements), Type::List(element) | Type::Set(element)) => {
             let elements = elements.iter().zip(0..).map(|(e, i)| to_msgpack(e, element, &path.clone().index(i)));

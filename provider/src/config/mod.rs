@@ -200,7 +200,7 @@ fn timeout_attributes() -> Vec<Attribute> {
 pub(crate) enum ProviderSettings {
     /// The connection depends on a value that is known only after apply.
     Unknown,
-    /// Enough for resources that need no cluster.
+    /// No cluster is configured, which is enough for resources that need none.
     WithoutCluster(ConnectionTimeouts),
     Known(Box<Settings>, ConnectionTimeouts),
 }

@@ -90,7 +90,7 @@ pub(super) fn attribute() -> Attribute {
 }
 
 impl SaslConfig {
-    /// Without the values that are unknown or invalid.
+    /// Converts the attribute to the client's settings, and leaves out values that are unknown or invalid.
     pub(super) fn settings(&self) -> SaslSettings {
         let text = |field: &Field<String>| field.known().cloned();
         let extensions = self.extensions.known().into_iter().flatten();

@@ -18,12 +18,13 @@ use super::topic_state::{ConfigField, config_entries};
 use crate::session::Session;
 
 const CLASS: &str = "connector.class";
-/// In the state for a value that is not the configured one.
+/// What the state has in place of a value that is not the configured one.
 const NOT_SHOWN: &str = "(not shown)";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A status has to last so long. It may still be that of the former config, and tasks report RUNNING before their first record.
+/// How long a status has to stay unchanged. It may still be that of the former config, and tasks report RUNNING before
+/// their first record.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
-/// Some connectors have no tasks until there is work.
+/// How long an apply waits for a connector's first task. Some connectors have no tasks until there is work.
 const TASKS_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a plan waits for a worker.
 const PLAN_RETRY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -210,7 +211,7 @@ fn with_secret_keys(planned: ConnectorModel, config: &ConnectorModel) -> Connect
     ConnectorModel { secret_keys: config_entries(&config.secrets_wo).keys().map(String::as_str).collect(), ..planned }
 }
 
-/// What distributions other than Apache's return for a secret.
+/// Whether the value is the mask that distributions other than Apache's return for a secret.
 fn is_masked(value: &str) -> bool {
     value == "[hidden]" || (value.len() > 2 && value.chars().all(|letter| matches!(letter, '*' | '•')))
 }
@@ -350,7 +351,8 @@ impl Connector {
                 secret.clone_from(value);
             }
         }
-        // Paused before a new config and resumed after it, so that it runs only with the one that it is meant to.
+        // The connector is paused before a new config and resumed after it, so that it runs only with the config that is
+        // meant to run.
         if config.paused.is_true() {
             self.call("PUT", "/pause", None).await?;
         }

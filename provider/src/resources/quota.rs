@@ -70,7 +70,7 @@ static RATES: [QuotaRate; 5] = [
 ];
 
 model! {
-    /// Also a quota that the data source lists.
+    /// The attributes of a quota, for the resource and for each quota that the data source lists.
     pub(crate) struct QuotaModel {
         user: Field<String>,
         client_id: Field<String>,

@@ -20,7 +20,8 @@ use super::{
 use crate::ownership::ObjectNames;
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
 
-/// In the private state if the subject had a level when a resource without `compatibility` took it over. Terraform ignores it.
+/// The key that is in the private state if the subject had a level when a resource without `compatibility` took it over.
+/// Terraform then ignores that level.
 const KEEPS_LEVEL: &str = "keeps_level";
 
 pub(crate) struct SchemaResource {
@@ -91,7 +92,7 @@ impl Resource for SchemaResource {
         let connection = match self.session.plan_connection().await {
             PlanConnection::Ready(connection) => connection,
             _ if is_unchanged => return Diagnostics::new(),
-            // Also without a cluster, which the same apply may create.
+            // The syntax is checked even without a cluster, which the same apply may create.
             _ => match schema_plan::syntax_error(plan, &definition) {
                 Some(error) => return error.into(),
                 None => return unreachable_warning(&self.session, plan).await,
@@ -146,7 +147,7 @@ impl Resource for SchemaResource {
         let ownership = self.session.ownership();
         let what = format!("delete {name}");
         let deletion = async {
-            // Checked again: a replacement that the user asks for plans no destroy.
+            // The plan's check is repeated here: a replacement that the user asks for plans no destroy.
             protection_error(&prior).map_or(Ok(()), Err)?;
             let connection = connection_for_change(&self.session, ChangeKind::Delete, &what, &private).await?;
             let _guard = ownership.lock_object(name.clone()).await;

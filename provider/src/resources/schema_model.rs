@@ -87,7 +87,7 @@ pub(crate) fn version_number(version: &Field<Number>) -> Option<i32> {
 }
 
 impl SchemaModel {
-    /// `None` while a part of it is unknown.
+    /// The schema as the registry takes it. `None` while a part of it is unknown.
     pub(super) fn definition(&self) -> Option<SchemaDefinition> {
         let reference = |model: &Field<ReferenceModel>| {
             let ReferenceModel { name, subject, version } = model.known()?;

@@ -14,7 +14,7 @@ const HOW_TO_REPLACE: &str = "To start the subject again with this schema, apply
                               schema, and then run terraform apply -replace=ADDRESS.";
 
 enum Finding {
-    /// The subject has the schema. With a warning if it also has later ones.
+    /// The subject has the schema. The text is a warning if it also has later ones.
     Stored(Option<String>),
     /// Why a new version would be refused.
     New(Vec<String>),
@@ -31,7 +31,7 @@ pub(super) fn keep_version(plan: &mut ResourcePlan<SchemaModel>) {
     }
 }
 
-/// What can be found without a registry.
+/// The error for a schema that does not parse, which can be found without a registry.
 pub(super) fn syntax_error(plan: &ResourcePlan<SchemaModel>, definition: &SchemaDefinition) -> Option<Diagnostic> {
     if !definition.references.is_empty() {
         return None;
@@ -42,12 +42,12 @@ pub(super) fn syntax_error(plan: &ResourcePlan<SchemaModel>, definition: &Schema
     unless_destroyed(plan, invalid_attribute("schema", format!("As {}: {error}.", definition.schema_type.name())))
 }
 
-/// Terraform plans an update before it destroys a resource, and applies nothing of that plan.
+/// Returns the error unless this run destroys the resource. Terraform plans an update before that, and applies nothing of it.
 fn unless_destroyed(plan: &ResourcePlan<SchemaModel>, error: Diagnostic) -> Option<Diagnostic> {
     (plan.is_create() || RunKind::of_terraform() != RunKind::Destroy).then_some(error)
 }
 
-/// The refresh has reported if the registry cannot be asked.
+/// Warns if the subject has a later version than the state. Errors of the registry are ignored: the refresh has reported them.
 pub(super) async fn check_unchanged(connection: &ClusterConnection, state: &SchemaModel) -> Option<Diagnostic> {
     let registry = connection.admin.schema_registry().ok()?;
     let version = version_number(&state.version)?;
@@ -55,7 +55,7 @@ pub(super) async fn check_unchanged(connection: &ClusterConnection, state: &Sche
     Some(older_version_warning(state, detail))
 }
 
-/// `is_replacement`: the subject is deleted before the schema is registered.
+/// Checks a changed schema against its subject. With `is_replacement`, the subject is deleted before the schema is registered.
 pub(super) async fn check_change(
     connection: &ClusterConnection,
     plan: &mut ResourcePlan<SchemaModel>,
@@ -151,7 +151,7 @@ fn older_version_warning(state: &SchemaModel, detail: String) -> Diagnostic {
         .at(AttributePath::root("schema"))
 }
 
-/// The plan of a new resource does not show that an existing subject gets another level.
+/// Warns if an existing subject gets another level, which the plan of a new resource does not show.
 async fn level_warning(connection: &ClusterConnection, planned: &SchemaModel) -> Option<Diagnostic> {
     let subject = planned.subject.known()?;
     let level = planned.level()?;

@@ -14,7 +14,7 @@ pub(super) enum RunKind {
 }
 
 impl RunKind {
-    /// Of the process that has started the provider. `Normal` if its command line cannot be read.
+    /// The kind of run of the Terraform process that has started the provider. `Normal` if its command line cannot be read.
     pub(super) fn of_terraform() -> Self {
         let variables = ["TF_CLI_ARGS", "TF_CLI_ARGS_plan", "TF_CLI_ARGS_apply"];
         let added = variables.into_iter().filter_map(|name| std::env::var(name).ok());

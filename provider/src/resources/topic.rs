@@ -239,7 +239,7 @@ impl Resource for TopicResource {
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
         let alteration = Alteration { resource: ConfigResource::Topic(name.to_owned()), changes };
-        // Checked again: the plan may have had no connection.
+        // The plan's check is repeated here: the plan may have had no connection.
         if planned.deletion_protection.is_true() && alteration.changes.iter().any(|(key, _)| key == "cleanup.policy") {
             let loss = Diagnostics::from(record_loss(&connection, &alteration, true).await);
             if loss.has_errors() {
@@ -268,7 +268,7 @@ impl Resource for TopicResource {
     }
 
     async fn delete(&self, prior: TopicModel, private: PrivateState) -> ResourceOutcome<TopicModel> {
-        // Checked again: a replacement that the user asks for plans no destroy.
+        // The plan's check is repeated here: a replacement that the user asks for plans no destroy.
         if let Some(error) = deletion_protection_error(&prior, "destroy or replace it") {
             return ResourceOutcome::new(Some(prior), private).with(error);
         }

@@ -101,7 +101,8 @@ pub(super) fn configs_from(entries: &[ConfigEntry], source: ConfigSource) -> Con
     if own.is_empty() { Field::Null } else { Field::Known(own) }
 }
 
-/// The keys of a `config` with their present values. Other keys do not belong to the resource. `own`: the source of values that are not inherited.
+/// The keys of a `config` with their present values. Other keys do not belong to the resource. `own` is the source of
+/// values that are not inherited.
 pub(super) fn refreshed_config(config: ConfigField, entries: &[ConfigEntry], own: ConfigSource) -> ConfigField {
     let Field::Known(config) = config else { return config };
     let refreshed = config.into_iter().filter_map(|(key, value)| {

@@ -27,7 +27,7 @@ use crate::session::{ChangeKind, PlanConnection, Session};
 
 const MECHANISMS: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
 
-/// Kafka's bounds.
+/// The numbers of iterations that Kafka accepts.
 const ITERATIONS: std::ops::RangeInclusive<i64> = 4096..=16384;
 
 model! {
@@ -313,7 +313,7 @@ impl Resource for UserResource {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
-        // Checked again: a replacement that the user asks for plans no destroy.
+        // The plan's check is repeated here: a replacement that the user asks for plans no destroy.
         if let Some(error) = self.deletion_protection_error(&prior).await {
             return ResourceOutcome::new(Some(prior), private).with(error);
         }

@@ -80,7 +80,7 @@ fn text(value: &Value) -> String {
         Value::Number(Number::Decimal(value)) => value.clone(),
         Value::String(value) => format!("{value:?}"),
         Value::List(values) => format!("[{}]", values.iter().map(text).collect::<Vec<_>>().join(", ")),
-        // Without those that are null, so that a new attribute changes nothing.
+        // Null attributes are left out, so that a new attribute changes nothing.
         Value::Map(values) => {
             let set = values.iter().filter(|(_, value)| !value.is_null());
             let set = set.map(|(name, value)| format!("{name} = {}", text(value)));

@@ -157,11 +157,11 @@ struct PrintedCredential {
     access_key_id: String,
     secret_access_key: Secret,
     session_token: Option<Secret>,
-    /// As in 2026-01-31T12:00:00Z.
+    /// The time of expiry, such as 2026-01-31T12:00:00Z.
     expiration: Option<String>,
 }
 
-/// No error repeats the text.
+/// Parses the credential that a program has printed. No error repeats the text.
 fn parse_printed(output: &str) -> Result<NewCredential<AwsCredential>> {
     let printed: PrintedCredential = serde_json::from_str(output)
         .map_err(|error| format!("unexpected content at line {}, column {}", error.line(), error.column()))?;

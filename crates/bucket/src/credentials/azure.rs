@@ -70,7 +70,7 @@ fn is_complete(builder: &MicrosoftAzureBuilder) -> bool {
 struct PrintedCredential {
     #[serde(rename = "accessToken")]
     access_token: Secret,
-    /// Seconds since 1970.
+    /// The time of expiry, in seconds since 1970.
     expires_on: Option<u64>,
 }
 

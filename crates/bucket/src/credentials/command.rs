@@ -8,7 +8,7 @@ use tokio::process::Command;
 
 use super::Variables;
 
-/// Some programs wait for a second factor.
+/// How long a program may run. Some wait for a second factor.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest part of a program's message that is shown (characters).
 const MAX_REASON: usize = 300;

@@ -11,11 +11,11 @@ use super::CredentialSearch;
 use crate::error::Result;
 use crate::read::reason;
 
-/// What errors call it.
+/// What errors call the service.
 pub(super) const PLACE: &str = "the instance's metadata service";
-/// The same on all three clouds.
+/// The address of the service, which is the same on all three clouds.
 pub(super) const ADDRESS: &str = "169.254.169.254:80";
-/// The service is near, or there is none.
+/// The timeout is short, because the service is either near or does not exist.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 type Provider<C> = Arc<dyn CredentialProvider<Credential = C>>;
@@ -40,7 +40,7 @@ pub(super) async fn instance_identity<C>(
     Err(search.exhausted(advice))
 }
 
-/// On machines without the service, object_store would try for many seconds.
+/// Whether the service accepts a connection. On machines without the service, object_store would try for many seconds.
 pub(super) async fn is_reachable(endpoint: Option<&str>) -> bool {
     let address = endpoint.map_or_else(|| ADDRESS.to_owned(), socket_address);
     matches!(timeout(TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))

@@ -25,9 +25,9 @@ use crate::SetupError;
 /// Where credentials are looked for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CredentialChain {
-    /// Where the clouds' own commands and libraries look.
+    /// The places where the clouds' own commands and libraries look.
     Standard,
-    /// In the settings of [`terraform`].
+    /// The settings that [`terraform`] reads.
     Terraform,
 }
 
@@ -35,7 +35,7 @@ pub(super) enum CredentialChain {
 #[derive(Clone)]
 pub struct Variables(Arc<BTreeMap<String, String>>);
 
-/// Many of them are secrets.
+/// Prints no values, because many of them are secrets.
 impl std::fmt::Debug for Variables {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Variables")
@@ -43,7 +43,7 @@ impl std::fmt::Debug for Variables {
 }
 
 impl Variables {
-    /// Those that are text.
+    /// The environment variables of this process, except those that are not valid UTF-8.
     pub fn of_process() -> Self {
         let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
@@ -77,7 +77,7 @@ impl Variables {
         named.filter_map(|name| Some((name.to_ascii_lowercase().parse().ok()?, self.get(name)?)))
     }
 
-    /// In the home folder, if there is one.
+    /// A path below the home folder, if `HOME` is set.
     fn at_home(&self, path: &str) -> Option<PathBuf> {
         Some(Path::new(self.get("HOME")?).join(path))
     }

@@ -41,8 +41,8 @@ pub(super) enum CredentialSource<'a> {
 }
 
 impl Profile {
-    /// The one that `AWS_PROFILE` names, or else `default`. `None` when there is no default one; an error when there is no
-    /// such profile or a file cannot be read.
+    /// Reads the profile that `AWS_PROFILE` names, or else `default`. `None` when there is no default one; an error when
+    /// there is no such profile or a file cannot be read.
     pub(super) fn read(variables: &Variables) -> Result<Option<Self>> {
         match variables.first(&["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]) {
             Some((variable, name)) => Self::read_named(name, variable, variables).map(Some),
@@ -50,7 +50,7 @@ impl Profile {
         }
     }
 
-    /// `setting` is where the name comes from.
+    /// Reads the profile with this name. `setting` is where the name comes from.
     pub(super) fn read_named(name: &str, setting: &str, variables: &Variables) -> Result<Self> {
         Self::find(name, variables)?.ok_or_else(|| {
             format!("the AWS profile {name:?} is in neither ~/.aws/config nor ~/.aws/credentials; check {setting}")
@@ -91,7 +91,7 @@ impl Profile {
     }
 }
 
-/// Empty when there is no file.
+/// The text of a file, which is empty when the file does not exist.
 fn read_optional(path: &Path) -> Result<String> {
     match lockgate_common::text::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),

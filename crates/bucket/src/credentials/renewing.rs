@@ -91,7 +91,7 @@ impl<C: Send + Sync + 'static> CredentialProvider for RenewingProvider<C> {
     }
 }
 
-/// Zero when `end` has passed.
+/// The time that is left until `end`, or zero when it has passed.
 pub(super) fn lifetime_until(end: SystemTime) -> Duration {
     #[expect(clippy::disallowed_methods, reason = "clouds say by the wall clock when their credentials expire")]
     let now = SystemTime::now();

@@ -19,7 +19,7 @@ use crate::read::response_reason;
 use crate::request::{TextResponse, send_with_retries};
 use crate::setup_error;
 
-/// For a token whose service does not say when it expires.
+/// The lifetime of a token whose service does not say when it expires.
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(300);
 
 #[derive(Clone)]
@@ -30,7 +30,7 @@ impl TokenClient {
         StoreHttpConnector.connect(&ClientOptions::default()).map(Self).map_err(setup_error)
     }
 
-    /// Without a proxy. The connector knows such clients by object_store's timeout for them.
+    /// A client for the metadata service, without a proxy. The connector recognizes it by object_store's timeout for such clients.
     pub(super) fn for_metadata() -> Result<Self> {
         let options = ClientOptions::default().with_connect_timeout(Duration::from_secs(1));
         StoreHttpConnector.connect(&options).map(Self).map_err(setup_error)
@@ -66,7 +66,7 @@ impl TokenClient {
         #[derive(Deserialize)]
         struct TokenResponse {
             access_token: Secret,
-            /// Seconds.
+            /// The token's lifetime in seconds.
             expires_in: Option<u32>,
         }
         let response: TokenResponse = self.json(&form_request(url, fields)?, secrets).await?;
@@ -88,7 +88,7 @@ pub(super) fn with_body(request: Builder, body: String) -> Result<HttpRequest> {
     }
 }
 
-/// object_store panics on a token that is not valid in a header.
+/// Refuses a token that is not valid in a header, because object_store would panic on it.
 pub(super) fn checked_token(token: &str) -> Result<String> {
     if !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()) {
         Ok(token.to_owned())
@@ -97,7 +97,7 @@ pub(super) fn checked_token(token: &str) -> Result<String> {
     }
 }
 
-/// serde_json's errors quote the text.
+/// Parses JSON with errors that show none of the text. serde_json's own errors quote it.
 pub(super) fn parse_json<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     serde_json::from_str(text).map_err(|error| {
         let message = error.to_string();

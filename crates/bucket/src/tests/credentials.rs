@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::*;
 
-/// In every secret of these tests, and in no error.
+/// A word that is in every secret of these tests, and must be in no error.
 pub(super) const SECRET: &str = "hunter2";
 
 /// A home folder with scripts in place of the clouds' commands.

@@ -11,7 +11,7 @@ use super::log::{LogReader, Offsets};
 use super::partition_of;
 use crate::failure::CliResult;
 
-/// Short, because a poll that passes only a transaction marker returns nothing and waits this long.
+/// The timeout is short, because a poll that passes only a transaction marker returns nothing and waits this long.
 const POLL_TIMEOUT: Duration = Duration::from_millis(20);
 /// Offsets that the first step reads beyond the wanted number, so that a few markers need no second step.
 const SPARE_OFFSETS: i64 = 16;

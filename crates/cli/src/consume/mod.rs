@@ -179,7 +179,7 @@ impl<'a> Printer<'a> {
         Self { args, decoder, output, left: args.max_messages.unwrap_or(u64::MAX) }
     }
 
-    /// Ends with the records, with their number, with the output, or with Ctrl-C.
+    /// Prints records until they end, their number is reached, the output is closed, or the user presses Ctrl-C.
     async fn print_all(mut self, reader: &mut impl RecordSource) -> CliResult {
         let interrupt = tokio::signal::ctrl_c();
         tokio::pin!(interrupt);

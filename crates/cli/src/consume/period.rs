@@ -3,7 +3,7 @@
 use crate::failure::{CliError, CliResult};
 use crate::logs::line::format_time;
 
-/// In milliseconds since 1970. The end is not part of it.
+/// A period in milliseconds since 1970. The end is not part of it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Period {
     pub(super) since: Option<i64>,

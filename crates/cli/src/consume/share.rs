@@ -121,7 +121,7 @@ impl RecordSource for ShareReader {
         if self.is_at_end().await? {
             return Ok(None);
         }
-        // On the thread of krafka's tasks: see `ConsumeArgs::needs_one_thread`.
+        // The poll runs on the thread of krafka's tasks: see `ConsumeArgs::needs_one_thread`.
         let consumer = self.consumer.clone();
         let polled =
             tokio::spawn(async move { consumer.poll(POLL_TIMEOUT).await }).await.expect("a poll does not panic");

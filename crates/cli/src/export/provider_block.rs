@@ -86,7 +86,7 @@ fn tls_object(tls: &TlsSettings) -> CliResult<Option<HclExpression>> {
     Ok(Some(HclExpression::Object(attributes)))
 }
 
-/// Without the password, and without the token command, which may contain a secret.
+/// The `sasl` attribute. It omits the password, and the token command, which may contain a secret.
 fn sasl_object(sasl: &SaslSettings) -> CliResult<HclExpression> {
     // With nothing but the mechanism, the provider takes the rest from the environment.
     if sasl.token_command.is_some() {
@@ -132,7 +132,7 @@ fn ssh_object(ssh: &SshTunnel) -> CliResult<HclExpression> {
     Ok(object(host.into_iter().chain(file.map(|file| ("private_key_file", file)))))
 }
 
-/// Relative paths would not work, since Terraform runs in another folder.
+/// Makes a path absolute, since Terraform runs in another folder.
 fn absolute(file: &Path) -> CliResult<String> {
     let path = std::path::absolute(file)?;
     path.to_str().map(str::to_owned).ok_or_else(|| {

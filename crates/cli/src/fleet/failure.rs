@@ -16,7 +16,7 @@ struct FleetProblems<'a> {
     problems: &'a [HostProblem],
 }
 
-/// With `--json`, also prints the hosts' problems.
+/// Converts the error. With `--json`, it also prints the hosts' problems.
 pub(super) fn into_cli_error(error: FleetError, output: Output) -> CliError {
     let (heading, problems) = match error {
         FleetError::Definition(lines) => return CliError::Items(lines),

@@ -195,19 +195,19 @@ async fn apply(fleet: &Fleet, yes: bool, output: Output) -> CliResult {
     if !yes {
         let plan = fleet.plan(&*watch(output, Watched::Reading)).await.map_err(failed)?;
         if !plan.is_empty() {
-            // On standard error, as the question: with --json, standard output is for programs.
+            // The plan goes to standard error, like the question: with --json, standard output is for programs.
             eprint!("{}", plan::text(&plan));
-            // On its own thread, so that Ctrl-C works.
+            // The question is asked on its own thread, so that Ctrl-C works.
             let asked = tokio::task::spawn_blocking(|| confirm("Make these changes?", false)).await;
             asked.map_err(|error| CliError::Text(error.to_string()))??;
         }
     }
-    // Also without changes: an interrupted run may have left a broker that is not ready yet.
+    // The apply runs even without changes: an interrupted run may have left a broker that is not ready yet.
     let changed = fleet.apply(&*watch(output, Watched::Changing)).await.map_err(failed)?;
     print_changed(&changed, yes, output)
 }
 
-/// `with_details` if the changes were not shown before.
+/// Prints what has changed. `with_details` is for changes that were not shown before.
 fn print_changed(changed: &FleetPlan, with_details: bool, output: Output) -> CliResult {
     print_warnings(&changed.warnings);
     if output.is_json() {
@@ -225,7 +225,7 @@ fn print_warnings(warnings: &[String]) {
     }
 }
 
-/// With `--json`, the lines of the progress say the same.
+/// Prints a sentence, except with `--json`, where the lines of the progress say the same.
 fn print_sentence(sentence: &str, output: Output) {
     if !output.is_json() {
         println!("{sentence}");

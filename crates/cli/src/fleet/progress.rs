@@ -84,7 +84,7 @@ impl StepFilter {
         let text = match &event.step {
             Step::Connecting | Step::Checking => return None,
             Step::Done if !self.last.contains_key(host) => return None,
-            // Without the count, which changes all the time.
+            // The count is left out, because it changes all the time.
             Step::Uploading { .. } => "uploading".to_owned(),
             step => step_text(step),
         };
@@ -172,7 +172,7 @@ fn step_text(step: &Step) -> String {
     }
 }
 
-/// The reason comes from a host, so it may be anything.
+/// The text of a waiting step. The reason comes from a host, so its control characters are replaced.
 fn waiting(what: &str, reason: &str) -> String {
     let reason = reason.trim().replace(char::is_control, " ");
     if reason.is_empty() { format!("waiting {what}") } else { format!("waiting {what}: {reason}") }

@@ -29,7 +29,7 @@ pub(super) struct Sources<'a> {
 pub(super) struct Binaries {
     pub(super) release: Release,
     package: Option<BrokerPackage>,
-    /// By platform.
+    /// The contents of the programs, by platform.
     programs: BTreeMap<String, Vec<u8>>,
 }
 
@@ -113,13 +113,13 @@ impl Sources<'_> {
             .map_err(|error| CliError::File(format!("The program {} cannot be read", self.program.display()), error))
     }
 
-    /// Where a file is under its name in a release, or under its name in the folder of a colleague or in the own one.
+    /// The paths at which a file may be: in the given folder under either of its names, and in the output folder.
     fn places(&self, in_release: &str, in_folder: &str) -> Vec<PathBuf> {
         let given = self.release.into_iter().flat_map(|folder| [folder.join(in_release), folder.join(in_folder)]);
         given.chain([self.output.join(in_folder)]).collect()
     }
 
-    /// Also those for other platforms, since Terraform may run under emulation or on another machine.
+    /// Finds the release's programs, also those for other platforms, since Terraform may run under emulation or on another machine.
     fn find_programs(&self, release: &Release) -> BTreeMap<String, Vec<u8>> {
         let find = |platform: &String| {
             let version = &release.version;
@@ -132,7 +132,8 @@ impl Sources<'_> {
         release.programs.keys().filter_map(find).collect()
     }
 
-    /// The same program always gives the same package, so with `may_pack` that is tried last.
+    /// Finds the package with this checksum. With `may_pack`, it last tries to pack this program, which always gives the
+    /// same package.
     fn find_package(&self, id: &PackageId, may_pack: bool) -> Option<BrokerPackage> {
         let places = self.places(&download::package_name(&id.version, &id.architecture), PACKAGE);
         let files = self.package.into_iter().chain(places.iter().map(PathBuf::as_path)).map(BrokerPackage::read);

@@ -20,7 +20,7 @@ pub(super) fn package_name(version: &str, architecture: &str) -> String {
 pub(super) struct Download {
     folder: PathBuf,
     list: PathBuf,
-    /// By file name.
+    /// The checksums, by file name.
     checksums: BTreeMap<String, String>,
 }
 
@@ -51,7 +51,7 @@ impl Download {
         self.checksums.iter().filter_map(program).collect()
     }
 
-    /// Without an architecture, the package for x86-64, unless the release has only one for ARM.
+    /// Reads the package for an architecture. The default is x86-64, unless the release has only one for ARM.
     pub(super) fn package(&self, architecture: Option<&str>) -> CliResult<BrokerPackage> {
         let has = |architecture| self.checksums.contains_key(&package_name(VERSION, architecture));
         let name = package_name(VERSION, architecture.unwrap_or(if !has(X86) && has(ARM) { ARM } else { X86 }));

@@ -125,9 +125,9 @@ pub(super) fn run(args: InitArgs, output: Output) -> CliResult {
 
 /// What a run writes.
 struct Changes {
-    /// They must not exist yet.
+    /// Files that must not exist yet.
     files: Vec<NewFile>,
-    /// They replace existing ones.
+    /// Files that replace existing ones.
     records: Vec<NewFile>,
     summary: &'static str,
 }
@@ -186,7 +186,7 @@ fn create(args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> Cli
     Ok(Changes { files, records, summary })
 }
 
-/// Removes what the new files replace, after all of them have been read.
+/// Finds the files of the folder's release. It removes the old files only after all new ones have been read.
 fn restore(sources: &Sources) -> CliResult<Changes> {
     let Some(release) = Release::read(sources.output)? else {
         return Err(CliError::Text(format!(
@@ -201,7 +201,7 @@ fn restore(sources: &Sources) -> CliResult<Changes> {
     Ok(Changes { files, records: Vec::new(), summary })
 }
 
-/// Removes what the new files replace, after all of them have been read.
+/// Collects the files for `--update`. It removes the old files only after all new ones have been read.
 fn update(args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Changes> {
     let mut files = ModuleFiles::read(&args.modules, args.cloud)?.into_files();
     let old = Release::read(&args.output)?;

@@ -18,7 +18,7 @@ const SOURCES: &str = "https://github.com/lockgate/lockgate/blob/main";
 pub(super) struct ModuleFiles(Vec<(String, String)>);
 
 impl ModuleFiles {
-    /// Those of the program, unless the user names another folder.
+    /// The modules that the program contains, unless the user names another folder.
     pub(super) fn read(folder: &Path, cloud: Cloud) -> CliResult<Self> {
         let mut files = Vec::new();
         for module in [cloud.folder(), USER_DATA] {

@@ -22,7 +22,7 @@ pub(super) const LOCK_FILE: &str = ".terraform.lock.hcl";
 pub(super) enum ProviderAddress {
     /// Its host can never exist (RFC 6761), so without `terraform.d/` no registry supplies another program.
     Local,
-    /// In folders that do not name their release.
+    /// The address in Terraform's registry, which folders use that do not name their release.
     Registry,
 }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::failure::{CliError, CliResult};
 use crate::folder::NewFile;
 
-/// `release.tf` reads it too.
+/// The file that names the folder's release. `release.tf` reads it too.
 pub(super) const RELEASE_FILE: &str = "lockgate-release.json";
 /// The version of this program, and of its modules.
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -30,7 +30,7 @@ pub(super) struct Release {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct PackageId {
     pub(super) version: String,
-    /// As Debian names it.
+    /// The architecture as Debian names it.
     pub(super) architecture: String,
     pub(super) sha256: String,
 }

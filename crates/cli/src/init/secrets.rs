@@ -10,7 +10,7 @@ use crate::folder::NewFile;
 
 const PRIVATE_KEY: &str = "ssh_key";
 pub(super) const PUBLIC_KEY: &str = "ssh_key.pub";
-/// Terraform reads it without being told.
+/// The file with secret variables, which Terraform reads without being told.
 const VARIABLES: &str = "secrets.auto.tfvars";
 /// More bits than an attacker can try, also without the broker's own key derivation.
 const PASSWORD_LENGTH: usize = 32;

@@ -7,7 +7,7 @@ use super::binaries::{Binaries, PACKAGE, Sources};
 use super::release::{PackageId, RELEASE_FILE, Release, VERSION, X86, own_platform};
 use crate::failure::{CliError, CliResult};
 
-/// For a folder that names no release.
+/// Chooses the binaries for a folder that names no release.
 pub(super) fn of_unnamed(sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Binaries> {
     let old = own_package(sources);
     let binaries = sources.binaries(Some(sources.package(old.as_ref().map(|old| old.architecture.as_str()))?))?;
@@ -24,8 +24,8 @@ pub(super) fn of_unnamed(sources: &Sources, warnings: &mut Vec<String>) -> CliRe
     Ok(binaries)
 }
 
-/// For a folder that names its release. Without `force`, a clone that lacks this release's package cannot change to
-/// another: its user more likely wants the same brokers than new ones.
+/// Chooses the binaries for a folder that names its release. Without `force`, a clone that lacks this release's package
+/// cannot change to another: its user more likely wants the same brokers than new ones.
 pub(super) fn of_named(
     sources: &Sources,
     old: Release,
@@ -77,7 +77,7 @@ fn own_package(sources: &Sources) -> Option<PackageId> {
     BrokerPackage::read(&sources.output.join(PACKAGE)).ok().as_ref().map(PackageId::of)
 }
 
-/// Both can be intended: a rollback, or a change of the machines' type.
+/// Warns of an older version and of another architecture. Both can be intended: a rollback, or a change of the machines' type.
 fn doubts(old_version: &str, old_architecture: &str, new: &PackageId) -> Vec<String> {
     let mut doubts = Vec::new();
     if is_older(&new.version, old_version) {

@@ -6,7 +6,7 @@ use lockgate_common::extensions::{LogEntry, LogLevel};
 use serde::Serialize;
 use time::OffsetDateTime;
 
-/// Control characters, line separators, and the marks that change the direction of text.
+/// Whether it is a control character, a line separator, or a mark that changes the direction of text.
 fn is_unprintable(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -24,7 +24,7 @@ pub(crate) fn printable(text: &str) -> String {
     escape(text, |character| character.escape_default().to_string())
 }
 
-/// In UTC, with milliseconds.
+/// Formats a time in UTC, with milliseconds.
 pub(crate) fn format_time(time_ms: i64) -> String {
     let Ok(time) = OffsetDateTime::from_unix_timestamp(time_ms.div_euclid(1_000)) else { return time_ms.to_string() };
     let (hour, minute, second) = time.to_hms();

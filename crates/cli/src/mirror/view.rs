@@ -128,7 +128,7 @@ fn partitions(mirror: &MirrorStatus) -> Table {
     table
 }
 
-/// Those that are set, a line each.
+/// The settings that are set, a line each.
 fn settings(mirror: &MirrorStatus) -> String {
     let spec = &mirror.spec;
     let pairs = |map: &BTreeMap<String, String>| {

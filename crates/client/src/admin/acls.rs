@@ -79,7 +79,7 @@ protocol_enum! {
     AclPermission, "a permission" { Deny = 2, Allow = 3 }
 }
 
-/// In a filter: any value.
+/// The code that matches any value in a filter.
 const ANY: i8 = 1;
 
 /// One ACL: one operation of one principal from one host on one resource pattern.
@@ -88,7 +88,7 @@ pub struct Acl {
     pub resource_type: AclResourceType,
     pub resource_name: String,
     pub pattern_type: AclPatternType,
-    /// Such as `User:alice`.
+    /// The principal, such as `User:alice`.
     pub principal: String,
     /// An address, or `*`.
     pub host: String,
@@ -102,7 +102,7 @@ pub struct UnknownAcl {
     principal: String,
     host: String,
     resource_name: String,
-    /// Of resource type, pattern type, operation and permission.
+    /// The codes of its resource type, pattern type, operation and permission.
     codes: [i8; 4],
 }
 
@@ -197,7 +197,7 @@ impl Admin {
         Ok(acls)
     }
 
-    /// The same, and beside them those of kinds that this client does not know.
+    /// The ACLs that match, and separately those of kinds that this client does not know.
     pub async fn list_acls_of_all_kinds(&self, filter: &AclFilter) -> Result<(Vec<Acl>, Vec<UnknownAcl>)> {
         let response = self.call(DESCRIBE, &filter.to_request()).await?;
         check_code(response.error_code, response.error_message)?;

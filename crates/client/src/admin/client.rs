@@ -24,7 +24,7 @@ pub(super) struct Api {
     pub(super) name: &'static str,
     /// Versions that this client speaks.
     pub(super) versions: VersionRange,
-    /// Sent again once when the connection breaks.
+    /// Whether the request is sent once more when the connection breaks.
     pub(super) is_repeatable: bool,
 }
 
@@ -147,7 +147,8 @@ impl Admin {
         decode(version, body).map_err(|error| self.error_context(&connection, api).connection_error(error))
     }
 
-    /// Boxed and not generic, so that retries and I/O are compiled once for all APIs and callers.
+    /// Sends a request, with at most one retry. It is boxed and not generic, so that retries and I/O are compiled once for
+    /// all APIs and callers.
     fn call_raw<'a>(&'a self, api: Api, request: &'a dyn AnyRequest) -> BoxFuture<'a, Result<RawResponse>> {
         Box::pin(async move {
             let mut is_repeated = false;
@@ -179,8 +180,8 @@ impl Admin {
         })
     }
 
-    /// Sends a request to one broker. Lockgate's pass it on to each other, as only the bootstrap servers may be in reach; those of
-    /// other clusters are asked where they say that they are.
+    /// Sends a request to one broker. Lockgate's brokers relay it, because only the bootstrap servers may be in reach.
+    /// Brokers of other clusters are asked at their advertised addresses.
     pub(super) async fn call_broker<R: Request + Sync>(
         &self,
         broker: &BrokerAddress,
@@ -285,7 +286,7 @@ async fn connect_any_server(profile: &Profile, servers: &[String], credential: u
             timeout: profile.connect_timeout,
         };
         match context.connection_error(error) {
-            // It may allow connections to some of the servers.
+            // The SSH host may allow connections to some of the other servers.
             error @ Error::Ssh(SshError::ForwardingRefused(_)) => refused = refused.or(Some(error)),
             // Without the SSH host, no other server can be reached either.
             error @ Error::Ssh(_) => return Err(error),
@@ -308,7 +309,7 @@ async fn connect_any_server(profile: &Profile, servers: &[String], credential: u
 
 const OTHER_PROTOCOL: &str = "connection closed; the port may expect TLS, or SASL, or neither of them";
 
-/// The reason of an operating system's error, in the words of every system.
+/// Shortens the message of a socket error to words that are the same on every operating system.
 fn short_reason(reason: &str) -> String {
     let lower = reason.to_ascii_lowercase();
     for cause in ["connection refused", "network is unreachable", "no route to host", "connection reset"] {

@@ -18,7 +18,7 @@ pub struct Cluster {
     pub cluster_id: String,
     /// -1 when the cluster has none at the moment.
     pub controller_id: i32,
-    /// By id.
+    /// The brokers, sorted by id.
     pub brokers: Vec<Broker>,
 }
 

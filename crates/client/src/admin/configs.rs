@@ -75,7 +75,7 @@ const LIST: i8 = 7;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ConfigEntry {
     pub name: String,
-    /// Sensitive values are never told.
+    /// The value in effect. Brokers never return sensitive values.
     pub value: Option<String>,
     pub source: ConfigSource,
     pub read_only: bool,
@@ -95,7 +95,7 @@ impl ConfigEntry {
         let text = text.trim();
         let value = value.trim();
         let whole = |text: &str| text.parse::<i64>().ok();
-        // Java takes a letter for the precision.
+        // Java allows a suffix for the precision, as in `0.5d`.
         let fraction = |text: &str| text.trim_end_matches(['d', 'D', 'f', 'F']).parse::<f64>().ok();
         let items = |text: &str| {
             text.split(',').map(|item| item.trim().to_owned()).filter(|item| !item.is_empty()).collect::<Vec<_>>()
@@ -120,7 +120,7 @@ impl ConfigEntry {
         self.value = self.configured_value().or(self.value.take());
     }
 
-    /// It is set neither here nor for the brokers.
+    /// Whether the config is set neither on this resource nor for the brokers.
     pub fn is_default(&self) -> bool {
         self.source == ConfigSource::Default
     }
@@ -145,7 +145,7 @@ pub enum ConfigSource {
     Broker,
     /// Set for all brokers at run time.
     AllBrokers,
-    /// From the broker's config file.
+    /// Set in the broker's config file.
     File,
     Default,
     Other,
@@ -189,7 +189,7 @@ pub struct Alteration {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigChange {
     Set(String),
-    /// Back to the default.
+    /// Resets the config to its default.
     Delete,
 }
 
@@ -218,8 +218,8 @@ impl Admin {
         self.describe(resources, true).await
     }
 
-    /// The same without the values that those in effect hide, which are half of a long answer. Values are as they were set,
-    /// also where Lockgate describes another one.
+    /// Describes configs without their synonyms, which are half of a long response. Values are as they were set, also where
+    /// Lockgate describes another one.
     pub async fn describe_config_values(
         &self,
         resources: &[ConfigResource],
@@ -295,7 +295,7 @@ fn encode_change(name: &str, change: &ConfigChange) -> AlterableConfig {
     AlterableConfig::default().with_name(str_bytes(name)).with_config_operation(operation).with_value(value)
 }
 
-/// By name.
+/// Converts the configs of a response, and sorts them by name.
 fn decode_entries(described: &[DescribeConfigsResourceResult]) -> Vec<ConfigEntry> {
     let entries = described.iter().map(|entry| ConfigEntry {
         name: entry.name.to_string(),

@@ -32,7 +32,7 @@ impl Admin {
         self.warnings(&check).await
     }
 
-    /// The same for the deletion of topics.
+    /// Warnings about dead letters that would wait after the deletion of these topics.
     pub async fn deletion_warnings(&self, topics: &[String]) -> Vec<String> {
         self.warnings(&DeadLetterCheck::DeletedTopics(topics.to_vec())).await
     }

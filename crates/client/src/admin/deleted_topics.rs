@@ -10,7 +10,7 @@ const RESTORE: Api = Api::write("to restore a topic", 0, 1);
 const PURGE: Api = Api::write("to purge a topic", 0, 1);
 
 impl Admin {
-    /// By name, and then by the time of the deletion.
+    /// The deleted topics, sorted by name and then by the time of the deletion.
     pub async fn list_deleted_topics(&self) -> Result<Vec<DeletedTopicStatus>> {
         self.command(LIST, &DeletedTopicsRequest::List).await
     }

@@ -45,7 +45,7 @@ pub struct OutOfRange {
     pub end: i64,
 }
 
-/// Follows the name of the partition.
+/// The text is meant to follow the name of the partition.
 impl fmt::Display for OutOfRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "has the offsets {} to {}, so {} is out of range", self.first, self.end, self.wanted)

@@ -59,7 +59,7 @@ impl Group {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct GroupMember {
     pub member_id: String,
-    /// Of static members.
+    /// The instance id, which only static members have.
     pub instance_id: Option<String>,
     pub client_id: String,
     pub host: String,
@@ -78,7 +78,7 @@ const DESCRIBE_CONSUMER: Api = Api::read("ConsumerGroupDescribe", 0, 1);
 const DELETE: Api = Api::write("DeleteGroups", 0, 2);
 /// Later versions ask for several coordinators at once.
 const FIND_COORDINATOR: Api = Api::read("FindCoordinator", 1, 3);
-/// Between two requests to a coordinator that is not ready.
+/// The pause between two requests to a coordinator that is not ready.
 pub(super) const COORDINATOR_PAUSE: Duration = Duration::from_millis(200);
 
 /// What a coordinator coordinates.

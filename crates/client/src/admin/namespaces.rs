@@ -18,7 +18,7 @@ impl Admin {
         self.command(Api::read("for usage", 0, 1), &UsageQuery {}).await
     }
 
-    /// One request deletes a limited number.
+    /// Deletes unused groups and transactional ids. One request deletes a limited number.
     pub async fn free(&self, request: &FreeRequest) -> Result<Freed> {
         self.command(Api::write("for unused groups and transactional ids", 0, 1), request).await
     }

@@ -51,7 +51,7 @@ pub struct CommittedOffset {
 pub struct Lag {
     #[serde(flatten)]
     pub partition: TopicPartition,
-    /// For a share group, its start offset.
+    /// The committed offset, or the start offset of a share group.
     pub committed: i64,
     /// `None` when the partition did not say (deleted since, or not allowed).
     pub end: Option<i64>,
@@ -224,7 +224,7 @@ impl Admin {
             committed.insert(partition, offset?.offset);
         }
         let partitions: Vec<TopicPartition> = committed.keys().cloned().collect();
-        // In this order, so that no start lies behind its end.
+        // The starts are read before the ends, so that no start lies behind its end.
         let mut starts = self.list_offsets(&partitions, OffsetSpec::Earliest).await?;
         let mut ends = self.list_offsets(&partitions, OffsetSpec::Latest).await?;
         Ok(committed

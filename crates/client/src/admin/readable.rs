@@ -13,7 +13,7 @@ use crate::error::{Result, check_code, error_code};
 
 /// Version 12 is the last that names topics and not their ids.
 const FETCH: Api = Api::read("Fetch", 4, 12);
-/// No partition has a record there, so that none is sent.
+/// An offset at which no partition has a record, so that none is sent.
 const BEYOND_THE_END: i64 = i64::MAX;
 
 impl Admin {

@@ -24,7 +24,7 @@ const SIZES: Api = Api::read("DescribeLogDirs", 1, 4);
 pub struct RecordLoss {
     topic: String,
     records: i64,
-    /// Those that are already beyond the new retention.
+    /// The number of records that are already beyond the new retention.
     expired: i64,
     before: Cleanup,
     after: Cleanup,
@@ -40,7 +40,7 @@ struct Cleanup {
 }
 
 impl Cleanup {
-    /// By a topic's configs after these changes, which are of the topic or of the brokers.
+    /// The cleanup that a topic has after these changes, which are to its own configs or to those of all brokers.
     fn of(entries: &[ConfigEntry], changes: &[(String, ConfigChange)], is_of_topic: bool) -> Self {
         let [policy, ms, bytes] = CLEANUP_CONFIGS.map(|(name, default)| {
             let entry = entries.iter().find(|entry| entry.name == name)?;
@@ -65,7 +65,7 @@ impl Cleanup {
     }
 }
 
-/// The value that applies without that of the topic, or without that of all brokers.
+/// The value that applies once the topic's own value is removed, or else that of all brokers.
 fn inherited(entry: &ConfigEntry, is_of_topic: bool) -> Option<String> {
     let removed = if is_of_topic { ConfigSource::Topic } else { ConfigSource::AllBrokers };
     let synonym = entry.synonyms.iter().find(|synonym| synonym.source != removed)?;
@@ -178,7 +178,7 @@ impl Admin {
         }?;
         for (index, ((start, kept), end)) in starts.into_iter().zip(kept).zip(ends).enumerate() {
             let records = end - start;
-            // As if all records had the same size.
+            // The estimate assumes that all records have the same size.
             let share = |(size, max): (&i64, i64)| (size - max).max(0) as f64 / (*size).max(1) as f64;
             let too_many = (records as f64 * sizes.get(index).zip(max_bytes).map_or(0.0, share)).ceil() as i64;
             loss.records += records;

@@ -106,7 +106,7 @@ impl Admin {
         self.send_query(Api::read("for the schema registry", 0, 1), REGISTRY_TAG, request).await
     }
 
-    /// Brokers that are not Lockgate's send no such field.
+    /// Fails if the response lacks the tagged field, as that of a broker does that is not Lockgate's.
     async fn require_field(&self, api: Api, field: Option<Bytes>) -> Result<Bytes> {
         match field {
             Some(field) => Ok(field),

@@ -93,7 +93,7 @@ async fn connect_to_silent_server_times_out() {
 
 #[tokio::test]
 async fn connect_to_old_broker_negotiates_versions() {
-    // As Kafka 2.0 answers: in version 0, with the versions that it knows.
+    // The mock answers like Kafka 2.0: in version 0, with the versions that it knows.
     let broker = MockBroker::start(|header, _| {
         let range = |key: ApiKey, max| ApiVersion::default().with_api_key(key as i16).with_max_version(max);
         let code = if header.request_api_version > 2 { ResponseError::UnsupportedVersion.code() } else { 0 };

@@ -43,15 +43,15 @@ impl Serialize for TopicId {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Topic {
     pub name: String,
-    /// Brokers before Kafka 2.8 have none.
+    /// The topic id. Brokers before Kafka 2.8 have none.
     pub topic_id: Option<TopicId>,
     pub internal: bool,
-    /// By index.
+    /// The partitions, sorted by index.
     pub partitions: Vec<Partition>,
 }
 
 impl Topic {
-    /// Replicas of the first partition, which creation gives to all.
+    /// The number of replicas of the first partition. A new topic has the same number in all partitions.
     pub fn replication_factor(&self) -> usize {
         self.partitions.first().map_or(0, |partition| partition.replicas.len())
     }

@@ -45,7 +45,7 @@ pub struct Transaction {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub state: String,
-    /// After which the coordinator aborts an open transaction, in milliseconds.
+    /// The time after which the coordinator aborts an open transaction, in milliseconds.
     pub timeout_ms: i32,
     /// Milliseconds since 1970; `None` when no transaction is open.
     pub started_ms: Option<i64>,
@@ -62,7 +62,7 @@ pub struct PartitionProducer {
     pub last_sequence: Option<i32>,
     /// Milliseconds since 1970.
     pub last_timestamp_ms: Option<i64>,
-    /// Of the coordinator that wrote its last marker here; `None` before the first.
+    /// The epoch of the coordinator that wrote its last marker here; `None` before the first.
     pub coordinator_epoch: Option<i32>,
     /// The first offset of its open transaction.
     pub transaction_start: Option<i64>,

@@ -188,7 +188,7 @@ async fn encode_upserts(upserts: Vec<ScramUpsert>) -> Result<Vec<ScramCredential
         .map_err(|_| Error::Settings("Salting the passwords was interrupted.".to_owned()))
 }
 
-/// With a fresh salt. Takes a while.
+/// Hashes the password with a fresh salt, which takes a while.
 fn encode_upsert(upsert: &ScramUpsert) -> ScramCredentialUpsertion {
     let mut salt = vec![0; SALT_BYTES];
     rand::rng().fill_bytes(&mut salt);

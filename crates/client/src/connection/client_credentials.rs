@@ -18,7 +18,7 @@ use super::token::{Token, TokenSource};
 use super::token_sources::no_token;
 use crate::error::{Error, Result};
 
-/// For the whole request, which is part of a login.
+/// The limit for the whole request, which is part of a login.
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// Longest response (bytes): twice the longest token that brokers accept.
 const MAX_RESPONSE: usize = 256 << 10;
@@ -62,7 +62,7 @@ impl ClientCredentials {
     ) -> Result<Self> {
         let unusable = |reason: &str| Error::Settings(format!("The token endpoint cannot be used: {reason}."));
         let url = parse_url(endpoint.url, endpoint.is_allowed).map_err(|reason| unusable(&reason))?;
-        // Without a proxy, which would resolve the name itself, and without redirects, which could lead anywhere.
+        // The client uses no proxy, which would resolve the name itself, and follows no redirects, which could lead anywhere.
         let builder = Client::builder()
             .timeout(TIMEOUT)
             .no_proxy()
@@ -182,7 +182,7 @@ fn parse_url(text: &str, is_allowed: AddressFilter) -> Result<Url, String> {
 #[serde(default)]
 struct TokenResponse {
     access_token: Option<String>,
-    /// Seconds, which some issuers send as a string.
+    /// The token's lifetime in seconds, which some issuers send as a string.
     expires_in: serde_json::Value,
     error: Option<String>,
 }

@@ -19,7 +19,7 @@ pub struct Connector {
     pub login: Option<Login>,
     pub is_allowed: AddressFilter,
     pub limits: DecodeLimits,
-    /// For TCP, and again for TLS and the login.
+    /// The limit for the TCP connection, and again for TLS and the login.
     pub connect_timeout: Duration,
     pub request_timeout: Duration,
 }

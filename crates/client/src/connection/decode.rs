@@ -85,7 +85,7 @@ struct LengthCheckedBuf {
     /// 32-bit numbers that were deferred, and the positions of those that were lengths of strings.
     deferred_numbers: usize,
     long_strings: BTreeSet<usize>,
-    /// In the second pass, `long_strings` of the first.
+    /// The `long_strings` of the first pass, during the second one.
     known_strings: Option<BTreeSet<usize>>,
 }
 
@@ -220,7 +220,7 @@ mod tests {
 
     use super::*;
 
-    /// With numbers far larger than the message, and a tagged field of a high number.
+    /// A response with numbers far larger than the message, and a tagged field of a high number.
     fn metadata() -> MetadataResponse {
         let broker = MetadataResponseBroker::default()
             .with_node_id(i32::MAX.into())

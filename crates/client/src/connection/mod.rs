@@ -108,7 +108,7 @@ pub(crate) struct ConnectionSettings<'a> {
     pub(crate) limits: DecodeLimits,
     pub(crate) ssh: Option<&'a SharedSshSession>,
     pub(crate) in_process: Option<&'a InProcessBroker>,
-    /// For TCP, and again for TLS and the login.
+    /// The limit for the TCP connection, and again for TLS and the login.
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
 }
@@ -116,11 +116,11 @@ pub(crate) struct ConnectionSettings<'a> {
 pub(crate) struct BrokerConnection {
     server: String,
     request_timeout: Duration,
-    /// By the number of the API.
+    /// The versions that the broker speaks, by API key.
     versions: HashMap<i16, VersionRange>,
     /// Levels of the features that the cluster has switched on.
     features: BTreeMap<String, i16>,
-    /// The login is not valid for much longer then.
+    /// The time from which the login is about to expire.
     expires_at: Option<Instant>,
     stream: Mutex<MessageStream>,
 }
@@ -191,7 +191,7 @@ pub(crate) fn open_socket<'a>(
     settings: ConnectionSettings<'a>,
 ) -> BoxFuture<'a, Result<OpenSocket, ConnectionError>> {
     Box::pin(async move {
-        // First, because a command or a KDC may take longer than a broker waits for a login.
+        // The proof is obtained first, because a command or a KDC may take longer than a broker waits for a login.
         let proof = match settings.login {
             Some(login) => Some(
                 login.proof(tls::host(server)).await.map_err(|error| ConnectionError::Credential(Box::new(error)))?,

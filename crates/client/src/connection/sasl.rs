@@ -39,7 +39,7 @@ pub(super) enum Proof<'a> {
     Password(&'a Credential),
     Token(&'a TokenLogin, Secret),
     Signature(SignedMessage),
-    /// With the first message.
+    /// A Kerberos exchange, with its first message.
     Ticket(KerberosExchange, Vec<u8>),
 }
 

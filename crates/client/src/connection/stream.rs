@@ -113,7 +113,7 @@ impl MessageStream {
 
     /// Waits as long as the broker asked for with its last response. It reads no request earlier.
     pub(super) async fn wait_for_throttle(&mut self) {
-        // Not held through the pause, which other connections would have to wait for.
+        // The permits are not held through the pause, which other connections would have to wait for.
         self.excess = None;
         if Instant::now() < self.throttled_until {
             tokio::time::sleep_until(self.throttled_until).await;
@@ -129,7 +129,7 @@ impl MessageStream {
         decode(version, body)
     }
 
-    /// The same without decoding the response's body.
+    /// Sends a request, and returns the body of its response without decoding it.
     pub(super) fn exchange_raw<'a>(
         &'a mut self,
         version: i16,

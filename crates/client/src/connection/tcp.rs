@@ -10,7 +10,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-/// After which the next address is tried beside the one before, as RFC 8305 recommends.
+/// The time after which the next address is tried beside the one before, as RFC 8305 recommends.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Firewalls forget idle connections; the provider may keep one for minutes without a request.
 const KEEPALIVE: Duration = Duration::from_secs(60);

@@ -19,7 +19,7 @@ const MAX_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 #[derive(Clone, Debug)]
 pub struct Token {
     pub value: Secret,
-    /// Zero if unknown: then each connection gets a token of its own.
+    /// How long the token is valid. Zero if unknown: then each connection gets a token of its own.
     pub lifetime: Duration,
 }
 

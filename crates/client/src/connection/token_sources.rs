@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 /// How the base64 of a JSON object begins, and so every JSON Web Token.
 const JWT_START: &str = "eyJ";
 
-/// Read for each connection, since another program replaces the file.
+/// A file with a token. It is read for each connection, since another program replaces the file.
 #[derive(Debug)]
 pub(crate) struct TokenFile(PathBuf);
 
@@ -85,7 +85,8 @@ fn with_lifetime(text: &Secret) -> Token {
     Token { value: value.into(), lifetime: remaining_lifetime(value, SystemClock.now_ms()).unwrap_or_default() }
 }
 
-/// By the claim `exp` of a JSON Web Token, which is not verified here. `None` for other tokens, and for expired ones.
+/// The time that is left by the claim `exp` of a JSON Web Token, which is not verified here. `None` for other tokens, and
+/// for expired ones.
 pub fn remaining_lifetime(token: &str, now_ms: i64) -> Option<Duration> {
     #[derive(Deserialize)]
     struct Claims {

@@ -106,7 +106,7 @@ fn attributes(quota: &Quota) -> Vec<(&'static str, HclExpression)> {
     let entity = parts(&quota.entity).map(|(name, _, value)| (name, HclExpression::Text(text(value).to_owned())));
     let rates = RATES.iter().filter_map(|(name, _)| {
         let rate = quota.values.get(*name)?;
-        // Without an exponent or rounding: the shortest form of a large float is another whole number.
+        // The number is written without an exponent or rounding: the shortest form of a large float is another whole number.
         let number = if rate.fract() == 0.0 { format!("{rate:.0}") } else { rate.to_string() };
         Some((*name, HclExpression::Bare(number)))
     });

@@ -78,11 +78,11 @@ impl FromStr for Cloud {
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SaslSettings {
-    /// When not set, the one that the other settings imply.
+    /// The mechanism. When it is not set, the other settings imply one.
     pub mechanism: Option<LoginMechanism>,
-    /// With a token endpoint the client id, with GSSAPI the principal.
+    /// The user name. With a token endpoint it is the client id, and with GSSAPI the principal.
     pub username: Option<String>,
-    /// With a token endpoint the client secret.
+    /// The password. With a token endpoint it is the client secret.
     pub password: Option<Secret>,
     pub token_file: Option<PathBuf>,
     /// A shell command line, which may contain a secret.

@@ -10,7 +10,7 @@ use crate::connection::{Connector, DecodeLimits};
 use crate::mock_broker::{MockBroker, Reply};
 use crate::{Admin, Settings};
 
-/// From variables, as `USERNAME=a PASSWORD=b`.
+/// Reads settings from variables that are written as `USERNAME=a PASSWORD=b`.
 fn settings(variables: &str) -> SaslSettings {
     let pairs = || variables.split(' ').filter_map(|pair| pair.split_once('='));
     let get = |name: &str| {

@@ -44,7 +44,7 @@ fn parse_value(text: &str) -> Result<(String, &str), &'static str> {
     }
 }
 
-/// As in C, which Java's tokenizer follows.
+/// Reads the escape after a backslash. The escapes are those of C, which Java's tokenizer follows.
 fn unescape(letters: &mut Chars<'_>) -> Option<char> {
     let digits: String = letters.as_str().chars().take(3).take_while(|letter| ('0'..='7').contains(letter)).collect();
     if let Ok(code) = u8::from_str_radix(&digits, 8) {

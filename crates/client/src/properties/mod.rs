@@ -39,7 +39,7 @@ pub fn load(path: &Path) -> Result<Properties> {
     let unusable = |reason| Error::Unusable { what: WHAT, place: path.display().to_string(), reason };
     let mut read = parse(&text).map_err(unusable)?;
     if let Some(tls) = read.settings.tls.as_mut().filter(|tls| tls.ca_pem.is_none() && tls.ca_file.is_none()) {
-        // As Java and librdkafka do.
+        // Without a CA, the system's authorities are trusted, as in Java and librdkafka.
         tls.ca_pem = system_authorities();
     }
     Ok(read)

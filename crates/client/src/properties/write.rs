@@ -23,7 +23,7 @@ pub enum ClientTrust {
     /// No TLS.
     Plaintext,
     System,
-    /// Only for Java: a file of librdkafka cannot contain the line breaks that it needs.
+    /// The CA as PEM text. Only Java can use it: a file of librdkafka cannot contain the line breaks that it needs.
     Pem(String),
     File(String),
 }
@@ -58,7 +58,7 @@ impl ClientConfig {
         match (&self.trust, format) {
             (ClientTrust::Plaintext | ClientTrust::System, _) => {}
             (ClientTrust::Pem(pem), ClientFormat::Java) => {
-                // On one line, which can be copied into YAML, JSON or an environment variable.
+                // The text is put on one line, which can be copied into YAML, JSON or an environment variable.
                 let line = pem.split_whitespace().collect::<Vec<_>>().join(" ");
                 properties.extend([pem_type, ("ssl.truststore.certificates", line)]);
             }
@@ -102,7 +102,7 @@ impl ClientConfig {
     }
 }
 
-/// Only ASCII, because Java reads these files as ISO 8859-1 or as UTF-8, depending on the program.
+/// Escapes a value to ASCII, because Java reads these files as ISO 8859-1 or as UTF-8, depending on the program.
 fn escape_property(value: &str) -> String {
     let mut escaped = String::with_capacity(value.len());
     for letter in value.chars() {

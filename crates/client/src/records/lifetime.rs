@@ -11,7 +11,7 @@ use krafka::auth::AuthConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Longest of the two requests (bytes).
+/// The size limit for the two requests of the SASL exchange (bytes).
 const MAX_REQUEST: u32 = 1 << 10;
 
 /// The security settings of such a client.

@@ -21,9 +21,9 @@ use crate::error::{Error, ErrorContext};
 use crate::profile::Profile;
 
 const USERNAME: &str = "lockgate";
-/// Far beyond guessing.
+/// The length of the proxy's password, which is far beyond guessing.
 const PASSWORD_LETTERS: usize = 32;
-/// For what a client says first. It is on the same machine.
+/// The limit for a client's first messages. It is on the same machine.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size of an SSH packet (bytes).
 const BUFFER: usize = 32 << 10;
@@ -99,7 +99,7 @@ async fn accept_clients(listener: TcpListener, tunnel: SocksTunnel) {
                 });
             }
             Err(error) => {
-                // Such as too many open files. Without the pause this would take all of a processor.
+                // The cause may be too many open files. Without the pause this would take all of a processor.
                 tracing::debug!(%error, "connection not accepted");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }

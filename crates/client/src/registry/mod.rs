@@ -131,7 +131,7 @@ impl Registry {
         self.call("GET", &format!("{}/versions?deleted={with_deleted}", path("/subjects", subject)?), None).await
     }
 
-    /// Without a number, the latest version.
+    /// A version of a subject, or the latest one if there is no number.
     pub async fn version(&self, subject: &str, version: Option<i32>) -> Result<RegisteredSchema> {
         let version = version.map_or_else(|| "latest".to_owned(), |version| version.to_string());
         self.call("GET", &format!("{}/versions/{version}", path("/subjects", subject)?), None).await
@@ -196,7 +196,7 @@ impl Registry {
         Ok(config["compatibilityLevel"].as_str().and_then(|level| level.parse().ok()).unwrap_or_default())
     }
 
-    /// Without a level, the subject's own is removed. Its other settings stay.
+    /// Sets the subject's own level, or removes it if there is none. Its other settings stay.
     pub async fn set_compatibility(&self, subject: &str, level: Option<CompatibilityLevel>) -> Result<()> {
         let path = path("/config", subject)?;
         let config = match level {

@@ -24,7 +24,7 @@ impl StartFailureReader {
         Self { url: settings.cluster_url().ok().flatten(), user: settings.admin_user, bucket: OnceCell::new() }
     }
 
-    /// Newest first. Empty without a cluster URL.
+    /// The failures, newest first. Empty without a cluster URL.
     pub async fn read(&self) -> Vec<StartFailure> {
         let Some(url) = &self.url else { return Vec::new() };
         let read = async {

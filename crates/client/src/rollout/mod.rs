@@ -31,7 +31,7 @@ pub trait Observed: Send {
     /// Connects again if the last call has failed.
     fn status(&mut self) -> impl Future<Output = Result<ClusterStatus>> + Send;
 
-    /// Newest first; empty if they cannot be read.
+    /// The failed starts, newest first. Empty if they cannot be read.
     fn start_failures(&self) -> impl Future<Output = Vec<StartFailure>> + Send;
 
     /// The cluster's URL, if it has one, which tells its cloud.
@@ -76,7 +76,7 @@ pub struct TimeoutAdvice {
 }
 
 impl TimeoutAdvice {
-    /// `cluster`: the cluster's URL.
+    /// `cluster` is the cluster's URL.
     pub fn new(cluster: &str, failure: Option<StartFailure>) -> Self {
         Self { failure: failure.map(Box::new), quota: quota_advice(cluster) }
     }

@@ -1,6 +1,6 @@
 //! Where a cloud shows why a machine of the Terraform modules is missing, and the quota that the modules need.
 
-/// For a cluster in a cloud's own object store; `None` for other URLs, and for addresses.
+/// Advice about the quota of machines, for a cluster in a cloud's own object store; `None` for other URLs, and for addresses.
 pub(super) fn quota_advice(cluster: &str) -> Option<String> {
     let (place, parameters) = cluster.split_once('?').unwrap_or((cluster, ""));
     let parameter = |name: &str| parameters.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));

@@ -19,7 +19,7 @@ pub struct Target {
 pub enum WithoutRevision {
     #[default]
     Outdated,
-    /// As current, except for these incarnations, which ran before the rollout.
+    /// It counts as current, unless it is one of these incarnations, which ran before the rollout.
     CurrentExcept(BTreeSet<String>),
 }
 

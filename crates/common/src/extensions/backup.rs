@@ -8,7 +8,7 @@ use super::DamageReport;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum BackupRequest {
-    /// By default with `cluster.backup_retention_ms`.
+    /// Creates a restore point. By default it is kept for `cluster.backup_retention_ms`.
     Create {
         retention_ms: Option<u64>,
     },
@@ -22,7 +22,7 @@ pub enum BackupRequest {
 #[serde(default)]
 pub struct RestorePointStatus {
     pub id: String,
-    /// It has all that was acknowledged before this time.
+    /// The point has all that was acknowledged before this time.
     pub created_ms: i64,
     /// `None` in a backup, which keeps it until it is deleted.
     pub expires_ms: Option<i64>,

@@ -9,12 +9,12 @@ pub struct BalancerStatus {
     pub enabled: bool,
     /// A phrase for operators.
     pub state: String,
-    /// Of the last poll, by broker id; empty while loads are not polled.
+    /// The brokers' loads in the last poll, sorted by broker id. Empty while loads are not polled.
     pub loads: Vec<BrokerTraffic>,
     pub moves_in_progress: u64,
     /// Moves that start when those in progress have finished.
     pub moves_planned: u64,
-    /// Those in progress, then the last ones that have finished, newest first.
+    /// The moves in progress, then the last ones that have finished, newest first.
     pub moves: Vec<MoveStatus>,
 }
 
@@ -37,7 +37,7 @@ pub struct MoveStatus {
     pub to_broker: Option<i32>,
     /// Who asked for it: `balancer`, `rebalance`, `reassignment` or `cancellation`.
     pub cause: String,
-    /// Why; may be empty.
+    /// Why it was moved. May be empty.
     pub reason: String,
     /// `None` while it is in progress.
     pub finished_seconds_ago: Option<u64>,
@@ -52,7 +52,7 @@ pub struct RebalanceRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RebalancePlan {
     pub dry_run: bool,
-    /// With any, no move has started: the request has to be repeated when the shards have owners.
+    /// The number of new shards. If there are any, no move has started: the request has to be repeated when the shards have owners.
     pub added_shards: u32,
     pub moves: Vec<PlannedMove>,
 }
@@ -66,7 +66,7 @@ pub struct PlannedMove {
     pub to_shard: Option<u32>,
     pub from_broker: i32,
     pub to_broker: i32,
-    /// In and out.
+    /// The partition's traffic, in and out together.
     pub bytes_per_second: u64,
     pub reason: String,
 }

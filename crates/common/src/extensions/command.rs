@@ -22,7 +22,7 @@ pub trait Command: Serialize + DeserializeOwned + Send + Sync {
     const GUARD: Guard;
     type Response: Serialize + DeserializeOwned;
 
-    /// What its content needs besides.
+    /// The permission that the command's content needs in addition.
     fn further_guard(&self) -> Guard {
         Guard::Authenticated
     }

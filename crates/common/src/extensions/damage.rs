@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 pub struct DamageRequest {
     /// A random number of the client. Requests with the same one wait for the same result.
     pub id: u64,
-    /// Only in the first request.
+    /// The task to start, which only the first request has.
     pub start: Option<DamageTask>,
-    /// Tells the bucket that the client means from its copies, which name the same brokers.
+    /// The fingerprint of the bucket that the client means. It tells the bucket from its copies, which name the same brokers.
     pub bucket: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DamageTask {
     pub repair: bool,
-    /// Also reads the data objects.
+    /// Whether the data objects are read, too.
     pub checksums: bool,
 }
 
@@ -30,7 +30,7 @@ pub enum DamageProgress {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DamageReport {
-    /// How many were checked.
+    /// The number of shards that were checked.
     pub shards: usize,
     pub damaged: Vec<DamagedShard>,
 }
@@ -50,7 +50,7 @@ pub struct DamagedShard {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DamagedObject {
-    /// Below the cluster's URL.
+    /// The object's path below the cluster's URL.
     pub name: String,
     /// `missing`, `corrupt` or `repair unfinished`.
     pub state: String,
@@ -58,7 +58,7 @@ pub struct DamagedObject {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UnreadableRecords {
-    /// Its id if the catalog does not know it.
+    /// The topic's name, or its id if the catalog does not know it.
     pub topic: String,
     pub partition: i32,
     pub first_offset: i64,
@@ -74,7 +74,7 @@ pub struct NoticedDamage {
     pub shard: u32,
     /// One of the constants of this type.
     pub kind: String,
-    /// Of shards, objects, partitions or merges.
+    /// The number of affected shards, objects, partitions or merges.
     pub count: usize,
     pub detail: String,
 }

@@ -22,10 +22,10 @@ pub enum DeletedTopicsRequest {
 pub struct DeletedTopicStatus {
     /// The topic's id, as Kafka's tools print it.
     pub id: String,
-    /// After a restore, the name that it has now.
+    /// The topic's name. After a restore, it is the name that the topic has now.
     pub name: String,
     pub partitions: i32,
-    /// Milliseconds since 1970.
+    /// The time of the deletion, in milliseconds since 1970.
     pub deleted_ms: i64,
     pub deleted_by: String,
     /// When the grace period ends.

@@ -48,9 +48,9 @@ impl LogPosition {
 #[serde(default, deny_unknown_fields)]
 pub struct LogQuery {
     pub stream: LogStream,
-    /// Inclusive.
+    /// The first position that may be returned.
     pub from: LogPosition,
-    /// Exclusive.
+    /// The end of the period, which is not part of it.
     pub until_ms: Option<i64>,
     pub broker: Option<i32>,
     pub host: Option<String>,
@@ -66,7 +66,7 @@ pub struct LogQuery {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPage {
-    /// Oldest first. May be empty although a page follows.
+    /// The entries, oldest first. The list may be empty although a page follows.
     pub entries: Vec<LogEntry>,
     /// [`LogQuery::from`] for the next page; `None` on the last one.
     pub next: Option<LogPosition>,

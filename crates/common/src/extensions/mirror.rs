@@ -47,7 +47,7 @@ pub enum MirrorRequest {
         #[serde(default, skip_serializing_if = "is_false")]
         force: bool,
     },
-    /// Like `Promote`, without waiting for the source.
+    /// Promotes topics like `Promote`, but does not wait for the source.
     Failover {
         name: String,
         topics: Vec<String>,
@@ -149,7 +149,7 @@ pub struct MirrorSource {
     /// A credential in the brokers' config file, which has the addresses, TLS and login. Excludes the other fields.
     pub credential: Option<String>,
     pub bootstrap_servers: Vec<String>,
-    /// `None`: plaintext.
+    /// The TLS settings. `None` means plaintext.
     pub tls: Option<MirrorTls>,
     pub sasl: Option<MirrorSasl>,
 }
@@ -158,7 +158,7 @@ pub struct MirrorSource {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MirrorTls {
-    /// `None`: the system's authorities.
+    /// The CA of the source. `None` means the system's authorities.
     pub ca_certificate: Option<String>,
     pub client_certificate: Option<String>,
 }
@@ -168,9 +168,9 @@ pub struct MirrorTls {
 pub struct MirrorSasl {
     /// Kafka's name: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`.
     pub mechanism: String,
-    /// With `OAUTHBEARER`, the client id.
+    /// The user name, or with `OAUTHBEARER` the client id.
     pub username: String,
-    /// With `OAUTHBEARER`, where client credentials are exchanged for a token.
+    /// The URL at which `OAUTHBEARER` exchanges client credentials for a token.
     pub token_endpoint: Option<String>,
     /// The authority of `token_endpoint` as PEM text; `None`: the system's authorities.
     pub token_endpoint_ca_certificate: Option<String>,
@@ -183,7 +183,7 @@ pub struct MirrorSasl {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MirrorSecrets {
-    /// With `OAUTHBEARER`, the client secret.
+    /// The password, or with `OAUTHBEARER` the client secret.
     #[serde(serialize_with = "serialize_exposed")]
     pub password: Option<Secret>,
     /// The key of the client certificate, as PEM text.
@@ -204,9 +204,9 @@ pub enum MirrorState {
     Promoted,
     /// Final: the topics are writable.
     FailedOver,
-    /// Only of a topic: it cannot be mirrored any further, and refuses producers until a failover.
+    /// Only a topic has this state: it cannot be mirrored any further, and refuses producers until a failover.
     Stopped,
-    /// Only of a topic of the source: it has no local topic, for example because its name is taken.
+    /// Only a topic of the source has this state: it has no local topic, for example because its name is taken.
     Skipped,
 }
 
@@ -252,7 +252,7 @@ pub struct MirrorStatus {
 pub struct MirrorProblem {
     /// One of [`Self::REASONS`], or one of a later release.
     pub reason: String,
-    /// By its local name.
+    /// The local name of the topic that has the problem.
     pub topic: Option<String>,
     pub message: String,
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Rotation {
-    /// The certificate authority, a step of it.
+    /// One step of replacing the certificate authority.
     Authority(AuthorityStep),
     /// Nothing yet: asks for a certificate signing request for the next authority. The answer is PEM text.
     AuthorityRequest,
@@ -33,7 +33,7 @@ pub enum AuthorityStep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AuthorityStage {
-    /// There is one.
+    /// There is only one authority.
     Settled,
     /// The next one is there and trusted, and the former still signs.
     Begun,
@@ -44,7 +44,7 @@ pub enum AuthorityStage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthorityProgress {
     pub stage: AuthorityStage,
-    /// Not 0: the step is still to be done, and can be after this time (seconds). Until then a broker may not have heard of the
-    /// one before.
+    /// If not 0, the step is still to be done, and can be done after this time (seconds). Until then a broker may not have
+    /// heard of the previous step.
     pub wait_seconds: u64,
 }

@@ -15,14 +15,14 @@ pub struct ClusterStatus {
     pub catalog_version: u64,
     /// Versions that all brokers of the cluster have activated; empty for a single broker.
     pub active_versions: Option<ActiveVersions>,
-    /// By id.
+    /// The brokers, sorted by id.
     pub brokers: Vec<BrokerStatus>,
-    /// By number, the catalog's first; empty for a single broker.
+    /// The shards by number, so that the catalog's comes first. Empty for a single broker.
     pub shards: Vec<ShardStatus>,
     /// `None` for a single broker, and from a controller of an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balancer: Option<BalancerStatus>,
-    /// By shard.
+    /// The damage that brokers have noticed, by shard.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub damage: Vec<NoticedDamage>,
 }
@@ -30,9 +30,9 @@ pub struct ClusterStatus {
 /// Raised once every broker of the cluster supports more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActiveVersions {
-    /// Of what brokers say to each other.
+    /// The version of the protocol between brokers.
     pub protocol: u32,
-    /// Of the catalog's records.
+    /// The version of the catalog's records.
     pub catalog: u32,
 }
 
@@ -48,7 +48,7 @@ pub struct BrokerStatus {
     pub revision: Option<String>,
     /// Where other brokers reach it.
     pub address: Option<String>,
-    /// One life of the process.
+    /// The id of this run of the broker's process.
     pub incarnation: Option<String>,
     pub up_seconds: u64,
     /// It hands its shards over, or has done so, and takes none.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct UsageQuery {}
 
-/// Of one broker, or of all.
+/// The usage on one broker, or on all of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Usage {
@@ -61,11 +61,11 @@ impl LimitUsage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FreeRequest {
-    /// Only what this principal holds.
+    /// If set, only what this principal holds is deleted.
     pub holder: Option<String>,
     pub prefix: String,
     pub idle_ms: i64,
-    /// Also the configs of groups that do not exist.
+    /// Whether the configs of groups that do not exist are deleted, too.
     pub group_configs: bool,
     pub dry_run: bool,
 }

@@ -86,7 +86,7 @@ pub fn quoted(text: &str) -> String {
             '\t' => literal.push_str("\\t"),
             // Doubled, the character does not start a template.
             '$' | '%' if letters.peek() == Some(&'{') => literal.extend([letter, letter]),
-            // Also characters that are invisible or change the order of the text.
+            // Characters that are invisible or change the order of the text are escaped, too.
             _ if letter.is_control() || is_invisible(letter) => {
                 let _ = match u32::from(letter) {
                     code @ 0..=0xffff => write!(literal, "\\u{code:04x}"),

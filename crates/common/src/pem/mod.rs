@@ -41,7 +41,7 @@ struct Block<'a> {
     body: &'a str,
 }
 
-/// With or without `=` at the end, since some programs leave it out.
+/// Decodes base64 with or without `=` at the end, since some programs leave it out.
 const LENIENT: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new()
@@ -100,7 +100,7 @@ pub fn certificate_text(certificates: &[CertificateDer<'_>]) -> String {
     certificates.iter().map(|certificate| encode("CERTIFICATE", certificate)).collect()
 }
 
-/// The same of a key, which is secret.
+/// A private key as PEM text that every parser takes. The text is secret.
 pub fn private_key_text(key: &PrivateKeyDer<'_>) -> String {
     let label = match key {
         PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",

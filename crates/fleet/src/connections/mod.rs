@@ -32,9 +32,9 @@ struct Peer {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Listener {
     Broker,
-    /// Greets with the host's name, which shows that the address leads to this machine.
+    /// A temporary listener. It greets with the host's name, which shows that the address leads to this machine.
     Temporary,
-    /// Nothing, so a refused connection shows that the host can be reached.
+    /// Nothing listens, so a refused connection shows that the host can be reached.
     Missing,
 }
 
@@ -134,7 +134,7 @@ impl<'a> Run<'a> {
         self.test_peers(&running_peers(inspections), Duration::ZERO).await
     }
 
-    /// A killed run may have left listeners on ports that brokers need.
+    /// Stops temporary listeners that a killed run has left on ports that brokers need.
     pub(crate) async fn stop_left_listeners(
         &self,
         inspections: &BTreeMap<&'a str, Inspection>,

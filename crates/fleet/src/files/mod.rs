@@ -15,12 +15,13 @@ use crate::payload::sha256;
 pub(crate) const CONFIG: &str = "/etc/lockgate/lockgate.toml";
 pub(crate) const ENVIRONMENT: &str = "/etc/lockgate/environment";
 pub(crate) const METRICS_TOKEN: &str = "/etc/lockgate/secrets/metrics.token";
-/// The broker reads it for each login, so a new one needs no restart.
+/// The path of the keytab. The broker reads it for each login, so a new one needs no restart.
 pub(crate) const KEYTAB: &str = "/etc/lockgate/secrets/broker.keytab";
-/// Has the `files` of the definition, and nothing else. The broker reads certificates and passwords again by itself.
+/// The folder that has the `files` of the definition, and nothing else. The broker reads certificates and passwords again
+/// by itself.
 pub(crate) const FILES: &str = "/etc/lockgate/files/";
 pub(crate) const DATA_DROP_IN: &str = "/etc/systemd/system/lockgate.service.d/data.conf";
-/// Noted when a file that the broker had read was removed.
+/// A marker file that is written when a file that the broker had read is removed.
 pub(crate) const REMOVED: &str = "/run/lockgate-removed";
 /// Files that a broker reads when it starts.
 pub(crate) const READ_AT_START: [&str; 4] = [CONFIG, ENVIRONMENT, DATA_DROP_IN, REMOVED];
@@ -29,7 +30,7 @@ const HEADER: &str = "# Written by `lockgate fleet` or Ansible. The next run rep
 # docs/configuration.md in the sources describes all settings.
 ";
 const CLIENTS: &str = "clients";
-/// They stay beside others, since administrators log in with passwords.
+/// Mechanisms that stay enabled beside GSSAPI and OAUTHBEARER, since administrators log in with passwords.
 const PASSWORD_MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
 
 /// Files that a package has and an uploaded program needs, too.
@@ -38,7 +39,7 @@ pub(crate) const SERVICE_FILES: [(&str, &str); 3] = [
     ("/usr/lib/sysusers.d/lockgate.conf", include_str!("../../../../packaging/sysusers.conf")),
     ("/usr/lib/tmpfiles.d/lockgate.conf", include_str!("../../../../packaging/tmpfiles.conf")),
 ];
-/// Only on Debian and Ubuntu.
+/// The config of `needrestart`, which only hosts with Debian or Ubuntu get.
 pub(crate) const NEEDRESTART: (&str, &str) =
     ("/etc/needrestart/conf.d/lockgate.conf", include_str!("../../../../packaging/deb/needrestart.conf"));
 
@@ -46,7 +47,7 @@ pub(crate) const NEEDRESTART: (&str, &str) =
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct HostFile {
     pub path: Cow<'static, str>,
-    /// As `stat` prints them: `644 root root`.
+    /// Mode, owner and group as `stat` prints them: `644 root root`.
     pub permissions: &'static str,
     /// `None`: there must be no such file. That of [`KEYTAB`] and of [`FILES`], which need not be text, is in base64.
     pub content: Option<Secret>,
@@ -101,11 +102,11 @@ fn file_line(path: &str, mode: &str, group: &str, content: &[u8]) -> String {
 #[derive(Clone, Debug)]
 pub(crate) struct HostFiles {
     pub config: Table,
-    /// With [`CONFIG`] as the first one.
+    /// The files, with [`CONFIG`] as the first one.
     pub files: Vec<HostFile>,
     /// Name or address at which clients reach the broker.
     pub advertised: String,
-    /// That is the host of the SSH address, because the definition names no other.
+    /// Whether `advertised` is the host of the SSH address, because the definition names no other.
     pub advertises_ssh_host: bool,
 }
 
@@ -114,9 +115,9 @@ pub(crate) struct HostFiles {
 pub(crate) struct CommonFiles {
     pub environment: BTreeMap<String, Secret>,
     pub metrics_token: Option<Secret>,
-    /// In valid base64, by host.
+    /// The keytabs in valid base64, by host.
     pub keytabs: BTreeMap<String, Secret>,
-    /// In valid base64, by name.
+    /// The other files in valid base64, by name.
     pub files: BTreeMap<String, Secret>,
 }
 
@@ -150,7 +151,7 @@ impl HostFiles {
     }
 }
 
-/// As systemd reads it. Names are sorted as Ansible sorts them.
+/// The environment file, as systemd reads it. Names are sorted as Ansible sorts them.
 fn environment_text(variables: &BTreeMap<String, Secret>) -> Option<Secret> {
     let mut variables: Vec<_> = variables.iter().collect();
     variables.sort_by_key(|(name, _)| name.to_lowercase());

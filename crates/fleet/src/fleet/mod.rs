@@ -43,14 +43,14 @@ pub struct Fleet {
 pub struct FleetSecrets {
     /// Text of the SSH key, instead of a file.
     pub private_key: Option<Secret>,
-    /// Of the SSH key, if it is encrypted.
+    /// The passphrase of the SSH key, if it is encrypted.
     pub passphrase: Option<Secret>,
     /// Environment variables of the brokers. They replace those of `environment_file`.
     pub environment: Option<BTreeMap<String, Secret>>,
     pub metrics_token: Option<Secret>,
     /// Kerberos keytabs in base64, by host. They replace `keytab_file` of these hosts.
     pub keytabs: BTreeMap<String, Secret>,
-    /// In base64, by name. They come in addition to `files` of the definition.
+    /// Files in base64, by name. They come in addition to `files` of the definition.
     pub files: BTreeMap<String, Secret>,
     pub jump_host: Option<DefaultJumpHost>,
 }
@@ -60,7 +60,7 @@ pub struct FleetSecrets {
 #[derive(Clone, Debug)]
 pub struct DefaultJumpHost {
     pub address: SshAddress,
-    /// For it and the hosts behind it, if the definition names none.
+    /// The key for this jump host and the hosts behind it, if the definition names none.
     pub private_key_file: Option<PathBuf>,
     pub known_hosts_file: Option<PathBuf>,
 }
@@ -79,7 +79,7 @@ impl DefaultJumpHost {
 
 #[derive(Clone, Debug)]
 pub struct LogOptions {
-    /// Of each host; all if empty.
+    /// The hosts whose logs are read. Empty means all.
     pub hosts: Vec<String>,
     pub lines: u32,
     /// Continue with new lines until the future is dropped.
@@ -281,7 +281,7 @@ fn common_files(definition: &FleetDefinition, secrets: &FleetSecrets) -> Result<
     })
 }
 
-/// In base64, by name.
+/// The contents of the files for the hosts, in base64, by name.
 fn named_files(definition: &FleetDefinition, secrets: &FleetSecrets) -> Result<BTreeMap<String, Secret>, Vec<String>> {
     let read = definition.files.iter().map(|(name, file)| {
         (name, std::fs::read(with_home(file)).map_err(|error| format!("{} cannot be read: {error}", file.display())))
@@ -308,7 +308,7 @@ fn named_files(definition: &FleetDefinition, secrets: &FleetSecrets) -> Result<B
     read.chain(given).map(encode).collect()
 }
 
-/// In base64, by host. The hosts check what is in them.
+/// The keytabs in base64, by host. The hosts check what is in them.
 fn keytabs(definition: &FleetDefinition, secrets: &FleetSecrets) -> Result<BTreeMap<String, Secret>, Vec<String>> {
     let mut keytabs = BTreeMap::new();
     let mut problems = Vec::new();

@@ -22,7 +22,7 @@ const UNPACKED_FACTOR: u64 = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
     Everything,
-    /// The program of hosts that have one.
+    /// Only the program, on hosts that already have one.
     Version,
 }
 
@@ -207,7 +207,7 @@ fn add_files(work: &mut HostWork, wanted: &HostFiles, payload: &Payload, found: 
     let is_new = work.plan.state == HostState::New;
     let mut add = |file: &HostFile, changes: Vec<Change>| {
         work.files.push(file.clone());
-        // Of a new host, its version says enough.
+        // For a new host, the plan shows only the version.
         if !is_new {
             work.plan.changes.extend(changes);
         }

@@ -94,7 +94,7 @@ impl<'a> Run<'a> {
             self.report(member, Step::Done);
             Ok(())
         };
-        // All at the same time, so that no broker waits for others to take its shards.
+        // All brokers are stopped at the same time, so that no broker waits for others to take its shards.
         self.on_each(self.members.values(), self.members.len(), stop).await.or_failed()
     }
 

@@ -109,7 +109,8 @@ impl<'a> Run<'a> {
         Ok((planned.results, FleetState { inspections, status, warnings }))
     }
 
-    /// A broker would leave its records behind in another cluster or folder. One that never became ready has none.
+    /// The problem of a broker that would get another cluster or folder, and leave its records behind. One that never
+    /// became ready has none.
     fn moved_home(&self, member: &Member, found: &Inspection) -> Option<HostProblem> {
         let present = found.parsed_config().filter(|_| found.service.is_active)?;
         let present = home_of(&present);
@@ -215,7 +216,7 @@ impl<'a> Run<'a> {
             self.report(member, Step::Done);
             Ok(())
         };
-        // All at once, because a broker may need the others to become ready.
+        // All brokers are awaited at once, because a broker may need the others to become ready.
         let awaited: Vec<_> = state.inspections.keys().filter(|name| is_awaited(name)).collect();
         let count = awaited.len().max(1);
         self.on_each(awaited.into_iter().map(|name| &self.members[*name]), count, wait).await.or_failed()

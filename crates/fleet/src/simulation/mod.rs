@@ -53,7 +53,7 @@ pub(crate) struct Machine {
     pub marks: BTreeSet<Mark>,
     pub is_enabled: bool,
     pub process: Option<Process>,
-    /// Of the temporary listener, if there is one.
+    /// The greeting of the temporary listener, if there is one.
     pub greeting: Option<String>,
 }
 

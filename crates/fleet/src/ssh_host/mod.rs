@@ -29,19 +29,19 @@ use crate::payload::{Payload, PayloadKind};
 use crate::planning;
 use crate::shell::{Script, own_output};
 
-/// For a script that only reads, and one that writes small files.
+/// The time limit for a script that only reads, and one that writes small files.
 const SHORT: Duration = Duration::from_secs(60);
-/// For a check of the bucket, and of a package whose dependencies have to be looked up.
+/// The time limit for a check of the bucket, and of a package whose dependencies have to be looked up.
 const CHECK: Duration = Duration::from_secs(300);
-/// For a transfer over a slow connection, and for a package manager that waits for another one.
+/// The time limit for a transfer over a slow connection, and for a package manager that waits for another one.
 const LONG: Duration = Duration::from_secs(1800);
-/// For a broker to stop, which its unit allows 180 seconds.
+/// The time limit for a broker to stop, which its unit allows 180 seconds.
 const STOP: Duration = Duration::from_secs(240);
 /// Interval of the signs of life for a lock. The host waits for four of them.
 const LOCK_INTERVAL: Duration = Duration::from_secs(15);
 /// Interval of checks in `readiness.sh`.
 const READINESS_INTERVAL: Duration = Duration::from_millis(200);
-/// For one connection to another host, with its greeting.
+/// The time limit for one connection to another host, with its greeting.
 const PROBE: Duration = Duration::from_secs(5);
 /// Time after which a temporary listener ends by itself.
 const LISTENER_LIFETIME: Duration = Duration::from_secs(120);
@@ -57,7 +57,7 @@ const CHECK_FOLDER: &str = "/run/lockgate-fleet";
 pub(crate) struct SshHost {
     pub address: SshAddress,
     pub settings: SshSettings,
-    /// Tried before `settings`: those with the jump host of `LOCKGATE_SSH`.
+    /// The settings with the jump host of `LOCKGATE_SSH`, which are tried before `settings`.
     pub preferred_settings: Option<SshSettings>,
     /// URL with which commands on the host reach its broker.
     pub cluster_url: String,
@@ -73,7 +73,7 @@ pub(crate) struct SshHost {
 /// Where scripts run.
 enum Connection {
     Ssh(Box<SshSession>),
-    /// On this machine.
+    /// A shell on this machine.
     #[cfg(test)]
     Shell(tests::LocalShell),
 }
@@ -232,7 +232,7 @@ pub(crate) fn now() -> i64 {
     now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs().cast_signed())
 }
 
-/// The difference that remains if the host was asked at any time between the two.
+/// How far the host's clock is ahead at least, given that it was read at some time between `asked` and `answered`.
 fn clock_ahead(host: i64, asked: i64, answered: i64) -> i64 {
     host - host.clamp(asked, answered)
 }

@@ -282,7 +282,7 @@ async fn probe_tells_listeners_and_closed_ports_apart() {
     let bind = async || tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let greeter = bind().await;
     let silent = bind().await;
-    // Bound, so that no other test gets the port.
+    // The socket is bound, so that no other test gets the port.
     let closed = tokio::net::TcpSocket::new_v4().expect("a socket");
     closed.bind(([127, 0, 0, 1], 0).into()).expect("a port");
     let ports =

@@ -14,7 +14,7 @@ use crate::{Budget, Incompatibility, SchemaError};
 pub(super) struct Renamed<'a> {
     pub(super) types: &'a Types,
     names: HashMap<&'a Name, &'a Name>,
-    /// Of the records for which the reader has aliases of fields.
+    /// The renamed fields of each record for which the reader has aliases of fields.
     fields: HashMap<TypeId, HashMap<&'a str, &'a Field>>,
     /// Why Java fails to rename.
     pub(super) failure: Option<Incompatibility>,

@@ -9,11 +9,11 @@ use crate::{Budget, SchemaError};
 
 #[derive(Default)]
 pub(super) struct Branches<'a> {
-    /// At most one of each kind.
+    /// The branches without a name. A union has at most one of each kind.
     pub(super) unnamed: Vec<TypeId>,
     pub(super) records: Vec<TypeId>,
     pub(super) positions: HashMap<&'a Name, usize>,
-    /// By short name and, for fixed types, size.
+    /// The named branches, by short name and, for fixed types, size.
     namesakes: HashMap<(&'a str, Option<usize>), Vec<TypeId>>,
 }
 

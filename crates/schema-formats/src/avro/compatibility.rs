@@ -37,7 +37,7 @@ pub(crate) fn compare(
 
 /// How a reader resolves a writer's schema. The first id is always the reader's.
 pub(super) trait Rules<'a> {
-    /// Added to a finding.
+    /// The text that is appended to a finding under these rules.
     const NOTE: &'static str;
 
     /// Whether two types that are not unions match, apart from their parts.
@@ -91,7 +91,7 @@ struct Walk<'w, 'a, R> {
     rules: &'w mut R,
     budget: &'w Budget,
     root: String,
-    /// Each with the path before it, and its separator.
+    /// The segments of all paths, each with the path before it and its separator.
     segments: Vec<(Path, &'static str, &'a str)>,
     pending: VecDeque<(TypeId, TypeId, Path)>,
     seen: HashSet<(TypeId, TypeId)>,

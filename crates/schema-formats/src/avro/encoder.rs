@@ -10,7 +10,7 @@ use super::types::{Field, Kind, NamedList, TypeId, Types};
 use crate::exact_json::Json;
 use crate::{EncodedRecord, Notation, SchemaError};
 
-/// Of the reasons why no branch of a union fits, more do not fit into a message.
+/// How many reasons are reported when no branch of a union fits. More would not fit into a message.
 const REPORTED_BRANCHES: usize = 10;
 
 impl AvroSchema {
@@ -82,7 +82,7 @@ struct Encoder<'a> {
     types: &'a Types,
     out: Vec<u8>,
     warning: Option<String>,
-    /// By union and value. Without them, nested unions would take exponential time.
+    /// The branches that were chosen, by union and value. Without them, nested unions would take exponential time.
     choices: HashMap<(TypeId, *const Json<'a>), Result<Choice<'a>, SchemaError>>,
     steps_left: usize,
     limit: usize,

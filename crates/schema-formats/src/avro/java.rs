@@ -22,7 +22,7 @@ pub(super) struct JavaRules<'a> {
     unions: Unions<'a>,
     layouts: Layouts,
     defaults: Defaults<'a>,
-    /// Without one, the branches that Java tries and does not take have no effect.
+    /// Whether a default cannot be used. If all can, the branches that Java tries and does not take have no effect.
     has_unusable_default: bool,
     attempts: HashMap<(TypeId, TypeId), Attempt>,
     depth: usize,

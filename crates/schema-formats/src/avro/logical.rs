@@ -20,12 +20,12 @@ pub(super) enum Logical {
     /// Each value has its own scale.
     BigDecimal,
     Temporal(Temporal),
-    /// On `fixed`. On `string` it needs no conversion.
+    /// A UUID on `fixed`. On `string` it needs no conversion.
     Uuid,
     Duration,
 }
 
-/// With the digits after the seconds.
+/// A date or a time. The number is that of the digits after the seconds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Temporal {
     Date,
@@ -105,7 +105,7 @@ impl Temporal {
         }
     }
 
-    /// For messages.
+    /// The name of the type with an example, for messages.
     pub(super) fn example(self) -> String {
         let (name, text, digits, zone) = match self {
             Self::Date => return "date, such as \"2024-01-31\"".to_owned(),

@@ -29,7 +29,7 @@ use types::{TypeId, Types};
 
 pub(crate) struct AvroSchema {
     pub(crate) text: String,
-    /// With the definitions of referenced types.
+    /// The schema's text with the definitions of referenced types.
     pub(crate) resolved: String,
     types: Types,
     root: TypeId,

@@ -49,7 +49,7 @@ struct Parser<'a> {
     types: Types,
     defined: HashMap<TypeName<'a>, (TypeId, &'a Json<'a>)>,
     namespaces: HashMap<&'a str, Arc<str>>,
-    /// Those without a logical type, which all their uses share.
+    /// The primitive types without a logical type, which all their uses share.
     primitives: HashMap<&'a str, TypeId>,
     invalid_name: Option<SchemaError>,
     bytes: usize,

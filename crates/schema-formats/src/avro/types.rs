@@ -16,7 +16,7 @@ pub(super) type Types = Vec<Type>;
 pub(super) struct Type {
     pub(super) kind: Kind,
     pub(super) logical: Option<Logical>,
-    /// Of records, enums and fixed types.
+    /// The name, which only records, enums and fixed types have.
     pub(super) name: Option<Name>,
     pub(super) aliases: Vec<Name>,
     /// The work of looking at its name and at those of its fields or symbols.
@@ -43,7 +43,7 @@ pub(super) enum Kind {
 pub(super) struct Field {
     pub(super) kind: TypeId,
     pub(super) aliases: Vec<String>,
-    /// It may have the wrong type: registries accept that.
+    /// The default. It may have the wrong type: registries accept that.
     pub(super) default: Option<Json<'static>>,
 }
 

@@ -94,7 +94,7 @@ pub(super) struct Comparison<'a> {
     /// Pairs that are compatible, or are being compared: recursive schemas meet those again.
     assumed: IndexSet<Pair>,
     failed: HashMap<Pair, Problems>,
-    /// By the address of the closing schema.
+    /// The evaluators of each closing schema, by its address.
     pub(super) evaluators: HashMap<usize, Evaluators<'a>>,
     pub(super) patterns: Patterns<'a>,
     pub(super) budget: &'a Budget,

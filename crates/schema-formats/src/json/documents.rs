@@ -43,11 +43,11 @@ pub(super) struct Documents {
     pub(super) values: Vec<Value>,
     /// The name of each of them as a reference.
     pub(super) names: Vec<String>,
-    /// By the name of a reference, or by `$id`.
+    /// The places of schemas, by the name of a reference or by `$id`.
     pub(super) urls: HashMap<String, Place>,
-    /// The same by the last segment, for relative URLs.
+    /// The places in `urls` by the last segment of their URL, for relative URLs.
     file_names: HashMap<String, Place>,
-    /// By the address of a resource or document in `values`, and the anchor.
+    /// The places of anchors, by the address of a resource or document in `values`, and the anchor.
     pub(super) anchors: HashMap<(usize, String), Place>,
     pub(super) dynamic_anchors: HashMap<String, Vec<Place>>,
     /// Whether validators of different drafts can disagree, because `$schema` is missing.

@@ -28,7 +28,7 @@ use dialect::Dialect;
 use documents::Documents;
 
 pub(crate) struct JsonSchema {
-    /// Without whitespace. Keys keep their order, from which tools take the order of columns.
+    /// The schema's text without whitespace. Keys keep their order, from which tools take the order of columns.
     pub(crate) text: String,
     pub(crate) normalized: String,
     documents: Arc<Documents>,

@@ -55,7 +55,7 @@ impl<'a> Node<'a> {
         self.value.get(keyword).filter(|_| self.ignores_drafts || self.dialect.applies(keyword, self.value))
     }
 
-    /// Null if it is missing.
+    /// The value of a keyword, or null if it is missing.
     pub(super) fn keyword(self, keyword: &str) -> &'a Value {
         self.get(keyword).unwrap_or(&MISSING)
     }

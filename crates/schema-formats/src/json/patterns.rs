@@ -56,7 +56,7 @@ const LOOKAROUNDS: [(&str, Piece); 4] = [
 pub(super) struct Patterns<'a> {
     /// The indexes of each pattern's automata. `None` if it is not understood.
     compiled: HashMap<&'a str, Option<Vec<usize>>>,
-    /// For patterns that are not understood as a whole: each piece with its automaton.
+    /// The pieces of patterns that are not understood as a whole, each with its automaton.
     pieces: HashMap<&'a str, Option<Vec<(Piece, usize)>>>,
     automata: Vec<Automaton>,
     overlaps: HashMap<[&'a str; 2], bool>,
@@ -256,7 +256,7 @@ impl<'a> Patterns<'a> {
         parts.iter().map(|part| self.automata[*part].steps).sum()
     }
 
-    /// This and the next two are `None` if an automaton has no room for further states.
+    /// The first states of these automata. Like `next` and `accepts`, it returns `None` if one has no room for further states.
     fn start(&mut self, parts: &[usize]) -> Option<Vec<LazyStateID>> {
         let config = start::Config::new().anchored(Anchored::Yes);
         let start = |part: &usize| {

@@ -59,7 +59,7 @@ fn is_valid(schema: &Value, dialect: Dialect) -> bool {
     }
 }
 
-/// Its pointer and its reason.
+/// The pointer and the reason of the first error that the meta-schema finds.
 fn first_error(schema: &Value, dialect: Dialect) -> Option<String> {
     let checked = match dialect {
         Dialect::Draft4 => jsonschema::draft4::meta::validate(schema),

@@ -9,7 +9,8 @@ use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FieldDesc
 use super::source::SourceFile;
 use crate::{Budget, SchemaError};
 
-/// For a message, field, enum value or other definition: work (steps), memory that stays, and memory for copies and errors (bytes).
+/// The cost of a message, field, enum value or other definition: work (steps), memory that stays, and memory for copies and
+/// errors (bytes).
 const DEFINITION_STEPS: usize = 50;
 const DEFINITION_BYTES: usize = 1_000;
 const DEFINITION_PEAK_BYTES: usize = 800;

@@ -11,7 +11,7 @@ use crate::SchemaError;
 /// Which nested messages have an index.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Numbering {
-    /// Not the entries of maps, as in Confluent's serializers for Java and JavaScript.
+    /// All but the entries of maps, as in Confluent's serializers for Java and JavaScript.
     Declared,
     /// All that the descriptor has, as in those for Python and Go.
     Descriptor,

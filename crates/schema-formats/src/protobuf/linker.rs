@@ -24,7 +24,7 @@ pub(super) enum Fidelity {
 
 pub(super) struct LinkedFile {
     pub(super) file: FileDescriptor,
-    /// As it was declared.
+    /// The file's syntax and imports, as they were declared.
     pub(super) header: Header,
     /// Whether `file` has all that its text has.
     pub(super) is_complete: bool,

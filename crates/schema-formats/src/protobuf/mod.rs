@@ -30,7 +30,7 @@ const MAIN_FILE: &str = "default";
 const MAX_FIELD_NUMBER: i32 = (1 << 29) - 1;
 
 pub(crate) struct ProtobufSchema {
-    /// As it was given, with its comments; for a serialized descriptor the normalized text.
+    /// The text as it was given, with its comments; for a serialized descriptor the normalized text.
     pub(crate) text: String,
     pub(crate) normalized: String,
     pub(crate) normalized_without_meta: Option<String>,

@@ -192,7 +192,7 @@ impl Printer<'_> {
         options.extend(json_name.map(|name| format!("json_name = {}", quoted(name))));
         let end = format!("= {}{}", field.number(), bracketed(&options));
         match kind {
-            // Only once: in a forged descriptor, a group may contain itself.
+            // A group is printed only once: in a forged descriptor, a group may contain itself.
             Kind::Message(group)
                 if field.r#type() == Type::Group
                     && self.depth < MAX_PROTOBUF_DEPTH
@@ -220,7 +220,7 @@ impl Printer<'_> {
             for name in values.reserved_names() {
                 printer.line(format!("reserved {};", quoted(name)));
             }
-            // In the declared order: the first value is the default.
+            // The values keep their declared order: the first value is the default.
             for value in
                 values.enum_descriptor_proto().value.iter().filter_map(|value| values.get_value_by_name(value.name()))
             {

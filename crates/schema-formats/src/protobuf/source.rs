@@ -17,7 +17,7 @@ pub(super) const META_NUMBER: u32 = 1088;
 #[derive(Default)]
 pub(super) struct SourceFile {
     pub(super) descriptor: FileDescriptorProto,
-    /// The same if it came in serialized form. Only this has its custom options.
+    /// The file as a dynamic message, if it came in serialized form. Only this form has its custom options.
     pub(super) serialized: Option<DynamicMessage>,
     /// The size of all options.
     pub(super) option_tokens: usize,

@@ -30,13 +30,13 @@ const ALGORITHMS: [Algorithm; 6] = [
 /// Everything that decides about one host's key, read before the connection is made.
 #[derive(Clone)]
 pub(crate) struct HostKeyCheck {
-    /// For messages.
+    /// What messages call the host.
     host: String,
-    /// In `known_hosts`.
+    /// The host's name in `known_hosts`.
     name: String,
-    /// The same without the port, if that is not 22.
+    /// The name in `known_hosts` without the port, if that is not 22.
     name_without_port: Option<String>,
-    /// In certificates.
+    /// The name that the host's certificate has to list.
     principal: String,
     rule: Rule,
     known: Vec<FileKey>,
@@ -121,7 +121,7 @@ impl HostKeyCheck {
         }
     }
 
-    /// The same with the keys that `KnownHostsCommand` prints, before the host has shown its key or after.
+    /// A copy of this check with the keys that `KnownHostsCommand` prints, before the host has shown its key or after.
     pub(crate) async fn with_command_keys(&self, key: Option<&PublicKey>) -> Result<Self, SshError> {
         let mut check = self.clone();
         let (Some(command), Rule::Known | Rule::KnownOr(_)) = (&self.command, &self.rule) else { return Ok(check) };
@@ -152,7 +152,7 @@ impl HostKeyCheck {
         if self.listed(KeyRole::Authority).next().is_none() {
             return Vec::new();
         }
-        // Also for a key that is set, because some servers show theirs in a certificate only.
+        // They are also asked for if a key is set, because some servers show theirs in a certificate only.
         let wanted = |algorithm: &Algorithm| match &self.rule {
             Rule::Exactly(key) => same_kind(&key.algorithm(), algorithm),
             Rule::Known | Rule::KnownOr(_) | Rule::Any => true,

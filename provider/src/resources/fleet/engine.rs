@@ -13,9 +13,9 @@ use super::program::{self, Program};
 /// What an open fleet is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// To install brokers or plan that, for which the program or package is needed.
+    /// Installing brokers or planning that, for which the program or package is needed.
     Install,
-    /// To read the hosts, or to stop brokers.
+    /// Reading the hosts, or stopping brokers.
     Operate,
 }
 

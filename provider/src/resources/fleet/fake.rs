@@ -21,7 +21,7 @@ pub(super) struct FakeFleet(Arc<Mutex<FakeContents>>);
 
 #[derive(Default)]
 pub(super) struct FakeContents {
-    /// By address.
+    /// The machines, by address.
     pub(super) machines: BTreeMap<String, FakeMachine>,
     pub(super) program_problem: Option<String>,
     pub(super) is_development_build: bool,

@@ -7,7 +7,7 @@ use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics};
 use super::model::FleetModel;
 use super::program::Program;
 
-/// For a cluster none of whose machines answers. Without `-target`, the plan fails when it reads the topics.
+/// The advice for a cluster none of whose machines answers. Without `-target`, the plan fails when it reads the topics.
 pub(super) const RECOVERY_ADVICE: &str = "If all machines are lost, the records are still in the bucket: give the fleet new \
      machines, and apply it first with terraform apply -target=lockgate_fleet.NAME.";
 

@@ -140,7 +140,7 @@ impl Resource for FleetResource {
     }
 
     async fn delete(&self, prior: FleetModel, private: PrivateState) -> ResourceOutcome<FleetModel> {
-        // Checked again: a replacement that the user asks for plans no destroy.
+        // The plan's check is repeated here: a replacement that the user asks for plans no destroy.
         if let Some(error) = deletion_protection_error(&prior, "destroy or replace it") {
             return ResourceOutcome::new(Some(prior), private).with(error);
         }

@@ -20,12 +20,12 @@ const START_DELAY: Duration = Duration::from_secs(2);
 const LOGIN_DELAY: Duration = Duration::from_secs(30);
 
 pub(super) struct Rollout<'a> {
-    /// For messages: `update the fleet`.
+    /// The operation as messages name it, such as `update the fleet`.
     pub(super) what: &'a str,
     pub(super) engine: &'a dyn FleetEngine,
     pub(super) prior: Option<&'a FleetModel>,
     pub(super) planned: &'a FleetModel,
-    /// With the write-only values.
+    /// The configuration, which has the write-only values.
     pub(super) config: &'a FleetModel,
     /// How long to wait for a new machine.
     pub(super) ready: Duration,

@@ -142,7 +142,7 @@ impl Resource for MirrorResource {
         if prior.is_deleted() {
             return ResourceOutcome::deleted();
         }
-        // Checked again: a replacement that the user asks for plans no destroy.
+        // The plan's check is repeated here: a replacement that the user asks for plans no destroy.
         if let Some(error) = deletion_protection_error(&prior) {
             return ResourceOutcome::new(Some(prior), private).with(error);
         }
@@ -203,7 +203,7 @@ async fn set_paused(
     }
 }
 
-/// The codes of these errors name no attribute.
+/// The error for a failed request about a mirror. It points at no attribute, because the codes of these errors name none.
 fn mirror_error(what: &str, error: &Error) -> Diagnostic {
     let advice =
         if matches!(error, Error::Unsupported { .. }) { " Mirrors need Lockgate later than 0.1.0." } else { "" };

@@ -222,7 +222,7 @@ impl RolloutResource {
         Self { session }
     }
 
-    /// `earlier`: incarnations that are known to have another revision.
+    /// Waits for the rollout. `earlier` has the incarnations that are known to have another revision.
     async fn wait(
         &self,
         planned: RolloutModel,

@@ -12,7 +12,7 @@ use crate::terminal;
 pub(super) struct ObservedCluster<'a> {
     session: &'a Session,
     name: String,
-    /// `None` after an error: the addresses under the cluster's URL may have changed.
+    /// The open connection. It is dropped after an error, because the addresses under the cluster's URL may have changed.
     connection: Option<ClusterConnection>,
 }
 

@@ -21,7 +21,7 @@ fn config(revision: &str) -> RolloutModel {
     RolloutModel { revision: revision.to_owned().into(), brokers: Number::Int(2).into(), ..RolloutModel::default() }
 }
 
-/// `brokers`: each as `incarnation=revision`, or only the incarnation of one that reports no revision.
+/// Sets the cluster's brokers. Each is written as `incarnation=revision`, or only the incarnation of one that reports no revision.
 fn run_brokers(cluster: &FakeCluster, brokers: &str) {
     let broker = |(id, broker): (i32, &str)| BrokerStatus {
         id,
@@ -64,7 +64,7 @@ impl Fixture {
         Self { cluster, state: None, private: PrivateState::default() }
     }
 
-    /// After a successful apply of the revision `old`.
+    /// A fixture after a successful apply of the revision `old`.
     async fn applied(brokers: &str) -> Self {
         let mut fixture = Self::new(brokers);
         assert!(!fixture.apply(&config("old")).await.has_errors());

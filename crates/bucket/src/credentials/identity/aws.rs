@@ -31,7 +31,7 @@ pub struct AwsKeySource {
     provider: OnceCell<AwsCredentialProvider>,
 }
 
-/// The provider would print its keys.
+/// Leaves out the credential provider, which would print its keys.
 impl fmt::Debug for AwsKeySource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AwsKeySource").field("identity", &self.identity).finish_non_exhaustive()
@@ -89,7 +89,8 @@ impl AwsKeySource {
         self.provider.get_or_try_init(find).await?.get_credential().await.map_err(SetupError::from)
     }
 
-    /// With the default lifetime of five minutes: STS refuses a token that would outlive the caller's session.
+    /// Gets a token from STS, with the default lifetime of five minutes: STS refuses a token that would outlive the
+    /// caller's session.
     pub(super) async fn web_identity_token(&self, audience: &str) -> Result<Secret> {
         let region = self.region(None)?;
         let credential = self.credential(&region).await?;

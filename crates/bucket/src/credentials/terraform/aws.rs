@@ -14,14 +14,14 @@ use crate::read::xml_element;
 use crate::setup_error;
 
 const DEFAULT_SESSION_NAME: &str = "lockgate";
-/// The shortest that STS allows, so that every role accepts it.
+/// The shortest session that STS allows, so that every role accepts it.
 const SESSION_DURATION: Duration = Duration::from_secs(900);
 
 /// The identity with which a client reads a bucket in S3, if the standard credentials may not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AwsIdentity {
     pub profile: Option<String>,
-    /// Assumed with the credentials of the profile, or else with the standard ones.
+    /// A role that is assumed with the credentials of the profile, or else with the standard ones.
     pub role: Option<AwsRole>,
 }
 

@@ -76,7 +76,7 @@ fn value_or_file(variables: &Variables, name: &str) -> Result<Option<String>> {
     match (variables.get(name), variables.get(&path_name)) {
         (None, Some(path)) => match text::read(Path::new(path)) {
             Ok(text) => Ok(Some(text.trim().to_owned())),
-            // Without the path: the variable may contain the secret by mistake.
+            // The error does not name the path: the variable may contain the secret by mistake.
             Err(error) => Err(SetupError::unreadable(format!("the file in {path_name}"))(error)),
         },
         (value, _) => Ok(value.map(str::to_owned)),
@@ -106,7 +106,7 @@ async fn oidc_token(client: &TokenClient, variables: &Variables) -> Result<Strin
     }
 }
 
-/// From Azure Pipelines if there is a service connection, and otherwise from GitHub Actions.
+/// Requests an OIDC token from Azure Pipelines if there is a service connection, and otherwise from GitHub Actions.
 async fn request_oidc_token(
     client: &TokenClient,
     url: &str,

@@ -25,7 +25,7 @@ use crate::setup_error;
 
 const ACCESS_TOKEN: &str = "GOOGLE_OAUTH_ACCESS_TOKEN";
 const IMPERSONATE: &str = "GOOGLE_IMPERSONATE_SERVICE_ACCOUNT";
-/// In the order of the provider `google`.
+/// The variables that may have credentials, in the order in which the provider `google` reads them.
 const CREDENTIALS: [&str; 3] = ["GOOGLE_CREDENTIALS", "GOOGLE_CLOUD_KEYFILE_JSON", "GCLOUD_KEYFILE_JSON"];
 const APPLICATION_CREDENTIALS: &str = "GOOGLE_APPLICATION_CREDENTIALS";
 const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
@@ -87,7 +87,7 @@ struct CredentialsType {
     r#type: String,
 }
 
-/// `for_gcloud`: variables with which the gcloud command reads the same file.
+/// Makes credentials from their JSON. `for_gcloud` has the variables with which the gcloud command reads the same file.
 fn from_json<'a>(
     client: &'a TokenClient,
     json: &'a str,

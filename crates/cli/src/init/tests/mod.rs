@@ -23,7 +23,7 @@ fn args(cloud: Cloud, output: &Path) -> InitArgs {
     }
 }
 
-/// With a small file as the program, which cannot be packed.
+/// Runs the command with a small file as the program, which cannot be packed.
 fn init(args: InitArgs) -> CliResult {
     let program = tempfile::NamedTempFile::new().expect("a file");
     write(&args, program.path(), &mut Vec::new()).map(drop)

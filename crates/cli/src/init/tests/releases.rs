@@ -10,7 +10,7 @@ use super::super::provider::LOCK_FILE;
 use super::super::release::{VERSION, own_platform};
 use super::*;
 
-/// No test runs on it.
+/// A platform on which no test runs.
 const OTHER_PLATFORM: &str = "plan9_arm64";
 
 /// Files of a release, which differ from those of every other call.

@@ -10,7 +10,7 @@ use lockgate_common::extensions::matches_pattern;
 use crate::failure::{CliResult, ItemErrors};
 use crate::offsets::{offsets, partitions};
 
-/// Three rounds of a mirror.
+/// How long to wait for a group's offsets to be copied: three rounds of a mirror.
 const COPY_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -18,7 +18,7 @@ use crate::failure::CliResult;
 use crate::offsets::offsets;
 use crate::unreadable::ReadCheck;
 
-/// Keys in memory, with about 100 bytes each.
+/// The most keys that are kept in memory, with about 100 bytes each.
 const MAX_SUSPECTS: usize = 400_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(super) trait Log {
     type Records: Records;
 
     fn bounds(&self) -> Range<i64>;
-    /// Without `until`, up to its present end.
+    /// Reads the records from an offset on. Without `until`, it reads up to the partition's present end.
     async fn read(&self, from: i64, until: Option<i64>) -> CliResult<Self::Records>;
 }
 
@@ -46,7 +46,7 @@ pub(super) trait Records {
 pub(super) struct Fingerprint {
     offset: i64,
     key: u128,
-    /// Of timestamp, value and headers.
+    /// A hash of timestamp, value and headers.
     content: u64,
     is_tombstone: bool,
 }
@@ -235,7 +235,7 @@ pub(super) struct Reader<'a> {
     partition: TopicPartition,
     consumer: Consumer,
     read_check: ReadCheck,
-    /// Those that are not polled yet.
+    /// The offsets that are not polled yet.
     offsets: Range<i64>,
     polled: VecDeque<Fingerprint>,
 }

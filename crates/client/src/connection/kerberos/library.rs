@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use super::GssError;
 
-/// MIT's, Heimdal's, and that of macOS.
+/// The file names of MIT's library, Heimdal's, and that of macOS.
 const LIBRARY_NAMES: [&CStr; 3] =
     [c"libgssapi_krb5.so.2", c"libgssapi.so.3", c"/System/Library/Frameworks/GSS.framework/GSS"];
 

@@ -54,9 +54,9 @@ pub(super) struct Search<'a> {
     violated: Option<Node<'a>>,
     /// Names that the schemas have, and texts for their patterns.
     words: IndexSet<String>,
-    /// Indexes in `words`.
+    /// The words that were used last, as indexes in `words`.
     recent_words: [usize; RECENT_WORDS],
-    /// By pattern, least length and variant.
+    /// Texts that match a pattern, by pattern, least length and variant.
     examples: HashMap<(&'a str, usize, usize), Option<String>>,
 }
 

@@ -140,7 +140,7 @@ impl<'a> Builder<'a> {
         Ok(found)
     }
 
-    /// As few members as the statements about their group allow.
+    /// Builds as few members as the statements about their group allow.
     fn members(&mut self, group: Group, statements: &[Statement<'_>]) -> Built<Vec<Value>> {
         let (mut present, absent): (Vec<Statement<'_>>, Vec<_>) = statements.iter().partition(|(_, _, value)| *value);
         let mut each = Query::default();
@@ -179,7 +179,7 @@ impl<'a> Builder<'a> {
         Ok(Some(members))
     }
 
-    /// Fewer than `count` if no more are found.
+    /// Finds `count` names for the members of a group, or fewer if there are no more.
     fn names(&mut self, translation: &Translation<'a>, group: Group, count: usize) -> Result<Vec<String>, SchemaError> {
         match group {
             Group::One(index) => Ok(vec![translation.names[index].to_owned()]),

@@ -47,7 +47,7 @@ enum Gate {
 
 pub(super) struct Formulas {
     gates: IndexSet<Gate>,
-    /// Gates and their inputs.
+    /// The number of gates and of their inputs.
     size: usize,
 }
 

@@ -57,7 +57,7 @@ struct Translator<'s, 'a> {
     /// The number of items that have schemas of their own.
     prefix: usize,
     groups: Vec<Group>,
-    /// By the address of the schema.
+    /// The terms of the schemas that are translated already, by the schema's address.
     terms: HashMap<usize, Term>,
     nesting: usize,
 }
@@ -377,7 +377,7 @@ impl<'a> Translator<'_, 'a> {
 
     /// At least `count` items satisfy or fail these schemas.
     fn items(&mut self, schemas: &[(Node<'a>, bool)], count: u64) -> Result<Term, SchemaError> {
-        // By how many of the first items have been counted.
+        // `enough[n]` says that enough items follow if `n` of the earlier ones have been counted.
         let rest = (count.saturating_sub(self.prefix as u64)..=count).rev();
         let mut enough =
             rest.map(|missing| self.members(Group::Others(0), schemas, missing)).collect::<Result<Vec<_>, _>>()?;
@@ -454,7 +454,7 @@ impl<'a> Translator<'_, 'a> {
     }
 }
 
-/// Those in `required`, or in the list of a dependency.
+/// The names in `required`, or in the list of a dependency.
 fn required_names(schema: Node<'_>) -> impl Iterator<Item = &str> {
     schema.value.as_array().map_or(schema.items_of("required"), Vec::as_slice).iter().filter_map(Value::as_str)
 }

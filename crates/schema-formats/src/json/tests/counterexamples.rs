@@ -8,7 +8,7 @@ use crate::json::{JsonSchema, counterexample};
 use crate::limits::MAX_COUNTEREXAMPLE_STEPS;
 use crate::{Budget, Incompatibility, SchemaError};
 
-/// Without the help of a comparison: that of the whole search, and that of random changes alone.
+/// Counterexamples found without the help of a comparison: one by the whole search, and one by random changes alone.
 pub(super) fn searched_documents(writer: &Value, reader: &Value) -> [Option<Value>; 2] {
     let budget = Budget::for_request();
     let schemas = [writer, reader].map(|text| JsonSchema::parse(&text.to_string(), &[], &budget).expect("valid"));

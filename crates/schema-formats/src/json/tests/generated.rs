@@ -13,7 +13,7 @@ use super::{DRAFT_7, DRAFT_2019, DRAFT_2020, in_draft, parse, problems};
 const NAMES: [&str; 3] = ["a", "b", "ab"];
 const TYPES: [&str; 6] = ["null", "integer", "number", "string", "object", "array"];
 const PATTERNS: [&str; 5] = ["^a", "b$", "^b", "^(?!a)", "(?<!a)b"];
-/// For each compatible pair, beside all small ones.
+/// How many documents are searched for each compatible pair, in addition to all small ones.
 const SEARCHED_DOCUMENTS: usize = 300;
 
 /// Makes the same schema again from the same seed, except for the one decision with the number `changed`.
@@ -42,7 +42,7 @@ impl Generator {
         in_draft(self.draft, root)
     }
 
-    /// For the same value as the root.
+    /// Generates a schema. With `may_refer`, it may refer to the shared definition.
     fn schema(&mut self, mut place: u64, depth: u32, may_refer: bool) -> Value {
         let mut schema = json!({});
         for index in 0..=self.pick(&mut place, 3) as u64 {
@@ -173,7 +173,7 @@ fn validator(text: &Value) -> jsonschema::Validator {
     options.build(text).expect("a valid schema")
 }
 
-/// One that only the schema with the index `writer` accepts.
+/// A document that only the schema with the index `writer` accepts.
 fn refused_document(texts: &[Value; 2], writer: usize, documents: &[Value]) -> Option<Value> {
     let writes = validator(&texts[writer]);
     let reads = validator(&texts[1 - writer]);

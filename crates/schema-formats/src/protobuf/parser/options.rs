@@ -157,7 +157,7 @@ impl Parser<'_> {
     }
 }
 
-/// As `protoc` writes it.
+/// Escapes a byte as `protoc` does.
 fn escaped(byte: u8) -> String {
     match byte {
         b' '..=b'~' | b'\t' | b'\n' | b'\r' => byte.escape_ascii().to_string(),

@@ -15,7 +15,7 @@ fn load(text: &str, references: &[(&str, &str)]) -> Result<Schema, SchemaError> 
     Schema::parse(SchemaType::Protobuf, text, &references, &Budget::for_request())
 }
 
-/// As a new schema.
+/// Loads a schema, and checks it as a new one is checked.
 fn accept(text: &str, references: &[(&str, &str)]) -> Result<Schema, SchemaError> {
     load(text, references).and_then(|schema| schema.validate(&Budget::for_request()).map(|()| schema))
 }
@@ -35,7 +35,7 @@ fn nested_message_after_a_map_is_found_with_both_numberings() {
     let schema = accept(&text, &[]).expect("valid");
     let a = json!({"a": "x"});
     let b = json!({"b": 7});
-    // As Java counts, then as Python and Go do.
+    // The indexes are first those that Java writes, then those of Python and Go.
     let java = [vec![4, 0, 0, 10, 1, b'x'], vec![4, 0, 2, 8, 7]];
     let python = [vec![4, 0, 2, 10, 1, b'x'], vec![4, 0, 4, 8, 7]];
     let from_descriptor = accept(&serialized(&schema), &[]).expect("valid");

@@ -6,7 +6,7 @@ use rand::prelude::*;
 use crate::Budget;
 use crate::protobuf::parser::parse;
 
-/// With spaces between all tokens.
+/// Valid files, with spaces between all tokens.
 const FILES: [&str; 2] = [
     r#"syntax = "proto2" ; package a . b ; import public "x" ; import weak 'y' ; option java_package = "a" "\x41\101\u00e4" ;
     message M { reserved 1 , 0x10 to 021 ; reserved "n" ; extensions 100 to max [ ( o ) = -1.5e3 ] ; option deprecated = true ;
