@@ -14,7 +14,7 @@ use lockgate_coordinator::group::CommittedOffset;
 use lockgate_coordinator::group::limits::MAX_GROUP_SERIES;
 use lockgate_coordinator::txn::TransactionStatus;
 use lockgate_log::store::{PartitionId, Store};
-use lockgate_monitoring::metrics::{ObservedGroup, ObservedRequests, ObservedState};
+use lockgate_monitoring::metrics::{ObservedGroup, ObservedRequests, ObservedState, ObservedThrottle, PartitionLag};
 use lockgate_schema_registry::Replica;
 use lockgate_services::Services;
 use lockgate_services::acknowledgement::advice::{advise, auto_choices};
@@ -134,14 +134,14 @@ impl ServerObserver {
 
     /// Counts up to the high watermark like Kafka's tools, since the group's isolation level is unknown. `None` if
     /// the partition is not open and its leader has not reported the high watermark yet.
-    fn lag(&self, committed: CommittedOffset) -> Option<(Arc<str>, i32, i64)> {
+    fn lag(&self, committed: CommittedOffset) -> Option<PartitionLag> {
         let id = PartitionId { topic: committed.topic_id, index: committed.partition };
         let readable = match self.services.cluster.logs.get(id) {
             Ok(partition) => partition.bounds().readable(),
             Err(_) => self.cluster.as_ref()?.readable(id)?,
         };
         let lag = committed.lag(&readable);
-        Some((committed.topic, committed.partition, lag))
+        Some(PartitionLag { topic: committed.topic, partition: committed.partition, lag })
     }
 
     fn observe(&self) -> ObservedState {
@@ -178,7 +178,11 @@ impl ServerObserver {
             certificates: self.certificates(),
             throttled: quotas
                 .throttle_totals()
-                .map(|(key, total)| (key.name(), total.requests, total.milliseconds))
+                .map(|(key, total)| ObservedThrottle {
+                    quota: key.name(),
+                    requests: total.requests,
+                    milliseconds: total.milliseconds,
+                })
                 .collect(),
             quota_clients: quotas.bucket_count(),
             transactions: TransactionStatus::ALL

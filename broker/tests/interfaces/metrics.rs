@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lockgate_monitoring::metrics::{
-    Metrics, ObservedCluster, ObservedGroup, ObservedRequests, ObservedShard, ObservedState, RequestOutcome,
+    AutoChoice, Metrics, ObservedCluster, ObservedGroup, ObservedRequests, ObservedShard, ObservedState,
+    ObservedThrottle, PartitionLag, RequestOutcome,
 };
 
 /// Every metric of a scrape.
@@ -62,7 +63,7 @@ fn observed() -> ObservedState {
             group: "billing".into(),
             state: "Stable",
             members: 1,
-            lags: vec![("orders".into(), 0, 1)],
+            lags: vec![PartitionLag { topic: "orders".into(), partition: 0, lag: 1 }],
         }],
         transactions: vec![("Ongoing", 1)],
         certificates: vec![("clients".to_owned(), 1)],
@@ -75,8 +76,8 @@ fn observed() -> ObservedState {
             },
             ..ObservedCluster::default()
         },
-        throttled: vec![("producer_byte_rate", 1, 1)],
-        auto_choices: vec![(1, true)],
+        throttled: vec![ObservedThrottle { quota: "producer_byte_rate", requests: 1, milliseconds: 1 }],
+        auto_choices: vec![AutoChoice { shard: 1, uses_bucket: true }],
         advice: vec![("orders".to_owned(), "small_batches")],
         bucket_requests: vec![ObservedRequests {
             kind: "put",

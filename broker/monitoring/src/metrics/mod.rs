@@ -43,7 +43,7 @@ pub use logs::ObservedLogs;
 pub use mirrors::{ObservedMirror, ObservedMirrorTopic};
 pub use moves::ObservedMoves;
 use observed::ObservedGauges;
-pub use observed::{ObservedGroup, ObservedState};
+pub use observed::{AutoChoice, ObservedGroup, ObservedState, ObservedThrottle, PartitionLag};
 pub use process::ProcessUsage;
 pub use records::ObservedRecords;
 pub use requests::ObservedRequests;
@@ -362,7 +362,7 @@ mod tests {
                 group: "a\"b".into(),
                 state: "Stable",
                 members: 3,
-                lags: vec![("orders".into(), 1, 42)],
+                lags: vec![PartitionLag { topic: "orders".into(), partition: 1, lag: 42 }],
             }],
             group_series_omitted: 7,
             transactions: vec![("Ongoing", 2)],

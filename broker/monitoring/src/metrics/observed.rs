@@ -51,8 +51,34 @@ pub struct ObservedGroup {
     pub group: Arc<str>,
     pub state: &'static str,
     pub members: usize,
-    /// Topic, partition, and lag: records between the committed offset and the high watermark.
-    pub lags: Vec<(Arc<str>, i32, i64)>,
+    pub lags: Vec<PartitionLag>,
+}
+
+/// How far a group is behind in one partition.
+#[derive(Clone, Debug)]
+pub struct PartitionLag {
+    pub topic: Arc<str>,
+    pub partition: i32,
+    /// The number of records between the committed offset and the high watermark.
+    pub lag: i64,
+}
+
+/// How much clients have been throttled because of one kind of quota.
+#[derive(Clone, Copy, Debug)]
+pub struct ObservedThrottle {
+    /// The quota's key, such as `producer_byte_rate`.
+    pub quota: &'static str,
+    pub requests: u64,
+    /// The sum of the throttle times of these requests.
+    pub milliseconds: u64,
+}
+
+/// What a shard has chosen for its partitions with `acknowledge = "auto"`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AutoChoice {
+    pub shard: u32,
+    /// Whether their records are acknowledged by the bucket alone, without the journal.
+    pub uses_bucket: bool,
 }
 
 /// The broker's state at a scrape.
@@ -78,8 +104,7 @@ pub struct ObservedState {
     pub volume_reserve: u64,
     /// Expiry of each listener's certificate, seconds since 1970.
     pub certificates: Vec<(String, i64)>,
-    /// Quota key, number of throttled requests, and their throttle time (ms).
-    pub throttled: Vec<(&'static str, u64, u64)>,
+    pub throttled: Vec<ObservedThrottle>,
     /// Users, client ids and addresses whose usage is counted.
     pub quota_clients: usize,
     /// Number of transactional ids by state.
@@ -100,8 +125,7 @@ pub struct ObservedState {
     pub records: ObservedRecords,
     /// Topics that would be faster or cheaper with other settings, with the name of the advice.
     pub advice: Vec<(String, &'static str)>,
-    /// Shards, and whether their partitions with `acknowledge = "auto"` use the bucket.
-    pub auto_choices: Vec<(u32, bool)>,
+    pub auto_choices: Vec<AutoChoice>,
     /// Empty for a single broker.
     pub bucket_requests: Vec<ObservedRequests>,
     /// Start and end of the certificate authority's validity, seconds since 1970.
@@ -266,7 +290,7 @@ impl ObservedGauges {
         for (listener, ends) in &observed.certificates {
             self.certificates.get_or_create(&ListenerLabels { listener: listener.clone() }).set(*ends);
         }
-        for &(quota, requests, milliseconds) in &observed.throttled {
+        for &ObservedThrottle { quota, requests, milliseconds } in &observed.throttled {
             raise_to(&self.throttled_requests.get_or_create(&QuotaLabels { quota }), requests);
             let seconds = self.throttled_seconds.get_or_create(&QuotaLabels { quota }).clone();
             let total = milliseconds as f64 / 1000.0;
@@ -305,7 +329,7 @@ impl ObservedGauges {
         for ObservedGroup { group, state, members, lags } in &observed.single_groups {
             self.group_state.get_or_create(&GroupStateLabels { group: group.clone(), state }).set(1);
             self.group_members.get_or_create(&GroupLabels { group: group.clone() }).set(gauge(*members as u64));
-            for (topic, partition, lag) in lags {
+            for PartitionLag { topic, partition, lag } in lags {
                 let labels = LagLabels { group: group.clone(), topic: topic.clone(), partition: *partition };
                 self.group_lag.get_or_create(&labels).set(*lag);
             }

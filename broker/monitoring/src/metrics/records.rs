@@ -11,7 +11,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use super::cluster::ShardLabels;
 use super::limits::MAX_ADVICE_SERIES;
-use super::observed::{gauge, raise_to};
+use super::observed::{AutoChoice, gauge, raise_to};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct PlaceLabels {
@@ -88,7 +88,7 @@ impl RecordGauges {
         registry.register("lockgate_shard_auto_uses_bucket", help, self.auto.clone());
     }
 
-    pub(super) fn set(&self, observed: &ObservedRecords, advice: &[(String, &'static str)], auto: &[(u32, bool)]) {
+    pub(super) fn set(&self, observed: &ObservedRecords, advice: &[(String, &'static str)], auto: &[AutoChoice]) {
         for (place, bytes) in [("inline", observed.inline_bytes), ("object", observed.object_bytes)] {
             raise_to(&self.written.get_or_create(&PlaceLabels { place }), bytes);
         }
@@ -101,7 +101,7 @@ impl RecordGauges {
         self.loans.set(gauge(observed.loans));
         self.loan_bytes.set(gauge(observed.loan_bytes));
         self.auto.clear();
-        for &(shard, uses_bucket) in auto {
+        for &AutoChoice { shard, uses_bucket } in auto {
             self.auto.get_or_create(&ShardLabels { shard }).set(uses_bucket.into());
         }
         self.advice.clear();

@@ -85,33 +85,44 @@ impl Applied {
     pub async fn wait_for_coordinator(self) -> Written {
         let mut outcomes = Outcomes::default();
         let deadline = Instant::now() + SHARE_STATE_TIMEOUT;
-        let mut written = Vec::new();
+        let mut writes = Vec::new();
         for (id, applied) in self.0 {
             let outcome = outcomes.of(id);
             match applied {
                 Ok(Some((live, confirmation))) => {
-                    written.push((id, live, timeout_at(deadline, confirmation.wait()).await))
+                    let is_stored = timeout_at(deadline, confirmation.wait()).await;
+                    writes.push(StateWrite { id, live, is_stored });
                 }
                 other => outcome.acknowledge_error = other.err(),
             }
         }
-        Written(outcomes, written)
+        Written { outcomes, writes }
     }
 }
 
 /// Acknowledgements whose writes have ended, with whether each was stored.
-pub struct Written(Outcomes, Vec<(PartitionId, Arc<LivePartition>, Result<bool, Elapsed>)>);
+pub struct Written {
+    outcomes: Outcomes,
+    writes: Vec<StateWrite>,
+}
+
+/// How the write of one partition's state has ended.
+struct StateWrite {
+    id: PartitionId,
+    live: Arc<LivePartition>,
+    is_stored: Result<bool, Elapsed>,
+}
 
 impl Written {
     pub fn has_writes(&self) -> bool {
-        !self.1.is_empty()
+        !self.writes.is_empty()
     }
 
     pub fn confirm(mut self, broker: &dyn Broker, leases: &ConfirmedLeases) -> Outcomes {
-        for (id, live, is_stored) in self.1 {
-            self.0.of(id).acknowledge_error = confirm(broker, leases, &live, is_stored).err();
+        for StateWrite { id, live, is_stored } in self.writes {
+            self.outcomes.of(id).acknowledge_error = confirm(broker, leases, &live, is_stored).err();
         }
-        self.0
+        self.outcomes
     }
 }
 

@@ -74,12 +74,21 @@ pub enum TlsError {
 pub struct ListenerTlsSettings {
     /// PEM files with certificate chain and key. By default the broker creates its own certificate.
     pub files: Option<(PathBuf, PathBuf)>,
-    /// PEM file with the authorities of client certificates, and whether clients need a certificate.
-    pub clients: Option<(PathBuf, bool)>,
+    /// `None` if the listener does not ask clients for certificates.
+    pub clients: Option<ClientAuthentication>,
     /// File with revocation lists for client certificates.
     pub revoked: Option<PathBuf>,
     pub mapping: MappingRules,
     pub min_version: TlsVersion,
+}
+
+/// How a listener checks the certificates of its clients.
+#[derive(Clone, Debug)]
+pub struct ClientAuthentication {
+    /// PEM file with the authorities that sign client certificates.
+    pub ca_file: PathBuf,
+    /// Whether a client without a certificate is refused.
+    pub is_required: bool,
 }
 
 impl ListenerTlsSettings {
@@ -92,8 +101,8 @@ impl ListenerTlsSettings {
         let authority = || listener.client_ca_file.clone().ok_or(TlsError::NoClientAuthority);
         let clients = match listener.client_certificates {
             ClientCertificates::None => None,
-            ClientCertificates::Optional => Some((authority()?, false)),
-            ClientCertificates::Required => Some((authority()?, true)),
+            ClientCertificates::Optional => Some(ClientAuthentication { ca_file: authority()?, is_required: false }),
+            ClientCertificates::Required => Some(ClientAuthentication { ca_file: authority()?, is_required: true }),
         };
         let mapping = MappingRules::parse(&listener.principal_mapping_rules)?;
         Ok(Self { files, clients, revoked: listener.client_crl_file.clone(), mapping, ..Self::default() })
@@ -101,7 +110,7 @@ impl ListenerTlsSettings {
 
     fn paths(&self) -> impl Iterator<Item = &Path> {
         let files = self.files.iter().flat_map(|(certificate, key)| [certificate, key]);
-        files.chain(self.clients.iter().map(|(authorities, _)| authorities)).chain(&self.revoked).map(PathBuf::as_path)
+        files.chain(self.clients.iter().map(|clients| &clients.ca_file)).chain(&self.revoked).map(PathBuf::as_path)
     }
 }
 
@@ -250,14 +259,18 @@ fn versions_from(lowest: TlsVersion) -> &'static [&'static rustls::SupportedProt
     }
 }
 
-/// Modification time, inode and length of a file. The time alone is not enough: an atomic replacement may keep the time
-/// of its source.
-type FileVersion = (SystemTime, u64, u64);
+/// What shows that a file has changed. The time alone is not enough: an atomic replacement may keep the time of its source.
+#[derive(PartialEq, Eq)]
+struct FileVersion {
+    modified: SystemTime,
+    inode: u64,
+    length: u64,
+}
 
 fn file_versions(settings: &ListenerTlsSettings) -> Vec<Option<FileVersion>> {
     let version = |path: &Path| {
         let found = std::fs::metadata(path).ok()?;
-        Some((found.modified().ok()?, found.ino(), found.len()))
+        Some(FileVersion { modified: found.modified().ok()?, inode: found.ino(), length: found.len() })
     };
     settings.paths().map(version).collect()
 }
@@ -285,13 +298,9 @@ fn build(settings: &ListenerTlsSettings, trust: &ClusterTrust) -> Result<Listene
         .with_protocol_versions(versions_from(settings.min_version))?;
     let revocations = Arc::new(Revocations::read(settings)?);
     let builder = match &settings.clients {
-        Some((authorities, required)) => builder.with_client_cert_verifier(client_verifier(
-            authorities,
-            *required,
-            revocations.clone(),
-            trust,
-            provider.clone(),
-        )?),
+        Some(clients) => {
+            builder.with_client_cert_verifier(client_verifier(clients, revocations.clone(), trust, provider.clone())?)
+        }
         None => builder.with_no_client_auth(),
     };
     let expires_at_ms = chain.first().map_or(0, |certificate| certificate_expiry_ms(certificate));
@@ -311,17 +320,17 @@ pub fn certificate_expiry_ms(certificate: &CertificateDer<'_>) -> i64 {
 }
 
 fn client_verifier(
-    path: &Path,
-    required: bool,
+    clients: &ClientAuthentication,
     revocations: Arc<Revocations>,
     trust: &ClusterTrust,
     provider: Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let path = clients.ca_file.as_path();
     let listed = read_certificates(path)?;
     if listed.contains(&trust.authority_certificate()) {
         return Err(TlsError::ClusterAuthority(path.to_owned()));
     }
-    let verifier = ClientCertificateVerifier::new(path, listed, required, revocations, provider);
+    let verifier = ClientCertificateVerifier::new(path, listed, clients.is_required, revocations, provider);
     Ok(Arc::new(verifier.map_err(|reason| TlsError::Unusable { path: path.to_owned(), reason })?))
 }
 

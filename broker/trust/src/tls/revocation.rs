@@ -26,7 +26,8 @@ pub(super) struct Revocations {
 impl Revocations {
     pub(super) fn read(settings: &ListenerTlsSettings) -> Result<Self, TlsError> {
         let mut revocations = Self::default();
-        let Some((authorities, _)) = &settings.clients else { return Ok(revocations) };
+        let Some(clients) = &settings.clients else { return Ok(revocations) };
+        let authorities = &clients.ca_file;
         // A file with a list that cannot be read has always been accepted.
         let lists = pem::revocation_lists(&read(authorities)?).map_err(|error| error.to_string());
         if let Err(reason) = lists.and_then(|lists| revocations.add(authorities, &lists)) {

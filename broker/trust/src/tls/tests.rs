@@ -248,7 +248,7 @@ async fn client_certificate_of_listed_authority_is_mapped_to_principal() {
         Some((vec![certificate.der().clone()], PrivateKeyDer::from(key)))
     };
     for required in [false, true] {
-        let clients = Some((fixture.path("clients.pem"), required));
+        let clients = Some(ClientAuthentication { ca_file: fixture.path("clients.pem"), is_required: required });
         let tls =
             fixture.tls(ListenerTlsSettings { clients, mapping: mapping.clone(), ..Default::default() }).expect("TLS");
         let connect =
@@ -282,7 +282,7 @@ async fn client_certificate_of_listed_authority_is_mapped_to_principal() {
 async fn clusters_authority_is_refused_for_clients() {
     let fixture = new_fixture().await;
     let bundle = fixture.path("data/public/ca.pem");
-    let clients = Some((bundle, false));
+    let clients = Some(ClientAuthentication { ca_file: bundle, is_required: false });
     let refused = fixture.tls(ListenerTlsSettings { clients, ..ListenerTlsSettings::default() });
     assert!(matches!(refused.err(), Some(TlsError::ClusterAuthority(_))));
 }
@@ -323,7 +323,7 @@ async fn principal_of(fixture: &TlsFixture, listed: &str, identity: &Identity) -
     fs::write(fixture.path("clients.pem"), listed).expect("written");
     let tls = fixture
         .tls(ListenerTlsSettings {
-            clients: Some((fixture.path("clients.pem"), true)),
+            clients: Some(ClientAuthentication { ca_file: fixture.path("clients.pem"), is_required: true }),
             ..ListenerTlsSettings::default()
         })
         .map_err(|error| error.to_string())?;
