@@ -13,7 +13,7 @@ use lockgate_connection::{ConnectionInfo, MemoryBudget};
 use lockgate_services::Services;
 use serde::de::DeserializeOwned;
 
-use super::queries::{self, Query};
+use super::queries::{self, Query, QueryError};
 use super::view::{Paging, Search};
 use super::{Console, PageError, PageRequest, render};
 
@@ -90,7 +90,7 @@ impl PageContext {
         queries::topic(&self.access, operation, self.request.field("topic"))
     }
 
-    pub(super) async fn ask<T: DeserializeOwned>(&self, broker: i32, query: &Query) -> Result<T, PageError> {
+    pub(super) async fn ask<T: DeserializeOwned>(&self, broker: i32, query: &Query) -> Result<T, QueryError> {
         queries::ask(&self.console, &self.services, &self.access, broker, query).await
     }
 
@@ -100,7 +100,7 @@ impl PageContext {
         let mut answers = Vec::new();
         let mut notes = Vec::new();
         for (id, answer) in ids.iter().zip(join_all(ids.iter().map(|id| self.ask(*id, query))).await) {
-            match answer {
+            match answer.map_err(PageError::from) {
                 Ok(answer) => answers.push((*id, answer)),
                 Err(error) => notes.push(format!("The metrics of broker {id} are missing: {}", error.message)),
             }

@@ -49,7 +49,7 @@ pub async fn serve(
         let peer = peer.clone();
         async move {
             let answer = answer(&registry, &services, peer, request).await;
-            response(answer.unwrap_or_else(|error| super::finish(&services, Err(error))))
+            response(answer.unwrap_or_else(|error| super::finish(&services.metrics, Err(error))))
         }
     };
     lockgate_monitoring::http::serve_requests(stream, respond, IDLE_TIMEOUT, HTTP_HEADER_BYTES + TOKEN_BYTES, stop)

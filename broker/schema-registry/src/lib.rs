@@ -27,6 +27,7 @@ use lockgate_auth::Session;
 use lockgate_catalog::namespaces::Namespaces;
 use lockgate_common::extensions::LimitUsage;
 use lockgate_log::LogError;
+use lockgate_monitoring::metrics::Metrics;
 use lockgate_services::Services;
 use lockgate_services::schemas::{
     SCHEMAS_TOPIC, SchemaBatch, SchemaLogError, SchemaLogRequest, SchemaLogResponse, SchemaRefusals, SchemaService,
@@ -106,15 +107,15 @@ async fn respond(
         let answer = services.stopping.run_until_cancelled(timeout(REQUEST_TIMEOUT, exchange.answer())).await;
         answer.ok_or_else(|| ApiError::store("the broker is stopping"))?.map_err(|_| exchange.timeout_error())?
     };
-    finish(services, answer.await)
+    finish(&services.metrics, answer.await)
 }
 
-fn finish(services: &Services, answer: Result<String, ApiError>) -> (u16, String) {
+fn finish(metrics: &Metrics, answer: Result<String, ApiError>) -> (u16, String) {
     let (status, body) = match answer {
         Ok(body) => (if body.is_empty() { 204 } else { 200 }, body),
         Err(error) => (error.status(), serde_json::json!(error).to_string()),
     };
-    services.metrics.count_registry_request(status);
+    metrics.count_registry_request(status);
     (status, body)
 }
 

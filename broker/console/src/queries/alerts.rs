@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use lockgate_cluster_state::view::Membership;
 use lockgate_common::extensions::{LimitUsage, NoticedDamage};
 use lockgate_monitoring::metrics::{ObservedShare, ObservedState};
-use lockgate_services::Services;
 use serde::{Deserialize, Serialize};
 
 use super::history::{History, SAMPLE_MS, Sample};
@@ -92,8 +92,8 @@ pub(super) fn firing(state: &ObservedState, history: &History, is_visible: impl 
     own.chain(groups.map(|group| Alert::of_group("LockgateGroupLags", &group.group))).collect()
 }
 
-pub(super) fn of_lost_brokers(services: &Services) -> Vec<Alert> {
-    let lost = services.cluster.membership.lost_within(BROKER_GONE_FOR).into_iter();
+pub(super) fn of_lost_brokers(membership: &Membership) -> Vec<Alert> {
+    let lost = membership.lost_within(BROKER_GONE_FOR).into_iter();
     lost.map(|(id, address)| Alert { broker: Some((id, address.to_string())), ..Alert::new(BROKER_GONE) }).collect()
 }
 

@@ -1,9 +1,9 @@
 //! What a broker knows of groups: those that it coordinates, and the deliveries from the partitions that it leads.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use lockgate_monitoring::metrics::{ObservedGroup, ObservedShare};
-use lockgate_services::Services;
 use serde::{Deserialize, Serialize};
 
 /// A group that has offsets in a topic.
@@ -17,16 +17,15 @@ pub(crate) struct Consumer {
     pub(crate) lag: i64,
 }
 
+/// The visible groups that have offsets in a topic. `kinds` has the name of each group's type.
 pub(super) fn consumers(
-    services: &Services,
     groups: Vec<ObservedGroup>,
+    kinds: &HashMap<Arc<str>, &str>,
     topic: &str,
     is_visible: impl Fn(&str) -> bool,
 ) -> Vec<Consumer> {
-    let (listings, _) = services.groups.list();
-    let kinds: HashMap<_, _> = listings.into_iter().map(|listing| (listing.group, listing.kind.name())).collect();
     let consumer = |group: ObservedGroup| {
-        let lags = group.lags.iter().filter(|(name, ..)| &**name == topic).map(|(.., lag)| *lag);
+        let lags = group.lags.iter().filter(|partition| &*partition.topic == topic).map(|partition| partition.lag);
         Some(Consumer {
             lag: lags.reduce(i64::saturating_add)?,
             group: group.group.to_string(),

@@ -20,7 +20,7 @@ use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_monitoring::metrics::ObservedGroup;
 use lockgate_services::Services;
 use lockgate_services::acknowledgement::advice::advise;
-use lockgate_services::peers::{PeerApi, PeerQuery, RelayedRequest};
+use lockgate_services::peers::{PeerApi, PeerFailure, PeerQuery, RelayedRequest};
 pub(super) use rates::{TopicLoad, TopicRates, may_see_load};
 use records::{Lookup, Produce, Scan};
 use serde::de::DeserializeOwned;
@@ -31,7 +31,23 @@ pub(super) use size::TopicSize;
 use super::{Console, PageError, link};
 
 /// The refusal of a query that a broker does not know. All releases have this text.
-pub(super) const OTHER_RELEASE: &str = "it runs another release";
+const OTHER_RELEASE: &str = "it runs another release";
+
+/// Why a broker has not answered a query.
+pub(super) enum QueryError {
+    /// The broker runs a release that does not know the query. The text is its refusal.
+    OtherRelease(String),
+    Failed(PageError),
+}
+
+impl From<QueryError> for PageError {
+    fn from(error: QueryError) -> Self {
+        match error {
+            QueryError::OtherRelease(refusal) => Self::unavailable(refusal),
+            QueryError::Failed(error) => error,
+        }
+    }
+}
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Query {
@@ -111,14 +127,21 @@ pub(super) async fn ask<T: DeserializeOwned>(
     access: &Access,
     broker: i32,
     query: &Query,
-) -> Result<T, PageError> {
+) -> Result<T, QueryError> {
     let membership = &services.cluster.membership;
     if membership.is_single_broker() || broker == membership.id() {
-        let answer = answer(console, services, access, query.clone()).await?;
-        return serde_json::from_value(answer).map_err(PageError::unavailable);
+        let answer = answer(console, services, access, query.clone()).await.map_err(QueryError::Failed)?;
+        return serde_json::from_value(answer).map_err(unavailable);
     }
-    let address = membership.address(broker).ok_or_else(|| PageError::unavailable("it has left the cluster"))?;
-    services.cluster.ask_peer(address, access.session(), query).await.map_err(PageError::unavailable)
+    let address = membership.address(broker).ok_or_else(|| unavailable("it has left the cluster"))?;
+    services.cluster.ask_peer(address, access.session(), query).await.map_err(|failure| match failure {
+        PeerFailure::Refused(refusal) if refusal.contains(OTHER_RELEASE) => QueryError::OtherRelease(refusal),
+        other => unavailable(other),
+    })
+}
+
+fn unavailable(reason: impl ToString) -> QueryError {
+    QueryError::Failed(PageError::unavailable(reason))
 }
 
 /// Answers another broker.
@@ -141,7 +164,7 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
             require(access, Operation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;
             let state = tokio::task::spawn_blocking(move || source.state()).await.map_err(PageError::unavailable)?;
             let mut alerts = alerts::firing(&state, &console.history, is_visible);
-            alerts.extend(alerts::of_lost_brokers(services));
+            alerts.extend(alerts::of_lost_brokers(&services.cluster.membership));
             let is_broken = |group: &str| services.dead_letter_problem(access.image(), group).is_some();
             alerts.extend(alerts::of_shares(services.metrics.shares(), is_visible, is_broken));
             json!(BrokerLoad {
@@ -164,7 +187,7 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
             require(access, Operation::Describe, ResourceType::Group, &group)?;
             // The history has only the sum over all topics.
             let own = source.groups().into_iter().find(|other| *other.group == group);
-            let sees_all = own.is_some_and(|own| own.lags.iter().all(|(topic, ..)| sees_topic(topic)));
+            let sees_all = own.is_some_and(|own| own.lags.iter().all(|partition| sees_topic(&partition.topic)));
             json!(if sees_all { console.history.lags_of(&group) } else { Vec::new() })
         }
         Query::Deliveries { group } => {
@@ -173,14 +196,19 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
         }
         Query::Consumers { topic } => {
             require(access, Operation::Describe, ResourceType::Topic, &topic)?;
-            json!(groups::consumers(services, source.groups(), &topic, is_visible))
+            let observed = source.groups();
+            let (listings, _) = services.groups.list();
+            let kinds = listings.into_iter().map(|listing| (listing.group, listing.kind.name())).collect();
+            json!(groups::consumers(observed, &kinds, &topic, is_visible))
         }
         Query::TopicSize { topic: name } => {
             let topic = topic(access, Operation::Describe, &name)?;
-            json!(TopicSize::read(services, access, &topic))
+            json!(TopicSize::read(&services.cluster, access, &topic))
         }
-        Query::Records(scan) | Query::RecordsWithOptions(scan) => json!(scan.run(console, services, access).await?),
-        Query::Record(lookup) => json!(lookup.run(console, services, access).await?),
+        Query::Records(scan) | Query::RecordsWithOptions(scan) => {
+            json!(scan.run(console, &services.cluster, access).await?)
+        }
+        Query::Record(lookup) => json!(lookup.run(console, &services.cluster, access).await?),
         Query::Produce(produce) => json!(produce.run(&source.services(), access.session()).await),
         Query::TakeLink { secret } => json!(link::take(console, services, &secret)),
     })
@@ -189,7 +217,7 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
 /// Each group's lag in the topics that count, if it has offsets in one of them.
 fn total_lags(groups: Vec<ObservedGroup>, counts: impl Fn(&str) -> bool) -> Vec<(Arc<str>, i64)> {
     let total = |group: ObservedGroup| {
-        let lags = group.lags.iter().filter(|(topic, ..)| counts(topic)).map(|(.., lag)| *lag);
+        let lags = group.lags.iter().filter(|partition| counts(&partition.topic)).map(|partition| partition.lag);
         Some((group.group, lags.reduce(i64::saturating_add)?))
     };
     groups.into_iter().filter_map(total).collect()

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use lockgate_auth::Access;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
+use lockgate_monitoring::metrics::Metrics;
 use lockgate_services::Services;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
@@ -31,8 +32,8 @@ struct Reading {
 }
 
 impl Reading {
-    fn take(services: &Services) -> Self {
-        Self { at: Instant::now(), totals: services.metrics.topic_totals() }
+    fn take(metrics: &Metrics) -> Self {
+        Self { at: Instant::now(), totals: metrics.topic_totals() }
     }
 }
 
@@ -51,11 +52,11 @@ impl TopicRates {
         let mut readings = self.0.lock().await;
         let current = match readings.take() {
             Some(both) if both[1].at.elapsed() < MIN_INTERVAL => both,
-            Some([_, last]) if last.at.elapsed() < MAX_INTERVAL => [last, Reading::take(services)],
+            Some([_, last]) if last.at.elapsed() < MAX_INTERVAL => [last, Reading::take(&services.metrics)],
             _ => {
-                let first = Reading::take(services);
+                let first = Reading::take(&services.metrics);
                 tokio::time::sleep(FIRST_INTERVAL).await;
-                [first, Reading::take(services)]
+                [first, Reading::take(&services.metrics)]
             }
         };
         let [earlier, later] = readings.insert(current);

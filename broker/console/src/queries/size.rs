@@ -2,7 +2,7 @@
 
 use lockgate_auth::Access;
 use lockgate_catalog::Topic;
-use lockgate_services::Services;
+use lockgate_services::cluster::ClusterServices;
 use serde::{Deserialize, Serialize};
 
 use super::may_see_load;
@@ -18,11 +18,11 @@ pub(crate) struct TopicSize {
 }
 
 impl TopicSize {
-    pub(super) fn read(services: &Services, access: &Access, topic: &Topic) -> Self {
+    pub(super) fn read(cluster: &ClusterServices, access: &Access, topic: &Topic) -> Self {
         let mut size = Self::default();
         let sees_bytes = may_see_load(access, topic.name.as_str());
-        let sizes = if sees_bytes { services.cluster.logs.sizes() } else { Default::default() };
-        for partition in (0..topic.partitions).filter_map(|index| services.cluster.partition(topic, index).ok()) {
+        let sizes = if sees_bytes { cluster.logs.sizes() } else { Default::default() };
+        for partition in (0..topic.partitions).filter_map(|index| cluster.partition(topic, index).ok()) {
             let readable = partition.bounds().readable();
             size.partitions += 1;
             size.offsets = size.offsets.saturating_add(readable.end - readable.start);

@@ -10,8 +10,10 @@ use lockgate_auth::{Principal, Session};
 use lockgate_catalog::Topic;
 use lockgate_catalog::mirrors::Mirror;
 use lockgate_cluster_state::Address;
+use lockgate_coordinator::group::GroupCoordinator;
 use lockgate_log::store::PartitionId;
 use lockgate_services::Services;
+use lockgate_services::cluster::ClusterServices;
 use lockgate_services::control::to_json;
 use lockgate_services::peers::{PeerApi, PeerQuery};
 use serde::de::DeserializeOwned;
@@ -67,59 +69,63 @@ pub(super) async fn answer(control: &Control, query: &[u8]) -> Result<Bytes, Str
     let query = serde_json::from_slice(query).map_err(|error| format!("invalid query about mirrors: {error}"))?;
     Ok(match query {
         Query::Progress { id, name } => to_json(&own_progress(control, id, &name).await),
-        Query::Ends { topics, sealed, version } => to_json(&own_ends(services, &topics, sealed, version).await),
+        Query::Ends { topics, sealed, version } => {
+            to_json(&own_ends(&services.cluster, &topics, sealed, version).await)
+        }
         Query::StoreOffsets(request) => to_json(&answer_store_offsets(services, request).await),
         Query::CopiedGroups => to_json(&services.groups.copied_groups()),
         Query::RemoveCopiedOffsets { mirror_created_ms, groups } => {
-            to_json(&remove_own(services, mirror_created_ms, groups).await)
+            to_json(&remove_own(&services.groups, mirror_created_ms, groups).await)
         }
     })
 }
 
-async fn ask<T: DeserializeOwned>(services: &Services, to: Address, query: &Query) -> Result<T, String> {
+async fn ask<T: DeserializeOwned>(cluster: &ClusterServices, to: Address, query: &Query) -> Result<T, String> {
     // The connection has authenticated the broker. No ACL is checked for this session.
     let session = Session {
         principal: Principal::user("mirror"),
         host: Ipv4Addr::UNSPECIFIED.into(),
         listener: "cluster".into(),
     };
-    services.cluster.ask_peer(to, &session, query).await.map_err(|error| error.to_string())
+    cluster.ask_peer(to, &session, query).await.map_err(|error| error.to_string())
 }
 
 /// The answers of the other brokers that answer.
-async fn ask_others<T: DeserializeOwned>(services: &Services, query: Query) -> Vec<T> {
-    let membership = &services.cluster.membership;
+async fn ask_others<T: DeserializeOwned>(cluster: &ClusterServices, query: Query) -> Vec<T> {
+    let membership = &cluster.membership;
     let others = membership.ids().into_iter().filter(|id| *id != membership.id());
-    let asked: Vec<_> = others.filter_map(|id| membership.address(id)).map(|to| ask(services, to, &query)).collect();
+    let asked: Vec<_> = others.filter_map(|id| membership.address(id)).map(|to| ask(cluster, to, &query)).collect();
     join_all(asked).await.into_iter().flatten().collect()
 }
 
 pub(crate) async fn store_offsets(
-    services: &Services,
+    cluster: &ClusterServices,
     to: Address,
     request: StoreOffsetsRequest,
 ) -> Result<StoreOffsetsResponse, String> {
-    ask(services, to, &Query::StoreOffsets(request)).await
+    ask(cluster, to, &Query::StoreOffsets(request)).await
 }
 
 /// The groups with copied offsets, of the coordinators that answer.
 pub(crate) async fn copied_groups(services: &Services) -> Vec<GroupTopics> {
-    let others = ask_others::<Vec<GroupTopics>>(services, Query::CopiedGroups).await;
+    let others = ask_others::<Vec<GroupTopics>>(&services.cluster, Query::CopiedGroups).await;
     others.into_iter().flatten().chain(services.groups.copied_groups()).collect()
 }
 
 /// What stays is found again.
 pub(crate) async fn remove_copied_offsets(services: &Services, mirror_created_ms: i64, groups: Vec<GroupTopics>) {
     let query = Query::RemoveCopiedOffsets { mirror_created_ms, groups: groups.clone() };
-    tokio::join!(ask_others::<usize>(services, query), remove_own(services, mirror_created_ms, groups));
+    tokio::join!(
+        ask_others::<usize>(&services.cluster, query),
+        remove_own(&services.groups, mirror_created_ms, groups)
+    );
 }
 
 /// Returns the number of groups that this broker has changed.
-async fn remove_own(services: &Services, mirror_created_ms: i64, groups: Vec<GroupTopics>) -> usize {
+async fn remove_own(coordinator: &Arc<GroupCoordinator>, mirror_created_ms: i64, groups: Vec<GroupTopics>) -> usize {
     let mut removals = Vec::new();
     for (group, topics) in groups {
-        removals
-            .push(async move { services.groups.remove_copied_offsets(&group.into(), mirror_created_ms, topics).await });
+        removals.push(async move { coordinator.remove_copied_offsets(&group.into(), mirror_created_ms, topics).await });
     }
     join_all(removals).await.into_iter().flatten().count()
 }
@@ -127,7 +133,7 @@ async fn remove_own(services: &Services, mirror_created_ms: i64, groups: Vec<Gro
 /// Partitions whose leader does not answer are missing.
 pub(super) async fn progress(control: &Control, mirror: &Mirror) -> MirrorProgress {
     let query = Query::Progress { id: mirror.id, name: mirror.name.clone() };
-    let others = ask_others::<MirrorProgress>(&control.services, query).await;
+    let others = ask_others::<MirrorProgress>(&control.services.cluster, query).await;
     others.into_iter().fold(own_progress(control, mirror.id, &mirror.name).await, |mut all, other| {
         all.partitions.extend(other.partitions);
         MirrorProgress { partitions: all.partitions, report: all.report.or(other.report) }
@@ -141,32 +147,36 @@ async fn own_progress(control: &Control, id: Uuid, name: &str) -> MirrorProgress
 }
 
 /// The high watermarks of all partitions whose leader answers. With `sealed`, only ends that are final and stored.
-pub(crate) async fn local_ends(services: &Services, topics: &[Arc<Topic>], sealed: bool) -> HashMap<PartitionId, i64> {
+pub(crate) async fn local_ends(
+    cluster: &ClusterServices,
+    topics: &[Arc<Topic>],
+    sealed: bool,
+) -> HashMap<PartitionId, i64> {
     let topics: Vec<_> = topics.iter().map(|topic| topic.id).collect();
-    let version = services.cluster.catalog.image().version;
-    let others = ask_others::<Vec<PartitionEnd>>(services, Query::Ends { topics: topics.clone(), sealed, version });
-    let (own, others) = tokio::join!(own_ends(services, &topics, sealed, version), others);
+    let version = cluster.catalog.image().version;
+    let others = ask_others::<Vec<PartitionEnd>>(cluster, Query::Ends { topics: topics.clone(), sealed, version });
+    let (own, others) = tokio::join!(own_ends(cluster, &topics, sealed, version), others);
     let ends = own.into_iter().chain(others.into_iter().flatten());
     ends.map(|(topic, index, end)| (PartitionId { topic, index }, end)).collect()
 }
 
-async fn own_ends(services: &Services, topics: &[Uuid], sealed: bool, version: u64) -> Vec<PartitionEnd> {
-    let image = services.cluster.catalog.image();
+async fn own_ends(cluster: &ClusterServices, topics: &[Uuid], sealed: bool, version: u64) -> Vec<PartitionEnd> {
+    let image = cluster.catalog.image();
     let topics = topics.iter().filter_map(|id| image.topic_by_id(*id)).filter(|_| image.version >= version);
     let mut ends = Vec::new();
     for topic in topics {
-        ends.extend(partitions(topic).map(|id| own_end(services, topic, id.index, sealed)));
+        ends.extend(partitions(topic).map(|id| own_end(cluster, topic, id.index, sealed)));
     }
     join_all(ends).await.into_iter().flatten().collect()
 }
 
-async fn own_end(services: &Services, topic: &Topic, index: i32, sealed: bool) -> Option<PartitionEnd> {
-    let partition = services.cluster.partition(topic, index).ok()?;
+async fn own_end(cluster: &ClusterServices, topic: &Topic, index: i32, sealed: bool) -> Option<PartitionEnd> {
+    let partition = cluster.partition(topic, index).ok()?;
     let end = if sealed {
         tokio::time::timeout(limits::SEALED_END_TIMEOUT, partition.sealed_end()).await.ok()?.ok()??
     } else {
         // A partition that is not open has no bounds.
         partition.check_epoch(-1).ok().map(|()| partition.bounds().high_watermark)?
     };
-    services.cluster.confirm_lease(topic, index).await.ok().map(|()| (topic.id, index, end))
+    cluster.confirm_lease(topic, index).await.ok().map(|()| (topic.id, index, end))
 }

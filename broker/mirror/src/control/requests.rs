@@ -180,7 +180,7 @@ impl Caller<'_> {
         }
         let ids = Vec::from_iter(topics.iter().filter_map(|name| Some(image.topic(name)?.id)));
         let only = (!topics.is_empty()).then_some(&ids[..]);
-        let source = validate::source(services, mirror)?;
+        let source = validate::source(&services.config, mirror)?;
         let (findings, problems) = in_time(async {
             let groups = follow::compare_offsets(services, mirror, &source, only).await.map_err(invalid)?;
             problems::of_promotion(services, mirror, &source, only, groups).await.map_err(invalid)
@@ -240,7 +240,7 @@ impl Caller<'_> {
                 format!("this needs Delete on topic '{name}'"),
             ));
         }
-        let source = validate::source(&self.control.services, mirror)?;
+        let source = validate::source(&self.control.services.config, mirror)?;
         let asked = std::slice::from_ref(&origin.source_name);
         let metadata = in_time(async { source.metadata(Some(asked)).await.map_err(invalid) }).await?;
         if metadata.topics.get(&origin.source_name).is_none_or(|found| found.error.is_some()) {
@@ -270,7 +270,7 @@ impl Caller<'_> {
                 "a mirror of quotas needs AlterConfigs on the cluster",
             ));
         }
-        let source = validate::source(services, mirror)?;
+        let source = validate::source(&services.config, mirror)?;
         let mut follower = follow::AccessFollower::default();
         let findings =
             in_time(async { follower.follow(services, mirror, &source, false).await.map_err(invalid) }).await?;
@@ -291,7 +291,7 @@ impl Caller<'_> {
         let services = &self.control.services;
         validate::new_name(&self.image(), &mirror.name)?;
         validate::spec(&mirror.spec, &mirror.secrets)?;
-        let source = validate::source(services, &mirror)?;
+        let source = validate::source(&services.config, &mirror)?;
         let topics = in_time(async {
             mirror.source_cluster_id = source.metadata(Some(&[])).await.map_err(invalid)?.cluster_id;
             follow::plan(services, &mirror, &source).await.map_err(invalid)
@@ -350,7 +350,7 @@ impl Caller<'_> {
         let checked = validate::updated(&image, before, spec, secrets, now_ms)?;
         if !is_ending(before.state) && (checked.spec.source != before.spec.source || checked.secrets != before.secrets)
         {
-            let source = validate::source(services, &checked)?;
+            let source = validate::source(&services.config, &checked)?;
             in_time(async { source.metadata(Some(&[])).await.map_err(invalid) }).await?;
         }
         let access = |spec: &MirrorSpec| [spec.acls, spec.cluster_acls, spec.quotas, spec.users];

@@ -145,7 +145,9 @@ impl<'a> MirrorTask<'a> {
         }
         let source = match &self.source {
             Some(source) => source.clone(),
-            None => self.source.insert(validate::source(services, &mirror).map_err(|error| error.reason)?).clone(),
+            None => {
+                self.source.insert(validate::source(&services.config, &mirror).map_err(|error| error.reason)?).clone()
+            }
         };
         let now_ms = services.clock.now_ms();
         if contact::is_due(&services.cluster.catalog.image(), &mirror, now_ms) {

@@ -4,7 +4,7 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::mirrors::{Mirror, TopicMirrorState};
 use lockgate_common::extensions::{MirrorSecrets, MirrorSpec};
-use lockgate_services::Services;
+use lockgate_config::Config;
 use lockgate_services::control::ControlError;
 
 use super::transitions::{PROMOTION_SEALED, active_topics, is_ending};
@@ -54,9 +54,9 @@ pub(super) fn spec(spec: &MirrorSpec, secrets: &MirrorSecrets) -> Result<(), Con
 }
 
 /// Opens no connection yet. A mirror that is being created accepts any cluster.
-pub(super) fn source(services: &Services, mirror: &Mirror) -> Result<Source, ControlError> {
+pub(super) fn source(config: &Config, mirror: &Mirror) -> Result<Source, ControlError> {
     let cluster_id = Some(mirror.source_cluster_id.as_str()).filter(|id| !id.is_empty());
-    Source::new(&mirror.spec.source, &mirror.secrets, &services.config.mirror_credentials, cluster_id).map_err(invalid)
+    Source::new(&mirror.spec.source, &mirror.secrets, &config.mirror_credentials, cluster_id).map_err(invalid)
 }
 
 /// The mirror with a new spec. A stored secret is only ever sent to the source for which it was given.

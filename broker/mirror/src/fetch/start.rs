@@ -13,7 +13,7 @@ use super::cursor::{Cursor, SourceBounds};
 use super::last_record::LastRecord;
 use super::replica::{Failure, Replica};
 use super::stop::Markers;
-use crate::source::{EpochEnd, ListedOffset, OffsetQuery, Source, SourceError, SourceMetadata};
+use crate::source::{EpochEnd, EpochQuery, ListedOffset, OffsetQuery, Source, SourceError, SourceMetadata};
 
 /// Local partitions that are read or flushed at the same time. Each holds one batch in memory.
 const LOCAL_JOBS: usize = 32;
@@ -50,7 +50,8 @@ async fn ask_leader(source: &Source, metadata: &SourceMetadata, replicas: &[Repl
     let partitions: Vec<_> = replicas.iter().map(Replica::source_partition).collect();
     let earlier_epoch = |(at, replica): (usize, &Replica)| {
         let (epoch, _) = replica.last_epoch.filter(|(epoch, _)| Some(*epoch) < leader_epoch(metadata, replica))?;
-        Some((at, (replica.key.topic.to_string(), replica.key.index, epoch)))
+        let topic = replica.key.topic.to_string();
+        Some((at, EpochQuery { topic, partition: replica.key.index, leader_epoch: epoch }))
     };
     let (asked, epochs): (Vec<_>, Vec<_>) = replicas.iter().enumerate().filter_map(earlier_epoch).unzip();
     let (starts, ends, epoch_ends) = tokio::join!(

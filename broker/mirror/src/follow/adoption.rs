@@ -7,6 +7,7 @@ use lockgate_catalog::mirrors::{Mirror, TopicMirror, TopicMirrorState};
 use lockgate_catalog::{CatalogError, CatalogRecord, ChangeError, Topic};
 use lockgate_log::store::PartitionId;
 use lockgate_services::Services;
+use lockgate_services::cluster::ClusterServices;
 use uuid::Uuid;
 
 use super::configs::overrides;
@@ -14,11 +15,15 @@ use super::limits::TOPICS_AT_ONCE;
 use crate::control::local_ends;
 
 /// The ends of all partitions of each topic; `None` if that of one is unknown.
-pub(super) async fn topic_ends(services: &Services, topics: &[Arc<Topic>], sealed: bool) -> Vec<Option<Vec<i64>>> {
+pub(super) async fn topic_ends(
+    cluster: &ClusterServices,
+    topics: &[Arc<Topic>],
+    sealed: bool,
+) -> Vec<Option<Vec<i64>>> {
     if topics.is_empty() {
         return Vec::new();
     }
-    let ends = local_ends(services, topics, sealed).await;
+    let ends = local_ends(cluster, topics, sealed).await;
     let end = |topic: Uuid, index| ends.get(&PartitionId { topic, index }).copied();
     topics.iter().map(|topic| (0..topic.partitions).map(|index| end(topic.id, index)).collect()).collect()
 }
@@ -36,7 +41,7 @@ pub(super) async fn finish(services: &Services, mirror: &Mirror) -> Result<(), C
     let is_adopting = |origin: &TopicMirror| matches!(origin.state, TopicMirrorState::Adopting { .. });
     let adopting = image.topics_of_mirror(mirror.id).filter(|(_, origin)| is_adopting(origin));
     let topics: Vec<_> = adopting.map(|(topic, _)| Arc::clone(topic)).collect();
-    let ends = topic_ends(services, &topics, true).await;
+    let ends = topic_ends(&services.cluster, &topics, true).await;
     let decide = |(topic, ends): (Arc<Topic>, Option<Vec<i64>>)| {
         let origin = topic.mirror.as_deref()?;
         let TopicMirrorState::Adopting { previous } = &origin.state else { return None };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::mirrors::{CopyHistory, Findings, Mirror, TopicMirror};
-use lockgate_catalog::{CatalogImage, Topic};
+use lockgate_catalog::{Catalog, CatalogImage, Topic};
 use lockgate_common::extensions::{MirrorProblem, MirrorRequest, MirrorState, MirrorTopicStatus};
 use lockgate_services::Services;
 use lockgate_services::mirrors::create_mirrored_topics;
@@ -31,7 +31,7 @@ pub(crate) async fn plan(
     mirror: &Mirror,
     source: &Source,
 ) -> Result<Vec<MirrorTopicStatus>, FollowError> {
-    let metadata = read_metadata(services, mirror, source).await?;
+    let metadata = read_metadata(&services.cluster.catalog, mirror, source).await?;
     Discovery::new(services, mirror, source, true).run(&metadata).await
 }
 
@@ -41,9 +41,9 @@ pub(crate) async fn inspect_topics(
     mirror: &Mirror,
     source: &Source,
 ) -> Result<Findings, FollowError> {
-    let metadata = read_metadata(services, mirror, source).await?;
+    let metadata = read_metadata(&services.cluster.catalog, mirror, source).await?;
     let mut findings = topic_findings(&Discovery::new(services, mirror, source, true).run(&metadata).await?);
-    findings.extend(missing_topics(services, mirror, &metadata));
+    findings.extend(missing_topics(&services.cluster.catalog, mirror, &metadata));
     Ok(findings)
 }
 
@@ -69,8 +69,8 @@ pub(crate) fn topic_findings(topics: &[MirrorTopicStatus]) -> Findings {
     limited
 }
 
-pub(super) fn missing_topics(services: &Services, mirror: &Mirror, metadata: &SourceMetadata) -> Findings {
-    let image = services.cluster.catalog.image();
+pub(super) fn missing_topics(catalog: &Catalog, mirror: &Mirror, metadata: &SourceMetadata) -> Findings {
+    let image = catalog.image();
     let missing = image.topics_of_mirror(mirror.id).filter(|(_, origin)| {
         let error = metadata
             .topics
@@ -88,7 +88,7 @@ pub(super) fn missing_topics(services: &Services, mirror: &Mirror, metadata: &So
 
 /// Asks for all topics of the source only if the spec has a wildcard.
 pub(super) async fn read_metadata(
-    services: &Services,
+    catalog: &Catalog,
     mirror: &Mirror,
     source: &Source,
 ) -> Result<SourceMetadata, SourceError> {
@@ -96,7 +96,7 @@ pub(super) async fn read_metadata(
         return source.metadata(None).await;
     }
     let mut names: BTreeSet<_> = named_topics(&mirror.spec).map(str::to_owned).collect();
-    let image = services.cluster.catalog.image();
+    let image = catalog.image();
     names.extend(image.topics_of_mirror(mirror.id).map(|(_, origin)| origin.source_name.clone()));
     source.metadata(Some(&Vec::from_iter(names))).await
 }
@@ -263,7 +263,7 @@ impl<'a> Discovery<'a> {
             let copy = copies.get(&status.source_name);
             topics.extend(image.topic(&status.name).filter(|topic| way_back::may_continue(topic, copy)).cloned());
         }
-        let ends = adoption::topic_ends(self.services, &topics, false).await;
+        let ends = adoption::topic_ends(&self.services.cluster, &topics, false).await;
         topics.iter().zip(ends).filter_map(|(topic, ends)| Some((topic.id, ends?))).collect()
     }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
-use lockgate_catalog::Topic;
 use lockgate_catalog::mirrors::{Findings, Mirror, TopicMirror};
+use lockgate_catalog::{Catalog, Topic};
 use lockgate_common::extensions::{MirrorProblem, matches_pattern};
 use lockgate_coordinator::group::MirroredOffset;
 use lockgate_coordinator::group::limits::MAX_OFFSET_METADATA_BYTES;
@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::limits::{GROUPS_AT_ONCE, MAX_GROUPS, OFFSET_BATCH_BYTES};
 use super::selection::{has_wildcard, matches_any};
-use super::store_offsets::{GroupOffsets, encoded_bytes, is_lasting, store_offsets};
+use super::store_offsets::{GroupOffsets, encoded_bytes, store_offsets};
 use super::topics::{recreation, source_name};
 use super::{FollowError, limit_warnings};
 use crate::control::local_ends;
@@ -89,7 +89,7 @@ async fn run(
     only: Option<&[Uuid]>,
     purpose: Purpose,
 ) -> Result<OffsetsRound, FollowError> {
-    let topics = topics_by_source_name(services, mirror, only);
+    let topics = topics_by_source_name(&services.cluster.catalog, mirror, only);
     if topics.is_empty() {
         return Ok(OffsetsRound::default());
     }
@@ -133,7 +133,7 @@ async fn run(
 }
 
 pub(super) fn topics_by_source_name(
-    services: &Services,
+    catalog: &Catalog,
     mirror: &Mirror,
     only: Option<&[Uuid]>,
 ) -> HashMap<String, Arc<Topic>> {
@@ -144,7 +144,7 @@ pub(super) fn topics_by_source_name(
     let is_wanted = |topic: &Topic, origin: &TopicMirror| {
         only.as_ref().map_or(origin.state.is_mirrored(), |ids| ids.contains(&topic.id))
     };
-    let image = services.cluster.catalog.image();
+    let image = catalog.image();
     let topics = image.topics_of_mirror(mirror.id).filter(|(topic, origin)| is_wanted(topic, origin));
     topics.map(|(topic, origin)| (origin.source_name.clone(), Arc::clone(topic))).collect()
 }
@@ -248,7 +248,7 @@ impl OffsetCopy<'_> {
             return Ok(());
         }
         let topics = self.unchanged_topics(&batch).await?;
-        let ends = local_ends(self.services, &topics, false).await;
+        let ends = local_ends(&self.services.cluster, &topics, false).await;
         let unchanged: BTreeSet<_> = topics.iter().map(|topic| topic.id).collect();
         for GroupOffsets { group, offsets, .. } in &mut batch {
             offsets.retain(|offset| unchanged.contains(&offset.topic));
@@ -266,7 +266,7 @@ impl OffsetCopy<'_> {
         {
             match stored {
                 Ok(is_copied) => self.round.groups += u64::from(is_copied),
-                Err(reason) => self.report(&group, &reason, is_lasting(&reason)),
+                Err(error) => self.report(&group, &error.to_string(), error.is_lasting()),
             }
         }
         Ok(())

@@ -21,7 +21,7 @@ pub(crate) async fn remove_stale_offsets(
     source: &Source,
     seen: &HashMap<String, BTreeSet<Uuid>>,
 ) -> Result<(), FollowError> {
-    let topics = topics_by_source_name(services, mirror, None);
+    let topics = topics_by_source_name(&services.cluster.catalog, mirror, None);
     if topics.is_empty() {
         return Ok(());
     }

@@ -18,12 +18,43 @@ use crate::source::code_name;
 
 /// The JSON of an offset without its metadata (bytes, at most).
 const OFFSET_BYTES: usize = 128;
-/// Brokers tell each other reasons as text. These two are known by theirs.
+/// Brokers of all releases recognize these two errors by their texts, so the texts must not change.
 const LIMIT_REACHED: &str = "limit of groups or offsets reached; delete unused groups here, or select fewer in groups";
 const BEHIND_SOURCE: &str = "it has committed here, and is further at the source; stop its consumers there, or delete it here to have it copied again";
 
-pub(super) fn is_lasting(reason: &str) -> bool {
-    [LIMIT_REACHED, BEHIND_SOURCE].contains(&reason)
+/// Why the offsets of a group were not stored. Brokers send it to each other as its text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(from = "String", into = "String")]
+pub(super) enum StoreOffsetsError {
+    #[error("{LIMIT_REACHED}")]
+    LimitReached,
+    #[error("{BEHIND_SOURCE}")]
+    BehindSource,
+    #[error("{0}")]
+    Other(String),
+}
+
+impl StoreOffsetsError {
+    /// Whether later rounds will fail in the same way until an operator acts.
+    pub(super) fn is_lasting(&self) -> bool {
+        matches!(self, Self::LimitReached | Self::BehindSource)
+    }
+}
+
+impl From<String> for StoreOffsetsError {
+    fn from(text: String) -> Self {
+        match text.as_str() {
+            LIMIT_REACHED => Self::LimitReached,
+            BEHIND_SOURCE => Self::BehindSource,
+            _ => Self::Other(text),
+        }
+    }
+}
+
+impl From<StoreOffsetsError> for String {
+    fn from(error: StoreOffsetsError) -> Self {
+        error.to_string()
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -43,8 +74,8 @@ pub(crate) struct StoreOffsetsRequest {
     only_compares: bool,
 }
 
-/// False if the group has committed here.
-type Stored = Result<bool, String>;
+/// Whether a group's offsets were stored. They are not if the group has committed here.
+type Stored = Result<bool, StoreOffsetsError>;
 
 /// One result for each group of the request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -68,7 +99,7 @@ pub(super) async fn store_offsets(
         && let Err(error) = services.cluster.require_feature(Feature::ShareGroups).await
     {
         let refused = groups.extract_if(.., |group| group.is_share);
-        results.extend(refused.map(|group| (group.group, Err(error.reason.clone()))));
+        results.extend(refused.map(|group| (group.group, Err(StoreOffsetsError::Other(error.reason.clone())))));
     }
     let mut by_broker: BTreeMap<Option<Address>, Vec<GroupOffsets>> = BTreeMap::new();
     for group in groups.into_iter().filter(|group| !group.offsets.is_empty()) {
@@ -76,7 +107,7 @@ pub(super) async fn store_offsets(
             LeaderLocation::ThisBroker => by_broker.entry(None).or_default().push(group),
             LeaderLocation::Peer(address) => by_broker.entry(Some(address)).or_default().push(group),
             LeaderLocation::Unavailable => {
-                results.insert(group.group, Err("it has no coordinator here".to_owned()));
+                results.insert(group.group, Err(StoreOffsetsError::Other("it has no coordinator here".to_owned())));
             }
         }
     }
@@ -105,10 +136,13 @@ async fn send(
         let names: Vec<_> = groups.iter().map(|group| group.group.clone()).collect();
         let request = StoreOffsetsRequest { mirror_created_ms, groups, only_compares };
         let response = match &peer {
-            Some(address) => control::store_offsets(services, address.clone(), request).await,
+            Some(address) => control::store_offsets(&services.cluster, address.clone(), request).await,
             None => Ok(answer_store_offsets(services, request).await),
         };
-        let stored = response.map_or_else(|reason| vec![Err(reason); names.len()], |response| response.0);
+        let stored = match response {
+            Ok(StoreOffsetsResponse(stored)) => stored,
+            Err(reason) => vec![Err(StoreOffsetsError::Other(reason)); names.len()],
+        };
         results.extend(names.into_iter().zip(stored));
     }
     results
@@ -145,11 +179,11 @@ pub(crate) async fn answer_store_offsets(services: &Services, request: StoreOffs
     let store = |GroupOffsets { group, offsets, is_share }| async move {
         let group = Arc::from(group);
         let refused = |code| match code {
-            ResponseError::InvalidCommitOffsetSize => LIMIT_REACHED.to_owned(),
-            code => format!("its coordinator here answers {}", code_name(code)),
+            ResponseError::InvalidCommitOffsetSize => StoreOffsetsError::LimitReached,
+            code => StoreOffsetsError::Other(format!("its coordinator here answers {}", code_name(code))),
         };
         if services.groups.is_behind_source(&group, mirror_created_ms, &offsets).map_err(refused)? {
-            return Err(BEHIND_SOURCE.to_owned());
+            return Err(StoreOffsetsError::BehindSource);
         }
         let stored = match is_share {
             _ if only_compares => Ok(true),
@@ -168,6 +202,20 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+
+    #[test]
+    fn errors_travel_between_brokers_as_their_texts() {
+        for (error, text) in [
+            (StoreOffsetsError::LimitReached, LIMIT_REACHED),
+            (StoreOffsetsError::BehindSource, BEHIND_SOURCE),
+            (StoreOffsetsError::Other("any other".to_owned()), "any other"),
+        ] {
+            let json = serde_json::to_value(StoreOffsetsResponse(vec![Err(error.clone())])).expect("JSON");
+            assert_eq!(json, serde_json::json!([{"Err": text}]));
+            let StoreOffsetsResponse(results) = serde_json::from_value(json).expect("a response");
+            assert_eq!(results, [Err(error)]);
+        }
+    }
 
     #[test]
     fn large_groups_are_split_into_requests_that_fit_between_brokers() {

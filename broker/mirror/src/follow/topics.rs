@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::mirrors::{Findings, Mirror, TopicMirror};
-use lockgate_catalog::{Topic, TopicName};
+use lockgate_catalog::{Catalog, Topic, TopicName};
 use lockgate_common::extensions::{MirrorState, MirrorTopicStatus};
 use lockgate_services::Services;
 use lockgate_services::mirrors::{add_mirrored_partitions, mirror_session};
@@ -57,8 +57,8 @@ pub(super) fn source_name(topic: &Topic) -> &str {
 }
 
 /// The topics that get the source's records, ordered by name.
-fn mirrored_topics(services: &Services, mirror: &Mirror) -> Vec<Arc<Topic>> {
-    let image = services.cluster.catalog.image();
+fn mirrored_topics(catalog: &Catalog, mirror: &Mirror) -> Vec<Arc<Topic>> {
+    let image = catalog.image();
     let mirrored = image.topics_of_mirror(mirror.id).filter(|(_, origin)| origin.state.is_mirrored());
     mirrored.map(|(topic, _)| Arc::clone(topic)).collect()
 }
@@ -75,7 +75,7 @@ impl Follower {
     ) -> Result<TopicsRound, FollowError> {
         // Before the source is asked: a topic must not stay sealed because the source is down.
         adoption::finish(services, mirror).await?;
-        let metadata = read_metadata(services, mirror, source).await?;
+        let metadata = read_metadata(&services.cluster.catalog, mirror, source).await?;
         let mut round = TopicsRound::default();
         if thorough || mirror.state == MirrorState::Mirroring {
             let mut discovery = Discovery::new(services, mirror, source, false);
@@ -88,8 +88,8 @@ impl Follower {
             adoption::finish(services, mirror).await?;
         }
         round.findings = topic_findings(&round.skipped);
-        round.findings.extend(missing_topics(services, mirror, &metadata));
-        round.warnings.extend(diverged_registry_warning(services, mirror));
+        round.findings.extend(missing_topics(&services.cluster.catalog, mirror, &metadata));
+        round.warnings.extend(diverged_registry_warning(&services.cluster.catalog, mirror));
         let present = self.follow_partitions(services, mirror, &metadata, &mut round.warnings).await?;
         self.follow_configs(services, mirror, source, &present, thorough, &mut round.warnings).await?;
         Ok(TopicsRound { warnings: limit_warnings(round.warnings), ..round })
@@ -105,7 +105,7 @@ impl Follower {
     ) -> Result<HashSet<Uuid>, FollowError> {
         let shrunk_before = std::mem::take(&mut self.shrunk);
         let mut present = HashSet::new();
-        for topic in mirrored_topics(services, mirror) {
+        for topic in mirrored_topics(&services.cluster.catalog, mirror) {
             let name = source_name(&topic);
             let found = metadata.topics.get(name).ok_or(ResponseError::UnknownTopicOrPartition);
             let found = match found.and_then(|found| found.error.map_or(Ok(found), Err)) {
@@ -142,7 +142,7 @@ impl Follower {
         thorough: bool,
         warnings: &mut Vec<String>,
     ) -> Result<(), FollowError> {
-        let topics = mirrored_topics(services, mirror);
+        let topics = mirrored_topics(&services.cluster.catalog, mirror);
         let due = self.next_to_compare(&topics, present, thorough);
         let image = services.cluster.catalog.image();
         let rules = ConfigRules { spec: &mirror.spec, defaults: services.topic_defaults(&image) };
@@ -200,8 +200,8 @@ impl Follower {
     }
 }
 
-fn diverged_registry_warning(services: &Services, mirror: &Mirror) -> Option<String> {
-    let image = services.cluster.catalog.image();
+fn diverged_registry_warning(catalog: &Catalog, mirror: &Mirror) -> Option<String> {
+    let image = catalog.image();
     let is_registry = |origin: &TopicMirror| origin.diverged.as_ref().is_some_and(|old| old.name == SCHEMAS_TOPIC);
     let (copy, _) = image.topics_of_mirror(mirror.id).find(|(_, origin)| is_registry(origin))?;
     Some(format!(

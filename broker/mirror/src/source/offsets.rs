@@ -33,6 +33,14 @@ pub struct ListedOffset {
     pub leader_epoch: Option<i32>,
 }
 
+/// Asks where a leader epoch ends in one partition.
+#[derive(Clone, Debug)]
+pub struct EpochQuery {
+    pub topic: String,
+    pub partition: i32,
+    pub leader_epoch: i32,
+}
+
 /// The last epoch up to the one that was asked for, and where the next one begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
@@ -148,14 +156,10 @@ impl Source {
         asked.into_answers()
     }
 
-    /// One result for each topic, partition and leader epoch, in the same order: `None` if the source does not know the epoch.
+    /// Returns one result for each query, in the same order: `None` if the source does not know the epoch.
     /// A partition can be asked for one epoch only.
-    pub async fn epoch_ends(
-        &self,
-        metadata: &SourceMetadata,
-        partitions: &[(String, i32, i32)],
-    ) -> Vec<Result<Option<EpochEnd>>> {
-        let names = partitions.iter().map(|(topic, partition, _)| (topic.as_str(), *partition)).collect();
+    pub async fn epoch_ends(&self, metadata: &SourceMetadata, queries: &[EpochQuery]) -> Vec<Result<Option<EpochEnd>>> {
+        let names = queries.iter().map(|query| (query.topic.as_str(), query.partition)).collect();
         let mut asked = LeaderQuestions::new(EPOCH_ENDS, metadata, names);
         let mut requests = Vec::new();
         for (server, topics) in &asked.questions {
@@ -165,7 +169,7 @@ impl Source {
                     OffsetForLeaderPartition::default()
                         .with_partition(*partition)
                         .with_current_leader_epoch(question.current_epoch)
-                        .with_leader_epoch(partitions[question.places[0]].2)
+                        .with_leader_epoch(queries[question.places[0]].leader_epoch)
                 });
                 request.topics.push(
                     OffsetForLeaderTopic::default().with_topic(topic_name(topic)).with_partitions(questions.collect()),

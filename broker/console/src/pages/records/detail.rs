@@ -18,7 +18,7 @@ use crate::queries::records::json::{LineKind, TreeLine, tree};
 use crate::queries::records::{
     Content, Lookup, LookupResult, Part, Scan, ScanStart, Shown, Side, StoredRecord, shortened, with_schemas,
 };
-use crate::queries::{OTHER_RELEASE, Query};
+use crate::queries::{Query, QueryError};
 use crate::render::{self, link};
 use crate::view::{Action, Reply, View};
 
@@ -166,10 +166,8 @@ impl Source {
             Ok(LookupResult::TooLarge) => {
                 Ok(Err(format!("The record has more than {} MiB.", WHOLE_RECORD_BYTES >> 20)))
             }
-            Err(error) if error.message.contains(OTHER_RELEASE) => {
-                Ok(Err("The partition's leader runs an earlier release.".to_owned()))
-            }
-            Err(error) => Err(error),
+            Err(QueryError::OtherRelease(_)) => Ok(Err("The partition's leader runs an earlier release.".to_owned())),
+            Err(QueryError::Failed(error)) => Err(error),
         }
     }
 

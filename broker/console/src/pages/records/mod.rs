@@ -22,7 +22,7 @@ use crate::limits::LINE_BYTES;
 use crate::queries::records::{
     Decoder, Decoders, Scan, ScanOptions, ScanResult, ScanStart, Shown, ShownRecord, Uncommitted, shortened,
 };
-use crate::queries::{OTHER_RELEASE, Query};
+use crate::queries::{Query, QueryError};
 use crate::render::{self, link, parse_time};
 use crate::view::{Action, Reply, View};
 use crate::{PageError, PageRequest};
@@ -223,12 +223,11 @@ fn leader(context: &PageContext, topic: &Topic, partition: i32) -> Result<i32, P
 async fn scan(context: &PageContext, topic: &Topic, scan: Scan) -> Result<ScanResult, PageError> {
     let leader = leader(context, topic, scan.partition)?;
     let query = if scan.options == ScanOptions::default() { Query::Records } else { Query::RecordsWithOptions };
-    context.ask(leader, &query(scan)).await.map_err(|error| {
-        if error.message.contains(OTHER_RELEASE) {
+    context.ask(leader, &query(scan)).await.map_err(|error| match error {
+        QueryError::OtherRelease(_) => {
             PageError::unavailable("its leader runs an earlier release, which lacks an option of this search")
-        } else {
-            error
         }
+        QueryError::Failed(error) => error,
     })
 }
 

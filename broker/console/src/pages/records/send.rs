@@ -16,7 +16,7 @@ use crate::limits::SENT_RECORD_BYTES;
 use crate::pages::Page;
 use crate::pages::topic_head::TopicHead;
 use crate::queries::records::{Produce, ProduceResult, Side, with_schemas};
-use crate::queries::{self, OTHER_RELEASE, Query};
+use crate::queries::{self, Query, QueryError};
 use crate::render::link;
 use crate::view::{Action, Reply, View};
 use crate::{PageError, PageRequest};
@@ -245,10 +245,10 @@ async fn send(
     let query = Query::Produce(Produce { topic: name.to_owned(), partition, record });
     let result = match context.ask(leader(context, topic, partition)?, &query).await {
         Ok(result) => result,
-        Err(error) if error.message.contains(OTHER_RELEASE) => {
+        Err(QueryError::OtherRelease(_)) => {
             ProduceResult::Refused("the partition's leader runs an earlier release; use lockgate produce".to_owned())
         }
-        Err(error) => ProduceResult::Unknown(error.message),
+        Err(QueryError::Failed(error)) => ProduceResult::Unknown(error.message),
     };
     let audit = |outcome: &str| {
         let entry = format!("{summary} to partition {partition} of {name}, {outcome}.");

@@ -3,7 +3,7 @@
 use lockgate_auth::Access;
 use lockgate_catalog::acl::Operation;
 use lockgate_log::LogError;
-use lockgate_services::Services;
+use lockgate_services::cluster::ClusterServices;
 use serde::{Deserialize, Serialize};
 
 use super::reader::{RecordReader, StoredRecord};
@@ -29,12 +29,12 @@ impl Lookup {
     pub(crate) async fn run(
         self,
         console: &Console,
-        services: &Services,
+        cluster: &ClusterServices,
         access: &Access,
     ) -> Result<LookupResult, PageError> {
         let topic = queries::topic(access, Operation::Read, &self.topic)?;
         let offset = self.offset;
-        let partition = services.cluster.partition(&topic, self.partition).map_err(PageError::unavailable)?;
+        let partition = cluster.partition(&topic, self.partition).map_err(PageError::unavailable)?;
         let read = async move |_| -> Result<LookupResult, LogError> {
             if !partition.bounds().readable().contains(&offset) {
                 return Ok(LookupResult::Missing);
@@ -46,6 +46,6 @@ impl Lookup {
             })
         };
         let found = with_schemas(console, access, read).await?;
-        services.cluster.confirm_lease(&topic, self.partition).await.and(found).map_err(PageError::unavailable)
+        cluster.confirm_lease(&topic, self.partition).await.and(found).map_err(PageError::unavailable)
     }
 }

@@ -12,7 +12,7 @@ use lockgate_catalog::Topic;
 use lockgate_catalog::acl::Operation;
 use lockgate_client::Partitioner;
 use lockgate_log::{LogError, Partition};
-use lockgate_services::Services;
+use lockgate_services::cluster::ClusterServices;
 use serde::{Deserialize, Serialize};
 
 use super::decoder::Decoders;
@@ -137,12 +137,12 @@ impl Scan {
     pub(crate) async fn run(
         self,
         console: &Console,
-        services: &Services,
+        cluster: &ClusterServices,
         access: &Access,
     ) -> Result<ScanResult, PageError> {
         let topic = queries::topic(access, Operation::Read, &self.topic)?;
         let index = self.partition;
-        let partition = services.cluster.partition(&topic, index).map_err(PageError::unavailable)?;
+        let partition = cluster.partition(&topic, index).map_err(PageError::unavailable)?;
         let end = self.readable(&partition).end;
         let deadline = Instant::now() + PAGE_TIME;
         let scanned = match self.start {
@@ -155,7 +155,7 @@ impl Scan {
                     .await?
             }
         };
-        services.cluster.confirm_lease(&topic, index).await.and(scanned).map_err(PageError::unavailable)
+        cluster.confirm_lease(&topic, index).await.and(scanned).map_err(PageError::unavailable)
     }
 
     fn readable(&self, partition: &Partition) -> Range<i64> {

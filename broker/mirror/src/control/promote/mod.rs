@@ -234,7 +234,7 @@ impl Step<'_> {
         if topics.is_empty() {
             return Ok(());
         }
-        let ends = local_ends(services, &topics, true).await;
+        let ends = local_ends(&services.cluster, &topics, true).await;
         let unanswered = topics.iter().filter_map(|topic| {
             let id = partitions(topic).find(|id| !ends.contains_key(id))?;
             Some((topic.id, format!("partition {}: waits for its leader to store its end", id.index)))

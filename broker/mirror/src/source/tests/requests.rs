@@ -7,7 +7,7 @@ use lockgate_common::extensions::{MirrorRequest, MirrorSecrets, MirrorStatus};
 use crate::source::metadata::topic_name;
 use crate::source::mock::{CLUSTER_ID, MockSource, Reply};
 use crate::source::{
-    EpochEnd, GroupOffset, NamedCredentials, OffsetQuery, ResponseError, Source, SourceConfig, SourceError,
+    EpochEnd, EpochQuery, GroupOffset, NamedCredentials, OffsetQuery, ResponseError, Source, SourceConfig, SourceError,
 };
 
 const KAFKA_2_8: &[(ApiKey, i16)] =
@@ -78,7 +78,8 @@ async fn offsets_come_from_the_leaders_in_the_order_of_the_question() {
             );
         }
         assert_eq!(mock.requests(ApiKey::ListOffsets)[0].decode::<ListOffsetsRequest>().replica_id, -1);
-        let ends = source.epoch_ends(&metadata, &[("orders".to_owned(), 1, 1), ("orders".to_owned(), 0, 9)]).await;
+        let query = |partition, leader_epoch| EpochQuery { topic: "orders".to_owned(), partition, leader_epoch };
+        let ends = source.epoch_ends(&metadata, &[query(1, 1), query(0, 9)]).await;
         assert_eq!(ends, [Ok(Some(EpochEnd { leader_epoch: 0, end_offset: 2 })), Ok(None)]);
 
         mock.change(|state| state.partition("orders", 1).leader = 0);
