@@ -35,6 +35,32 @@ pub struct ConnectClient {
     ssh: Option<SharedSshSession>,
 }
 
+/// Why a request to Kafka Connect has failed. Its text may quote values of the request, and so secrets.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ConnectError {
+    /// A worker responded with this HTTP status and message. `what` names the request and the worker.
+    #[error("Stopped while {what}: status {status}, {}.", message.trim_end_matches('.'))]
+    Status { what: String, status: u16, message: String },
+    /// No worker responded, or the login was refused.
+    #[error("{0}")]
+    Client(#[from] Error),
+}
+
+impl ConnectError {
+    /// Whether Connect refuses the config itself. An unknown connector class counts with any status.
+    pub fn is_invalid_config(&self) -> bool {
+        match self {
+            Self::Status { status, message, .. } => *status == 400 || message.contains("Failed to find any class"),
+            Self::Client(_) => false,
+        }
+    }
+
+    /// Whether the connector already exists. Only the message says so, because a rebalance has the same status.
+    pub fn is_duplicate(&self) -> bool {
+        matches!(self, Self::Status { message, .. } if message.contains("already exists"))
+    }
+}
+
 /// The path of a connector or plugin.
 pub fn path(route: &str, name: &str) -> String {
     format!("/{route}/{}", utf8_percent_encode(name, NON_ALPHANUMERIC))
@@ -54,36 +80,40 @@ impl ConnectClient {
     }
 
     /// The body of the response, or `None` for the status 404. Retries until `retry_timeout` while no worker answers
-    /// or the workers rebalance. The message of an error may quote the request's values.
+    /// or the workers rebalance.
     pub async fn call(
         &self,
         method: &str,
         path: &str,
         body: Option<&Value>,
         retry_timeout: Duration,
-    ) -> Result<Option<Value>> {
+    ) -> Result<Option<Value>, ConnectError> {
         let deadline = Instant::now() + retry_timeout;
         let mut urls = self.urls.iter().cycle().enumerate();
         loop {
             let (attempt, url) = urls.next().expect("there is a URL");
-            let refusal = |reason| Error::Failed { what: format!("sending {method} {path} to {url}"), reason };
+            let what = format!("sending {method} {path} to {url}");
             let error = match self.send(url, method, path, body).await {
                 Ok((200..=299, body)) => return Ok(Some(body)),
                 Ok((404, body)) if body["error_code"] == 404 => return Ok(None),
                 Ok((401 | 403, _)) => {
-                    return Err(refusal("the login was refused; check connect.username and connect.password".into()));
+                    let reason = "the login was refused; check connect.username and connect.password".to_owned();
+                    return Err(ConnectError::Client(Error::Failed { what, reason }));
                 }
                 Ok((status, body)) => {
                     let message = body["message"].as_str().unwrap_or("not a response of Kafka Connect");
-                    let error = refusal(format!("status {status}, {}", message.trim_end_matches('.')));
+                    let error = ConnectError::Status { what, status, message: message.to_owned() };
                     if !is_transient(status, message) {
                         return Err(error);
                     }
                     error
                 }
-                Err(error @ (Error::Unreachable { .. } | Error::Connection { .. } | Error::Timeout { .. })) => error,
-                Err(error) => return Err(error),
+                Err(error @ (Error::Unreachable { .. } | Error::Connection { .. } | Error::Timeout { .. })) => {
+                    ConnectError::Client(error)
+                }
+                Err(error) => return Err(ConnectError::Client(error)),
             };
+            // Each worker is tried once before the first pause, whatever the deadline.
             if attempt + 1 >= self.urls.len() {
                 if Instant::now() >= deadline {
                     return Err(error);
@@ -107,7 +137,7 @@ impl ConnectClient {
         let request = request.map_err(|error| Error::Settings(error.to_string()))?;
         let server =
             format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or_default());
-        let tls = Some(&self.tls).filter(|_| url.scheme() == "https");
+        let tls = if url.scheme() == "https" { Some(&self.tls) } else { None };
         match timeout(REQUEST_TIMEOUT, http::send(&server, tls, self.ssh.as_ref(), request)).await {
             Ok(response) => response.map(|(status, body)| (status, serde_json::from_slice(&body).unwrap_or_default())),
             Err(_) => Err(Error::Timeout { what: format!("{method} {path}"), server, after: REQUEST_TIMEOUT }),
@@ -186,6 +216,10 @@ mod tests {
         let client = ConnectClient::new(settings, &Settings::default()).expect("valid settings");
         let call = async || client.call("GET", "/", None, Duration::from_secs(600)).await;
         assert_eq!(call().await.expect("the second response"), Some(7.into()));
-        assert!(call().await.expect_err("a conflict").to_string().contains("already exists"));
+        let conflict = call().await.expect_err("a conflict");
+        assert!(conflict.is_duplicate() && !conflict.is_invalid_config());
+        let text = conflict.to_string();
+        assert!(text.starts_with("Stopped while sending GET / to http://"), "{text}");
+        assert!(text.ends_with(": status 409, already exists."), "{text}");
     }
 }

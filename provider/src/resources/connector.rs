@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lockgate_client::connect::{ConnectClient, path};
+use lockgate_client::connect::{ConnectClient, ConnectError, path};
 use lockgate_tfplugin::{
     Attribute, AttributePath, Diagnostic, Diagnostics, Field, Number, PrivateState, Resource, ResourceOutcome,
     ResourcePlan, Schema, StringSet, Type, TypedValue, model,
@@ -221,7 +221,7 @@ fn instances(status: &Value) -> impl Iterator<Item = &Value> {
     std::iter::once(&status["connector"]).chain(status["tasks"].as_array().into_iter().flatten())
 }
 
-/// The requests about one connector. Errors are messages without secrets.
+/// The requests about one connector. Errors that are texts have no secrets.
 struct Connector {
     client: ConnectClient,
     name: String,
@@ -242,15 +242,20 @@ impl Connector {
         secrets.into_iter().fold(text.to_owned(), |text, secret| text.replace(secret, "[hidden]"))
     }
 
-    async fn request(&self, method: &str, path: &str, body: Option<Value>) -> Result<Option<Value>, String> {
-        self.client
-            .call(method, path, body.as_ref(), self.retry_timeout)
-            .await
-            .map_err(|it| self.redact(&it.to_string()))
+    /// The text of an error for the user, without secrets.
+    fn describe(&self, failure: &ConnectError) -> String {
+        self.redact(&failure.to_string())
     }
 
+    /// Sends a request. Its error may quote secrets, and must be shown only through `describe`.
+    async fn request(&self, method: &str, path: &str, body: Option<Value>) -> Result<Option<Value>, ConnectError> {
+        self.client.call(method, path, body.as_ref(), self.retry_timeout).await
+    }
+
+    /// Sends a request to a path below that of the connector.
     async fn call(&self, method: &str, below: &str, body: Option<Value>) -> Result<Option<Value>, String> {
-        self.request(method, &(path("connectors", &self.name) + below), body).await
+        let target = path("connectors", &self.name) + below;
+        self.request(method, &target, body).await.map_err(|failure| self.describe(&failure))
     }
 
     async fn configs(&self) -> Result<Option<Configs>, String> {
@@ -269,11 +274,13 @@ impl Connector {
         let target = path("connector-plugins", wanted.get(CLASS).map_or("", String::as_str)) + "/config/validate";
         let result = match self.request("PUT", &target, Some(json!(wanted))).await {
             Ok(result) => result.unwrap_or_default(),
-            Err(problem) if problem.contains("status 400") || problem.contains("Failed to find any class") => {
-                return error("plan", config, problem).at(AttributePath::root("config")).into();
+            Err(failure) if failure.is_invalid_config() => {
+                return error("plan", config, self.describe(&failure)).at(AttributePath::root("config")).into();
             }
             // The same apply may create the workers.
-            Err(problem) => return Diagnostic::warning("The connector was not validated", problem).into(),
+            Err(failure) => {
+                return Diagnostic::warning("The connector was not validated", self.describe(&failure)).into();
+            }
         };
         let mut diagnostics = Diagnostics::new();
         let plain = config_entries(&config.config);
@@ -323,15 +330,12 @@ impl Connector {
         if config.paused.is_true() {
             body["initial_state"] = json!("PAUSED");
         }
-        match self.request("POST", "/connectors", Some(body)).await {
-            // The response to an earlier attempt was lost.
-            Err(problem)
-                if problem.contains("already exists") && self.configs().await? == Some(self.wanted(config)) =>
-            {
-                Ok(())
-            }
-            result => result.map(drop),
+        let Err(failure) = self.request("POST", "/connectors", Some(body)).await else { return Ok(()) };
+        // An earlier attempt has created the connector, and its response was lost.
+        if failure.is_duplicate() && self.configs().await? == Some(self.wanted(config)) {
+            return Ok(());
         }
+        Err(self.describe(&failure))
     }
 
     async fn update(&mut self, prior: &ConnectorModel, config: &ConnectorModel) -> Result<(), String> {
