@@ -31,14 +31,14 @@ impl SimulatedHost {
             if let Some(Fault::Unreachable(message)) = state.machines[&self.name].fault {
                 return Err(HostError::Unreachable { message: message.to_owned(), may_pass: false });
             }
-            match state.killed_at.filter(|(call, _)| *call == state.calls) {
+            match state.killed_at.filter(|point| point.call == state.calls) {
                 None => {
                     let result = effect(&mut state, &self.name);
                     state.check();
                     return result;
                 }
-                Some((_, has_effect)) => {
-                    if has_effect {
+                Some(point) => {
+                    if point.has_effect {
                         let _ = effect(&mut state, &self.name);
                         state.check();
                     }

@@ -89,8 +89,15 @@ pub(crate) struct State {
     /// Names that all machines resolve.
     pub names: BTreeMap<String, Vec<IpAddr>>,
     pub calls: u64,
-    /// The run is killed at this call, before or after its effect.
-    pub killed_at: Option<(u64, bool)>,
+    pub killed_at: Option<KillPoint>,
+}
+
+/// The call at which a run is killed.
+#[derive(Clone, Copy)]
+pub(crate) struct KillPoint {
+    call: u64,
+    /// Whether the call still has its effect on the host.
+    has_effect: bool,
 }
 
 #[derive(Clone, Default)]
@@ -155,7 +162,7 @@ impl World {
 
     pub(crate) fn kill_at(&self, call: u64, has_effect: bool) {
         let mut state = self.state.lock();
-        state.killed_at = Some((state.calls + call, has_effect));
+        state.killed_at = Some(KillPoint { call: state.calls + call, has_effect });
     }
 }
 

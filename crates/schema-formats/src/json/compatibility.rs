@@ -87,8 +87,16 @@ pub(super) struct Constraint<'a> {
     pub(super) closing: Option<Node<'a>>,
 }
 
-/// The reader's and the writer's constraint, the writer's closing schema, and whether the comparison is exact.
-type Pair = ([(usize, ConstraintKind); 2], Option<usize>, bool);
+/// Identifies the comparison of a reader's constraint with a writer's. Schemas are named by their addresses.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Pair {
+    reader: usize,
+    reader_kind: ConstraintKind,
+    writer: usize,
+    writer_kind: ConstraintKind,
+    writer_closing: Option<usize>,
+    is_exact: bool,
+}
 
 pub(super) struct Comparison<'a> {
     /// Pairs that are compatible, or are being compared: recursive schemas meet those again.
@@ -207,8 +215,14 @@ impl<'a> Comparison<'a> {
         if self.depth > MAX_COMPARISON_DEPTH {
             return Err(too_deep());
         }
-        let constraints = [reader, writer].map(|constraint| (address(constraint.node.value), constraint.kind));
-        let pair = (constraints, writer.closing.map(|closing| address(closing.value)), self.is_exact);
+        let pair = Pair {
+            reader: address(reader.node.value),
+            reader_kind: reader.kind,
+            writer: address(writer.node.value),
+            writer_kind: writer.kind,
+            writer_closing: writer.closing.map(|closing| address(closing.value)),
+            is_exact: self.is_exact,
+        };
         if let Some(problems) = self.failed.get(&pair) {
             return self.budget.spend(size_of_problems(problems) / 64).map(|()| problems.clone());
         }

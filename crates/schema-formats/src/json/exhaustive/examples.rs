@@ -96,7 +96,7 @@ impl<'a> Builder<'a> {
         let mut known_names = HashMap::new();
         translation.formulas.is_satisfiable(goal, budget, |values, is_complete| {
             budget.spend(values.len())?;
-            let mut groups = BTreeMap::<_, Vec<_>>::new();
+            let mut groups = BTreeMap::<_, Vec<Statement<'_>>>::new();
             for (atom, value) in values {
                 match &translation.atoms[*atom] {
                     // The listed values were among the candidates.
@@ -104,14 +104,15 @@ impl<'a> Builder<'a> {
                         return Ok(false);
                     }
                     Atom::Members(group, literals, count) if *group != Group::Names => {
-                        groups.entry(*group).or_default().push((literals.as_slice(), *count, *value));
+                        let statement = Statement { literals: literals.as_slice(), count: *count, is_true: *value };
+                        groups.entry(*group).or_default().push(statement);
                     }
                     _ => {}
                 }
             }
             let mut names = Vec::new();
             let mut members = Vec::new();
-            for (group, statements) in groups.into_iter().filter(|(_, all)| all.iter().any(|(_, _, value)| *value)) {
+            for (group, statements) in groups.into_iter().filter(|(_, all)| all.iter().any(|one| one.is_true)) {
                 let Some(built) = self.members(group, &statements)? else { return Ok(false) };
                 if only == Types::OBJECT {
                     let key = (group, built.len());
@@ -142,23 +143,24 @@ impl<'a> Builder<'a> {
 
     /// Builds as few members as the statements about their group allow.
     fn members(&mut self, group: Group, statements: &[Statement<'_>]) -> Built<Vec<Value>> {
-        let (mut present, absent): (Vec<Statement<'_>>, Vec<_>) = statements.iter().partition(|(_, _, value)| *value);
+        let (mut present, absent): (Vec<Statement<'_>>, Vec<_>) =
+            statements.iter().partition(|statement| statement.is_true);
         let mut each = Query::default();
-        for (literals, ..) in absent.iter().filter(|(_, count, _)| *count == 1) {
-            each.exclude(literals);
+        for statement in absent.iter().filter(|statement| statement.count == 1) {
+            each.exclude(statement.literals);
         }
         let mut together = each.clone();
-        together.holding.extend(present.iter().flat_map(|(literals, ..)| *literals));
+        together.holding.extend(present.iter().flat_map(|statement| statement.literals));
         if matches!(group, Group::One(_)) {
             return Ok(self.value(together)?.map(|value| vec![value]));
         }
-        let limited: Vec<_> = absent.iter().filter(|(_, count, _)| *count > 1).collect();
+        let limited: Vec<_> = absent.iter().filter(|statement| statement.count > 1).collect();
         let mut members = Vec::new();
         if !limited.is_empty() && present.len() > 1 {
             members.extend(self.value(together)?);
         }
-        present.sort_by_key(|(literals, ..)| std::cmp::Reverse(literals.len()));
-        for (literals, count, _) in present {
+        present.sort_by_key(|statement| std::cmp::Reverse(statement.literals.len()));
+        for Statement { literals, count, .. } in present {
             let mut missing = count;
             for member in &members {
                 missing = missing.saturating_sub(self.holds(member, literals)?.into());
@@ -168,8 +170,8 @@ impl<'a> Builder<'a> {
                 query.holding.extend(literals);
                 // If it can, the member is of no kind whose number is limited.
                 let mut uncounted = query.clone();
-                for (other, ..) in limited.iter().filter(|(other, ..)| !other.is_empty()) {
-                    uncounted.exclude(other);
+                for other in limited.iter().filter(|other| !other.literals.is_empty()) {
+                    uncounted.exclude(other.literals);
                 }
                 let member = self.value(uncounted)?.map_or_else(|| self.value(query), |member| Ok(Some(member)))?;
                 let Some(member) = member else { return Ok(None) };
@@ -196,8 +198,8 @@ impl<'a> Builder<'a> {
         if self.fits(&value, query)? {
             return Ok(Some(value));
         }
-        for (number, is_satisfied) in &query.holding {
-            self.values.repair(self.search.schemas[*number], &mut value, *is_satisfied)?;
+        for literal in &query.holding {
+            self.values.repair(self.search.schemas[literal.schema], &mut value, literal.is_satisfied)?;
         }
         Ok(self.fits(&value, query)?.then_some(value))
     }
@@ -213,8 +215,8 @@ impl<'a> Builder<'a> {
 
     fn holds(&mut self, value: &Value, literals: &[Literal]) -> Result<bool, SchemaError> {
         self.search.comparison.budget.spend(1)?;
-        for (number, is_satisfied) in literals {
-            if self.values.accepts(self.search.schemas[*number], value)? != *is_satisfied {
+        for literal in literals {
+            if self.values.accepts(self.search.schemas[literal.schema], value)? != literal.is_satisfied {
                 return Ok(false);
             }
         }

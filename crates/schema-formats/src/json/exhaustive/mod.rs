@@ -27,10 +27,21 @@ const BYTES_PER_STEP: usize = 32;
 /// Levels of properties and items.
 const MAX_LEVELS: usize = 16;
 
-/// The number of a subschema, and whether a value satisfies it.
-type Literal = (usize, bool);
-/// Whether a group has at least this number of members with these literals.
-type Statement<'l> = (&'l [Literal], u64, bool);
+/// Says that a value satisfies a subschema, or that it fails it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+struct Literal {
+    /// The index in `Search::schemas`.
+    schema: usize,
+    is_satisfied: bool,
+}
+
+/// Says whether a group has at least `count` members for which all these literals hold.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Statement<'l> {
+    literals: &'l [Literal],
+    count: u64,
+    is_true: bool,
+}
 
 /// Describes a value.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
@@ -42,7 +53,10 @@ struct Query {
 
 impl Query {
     fn only_for_writer() -> Self {
-        Self { holding: vec![(0, true), (1, false)], excluded: Vec::new() }
+        // `Search::new` puts the writer first, and the reader second.
+        let writer = Literal { schema: 0, is_satisfied: true };
+        let reader = Literal { schema: 1, is_satisfied: false };
+        Self { holding: vec![writer, reader], excluded: Vec::new() }
     }
 
     fn normalize(&mut self, budget: &Budget) -> Result<(), SchemaError> {
@@ -54,7 +68,7 @@ impl Query {
 
     fn exclude(&mut self, literals: &[Literal]) {
         match literals {
-            [(schema, is_satisfied)] => self.holding.push((*schema, !is_satisfied)),
+            [only] => self.holding.push(Literal { schema: only.schema, is_satisfied: !only.is_satisfied }),
             _ => self.excluded.push(literals.to_vec()),
         }
     }
@@ -132,9 +146,11 @@ impl<'a> Search<'a> {
     }
 
     fn has_implied_failure(&mut self, query: &Query) -> Result<bool, SchemaError> {
-        for (failed, _) in query.holding.iter().filter(|(_, is_satisfied)| !is_satisfied) {
-            for (known, _) in query.holding.iter().filter(|(_, is_satisfied)| *is_satisfied) {
-                if known == failed || self.comparison.implies(self.schemas[*known], self.schemas[*failed])? {
+        for failed in query.holding.iter().filter(|literal| !literal.is_satisfied) {
+            for known in query.holding.iter().filter(|literal| literal.is_satisfied) {
+                if known.schema == failed.schema
+                    || self.comparison.implies(self.schemas[known.schema], self.schemas[failed.schema])?
+                {
                     return Ok(true);
                 }
             }
@@ -149,17 +165,18 @@ impl<'a> Search<'a> {
         formulas.is_satisfiable(goal, budget, |values, _| {
             budget.spend(values.len())?;
             let mut keywords = Vec::new();
-            let mut groups = BTreeMap::<_, Vec<_>>::new();
+            let mut groups = BTreeMap::<_, Vec<Statement<'_>>>::new();
             for (atom, value) in values {
                 match &atoms[*atom] {
                     Atom::Keywords(index) => keywords.push((own[*index], *value)),
                     Atom::Members(group, literals, count) => {
-                        groups.entry(*group).or_default().push((literals.as_slice(), *count, *value));
+                        let statement = Statement { literals: literals.as_slice(), count: *count, is_true: *value };
+                        groups.entry(*group).or_default().push(statement);
                     }
                     Atom::Matches(..) => {}
                 }
             }
-            for (group, statements) in groups.into_iter().filter(|(_, all)| all.iter().any(|(_, _, value)| *value)) {
+            for (group, statements) in groups.into_iter().filter(|(_, all)| all.iter().any(|one| one.is_true)) {
                 let key = (matches!(group, Group::One(_)), statements);
                 let fits = match known.get(&key) {
                     Some(fits) => *fits,
@@ -175,22 +192,23 @@ impl<'a> Search<'a> {
     }
 
     fn members_fit(&mut self, is_one: bool, statements: &[Statement<'_>]) -> Result<bool, SchemaError> {
-        let (present, absent): (Vec<&_>, Vec<_>) = statements.iter().partition(|(_, _, value)| *value);
+        let (present, absent): (Vec<&Statement<'_>>, Vec<_>) =
+            statements.iter().partition(|statement| statement.is_true);
         let mut each = Query::default();
-        for (literals, ..) in absent.iter().filter(|(_, count, _)| *count == 1) {
-            each.exclude(literals);
+        for statement in absent.iter().filter(|statement| statement.count == 1) {
+            each.exclude(statement.literals);
         }
         if is_one {
-            each.holding.extend(present.iter().flat_map(|(literals, ..)| *literals));
+            each.holding.extend(present.iter().flat_map(|statement| statement.literals));
             return self.is_possible(each);
         }
-        for (literals, count, _) in present {
+        for statement in present {
             let mut query = each.clone();
-            query.holding.extend(*literals);
+            query.holding.extend(statement.literals);
             // If fewer members are of another kind, one of these is not of that kind.
-            for (other, ..) in absent.iter().filter(|(_, limit, _)| (2..=*count).contains(limit)) {
+            for other in absent.iter().filter(|other| (2..=statement.count).contains(&other.count)) {
                 let mut query = query.clone();
-                query.exclude(other);
+                query.exclude(other.literals);
                 if !self.is_possible(query)? {
                     return Ok(false);
                 }

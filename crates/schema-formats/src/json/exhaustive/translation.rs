@@ -112,9 +112,9 @@ impl<'a> Translator<'_, 'a> {
 
     fn literals(&mut self, literals: &[Literal]) -> Result<Term, SchemaError> {
         let mut terms = Vec::new();
-        for (number, is_satisfied) in literals {
-            let term = self.schema(self.search.schemas[*number])?;
-            terms.push(if *is_satisfied { term } else { !term });
+        for literal in literals {
+            let term = self.schema(self.search.schemas[literal.schema])?;
+            terms.push(if literal.is_satisfied { term } else { !term });
         }
         Ok(self.all(terms))
     }
@@ -134,7 +134,7 @@ impl<'a> Translator<'_, 'a> {
 
     fn find_groups(&mut self, query: &Query) -> Result<(), SchemaError> {
         let literals = query.holding.iter().chain(query.excluded.iter().flatten());
-        let mut pending: Vec<_> = literals.map(|(number, _)| self.search.schemas[*number]).collect();
+        let mut pending: Vec<_> = literals.map(|literal| self.search.schemas[literal.schema]).collect();
         let mut seen = HashSet::new();
         while let Some(schema) = pending.pop() {
             self.spend(1)?;
@@ -194,7 +194,7 @@ impl<'a> Translator<'_, 'a> {
             match schema.value.as_bool() {
                 Some(accepts) if accepts == *is_satisfied => {}
                 Some(_) => return Ok(Term::FALSE),
-                None => literals.push((self.search.number(*schema)?, *is_satisfied)),
+                None => literals.push(Literal { schema: self.search.number(*schema)?, is_satisfied: *is_satisfied }),
             }
         }
         Ok(self.atom(Atom::Members(group, literals, count)))
