@@ -268,7 +268,9 @@ impl BrokerAdmin {
     }
 
     async fn has_namespaces(&self) -> bool {
-        let ask = async || self.is_lockgate && self.client.identity().await.is_ok_and(|it| it.cluster_has_namespaces);
+        let ask = async || {
+            self.is_lockgate && self.client.identity().await.is_ok_and(|identity| identity.cluster_has_namespaces)
+        };
         *self.has_namespaces.get_or_init(ask).await
     }
 
@@ -279,11 +281,16 @@ impl BrokerAdmin {
         let validations = || self.validations.lock().expect("the lock is not poisoned");
         let known = validations().get(&without_name).cloned();
         if let Some(validation) = known {
+            // The stored result was for another name, so this one is checked for a collision here.
             let colliding = self.cache.colliding_topic(&self.client, &topic.name).await;
-            return validation
-                .and_then(|()| colliding.map_or(Ok(()), |other| Err(collision_error(&topic.name, &other))));
+            validation?;
+            return match colliding {
+                Some(other) => Err(collision_error(&topic.name, &other)),
+                None => Ok(()),
+            };
         }
         let validation = self.requests.validate_topics.call(topic.clone()).await;
+        // Only a success and an invalid config are sure to hold for other names, too.
         let is_about_name = matches!(&validation, Err(error) if error.code() != Some(ErrorCode::InvalidConfig));
         if self.is_lockgate && !is_about_name && !self.has_namespaces().await {
             validations().insert(without_name, validation.clone());
@@ -316,7 +323,9 @@ impl ClusterAdmin for BrokerAdmin {
 
     async fn deleted_topic(&self, name: &str) -> Option<DeletedTopicStatus> {
         let list = async || if self.is_lockgate { self.client.list_deleted_topics().await.ok() } else { None };
-        self.deleted_topics.get_or_init(list).await.iter().flatten().rfind(|topic| topic.name == name).cloned()
+        let deleted = self.deleted_topics.get_or_init(list).await.as_ref()?;
+        // Topics of one name are sorted by the time of their deletion, so this finds the latest.
+        deleted.iter().rfind(|topic| topic.name == name).cloned()
     }
 
     fn schema_registry(&self) -> Result<Registry> {
@@ -369,6 +378,7 @@ impl ClusterAdmin for BrokerAdmin {
         {
             return Ok(Some(found));
         }
+        // A topic that is missing in the list may still exist. Only a request by its name proves that it does not.
         describe_topic_with_configs(self, name).await.map_err(|error| self.read_error(error))
     }
 
@@ -396,12 +406,15 @@ impl ClusterAdmin for BrokerAdmin {
 
     async fn describe_configs_of(&self, resource: &ConfigResource) -> Result<Vec<ConfigEntry>> {
         let mut results = self.client.describe_config_values(std::slice::from_ref(resource)).await?;
-        results.pop().ok_or_else(|| missing_answer("DescribeConfigs", &resource.to_string()))?.1
+        let (_, entries) = results.pop().ok_or_else(|| missing_answer("DescribeConfigs", &resource.to_string()))?;
+        entries
     }
 
     async fn alter_configs_of(&self, alteration: Alteration, validate_only: bool) -> Result<()> {
         let mut results = self.client.alter_configs(std::slice::from_ref(&alteration), validate_only).await?;
-        results.pop().ok_or_else(|| missing_answer("IncrementalAlterConfigs", &alteration.resource.to_string()))?.1
+        let (_, result) =
+            results.pop().ok_or_else(|| missing_answer("IncrementalAlterConfigs", &alteration.resource.to_string()))?;
+        result
     }
 
     async fn alteration_warnings(&self, alteration: &Alteration) -> Vec<String> {
@@ -491,8 +504,9 @@ impl ClusterAdmin for BrokerAdmin {
     async fn alter_quota(&self, entity: &QuotaEntity, changes: &BTreeMap<String, Option<f64>>) -> Result<()> {
         let alteration = QuotaAlteration { entity: entity.clone(), changes: changes.clone() };
         let results = self.client.alter_quotas(&[alteration], false).await?;
-        let result = results.into_iter().find(|(altered, _)| altered == entity);
-        result.ok_or_else(|| missing_answer("AlterClientQuotas", &entity.to_string()))?.1
+        let found = results.into_iter().find(|(altered, _)| altered == entity);
+        let (_, result) = found.ok_or_else(|| missing_answer("AlterClientQuotas", &entity.to_string()))?;
+        result
     }
 
     async fn describe_group(&self, name: &str) -> Result<Option<Group>> {

@@ -145,16 +145,26 @@ impl ConfigPage {
     fn new(described: BTreeMap<String, Result<Vec<ConfigEntry>>>) -> Self {
         let mut page = Self::default();
         for (topic, entries) in described {
-            let own = entries.map(|entries| {
-                let is_own = |entry: &ConfigEntry| {
-                    entry.source == ConfigSource::Topic
-                        || *page.inherited.entry(entry.name.clone()).or_insert_with(|| entry.clone()) != *entry
-                };
-                entries.into_iter().filter(is_own).collect()
-            });
+            let own = entries.map(|entries| page.share_inherited(entries));
             page.by_topic.insert(topic, own);
         }
         page
+    }
+
+    /// Keeps the first inherited config of each name for all topics. Returns the configs that are this topic's own, or
+    /// that differ from the shared ones.
+    fn share_inherited(&mut self, entries: Vec<ConfigEntry>) -> Vec<ConfigEntry> {
+        let mut own = Vec::new();
+        for entry in entries {
+            if entry.source != ConfigSource::Topic {
+                let shared = self.inherited.entry(entry.name.clone()).or_insert_with(|| entry.clone());
+                if *shared == entry {
+                    continue;
+                }
+            }
+            own.push(entry);
+        }
+        own
     }
 
     /// All configs of a topic of this page.

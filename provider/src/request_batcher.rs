@@ -111,7 +111,10 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
                 later.push_back(call);
                 break;
             }
-            if call.item.key().is_some_and(|key| !keys.insert(key.to_owned())) {
+            // A second change of the same object waits for a later request.
+            if let Some(key) = call.item.key()
+                && !keys.insert(key.to_owned())
+            {
                 later.push_back(call);
                 continue;
             }
@@ -120,8 +123,9 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
         }
         later.append(&mut queue.calls);
         queue.calls = later;
+        // This is cleared under the same lock, so the next call that is queued starts a new task.
         queue.is_sending = !batch.is_empty();
-        queue.is_sending.then_some(batch)
+        if batch.is_empty() { None } else { Some(batch) }
     }
 }
 

@@ -207,15 +207,16 @@ fn as_strs(names: &[String]) -> Vec<&str> {
 
 async fn describe_topics(client: Admin, names: Vec<String>) -> BatchResults<Option<TopicInfo>> {
     let described = client.describe_topics(&as_strs(&names)).await?;
-    let results = described.into_iter().map(|(name, result)| {
+    let mut results = BTreeMap::new();
+    for (name, result) in described {
         let info = match result {
             Ok(topic) => Ok(Some(TopicInfo::from(topic))),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
         };
-        (name, info)
-    });
-    Ok(results_in_order(as_strs(&names), &results.collect(), "Metadata"))
+        results.insert(name, info);
+    }
+    Ok(results_in_order(as_strs(&names), &results, "Metadata"))
 }
 
 async fn describe_configs(client: Admin, names: Vec<String>) -> BatchResults<Vec<ConfigEntry>> {
@@ -233,11 +234,13 @@ pub(crate) async fn topic_configs(
 }
 
 fn results_by_topic<T>(results: Vec<(ConfigResource, Result<T>)>) -> BTreeMap<String, Result<T>> {
-    let by_name = results.into_iter().filter_map(|(resource, result)| match resource {
-        ConfigResource::Topic(name) => Some((name, result)),
-        ConfigResource::Broker(_) | ConfigResource::Group(_) => None,
-    });
-    by_name.collect()
+    let mut by_name = BTreeMap::new();
+    for (resource, result) in results {
+        if let ConfigResource::Topic(name) = resource {
+            by_name.insert(name, result);
+        }
+    }
+    by_name
 }
 
 fn topic_names(topics: &[NewTopic]) -> impl Iterator<Item = &str> {
@@ -256,11 +259,11 @@ async fn create_topics(client: Admin, topics: Vec<NewTopic>) -> BatchResults<Opt
     let names: Vec<_> = created.iter().filter(|(_, result)| result.is_ok()).map(|(name, _)| name.as_str()).collect();
     // The topics exist even when they cannot be described.
     let mut described = client.describe_topics(&names).await.unwrap_or_default();
-    let results = created.iter().map(|(name, result)| {
-        let describe = |_: &_| described.remove(name).and_then(Result::ok).map(TopicInfo::from);
-        (name.clone(), result.as_ref().map(describe).map_err(Error::clone))
-    });
-    let results = results.collect();
+    let mut results = BTreeMap::new();
+    for (name, result) in created {
+        let info = described.remove(&name).and_then(Result::ok).map(TopicInfo::from);
+        results.insert(name, result.map(|_| info));
+    }
     Ok(results_in_order(topic_names(&topics), &results, "CreateTopics"))
 }
 

@@ -289,13 +289,15 @@ impl Session {
             // This is stored before the lock is taken, so that a deletion that holds the lock already gets the longer limit.
             configured.creates_or_updates.store(true, Ordering::SeqCst);
         }
+        // The lock is held during the wait, so that one resource tries to connect and the others get its outcome.
         let mut state = configured.state.lock().await;
         if let Some(connection) = &state.connection {
             return Ok(connection.clone());
         }
-        let is_final =
-            |failure: &&Arc<ConnectionFailure>| failure.waited.is_none_or(|limit| limit >= configured.wait_limit());
-        if let Some(failure) = state.apply_failure.as_ref().filter(is_final) {
+        // An earlier failure is final if it was permanent, or if its wait was as long as this one may be.
+        if let Some(failure) = &state.apply_failure
+            && failure.waited.is_none_or(|limit| limit >= configured.wait_limit())
+        {
             return Err(Arc::clone(failure));
         }
         let since = *state.waiting_since.get_or_insert_with(Instant::now);

@@ -56,16 +56,17 @@ impl ClusterMismatch {
     /// The error, the first time only: it is the same for all resources of that cluster, and fails the whole plan.
     fn error_once(&self, session: &Session) -> Option<Diagnostic> {
         let Self { expected, actual, servers } = self;
-        session.is_first_report(expected).then(|| {
-            let detail = format!(
-                "This resource is in the cluster {expected}, and the provider is connected to the cluster {actual} at \
-                 {servers}. The same holds for every other resource that was created in {expected}; they are not listed \
-                 one by one. Point the provider back at its cluster. If the cluster was really replaced, remove its \
-                 resources from the state (terraform state rm, or a removed block with destroy = false) and create or \
-                 import them again."
-            );
-            Diagnostic::error("The provider is connected to another cluster", detail)
-        })
+        if !session.is_first_report(expected) {
+            return None;
+        }
+        let detail = format!(
+            "This resource is in the cluster {expected}, and the provider is connected to the cluster {actual} at \
+             {servers}. The same holds for every other resource that was created in {expected}; they are not listed \
+             one by one. Point the provider back at its cluster. If the cluster was really replaced, remove its \
+             resources from the state (terraform state rm, or a removed block with destroy = false) and create or \
+             import them again."
+        );
+        Some(Diagnostic::error("The provider is connected to another cluster", detail))
     }
 
     /// The error for a change: the first time in full, then short.
@@ -178,9 +179,13 @@ async fn record_loss(
     is_protected: bool,
 ) -> Option<Diagnostic> {
     let losses = connection.admin.client()?.record_losses(alteration).await;
-    let lines = Some(loss_warnings(&losses).join("\n")).filter(|lines| !lines.is_empty())?;
+    let lines = loss_warnings(&losses).join("\n");
+    if lines.is_empty() {
+        return None;
+    }
     let resets_policy = alteration.changes.contains(&("cleanup.policy".to_owned(), ConfigChange::Delete));
-    if is_protected && resets_policy && losses.iter().flatten().any(RecordLoss::enables_retention) {
+    let enables_retention = losses.is_ok_and(|losses| losses.iter().any(RecordLoss::enables_retention));
+    if is_protected && resets_policy && enables_retention {
         let detail = format!(
             "Without cleanup.policy in config, the topic gets the cluster's default. {lines} Keep the line; or if you want to \
              lose the records, set \"cleanup.policy\" = \"delete\"."
@@ -194,7 +199,10 @@ async fn record_loss(
 
 /// Only an apply warns of dead letters: a plan does not know which topics and groups the same run changes.
 fn dead_letter_warning(warnings: Vec<String>) -> Option<Diagnostic> {
-    (!warnings.is_empty()).then(|| Diagnostic::warning("Dead letters may not be stored", warnings.join("\n")))
+    if warnings.is_empty() {
+        return None;
+    }
+    Some(Diagnostic::warning("Dead letters may not be stored", warnings.join("\n")))
 }
 
 /// The error for a failed read; none when another read has reported the same cause, which fails the whole operation.

@@ -1,4 +1,6 @@
-//! `lockgate_topic`.
+//! The resource `lockgate_topic`.
+//!
+//! The checks of a plan that need no cluster are in `topic_plan`, and `topic_state` turns what the brokers say into a state.
 
 use std::time::Duration;
 
@@ -117,15 +119,8 @@ impl Resource for TopicResource {
         if let Some(problem) = config.name.as_str().and_then(name_problem) {
             diagnostics.push(Diagnostic::error("Invalid topic name", problem).at(AttributePath::root("name")));
         }
-        for (name, field, limit) in [
-            ("partitions", &config.partitions, i64::from(i32::MAX)),
-            ("replication_factor", &config.replication_factor, i64::from(i16::MAX)),
-        ] {
-            let is_invalid = |number: &Number| number.as_i64().is_none_or(|n| !(1..=limit).contains(&n));
-            if field.known().is_some_and(is_invalid) {
-                diagnostics.push(invalid_attribute(name, format!("{name} must be a whole number from 1 to {limit}.")));
-            }
-        }
+        check_count("partitions", &config.partitions, i64::from(i32::MAX), &mut diagnostics);
+        check_count("replication_factor", &config.replication_factor, i64::from(i16::MAX), &mut diagnostics);
         diagnostics
     }
 
@@ -134,10 +129,11 @@ impl Resource for TopicResource {
         if errors.has_errors() {
             return errors;
         }
-        let replaced = plan.prior.as_ref().filter(|_| !plan.requires_replace.is_empty());
+        let replaced = if plan.requires_replace.is_empty() { None } else { plan.prior.as_ref() };
         if let Some(conflict) = self.conflict_error(replaced, Some(&plan.state)) {
             return conflict.into();
         }
+        // Terraform plans a replacement again as a creation, which the broker validates then.
         if !plan.has_changes() || replaced.is_some() {
             return Diagnostics::new();
         }
@@ -145,7 +141,10 @@ impl Resource for TopicResource {
     }
 
     async fn plan_destroy(&self, prior: &TopicModel, _private: &mut PrivateState) -> Diagnostics {
-        deletion_protection_error(prior, "destroy it").or_else(|| self.conflict_error(Some(prior), None)).into()
+        if let Some(error) = deletion_protection_error(prior, "destroy it") {
+            return error.into();
+        }
+        self.conflict_error(Some(prior), None).into()
     }
 
     async fn read(&self, state: TopicModel, private: PrivateState) -> ResourceOutcome<TopicModel> {
@@ -154,6 +153,7 @@ impl Resource for TopicResource {
             Err(outcome) => return *outcome,
         };
         match connection.admin.cached_topic(state.name.text()).await {
+            // The broker has said that the topic does not exist, so it leaves the state. After an error it stays.
             Ok(None) => ResourceOutcome::new(None, private),
             Ok(Some((info, entries))) => {
                 let warning = recreation_warning(&state, &info);
@@ -177,6 +177,8 @@ impl Resource for TopicResource {
             Ok(connection) => connection,
             Err(error) => return failed(error),
         };
+        // Another resource may delete a topic of this name in the same apply. It either finishes first, or sees that
+        // the topic is needed and keeps it.
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(name)).await;
         ownership.register_needed(&ObjectNames::from([object_name(name)]));
@@ -193,28 +195,29 @@ impl Resource for TopicResource {
             }
             Err(error) => return failed(request_error(&what, &error)),
         };
+        // A broker may describe a new topic, or its new partitions, only a moment later.
         let has_partitions = has_partitions(&planned);
-        let visible = match described {
-            described if has_partitions(described.as_ref()) => Ok(described),
-            _ => wait_for_topic(&*connection.admin, name, has_partitions).await,
+        let visible = if has_partitions(described.as_ref()) {
+            Ok(described)
+        } else {
+            wait_for_topic(&*connection.admin, name, has_partitions).await
         };
         let private = private_state(&connection, PrivateState::default());
-        match visible {
-            Ok(Some(info)) => created_state(planned, &info, private),
-            invisible => {
-                let cause = invisible.err().map_or(String::new(), |error| format!(" Last error: {error}"));
-                let detail = format!("It was created, but the brokers do not show it yet.{cause}");
-                let warning = Diagnostic::warning(format!("Topic {name:?} is not visible yet"), detail);
-                // The topic exists, so it has to be in the state. The next refresh sets what is unknown.
-                let state = TopicModel {
-                    partitions: planned.partitions.known_or_null(),
-                    replication_factor: planned.replication_factor.known_or_null(),
-                    topic_id: planned.topic_id.known_or_null(),
-                    ..planned
-                };
-                ResourceOutcome::new(Some(state), private).with(warning)
-            }
-        }
+        let cause = match visible {
+            Ok(Some(info)) => return created_state(planned, &info, private),
+            Ok(None) => String::new(),
+            Err(error) => format!(" Last error: {error}"),
+        };
+        let detail = format!("It was created, but the brokers do not show it yet.{cause}");
+        let warning = Diagnostic::warning(format!("Topic {name:?} is not visible yet"), detail);
+        // The topic exists, so it has to be in the state. The next refresh sets what is unknown.
+        let state = TopicModel {
+            partitions: planned.partitions.known_or_null(),
+            replication_factor: planned.replication_factor.known_or_null(),
+            topic_id: planned.topic_id.known_or_null(),
+            ..planned
+        };
+        ResourceOutcome::new(Some(state), private).with(warning)
     }
 
     async fn update(
@@ -227,7 +230,7 @@ impl Resource for TopicResource {
         let name = planned.name.text();
         let what = format!("update topic {name:?}");
         self.session.ownership().register_needed(&ObjectNames::from([object_name(name)]));
-        let new_partitions = planned.partitions.as_i64().filter(|_| planned.partitions != prior.partitions);
+        let new_partitions = if planned.partitions == prior.partitions { None } else { planned.partitions.as_i64() };
         let changes = config_changes(&prior.config, &planned.config);
         if new_partitions.is_none() && changes.is_empty() {
             // The changed attributes are only in the state.
@@ -246,6 +249,7 @@ impl Resource for TopicResource {
                 return ResourceOutcome::new(Some(prior), private).with(loss);
             }
         }
+        // Partitions and configs are two requests. If the second fails, the state has to show that the first succeeded.
         let mut state = prior;
         if let Some(total) = new_partitions {
             if let Err(error) = connection.admin.create_partitions(name, to_i32(total)).await {
@@ -259,12 +263,13 @@ impl Resource for TopicResource {
             return ResourceOutcome::new(Some(state), private).with(request_error(&what, &error));
         }
         let visible = wait_for_topic(&*connection.admin, name, has_partitions(&planned)).await;
-        let warning = (!matches!(visible, Ok(Some(_)))).then(|| {
+        let mut warnings = Diagnostics::new();
+        if !matches!(visible, Ok(Some(_))) {
             let detail = "The change was made, but the brokers do not show it yet.";
-            Diagnostic::warning(format!("The change of topic {name:?} is not visible yet"), detail)
-        });
-        let stalled = dead_letter_warning(connection.admin.alteration_warnings(&alteration).await);
-        ResourceOutcome::new(Some(planned), private).with(warning).with(stalled)
+            warnings.push(Diagnostic::warning(format!("The change of topic {name:?} is not visible yet"), detail));
+        }
+        let dead_letters = dead_letter_warning(connection.admin.alteration_warnings(&alteration).await);
+        ResourceOutcome::new(Some(planned), private).with(warnings).with(dead_letters)
     }
 
     async fn delete(&self, prior: TopicModel, private: PrivateState) -> ResourceOutcome<TopicModel> {
@@ -280,7 +285,8 @@ impl Resource for TopicResource {
         };
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(&name)).await;
-        if !ownership.release(&ObjectNames::from([object_name(&name)]), &ObjectNames::new()).is_empty() {
+        let still_needed = ownership.release(&ObjectNames::from([object_name(&name)]), &ObjectNames::new());
+        if !still_needed.is_empty() {
             let detail = "Another resource of the configuration also manages the topic, so it is kept.";
             let warning = Diagnostic::warning(format!("Topic {name:?} was not deleted"), detail);
             return ResourceOutcome::deleted().with(warning);
@@ -302,6 +308,7 @@ impl Resource for TopicResource {
         if let Some(problem) = name_problem(id) {
             return Err(Diagnostic::error("Invalid import id", format!("The id of a topic is its name. {problem}")));
         }
+        // The read that follows sets the rest. These two have their defaults, or the next plan would show a change.
         Ok(TopicModel {
             name: id.into(),
             deletion_protection: true.into(),
@@ -324,53 +331,92 @@ impl TopicResource {
         if let Err(mismatch) = check_cluster(&connection, private) {
             return mismatch.error_once(&self.session).into();
         }
+        // Values that are known only after apply cannot be sent to the broker.
         let Some(name) = plan.state.name.as_str() else { return Diagnostics::new() };
         if !plan.state.config.is_wholly_known() {
             return Diagnostics::new();
         }
-        let result = if let Some(prior) = &plan.prior {
-            let changes = config_changes(&prior.config, &plan.state.config);
-            let grown = match plan.state.partitions.as_i64().filter(|total| Some(*total) > prior.partitions.as_i64()) {
-                Some(total) => connection.admin.validate_partitions(name, to_i32(total)).await,
-                None => Ok(()),
-            };
-            if changes.is_empty() {
-                grown
-            } else {
-                grown.and(connection.admin.alter_configs(name, &changes, true).await)
-            }
-        } else {
-            connection.admin.create_topic(&new_topic(&plan.state), true).await.map(drop)
+        let validated = match &plan.prior {
+            Some(prior) => validate_update(&connection, name, prior, &plan.state).await,
+            None => connection.admin.create_topic(&new_topic(&plan.state), true).await.map(drop),
         };
-        match result {
-            Err(error) if is_configuration_error(&error) => {
-                request_error(&format!("plan topic {name:?}"), &error).into()
-            }
-            // The cause of any other error may be gone by the apply, such as a missing ACL.
-            _ => {
-                let prior = plan.prior.as_ref().map_or(&Field::Null, |prior| &prior.config);
-                let resource = ConfigResource::Topic(name.to_owned());
-                let changes = config_changes(prior, &plan.state.config);
-                let is_protected = plan.state.deletion_protection.known() != Some(&false);
-                let loss = if plan.is_create() && !plan.state.adopt_existing.is_true() {
-                    None
-                } else {
-                    record_loss(&connection, &Alteration { resource, changes }, is_protected).await
-                };
-                let deleted = if plan.is_create() { connection.admin.deleted_topic(name).await } else { None };
-                loss.or(deleted.as_ref().map(restorable_warning)).into()
-            }
+        // The cause of any other error may be gone by the apply, such as a missing ACL.
+        if let Err(error) = &validated
+            && is_configuration_error(error)
+        {
+            return request_error(&format!("plan topic {name:?}"), error).into();
         }
+        check_records(&connection, name, plan).await.into()
     }
 
     /// The error when one resource removes a topic and another one needs it, by the plans made so far.
     fn conflict_error(&self, removed: Option<&TopicModel>, needed: Option<&TopicModel>) -> Option<Diagnostic> {
         let ownership = self.session.ownership();
-        let name = |topic: Option<&TopicModel>| topic.and_then(|topic| topic.name.as_str()).map(str::to_owned);
-        let needed = name(needed).filter(|name| ownership.plan_need(&object_name(name)));
-        let removed = name(removed).filter(|name| ownership.plan_removal(&object_name(name)));
-        needed.or(removed).map(|name| two_resources_error(&name))
+        // Both topics are registered, even if the first has a conflict, so that later plans see them.
+        let mut conflict = None;
+        if let Some(name) = needed.and_then(|topic| topic.name.as_str())
+            && ownership.plan_need(&object_name(name))
+        {
+            conflict = Some(name);
+        }
+        if let Some(name) = removed.and_then(|topic| topic.name.as_str())
+            && ownership.plan_removal(&object_name(name))
+        {
+            conflict = conflict.or(Some(name));
+        }
+        conflict.map(two_resources_error)
     }
+}
+
+/// Adds an error if the attribute is known, and is not a whole number from 1 to `limit`.
+fn check_count(name: &str, field: &Field<Number>, limit: i64, diagnostics: &mut Diagnostics) {
+    let Some(number) = field.known() else { return };
+    let is_valid = number.as_i64().is_some_and(|count| (1..=limit).contains(&count));
+    if !is_valid {
+        diagnostics.push(invalid_attribute(name, format!("{name} must be a whole number from 1 to {limit}.")));
+    }
+}
+
+/// Lets the broker validate added partitions and changed configs. If both fail, it returns the error of the partitions.
+async fn validate_update(
+    connection: &ClusterConnection,
+    name: &str,
+    prior: &TopicModel,
+    planned: &TopicModel,
+) -> Result<(), Error> {
+    let mut partitions_result = Ok(());
+    if let Some(total) = planned.partitions.as_i64()
+        && prior.partitions.as_i64().is_none_or(|present| total > present)
+    {
+        partitions_result = connection.admin.validate_partitions(name, to_i32(total)).await;
+    }
+    let mut configs_result = Ok(());
+    let changes = config_changes(&prior.config, &planned.config);
+    if !changes.is_empty() {
+        configs_result = connection.admin.alter_configs(name, &changes, true).await;
+    }
+    partitions_result.and(configs_result)
+}
+
+/// Says if the planned configs delete records, or else if a deleted topic could be restored instead of the new one.
+async fn check_records(
+    connection: &ClusterConnection,
+    name: &str,
+    plan: &ResourcePlan<TopicModel>,
+) -> Option<Diagnostic> {
+    let mut loss = None;
+    // A new topic has no records to lose, unless it adopts an existing one.
+    if !plan.is_create() || plan.state.adopt_existing.is_true() {
+        let changes = match &plan.prior {
+            Some(prior) => config_changes(&prior.config, &plan.state.config),
+            None => config_changes(&Field::Null, &plan.state.config),
+        };
+        let alteration = Alteration { resource: ConfigResource::Topic(name.to_owned()), changes };
+        let is_protected = plan.state.deletion_protection.known() != Some(&false);
+        loss = record_loss(connection, &alteration, is_protected).await;
+    }
+    let deleted = if plan.is_create() { connection.admin.deleted_topic(name).await } else { None };
+    loss.or(deleted.as_ref().map(restorable_warning))
 }
 
 /// Gives an existing topic the planned partitions and configuration.
@@ -379,9 +425,9 @@ async fn adopt_topic(connection: &ClusterConnection, planned: &TopicModel) -> Re
     let what = format!("adopt topic {name:?}");
     let admin = &connection.admin;
     let existing = admin.describe_topic(name).await.map_err(|error| request_error(&what, &error))?;
-    let existing = existing.ok_or_else(|| {
-        Diagnostic::error(format!("Could not {what}"), "It was deleted during the apply. Apply again.")
-    })?;
+    let Some(existing) = existing else {
+        return Err(Diagnostic::error(format!("Could not {what}"), "It was deleted during the apply. Apply again."));
+    };
     if let Some(partitions) = planned.partitions.as_i64() {
         if partitions < existing.partitions {
             return Err(fewer_partitions_error(name, existing.partitions, partitions));
@@ -391,6 +437,7 @@ async fn adopt_topic(connection: &ClusterConnection, planned: &TopicModel) -> Re
             created.map_err(|error| request_error(&what, &error))?;
         }
     }
+    // No key is reset, because the resource owns only the keys that it sets.
     let changes = config_changes(&Field::Null, &planned.config);
     if !changes.is_empty() {
         admin.alter_configs(name, &changes, false).await.map_err(|error| request_error(&what, &error))?;
@@ -403,7 +450,7 @@ fn object_name(topic: &str) -> String {
     format!("topic {topic}")
 }
 
-/// Whether a topic exists with the planned number of partitions.
+/// The condition that a topic exists with at least the planned number of partitions.
 fn has_partitions(planned: &TopicModel) -> impl Fn(Option<&TopicInfo>) -> bool + use<> {
     let partitions = planned.partitions.as_i64().unwrap_or(1);
     move |info| info.is_some_and(|info| info.partitions >= partitions)
@@ -434,7 +481,7 @@ fn new_topic(planned: &TopicModel) -> NewTopic {
     NewTopic {
         name: planned.name.text().to_owned(),
         partitions: planned.partitions.as_i64().map(to_i32),
-        replication_factor: planned.replication_factor.as_i64().map(|n| i16::try_from(n).unwrap_or(i16::MAX)),
+        replication_factor: planned.replication_factor.as_i64().map(|factor| i16::try_from(factor).unwrap_or(i16::MAX)),
         configs: config_entries(&planned.config),
     }
 }

@@ -17,19 +17,32 @@ pub(crate) type ConfigField = Field<BTreeMap<String, Field<String>>>;
 
 /// The keys that a `config` sets. A key with the value null is not set.
 pub(super) fn config_entries(config: &ConfigField) -> BTreeMap<String, String> {
-    let entries = config.known().into_iter().flatten();
-    entries.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
+    let mut entries = BTreeMap::new();
+    let Some(config) = config.known() else { return entries };
+    for (key, value) in config {
+        if let Some(value) = value.as_str() {
+            entries.insert(key.clone(), value.to_owned());
+        }
+    }
+    entries
 }
 
 /// The changes from one `config` to another. Keys in neither stay as they are.
 pub(super) fn config_changes(prior: &ConfigField, planned: &ConfigField) -> Vec<(String, ConfigChange)> {
     let prior = config_entries(prior);
     let planned = config_entries(planned);
-    let set = planned.iter().filter(|(key, value)| prior.get(*key) != Some(value));
-    let set = set.map(|(key, value)| (key.clone(), ConfigChange::Set(value.clone())));
-    let reset = prior.keys().filter(|key| !planned.contains_key(*key));
-    let reset = reset.map(|key| (key.clone(), ConfigChange::Delete));
-    set.chain(reset).collect()
+    let mut changes = Vec::new();
+    for (key, value) in &planned {
+        if prior.get(key) != Some(value) {
+            changes.push((key.clone(), ConfigChange::Set(value.clone())));
+        }
+    }
+    for key in prior.keys() {
+        if !planned.contains_key(key) {
+            changes.push((key.clone(), ConfigChange::Delete));
+        }
+    }
+    changes
 }
 
 /// The outcome of a creation: the planned state with its computed attributes.
@@ -44,6 +57,7 @@ pub(super) fn created_state(
     }
     match state.replication_factor.as_i64() {
         None => state.replication_factor = info.replication_factor.into(),
+        // The state keeps the planned factor. The reported one is noted, so that a refresh does not take it for a change.
         Some(planned) if planned != info.replication_factor => {
             private.set(REPORTED_REPLICATION_FACTOR, info.replication_factor.to_string());
         }
@@ -56,13 +70,14 @@ pub(super) fn created_state(
 pub(super) fn recreation_warning(state: &TopicModel, info: &TopicInfo) -> Option<Diagnostic> {
     let known = state.topic_id.as_str()?;
     let present = info.id.as_deref()?;
-    (known != present).then(|| {
-        let detail = format!(
-            "Its id changed from {known} to {present}: it was deleted and created again, so its earlier records are \
-             gone. The state now tracks the new topic."
-        );
-        Diagnostic::warning(format!("Topic {:?} was recreated outside Terraform", state.name.text()), detail)
-    })
+    if known == present {
+        return None;
+    }
+    let detail = format!(
+        "Its id changed from {known} to {present}: it was deleted and created again, so its earlier records are \
+         gone. The state now tracks the new topic."
+    );
+    Some(Diagnostic::warning(format!("Topic {:?} was recreated outside Terraform", state.name.text()), detail))
 }
 
 /// The state with what the cluster says of the topic. An import, which has neither partitions nor an id yet, takes all configs
@@ -74,6 +89,7 @@ pub(super) fn refreshed_state(
     private: &mut PrivateState,
 ) -> TopicModel {
     let is_import = state.partitions.is_null() && state.topic_id.is_null();
+    // While the cluster reports the factor that was noted at the creation, the state keeps the configured one.
     let reported = info.replication_factor.to_string();
     let is_factor_reported = private.get(REPORTED_REPLICATION_FACTOR) == Some(reported.as_str());
     TopicModel {
@@ -96,8 +112,15 @@ pub(crate) fn topic_configs(entries: &[ConfigEntry]) -> ConfigField {
 
 /// The configs that have this source; null when there are none.
 pub(super) fn configs_from(entries: &[ConfigEntry], source: ConfigSource) -> ConfigField {
-    let own = entries.iter().filter(|entry| entry.source == source && !entry.read_only);
-    let own: BTreeMap<_, _> = own.filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?.into()))).collect();
+    let mut own: BTreeMap<String, Field<String>> = BTreeMap::new();
+    for entry in entries {
+        if entry.source == source
+            && !entry.read_only
+            && let Some(value) = &entry.value
+        {
+            own.insert(entry.name.clone(), Field::Known(value.clone()));
+        }
+    }
     if own.is_empty() { Field::Null } else { Field::Known(own) }
 }
 
@@ -105,23 +128,30 @@ pub(super) fn configs_from(entries: &[ConfigEntry], source: ConfigSource) -> Con
 /// values that are not inherited.
 pub(super) fn refreshed_config(config: ConfigField, entries: &[ConfigEntry], own: ConfigSource) -> ConfigField {
     let Field::Known(config) = config else { return config };
-    let refreshed = config.into_iter().filter_map(|(key, value)| {
+    let mut refreshed = BTreeMap::new();
+    for (key, value) in config {
         let entry = entries.iter().find(|entry| entry.name == key);
-        Some((key, refreshed_value(value, entry, own)?))
-    });
-    Field::Known(refreshed.collect())
+        if let Some(value) = refreshed_value(value, entry, own) {
+            refreshed.insert(key, value);
+        }
+    }
+    Field::Known(refreshed)
 }
 
 /// The present value of a key that had this one, or `None` when it is not set any more.
 fn refreshed_value(value: Field<String>, entry: Option<&ConfigEntry>, own: ConfigSource) -> Option<Field<String>> {
-    let Some(entry) = entry else { return value.is_null().then_some(value) };
+    // A key with the value null is not managed, whatever the cluster has.
+    if value.is_null() {
+        return Some(value);
+    }
+    let entry = entry?;
     match &entry.value {
         // An equal value is not a change, even when it is inherited.
         Some(_) if value.as_str().is_some_and(|value| entry.has_value(value)) => Some(value),
         // Brokers do not return sensitive values, so a change of one cannot be seen.
         None if entry.sensitive => Some(value),
-        _ if value.is_null() => Some(value),
         Some(present) if entry.source == own => Some(present.as_str().into()),
+        // The key was reset outside Terraform. Without it in the state, the next plan sets it again.
         _ => None,
     }
 }

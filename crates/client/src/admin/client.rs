@@ -159,6 +159,7 @@ impl Admin {
                     Ok(body) => return Ok(RawResponse { connection, version, body }),
                     Err(error) => error,
                 };
+                // A request that was never sent is safe to repeat. After a broken connection, a change may have been made.
                 let may_repeat = match error {
                     ConnectionError::NotSent => true,
                     ConnectionError::Io(_) | ConnectionError::Tls(_) => api.is_repeatable,

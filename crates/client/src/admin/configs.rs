@@ -100,14 +100,16 @@ impl ConfigEntry {
         let items = |text: &str| {
             text.split(',').map(|item| item.trim().to_owned()).filter(|item| !item.is_empty()).collect::<Vec<_>>()
         };
-        text == value
-            || match self.type_code {
-                BOOLEAN => text.eq_ignore_ascii_case(value),
-                INT | SHORT | LONG => whole(text).is_some_and(|number| Some(number) == whole(value)),
-                DOUBLE => fraction(text).is_some_and(|number| Some(number) == fraction(value)),
-                UNKNOWN | LIST => items(text) == items(value),
-                _ => false,
-            }
+        if text == value {
+            return true;
+        }
+        match self.type_code {
+            BOOLEAN => text.eq_ignore_ascii_case(value),
+            INT | SHORT | LONG => whole(text).is_some_and(|number| Some(number) == whole(value)),
+            DOUBLE => fraction(text).is_some_and(|number| Some(number) == fraction(value)),
+            UNKNOWN | LIST => items(text) == items(value),
+            _ => false,
+        }
     }
 
     /// Lockgate describes `min.insync.replicas` as 1, and the value that was set as the synonym `configured.` and that name.
@@ -116,6 +118,7 @@ impl ConfigEntry {
         self.synonyms.iter().find(is_configured)?.value.clone()
     }
 
+    /// Replaces the described value by the one that was set, if Lockgate reports both.
     fn unmask(&mut self) {
         self.value = self.configured_value().or(self.value.take());
     }
@@ -206,7 +209,8 @@ impl Admin {
         let request = ListConfigResourcesRequest::default().with_resource_types(vec![GROUP]);
         let response = self.call(LIST_RESOURCES, &request).await?;
         check_code(response.error_code, None)?;
-        let names: BTreeSet<_> = response.config_resources.iter().map(|it| it.resource_name.to_string()).collect();
+        let names: BTreeSet<_> =
+            response.config_resources.iter().map(|group| group.resource_name.to_string()).collect();
         Ok(names.into_iter().collect())
     }
 
@@ -225,8 +229,11 @@ impl Admin {
         resources: &[ConfigResource],
     ) -> Result<Vec<(ConfigResource, Result<Vec<ConfigEntry>>)>> {
         let mut described = self.describe(resources, false).await?;
-        for entry in described.iter_mut().flat_map(|(_, entries)| entries).flatten() {
-            entry.unmask();
+        for (_, result) in &mut described {
+            let Ok(entries) = result else { continue };
+            for entry in entries {
+                entry.unmask();
+            }
         }
         Ok(described)
     }
@@ -247,15 +254,15 @@ impl Admin {
             .with_resources(resources.collect())
             .with_include_synonyms(include_synonyms);
         let response = self.call(DESCRIBE, &request).await?;
-        Ok(response
-            .results
-            .into_iter()
-            .filter_map(|result| {
-                let resource = ConfigResource::from_parts(result.resource_type, &result.resource_name)?;
-                let checked = check_code(result.error_code, result.error_message);
-                Some((resource, checked.map(|()| decode_entries(&result.configs))))
-            })
-            .collect())
+        let mut described = Vec::new();
+        for result in response.results {
+            let Some(resource) = ConfigResource::from_parts(result.resource_type, &result.resource_name) else {
+                continue;
+            };
+            let checked = check_code(result.error_code, result.error_message);
+            described.push((resource, checked.map(|()| decode_entries(&result.configs))));
+        }
+        Ok(described)
     }
 
     /// Sets and deletes keys, or with `validate_only` says what doing so would answer.
@@ -276,14 +283,14 @@ impl Admin {
             .with_resources(resources.collect())
             .with_validate_only(validate_only);
         let response = self.call(ALTER, &request).await?;
-        Ok(response
-            .responses
-            .into_iter()
-            .filter_map(|result| {
-                let resource = ConfigResource::from_parts(result.resource_type, &result.resource_name)?;
-                Some((resource, check_code(result.error_code, result.error_message)))
-            })
-            .collect())
+        let mut altered = Vec::new();
+        for result in response.responses {
+            let Some(resource) = ConfigResource::from_parts(result.resource_type, &result.resource_name) else {
+                continue;
+            };
+            altered.push((resource, check_code(result.error_code, result.error_message)));
+        }
+        Ok(altered)
     }
 }
 

@@ -45,6 +45,7 @@ impl Cleanup {
         let [policy, ms, bytes] = CLEANUP_CONFIGS.map(|(name, default)| {
             let entry = entries.iter().find(|entry| entry.name == name)?;
             let key = if is_of_topic { name.to_owned() } else { format!("log.{name}") };
+            // A change for all brokers reaches only a topic that has no value of its own, or of its broker.
             let is_inherited = !matches!(entry.source, ConfigSource::Topic | ConfigSource::Broker);
             match changes.iter().find(|(changed, _)| *changed == key && (is_of_topic || is_inherited)) {
                 None => entry.value.clone(),
@@ -52,16 +53,27 @@ impl Cleanup {
                 Some((_, ConfigChange::Delete)) => inherited(entry, is_of_topic).or(Some(default.to_owned())),
             }
         });
-        let has_policy = |name| policy.iter().flat_map(|list| list.split(',')).any(|item| item.trim() == name);
-        let deletes = has_policy("delete");
-        let limit = |text: Option<String>| text?.trim().parse().ok().filter(|limit| deletes && *limit >= 0);
-        Self { deletes, compacts: has_policy("compact"), max_ms: limit(ms), max_bytes: limit(bytes) }
+        let policy = policy.unwrap_or_default();
+        let has_policy = |name: &str| policy.split(',').any(|item| item.trim() == name);
+        let compacts = has_policy("compact");
+        if !has_policy("delete") {
+            return Self { deletes: false, compacts, max_ms: None, max_bytes: None };
+        }
+        Self { deletes: true, compacts, max_ms: parse_limit(ms), max_bytes: parse_limit(bytes) }
     }
+}
 
-    /// The limits of time and size that are lower than before.
-    fn lowered(self, before: Self) -> [Option<i64>; 2] {
-        [(self.max_ms, before.max_ms), (self.max_bytes, before.max_bytes)]
-            .map(|(new, old)| new.filter(|new| old.is_none_or(|old| *new < old)))
+/// A limit of the retention. A negative number means that there is none.
+fn parse_limit(text: Option<String>) -> Option<i64> {
+    let limit: i64 = text?.trim().parse().ok()?;
+    (limit >= 0).then_some(limit)
+}
+
+/// The new limit, if it is lower than the old one or there was none.
+fn lowered_limit(old: Option<i64>, new: Option<i64>) -> Option<i64> {
+    match (old, new) {
+        (Some(old), Some(new)) if new >= old => None,
+        _ => new,
     }
 }
 
@@ -81,7 +93,21 @@ fn inherited(entry: &ConfigEntry, is_of_topic: bool) -> Option<String> {
 impl RecordLoss {
     /// Whether the retention begins to apply to a topic that was only compacted.
     pub fn enables_retention(&self) -> bool {
-        !self.before.deletes && self.after.lowered(self.before) != [None; 2]
+        !self.before.deletes && self.lowers_retention()
+    }
+
+    fn lowers_retention(&self) -> bool {
+        self.lowered_ms().is_some() || self.lowered_bytes().is_some()
+    }
+
+    /// The new `retention.ms`, if the change lowers it.
+    fn lowered_ms(&self) -> Option<i64> {
+        lowered_limit(self.before.max_ms, self.after.max_ms)
+    }
+
+    /// The new `retention.bytes`, if the change lowers it.
+    fn lowered_bytes(&self) -> Option<i64> {
+        lowered_limit(self.before.max_bytes, self.after.max_bytes)
     }
 
     fn enables_compaction(&self) -> bool {
@@ -92,8 +118,13 @@ impl RecordLoss {
 impl fmt::Display for RecordLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { topic, records, expired, .. } = self;
-        let limits = self.after.lowered(self.before).into_iter().zip(["retention.ms", "retention.bytes"]);
-        let limits: Vec<_> = limits.filter_map(|(limit, name)| Some(format!("{name}={}", limit?))).collect();
+        let mut limits = Vec::new();
+        if let Some(ms) = self.lowered_ms() {
+            limits.push(format!("retention.ms={ms}"));
+        }
+        if let Some(bytes) = self.lowered_bytes() {
+            limits.push(format!("retention.bytes={bytes}"));
+        }
         let mut sentences = Vec::new();
         if *expired > 0 || self.enables_retention() {
             let later = if expired < records { ", and the others when they exceed it" } else { "" };
@@ -117,41 +148,50 @@ pub fn loss_warnings(losses: &Result<Vec<RecordLoss>>) -> Vec<String> {
         Err(error) => return vec![format!("The change may delete records, which could not be counted: {error}")],
     };
     let (listed, rest) = losses.split_at(losses.len().min(LISTED_TOPICS));
-    let expired: i64 = rest.iter().map(|loss| loss.expired).sum();
-    let rest = (!rest.is_empty()).then(|| format!("{} more topics lose records, {expired} of them now.", rest.len()));
-    listed.iter().map(ToString::to_string).chain(rest).collect()
+    let mut lines: Vec<String> = listed.iter().map(ToString::to_string).collect();
+    if !rest.is_empty() {
+        let expired: i64 = rest.iter().map(|loss| loss.expired).sum();
+        lines.push(format!("{} more topics lose records, {expired} of them now.", rest.len()));
+    }
+    lines
 }
 
 impl Admin {
-    /// The topics that would lose records by an alteration, those with the most first. Of the topics that inherit a config
-    /// of the brokers, it finds those that the user may describe.
+    /// The topics that would lose records by an alteration, those with the most first. For a config of the brokers, it
+    /// finds only the topics that the user may describe.
     pub async fn record_losses(&self, alteration: &Alteration) -> Result<Vec<RecordLoss>> {
         let Alteration { resource, changes } = alteration;
         let matters = |key: &str| CLEANUP_CONFIGS.iter().any(|(name, _)| *name == key.trim_start_matches("log."));
-        let (topics, is_of_topic) = match resource {
-            _ if !changes.iter().any(|(key, _)| matters(key)) => return Ok(Vec::new()),
+        if !changes.iter().any(|(key, _)| matters(key)) {
+            return Ok(Vec::new());
+        }
+        let topics: Vec<_> = match resource {
             ConfigResource::Group(_) => return Ok(Vec::new()),
-            ConfigResource::Topic(name) => {
-                (self.describe_topics(&[name]).await?.into_values().flatten().collect(), true)
-            }
-            ConfigResource::Broker(_) => (self.list_topics().await?, false),
+            // A topic that cannot be described, such as one that does not exist yet, is left out.
+            ConfigResource::Topic(name) => self.describe_topics(&[name]).await?.into_values().flatten().collect(),
+            ConfigResource::Broker(_) => self.list_topics().await?,
         };
+        let is_of_topic = matches!(resource, ConfigResource::Topic(_));
         let mut losses = Vec::new();
         for topics in topics.chunks(DESCRIBE_BATCH_SIZE) {
             let resources: Vec<_> = topics.iter().map(|topic| ConfigResource::Topic(topic.name.clone())).collect();
             let mut described: BTreeMap<_, _> = self.describe_configs(&resources).await?.into_iter().collect();
             for (topic, resource) in topics.iter().zip(&resources).filter(|(topic, _)| !topic.internal) {
                 let entries = match described.remove(resource) {
+                    Some(Ok(entries)) => entries,
+                    // It was deleted between the two requests.
                     Some(Err(error)) if error.is_not_found() => continue,
-                    entries => entries.transpose()?.unwrap_or_default(),
+                    Some(Err(error)) => return Err(error),
+                    None => Vec::new(),
                 };
-                let [before, after] = [&[][..], changes].map(|changes| Cleanup::of(&entries, changes, is_of_topic));
+                let before = Cleanup::of(&entries, &[], is_of_topic);
+                let after = Cleanup::of(&entries, changes, is_of_topic);
                 let mut loss = RecordLoss { topic: topic.name.clone(), records: 0, expired: 0, before, after };
-                if after.lowered(before) == [None; 2] && !loss.enables_compaction() {
+                if !loss.lowers_retention() && !loss.enables_compaction() {
                     continue;
                 }
                 let partition = |partition| TopicPartition { topic: topic.name.clone(), partition };
-                let partitions: Vec<_> = topic.partitions.iter().map(|it| partition(it.index)).collect();
+                let partitions: Vec<_> = topic.partitions.iter().map(|described| partition(described.index)).collect();
                 self.count_records(&partitions, &mut loss).await?;
                 if loss.expired > 0 || (loss.records > 0 && (loss.enables_retention() || loss.enables_compaction())) {
                     losses.push(loss);
@@ -162,25 +202,32 @@ impl Admin {
         Ok(losses)
     }
 
+    /// Adds the records of these partitions to `loss`, and those of them that are beyond its lowered limits.
     async fn count_records(&self, partitions: &[TopicPartition], loss: &mut RecordLoss) -> Result<()> {
-        let [max_ms, max_bytes] = loss.after.lowered(loss.before);
+        let max_ms = loss.lowered_ms();
+        let max_bytes = loss.lowered_bytes();
         let offsets = async |spec| self.list_offsets(partitions, spec).await?.into_values().collect::<Result<Vec<_>>>();
         let starts = offsets(OffsetSpec::Earliest).await?;
+        // The time is rounded up to the end of the current second.
         let now_ms = OffsetDateTime::now_utc().unix_timestamp() * 1000 + 999;
         let kept = match max_ms {
             Some(max_ms) => offsets(OffsetSpec::AtTime(now_ms.saturating_sub(max_ms).max(0))).await?,
             None => starts.clone(),
         };
         let ends = offsets(OffsetSpec::Latest).await?;
-        let sizes = match max_bytes {
-            Some(_) => self.call_leaders(SIZES, partitions, size_request, sizes_of).await?.into_values().collect(),
-            None => Result::Ok(Vec::new()),
-        }?;
+        let mut sizes: Vec<i64> = Vec::new();
+        if max_bytes.is_some() {
+            let by_partition = self.call_leaders(SIZES, partitions, size_request, sizes_of).await?;
+            sizes = by_partition.into_values().collect::<Result<Vec<_>>>()?;
+        }
         for (index, ((start, kept), end)) in starts.into_iter().zip(kept).zip(ends).enumerate() {
             let records = end - start;
-            // The estimate assumes that all records have the same size.
-            let share = |(size, max): (&i64, i64)| (size - max).max(0) as f64 / (*size).max(1) as f64;
-            let too_many = (records as f64 * sizes.get(index).zip(max_bytes).map_or(0.0, share)).ceil() as i64;
+            let mut too_many = 0;
+            if let (Some(&size), Some(max_bytes)) = (sizes.get(index), max_bytes) {
+                // The estimate assumes that all records have the same size.
+                let excess_share = (size - max_bytes).max(0) as f64 / size.max(1) as f64;
+                too_many = (records as f64 * excess_share).ceil() as i64;
+            }
             loss.records += records;
             loss.expired += (kept - start).max(too_many);
         }
@@ -198,13 +245,14 @@ fn size_request(partitions: &[TopicPartition]) -> DescribeLogDirsRequest {
 
 fn sizes_of(response: DescribeLogDirsResponse) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
     check_code(response.error_code, None)?;
-    let topics = response.results.iter().flat_map(|folder| &folder.topics);
-    let sizes = topics.flat_map(|topic| topic.partitions.iter().map(move |partition| (topic, partition)));
-    Ok(sizes
-        .map(|(topic, it)| {
-            (TopicPartition { topic: topic.name.to_string(), partition: it.partition_index }, Ok(it.partition_size))
-        })
-        .collect())
+    let mut sizes = BTreeMap::new();
+    for topic in response.results.iter().flat_map(|folder| &folder.topics) {
+        for described in &topic.partitions {
+            let partition = TopicPartition { topic: topic.name.to_string(), partition: described.partition_index };
+            sizes.insert(partition, Ok(described.partition_size));
+        }
+    }
+    Ok(sizes)
 }
 
 #[cfg(test)]

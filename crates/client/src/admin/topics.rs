@@ -127,17 +127,17 @@ impl Admin {
         }
         let response = self.call(METADATA, &metadata_request(Some(names))).await?;
         check_code(response.error_code, None)?;
-        Ok(response
-            .topics
-            .into_iter()
-            .filter_map(|described| {
-                let name = described.name.as_ref()?.to_string();
-                match check_code(described.error_code, None) {
-                    Ok(()) => decode_topic(described).map(|topic| (name, Ok(topic))),
-                    Err(error) => Some((name, Err(error))),
-                }
-            })
-            .collect())
+        let mut topics = BTreeMap::new();
+        for described in response.topics {
+            let Some(name) = &described.name else { continue };
+            let name = name.to_string();
+            if let Err(error) = check_code(described.error_code, None) {
+                topics.insert(name, Err(error));
+            } else if let Some(topic) = decode_topic(described) {
+                topics.insert(name, Ok(topic));
+            }
+        }
+        Ok(topics)
     }
 
     /// Creates topics in one request, or with `validate_only` says what creating them would answer.
@@ -151,18 +151,18 @@ impl Admin {
             .with_timeout_ms(self.broker_timeout_ms())
             .with_validate_only(validate_only);
         let response = self.call(CREATE, &request).await?;
-        Ok(response
-            .topics
-            .into_iter()
-            .map(|topic| {
-                let created = CreatedTopic {
-                    topic_id: decode_topic_id(topic.topic_id.into_bytes()),
-                    partitions: (topic.num_partitions >= 0).then_some(topic.num_partitions),
-                    replication_factor: (topic.replication_factor >= 0).then_some(topic.replication_factor),
-                };
-                (topic.name.to_string(), check_code(topic.error_code, topic.error_message).map(|()| created))
-            })
-            .collect())
+        let mut results = BTreeMap::new();
+        for topic in response.topics {
+            // The numbers are -1 where the broker does not report them.
+            let created = CreatedTopic {
+                topic_id: decode_topic_id(topic.topic_id.into_bytes()),
+                partitions: (topic.num_partitions >= 0).then_some(topic.num_partitions),
+                replication_factor: (topic.replication_factor >= 0).then_some(topic.replication_factor),
+            };
+            let result = check_code(topic.error_code, topic.error_message).map(|()| created);
+            results.insert(topic.name.to_string(), result);
+        }
+        Ok(results)
     }
 
     /// Deletes topics with all their records.
@@ -171,11 +171,13 @@ impl Admin {
             .with_topic_names(names.iter().map(|name| topic_name(name)).collect())
             .with_timeout_ms(self.broker_timeout_ms());
         let response = self.call(DELETE, &request).await?;
-        Ok(response
-            .responses
-            .into_iter()
-            .filter_map(|topic| Some((topic.name?.to_string(), check_code(topic.error_code, topic.error_message))))
-            .collect())
+        let mut results = BTreeMap::new();
+        for topic in response.responses {
+            if let Some(name) = topic.name {
+                results.insert(name.to_string(), check_code(topic.error_code, topic.error_message));
+            }
+        }
+        Ok(results)
     }
 
     /// Adds partitions; a topic never loses any.
@@ -208,6 +210,7 @@ impl NewTopic {
         let configs = self.configs.iter().map(|(name, value)| {
             CreatableTopicConfig::default().with_name(str_bytes(name)).with_value(Some(str_bytes(value)))
         });
+        // -1 asks for the broker's default.
         CreatableTopic::default()
             .with_name(topic_name(&self.name))
             .with_num_partitions(self.partitions.unwrap_or(-1))
