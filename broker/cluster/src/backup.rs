@@ -44,18 +44,22 @@ pub fn copy<'a>(
         let point = from.read(id).await?;
         let backup = PointStore::for_backup(to).await?;
         backup.copy_from(from, &point, copied).await?;
-        let mut deleted = backup.ids().await?;
-        deleted.truncate(keep.map_or(0, |keep| deleted.len().saturating_sub(keep)));
-        deleted.retain(|id| *id != point.id);
-        if keep.is_some() {
+        let ids = backup.ids().await?;
+        let mut deleted = Vec::new();
+        if let Some(keep) = keep {
+            // The ids are sorted oldest first. The point that was just copied stays, even if it is an old one.
+            let surplus = ids.len().saturating_sub(keep);
+            deleted = ids.into_iter().take(surplus).filter(|id| *id != point.id).collect();
             backup.delete_copies(&deleted).await?;
         }
         let mut point = point.status();
+        // Points in a backup never expire.
         point.expires_ms = None;
         Ok(CopyReport { point, copied: *copied.borrow(), deleted })
     })
 }
 
+/// Restores a point, by default the newest, into the bucket `to`, and checks the result. A dry run only reports.
 pub fn restore<'a>(
     from: &'a PointStore,
     id: Option<&'a str>,
@@ -69,6 +73,7 @@ pub fn restore<'a>(
         let restore = Restore::open(from, point.clone()).await?;
         restore.check_target(to).await?;
         let unusable = |error: &dyn std::error::Error| BackupError::Catalog(error.to_string());
+        // The catalog is changed before anything is written to the target, so that a dry run can report the changes.
         let logs = LogManager::new(restore.store.clone(), restore.clock.clone());
         let opened = logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), false).await;
         opened.map_err(|error| unusable(&error))?;
@@ -92,6 +97,7 @@ fn seconds_since(point: &RestorePoint, now_ms: i64) -> u64 {
     now_ms.saturating_sub(point.created_ms).max(0).unsigned_abs() / 1_000
 }
 
+/// The catalog records that a restore adds, and the report of what the restored cluster has.
 fn changes(
     image: &CatalogImage,
     point: &RestorePoint,
@@ -109,10 +115,12 @@ fn changes(
         authorities: point.trust_files.get("public/ca.pem").map(|pem| describe_authorities(pem)).unwrap_or_default(),
         ..RestoreReport::default()
     };
+    // Mirrors are paused, because the original cluster may still run them.
     for mirror in image.mirrors.values().filter(|mirror| mirror.is_running()) {
         records.extend(mirror.cancel_records(image, MirrorState::Paused));
         report.paused_mirrors.push(mirror.name.clone());
     }
+    // Pausing can change topics. A topic's record replaces all of it, so the next ones have to start from that state.
     let mut paused = image.clone();
     for record in &records {
         paused.apply(record);
@@ -121,7 +129,8 @@ fn changes(
         report.topics += 1;
         if options.disable_retention && topic.name.as_str() != SCHEMAS_TOPIC {
             let mut topic = Topic::clone(topic);
-            if topic.configs.insert("retention.ms".to_owned(), "-1".to_owned()).is_none_or(|before| before != "-1") {
+            let before = topic.configs.insert("retention.ms".to_owned(), "-1".to_owned());
+            if before.as_deref() != Some("-1") {
                 report.retention_disabled.push(topic.name.to_string());
                 records.push(CatalogRecord::Topic(topic));
             }
@@ -130,6 +139,7 @@ fn changes(
     (records, report)
 }
 
+/// Describes each certificate of a PEM bundle in one line, and skips what cannot be parsed.
 fn describe_authorities(bundle: &str) -> Vec<String> {
     let describe = |pem: Pem| {
         let certificate = pem.parse_x509().ok()?;

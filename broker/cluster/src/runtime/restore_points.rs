@@ -1,4 +1,7 @@
 //! Restore points of a running cluster. Any broker creates one with the owners of all shards; the controller keeps the schedule.
+//!
+//! All owners hold their shards' writers at the same time, so a point is a state that a crash of all brokers could have left.
+//! If any step fails, the attempt is *void*, and is repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,26 +34,37 @@ const RETRY_PAUSE_MS: std::ops::Range<u64> = 500..1_500;
 /// Pause of the schedule after a failure.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 
+/// A step that one broker asks of another.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum PeerRequest {
     /// Does all that waits for the bucket, and finds dead brokers before any writer is held.
     Prepare,
+    /// Holds the writers of the broker's shards for the point with this id.
     Hold(String),
-    /// Also waits for the checkpoints.
+    /// Lets the writers continue, and waits until the checkpoints of the point with this id are stored.
     Release(String),
-    /// To the controller, from a broker that is about to join.
+    /// Tells the controller that a broker of this version is about to join.
     BeforeJoin(Version),
 }
 
-/// The release and the `revision` of a broker.
+/// The release and the `revision` of a broker. Brokers send it as a JSON array, so it has to stay a tuple.
 pub(super) type Version = (String, Option<String>);
 
+/// A broker's answer to a [`PeerRequest`].
 #[derive(Default, Serialize, Deserialize)]
 struct OwnedShards {
-    /// With the manifests of their checkpoints after a release.
+    /// The broker's shards. After a release each has the manifest of its checkpoint, and otherwise 0.
     shards: BTreeMap<u32, u64>,
+    /// The number of data shards in the broker's catalog.
     data_shards: u32,
+}
+
+/// A broker that owns shards.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Owner {
+    ThisBroker,
+    Peer(Address),
 }
 
 pub(super) struct RestorePoints {
@@ -66,12 +80,25 @@ pub(super) struct RestorePoints {
 
 #[derive(Default)]
 pub(super) struct State {
-    /// The point for which this broker's shards are held.
-    holds: Mutex<Option<(String, Vec<ShardHold>)>>,
-    /// Locked while this broker creates a point. It has the last version that got one before it joined.
+    held: Mutex<Option<HeldShards>>,
+    /// This lock is held while the broker creates a point. Its value is the last version that got a point before it joined.
     creating: tokio::sync::Mutex<Option<Version>>,
-    /// The controller's count of usable points, with the time of the newest, or else of its first count.
-    counted: Mutex<Option<(usize, i64)>>,
+    /// The count for metrics. Only the controller has one.
+    counted: Mutex<Option<UsablePoints>>,
+}
+
+/// The shards of this broker while their writers are held for a point. Dropping it lets them continue.
+struct HeldShards {
+    point: String,
+    holds: Vec<ShardHold>,
+}
+
+/// The points that have not expired and lack no shard.
+#[derive(Clone, Copy)]
+struct UsablePoints {
+    count: usize,
+    /// When the newest point was created. Until there is one, it is the time at which this controller began to count.
+    since_ms: i64,
 }
 
 impl RestorePoints {
@@ -86,10 +113,14 @@ impl RestorePoints {
                 Ok(vec![self.create("manual", retention_ms).await?])
             }
             BackupRequest::List => self.points().statuses().await.map_err(failed),
-            BackupRequest::Delete { id } => self.points().delete(&id).await.map(|()| Vec::new()).map_err(failed),
+            BackupRequest::Delete { id } => {
+                self.points().delete(&id).await.map_err(failed)?;
+                Ok(Vec::new())
+            }
         }
     }
 
+    /// Creates a point, and repeats void attempts for a limited time. The caller holds the lock `creating`.
     async fn create(&self, why: &str, retention_ms: Option<u64>) -> Result<RestorePointStatus, ControlError> {
         if self.points().ids().await.map_err(failed)?.len() >= RESTORE_POINTS {
             let reason = format!("restore point limit reached: the limit is {RESTORE_POINTS}; delete some first");
@@ -123,9 +154,11 @@ impl RestorePoints {
         self.ask_all(&owners, PeerRequest::Prepare).await?;
         let created_ms = self.clock.now_ms();
         let id = RestorePoint::id_at(created_ms);
+        // The release is sent even if a hold has failed, so that the other shards continue at once.
         let held = self.ask_all(&owners, PeerRequest::Hold(id.clone())).await;
         let released = self.ask_all(&owners, PeerRequest::Release(id.clone())).await;
-        let manifests = held.and(released)?;
+        held?;
+        let manifests = released?;
         // The first users' passwords have to be those in the catalog.
         if points.trust_files().await? != trust_files {
             return Err(void("a secret is being rotated"));
@@ -141,31 +174,33 @@ impl RestorePoints {
             manifests,
             trust_files,
         };
-        points.write(&point).await.map(|()| point)
+        // The record is written last: only it makes the checkpoints a restore point.
+        points.write(&point).await?;
+        Ok(point)
     }
 
-    /// `None` stands for this broker.
-    fn owners(&self) -> Result<BTreeSet<Option<Address>>, StoreError> {
+    /// The owners of all shards in the current view, including the controller, which owns shard 0.
+    fn owners(&self) -> Result<BTreeSet<Owner>, StoreError> {
         let status = self.handle.status().borrow().clone();
         let controller = status.view.controller_id.ok_or_else(|| void("there is no controller"))?;
         let ids = status.view.shards.values().map(|shard| shard.owner).chain([controller]);
-        let brokers = ids.filter_map(|id| Some((id, status.view.brokers.get(&id)?)));
-        Ok(brokers.map(|(id, broker)| (Some(id) != status.id).then(|| broker.address.clone())).collect())
+        let mut owners = BTreeSet::new();
+        for id in ids {
+            let Some(broker) = status.view.brokers.get(&id) else { continue };
+            if Some(id) == status.id {
+                owners.insert(Owner::ThisBroker);
+            } else {
+                owners.insert(Owner::Peer(broker.address.clone()));
+            }
+        }
+        Ok(owners)
     }
 
-    /// Fails unless all shards have answered.
-    async fn ask_all(
-        &self,
-        owners: &BTreeSet<Option<Address>>,
-        request: PeerRequest,
-    ) -> Result<BTreeMap<u32, u64>, StoreError> {
+    /// Has all owners do a step at the same time, and combines their shards. Fails unless all shards have answered.
+    async fn ask_all(&self, owners: &BTreeSet<Owner>, request: PeerRequest) -> Result<BTreeMap<u32, u64>, StoreError> {
         let mut asked = Vec::new();
         for owner in owners {
-            asked.push(async {
-                let Some(address) = owner.as_ref() else { return self.step(request.clone()).await };
-                let answer = self.mesh.exchange_restore_point(address, &request).await.map_err(void)?;
-                serde_json::from_slice::<Result<OwnedShards, String>>(&answer).map_err(void)?.map_err(void)
-            });
+            asked.push(self.ask(owner, &request));
         }
         let mut all = OwnedShards::default();
         for answer in join_all(asked).await {
@@ -173,18 +208,32 @@ impl RestorePoints {
             all.shards.extend(shards);
             all.data_shards = all.data_shards.max(data_shards);
         }
-        match (0..=all.data_shards.max(1)).find(|shard| !all.shards.contains_key(shard)) {
-            Some(shard) => Err(void(format_args!("shard {shard} has no owner"))),
-            None => Ok(all.shards),
+        // A cluster has shard 0 and at least one data shard.
+        for shard in 0..=all.data_shards.max(1) {
+            if !all.shards.contains_key(&shard) {
+                return Err(void(format_args!("shard {shard} has no owner")));
+            }
         }
+        Ok(all.shards)
     }
 
-    /// Answers another broker.
+    async fn ask(&self, owner: &Owner, request: &PeerRequest) -> Result<OwnedShards, StoreError> {
+        let Owner::Peer(address) = owner else { return self.step(request.clone()).await };
+        let answer = self.mesh.exchange_restore_point(address, request).await.map_err(void)?;
+        let result: Result<OwnedShards, String> = serde_json::from_slice(&answer).map_err(void)?;
+        result.map_err(void)
+    }
+
+    /// Answers another broker's [`PeerRequest`]. Request and answer are JSON.
     pub(super) async fn answer(&self, request: &[u8]) -> Bytes {
-        let answer = async { self.step(serde_json::from_slice(request).map_err(void)?).await };
-        serde_json::json!(answer.await.map_err(|error| reason(&error))).to_string().into()
+        let result = match serde_json::from_slice::<PeerRequest>(request) {
+            Ok(request) => self.step(request).await,
+            Err(error) => Err(void(error)),
+        };
+        serde_json::json!(result.map_err(|error| reason(&error))).to_string().into()
     }
 
+    /// Does a step on this broker. The future is boxed, because `BeforeJoin` creates a point and so calls this again.
     fn step(&self, request: PeerRequest) -> BoxFuture<'_, Result<OwnedShards, StoreError>> {
         Box::pin(async move {
             let owned = self.store.shards();
@@ -194,14 +243,16 @@ impl RestorePoints {
                     try_join_all(owned.iter().map(|shard| shard.enable_format(Feature::Backups))).await?;
                 }
                 PeerRequest::Hold(point) => {
-                    self.state.holds.lock().take();
+                    // A writer that is still held for an earlier attempt could not take the new hold.
+                    self.state.held.lock().take();
                     let holds = try_join_all(owned.iter().map(|shard| shard.hold_writes(&point))).await?;
-                    *self.state.holds.lock() = Some((point, holds));
+                    *self.state.held.lock() = Some(HeldShards { point, holds });
                 }
                 PeerRequest::Release(point) => {
-                    let held = self.state.holds.lock().take_if(|(held, _)| *held == point);
-                    let (_, holds) = held.ok_or_else(|| void("another restore point is being created"))?;
-                    let stored: Vec<_> = holds.into_iter().map(ShardHold::release).collect();
+                    let held = self.state.held.lock().take_if(|held| held.point == point);
+                    let held = held.ok_or_else(|| void("another restore point is being created"))?;
+                    // All writers are released before the first checkpoint is awaited.
+                    let stored: Vec<_> = held.holds.into_iter().map(ShardHold::release).collect();
                     shards = try_join_all(stored).await?.into_iter().collect();
                 }
                 PeerRequest::BeforeJoin(version) => {
@@ -216,8 +267,9 @@ impl RestorePoints {
     async fn before_join(&self, version: Version) -> Result<(), ControlError> {
         let mut last = self.state.creating.lock().await;
         let Some(cluster) = self.handle.describe(Arc::default()).await else { return Ok(()) };
-        let is_known =
-            cluster.brokers.iter().any(|broker| (&broker.release, &broker.revision) == (&version.0, &version.1));
+        let (release, revision) = &version;
+        let is_known = cluster.brokers.iter().any(|broker| broker.release == *release && broker.revision == *revision);
+        // A broker that restarts before it has registered gets no second point.
         if !is_known && last.as_ref() != Some(&version) {
             self.create("rollout", None).await?;
             *last = Some(version);
@@ -228,6 +280,7 @@ impl RestorePoints {
     /// While this broker is the controller, it creates the points that are due and deletes the expired ones.
     pub(super) async fn run(self: Arc<Self>) {
         let catalog = &self.cluster.catalog;
+        // Without a schedule, there is nothing to do until the first point has switched the format.
         let is_used = |_: &u64| self.settings.backup_interval_ms > 0 || catalog.image().has_format(Feature::Backups);
         _ = catalog.watch().wait_for(is_used).await;
         loop {
@@ -237,16 +290,20 @@ impl RestorePoints {
                 sleep(Duration::from_millis(RETRY_PAUSE_MS.start)).await;
                 continue;
             }
-            self.state.counted.lock().get_or_insert((0, self.clock.now_ms()));
-            let pause = self.keep_schedule().await.unwrap_or_else(|error| {
-                tracing::warn!(error = error.reason, "restore points not updated, retrying");
-                FAILURE_PAUSE
-            });
+            self.state.counted.lock().get_or_insert(UsablePoints { count: 0, since_ms: self.clock.now_ms() });
+            let pause = match self.keep_schedule().await {
+                Ok(until_next_point) => until_next_point,
+                Err(error) => {
+                    tracing::warn!(error = error.reason, "restore points not updated, retrying");
+                    FAILURE_PAUSE
+                }
+            };
+            // The pause is limited, because points also expire while no new one is due.
             sleep(pause.min(Duration::from_millis(self.settings.garbage_age_ms))).await;
         }
     }
 
-    /// Returns the time until the next point is due.
+    /// Deletes expired points, and creates one if it is due. Returns the time until the next is due, or zero after a creation.
     async fn keep_schedule(&self) -> Result<Duration, ControlError> {
         let _creating = self.state.creating.lock().await;
         let mut usable = Vec::new();
@@ -259,29 +316,36 @@ impl RestorePoints {
             }
         }
         let newest_ms = usable.iter().max().copied();
-        if let Some((count, since_ms)) = &mut *self.state.counted.lock() {
-            *count = usable.len();
-            *since_ms = newest_ms.unwrap_or(*since_ms);
+        if let Some(counted) = &mut *self.state.counted.lock() {
+            counted.count = usable.len();
+            counted.since_ms = newest_ms.unwrap_or(counted.since_ms);
         }
         let age_ms = newest_ms.map_or(u64::MAX, |at_ms| (self.clock.now_ms() - at_ms).max(0).unsigned_abs());
-        match self.settings.backup_interval_ms {
-            0 => Ok(Duration::MAX),
-            interval_ms if age_ms < interval_ms => Ok(Duration::from_millis(interval_ms - age_ms)),
-            _ => self.create("schedule", None).await.map(|_| Duration::ZERO),
+        let interval_ms = self.settings.backup_interval_ms;
+        if interval_ms == 0 {
+            return Ok(Duration::MAX);
         }
+        if age_ms < interval_ms {
+            return Ok(Duration::from_millis(interval_ms - age_ms));
+        }
+        self.create("schedule", None).await?;
+        Ok(Duration::ZERO)
     }
 
     pub(super) fn observe(&self) -> ObservedRestorePoints {
-        let counted = self.state.counted.lock().filter(|_| self.cluster.catalog.leads());
-        counted.map_or_else(ObservedRestorePoints::default, |(count, since_ms)| ObservedRestorePoints {
+        let UsablePoints { count, since_ms } = match *self.state.counted.lock() {
+            Some(counted) if self.cluster.catalog.leads() => counted,
+            _ => return ObservedRestorePoints::default(),
+        };
+        ObservedRestorePoints {
             count,
             age_seconds: (self.clock.now_ms() - since_ms).max(0).unsigned_abs() / 1_000,
             interval_seconds: self.settings.backup_interval_ms / 1_000,
-        })
+        }
     }
 }
 
-/// Has the controller create a point if this broker begins a rollout. It starts in any case.
+/// Has the controller create a point if this broker begins a rollout. A failure is only logged: the broker starts anyway.
 pub(super) async fn ask_before_join(mesh: &PeerMesh, controller: &Address, version: Version) {
     match mesh.exchange_restore_point(controller, &PeerRequest::BeforeJoin(version)).await {
         Ok(answer) => {
@@ -293,6 +357,7 @@ pub(super) async fn ask_before_join(mesh: &PeerMesh, controller: &Address, versi
     }
 }
 
+/// The error of a void attempt.
 fn void(reason: impl std::fmt::Display) -> StoreError {
     StoreError::Rejected(reason.to_string().into())
 }
