@@ -79,13 +79,17 @@ impl Namespaces {
     pub fn insert(&mut self, namespace: &StoredNamespace) {
         self.remove(&namespace.spec.prefix);
         let namespace = Arc::new(namespace.clone());
-        self.by_dead_letter_prefix.extend(namespace.dead_letter_prefix.clone().map(|it| (it, namespace.clone())));
+        if let Some(prefix) = &namespace.dead_letter_prefix {
+            self.by_dead_letter_prefix.insert(prefix.clone(), namespace.clone());
+        }
         self.by_prefix.insert(namespace.spec.prefix.clone(), namespace);
     }
 
     pub(crate) fn remove(&mut self, prefix: &str) {
-        if let Some(dead_letters) = self.by_prefix.remove(prefix).and_then(|it| it.dead_letter_prefix.clone()) {
-            self.by_dead_letter_prefix.remove(&dead_letters);
+        if let Some(removed) = self.by_prefix.remove(prefix)
+            && let Some(dead_letters) = &removed.dead_letter_prefix
+        {
+            self.by_dead_letter_prefix.remove(dead_letters);
         }
     }
 }
@@ -93,7 +97,7 @@ impl Namespaces {
 impl StoredNamespace {
     pub fn topic_prefixes(&self) -> impl Iterator<Item = &str> {
         // The dead letter topics of the namespace `dlq` begin with its own prefix.
-        let dead_letters = self.dead_letter_prefix.as_deref().filter(|it| !it.starts_with(&self.spec.prefix));
+        let dead_letters = self.dead_letter_prefix.as_deref().filter(|prefix| !prefix.starts_with(&self.spec.prefix));
         std::iter::once(self.spec.prefix.as_str()).chain(dead_letters)
     }
 
@@ -110,7 +114,7 @@ impl StoredNamespace {
 
     /// The number of partitions in the namespace. Deleted topics count until they are purged, as they do for the cluster.
     pub fn partitions(&self, image: &CatalogImage) -> u64 {
-        let is_own = |topic: &&Arc<Topic>| self.topic_prefixes().any(|it| topic.name.as_str().starts_with(it));
+        let is_own = |topic: &&Arc<Topic>| self.topic_prefixes().any(|prefix| topic.name.as_str().starts_with(prefix));
         let deleted = image.retained.values().map(|retained| &retained.topic).filter(is_own);
         self.topics(image).chain(deleted).map(|topic| u64::from(topic.partitions.unsigned_abs())).sum()
     }
@@ -144,7 +148,7 @@ mod tests {
             (Subject, "orders-eu-value", Some("orders-")),
             (Subject, "orders-value", None),
         ] {
-            assert_eq!(namespaces().of(resource, name).map(|it| it.spec.prefix.as_str()), expected, "{name}");
+            assert_eq!(namespaces().of(resource, name).map(|found| found.spec.prefix.as_str()), expected, "{name}");
         }
     }
 

@@ -48,14 +48,20 @@ pub(super) enum AssignmentPhase {
     },
 }
 
+/// A read of a shard's epoch that is in progress.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PendingRead {
+    pub(super) request: u64,
+    pub(super) since: ActiveTime,
+}
+
 #[derive(Debug)]
 pub(super) struct Assignment {
     pub(super) phase: AssignmentPhase,
     /// The writer epoch, as read from the manifest by this controller or reported by an owner. `None` after anything
     /// that may have raised it.
     pub(super) epoch: Option<Epoch>,
-    /// The read of the epoch that is in progress: its request and start.
-    pub(super) reading: Option<(u64, ActiveTime)>,
+    pub(super) reading: Option<PendingRead>,
     /// The last confirmed owner, until it has stopped.
     leased: Option<(Incarnation, Epoch)>,
     /// No new owner is confirmed before this time, because an earlier one may still have a lease.
@@ -114,7 +120,9 @@ impl Assignment {
             // The shard was never opened, so there are no leases.
             self.free_at = at.active_time;
             self.phase = AssignmentPhase::Free { clean: Some(0), avoid: None };
-        } else if let Some((_, leases_end)) = predecessors.filter(|(owned, _)| *owned == epoch) {
+        } else if let Some((owned, leases_end)) = predecessors
+            && owned == epoch
+        {
             // The previous controller was the last owner. Its own proofs expire while the next owner settles.
             self.free_at = leases_end;
             self.phase = AssignmentPhase::Free { clean: None, avoid: None };
@@ -213,17 +221,15 @@ impl Assignment {
     /// Accepts the claim with the highest epoch, whose opening has fenced all others.
     fn apply_claims(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry) {
         let Some(known) = self.epoch else { return };
+        let mut newest: Option<(Epoch, Incarnation, bool)> = None;
         // Unreachable brokers cannot be confirmed.
-        let claims = registry.iter().filter(|(_, registration)| registration.is_reachable()).flat_map(
-            |(incarnation, registration)| {
-                registration
-                    .claims()
-                    .iter()
-                    .filter(|claim| claim.shard == shard)
-                    .map(move |claim| (claim.epoch, incarnation, claim.active))
-            },
-        );
-        let Some((epoch, by, is_active)) = claims.max() else { return };
+        for (incarnation, registration) in registry.iter().filter(|(_, registration)| registration.is_reachable()) {
+            for claim in registration.claims().iter().filter(|claim| claim.shard == shard) {
+                newest = newest.max(Some((claim.epoch, incarnation, claim.active)));
+            }
+        }
+        let Some((epoch, by, is_active)) = newest else { return };
+        // An owner has settled if it serves the shard, or if it directly follows one that had settled and then stopped.
         if is_active || matches!(self.phase, AssignmentPhase::Ordered { clean: Some(clean), .. } if clean + 1 == epoch)
         {
             self.settled = self.settled.max(Some(epoch));

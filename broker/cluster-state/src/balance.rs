@@ -41,6 +41,7 @@ pub(super) fn choose_broker(candidates: &[PlacementCandidate], avoid: Option<Inc
     let rank = |candidate: &&PlacementCandidate| {
         let avoided = Some(candidate.incarnation) == avoid || candidate.failed_recently;
         let zone = zones.get(&*candidate.zone).copied().unwrap_or(0);
+        // The lowest rank wins, and earlier parts count more. Among equals, a controller without a data shard comes first.
         (avoided, candidate.shards.len(), !candidate.is_controller_with(0), zone, candidate.id)
     };
     candidates.iter().min_by_key(rank).map(|candidate| candidate.incarnation)
@@ -77,6 +78,7 @@ pub(super) fn choose_move_by_size(
             let zones = if from.zone == to.zone { 0 } else { zone_load(from).saturating_sub(zone_load(to)) };
             let breaks_tie = to.is_controller_with(0) || (zones >= 2 && !from.is_controller_with(1));
             let better = brokers >= 2 || (brokers == 1 && breaks_tie);
+            // The highest rank wins, and earlier parts count more.
             let rank = (brokers >= 2, from_total.saturating_sub(*to_total), brokers, zones, -to.id);
             if better && best.is_none_or(|(best, _, _)| rank > best) {
                 best = Some((rank, from, to.incarnation));
@@ -84,6 +86,7 @@ pub(super) fn choose_move_by_size(
         }
     }
     let ((_, difference, ..), from, to) = best?;
+    // The best shard to move has half of the size by which the two brokers differ.
     let movable = from.shards.iter().rev().filter(|shard| is_movable(**shard));
     movable.min_by_key(|shard| (difference.abs_diff(2 * size(shard)), size(shard))).map(|shard| (*shard, to))
 }

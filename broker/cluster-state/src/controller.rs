@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use lockgate_common::features::Activation;
 
-use super::assignment::{Assignment, AssignmentPhase, Assignments};
+use super::assignment::{Assignment, AssignmentPhase, Assignments, PendingRead};
 use super::catalog_replication::CatalogReplication;
 use super::event::Effect;
 use super::features::{Feature, FeatureSet};
@@ -81,6 +81,7 @@ impl ControllerState {
         let activate_features_at = at.active_time + timing.failover_ms;
         let delayed = Feature::ALL.iter().filter(|feature| feature.activation() == Activation::Delayed);
         let delayed_until = if is_first { activate_features_at } else { at.active_time + timing.rollback_ms };
+        // The view says which shards the predecessor had only if it is the predecessor's own.
         let named = predecessor.filter(|(predecessor, _)| predecessor.epoch == view.controller);
         let predecessor_leases_end = named.as_ref().map_or(all_registered_at, |(_, since)| *since + timing.failover_ms);
         let mut state = Self {
@@ -127,6 +128,7 @@ impl ControllerState {
         let incarnation = heartbeat.broker.incarnation;
         let may_assign_ids = at.active_time >= self.all_registered_at;
         self.features = self.features.union(heartbeat.active_flags);
+        // Each heartbeat of a broker without a feature starts the time for a rollback again.
         for (feature, until) in &mut self.delayed_features {
             if !heartbeat.broker.features.supported.contains(*feature) {
                 *until = at.active_time + self.timing.rollback_ms;
@@ -161,16 +163,18 @@ impl ControllerState {
         if self.proof.is_none_or(|proof| began.monotonic > proof.monotonic) {
             self.proof = Some(began);
         }
-        let waits = |(incarnation, registration): (Incarnation, &BrokerRegistration)| {
-            let own = incarnation == self.controller.incarnation;
-            (own || registration.claims().iter().any(|claim| !claim.active)).then_some(incarnation)
-        };
-        self.answers_due.extend(self.registry.iter().filter_map(waits));
+        // The proof renews this broker's own leases, and may confirm the owners that wait.
+        for (incarnation, registration) in self.registry.iter() {
+            let is_own = incarnation == self.controller.incarnation;
+            if is_own || registration.claims().iter().any(|claim| !claim.active) {
+                self.answers_due.insert(incarnation);
+            }
+        }
     }
 
     pub(super) fn epoch_read(&mut self, at: &Moment, request: u64, epoch: Option<Epoch>) {
         for (shard, assignment) in &mut self.assignments {
-            if assignment.reading.is_some_and(|(reading, _)| reading == request) {
+            if assignment.reading.is_some_and(|read| read.request == request) {
                 // A failed read is repeated after its timeout, to spare an overloaded store.
                 let Some(epoch) = epoch else { return };
                 assignment.reading = None;
@@ -195,13 +199,16 @@ impl ControllerState {
         for (shard, assignment) in &mut self.assignments {
             assignment.update(at, *shard, &self.registry, &self.timing);
             // The owner should not have to wait for its next heartbeat.
-            let is_ready = |by: &Incarnation| self.registry.get(*by).is_some_and(may_be_granted);
-            self.answers_due.extend(assignment.awaits_grant(at).filter(is_ready));
+            if let Some(owner) = assignment.awaits_grant(at)
+                && self.registry.get(owner).is_some_and(may_be_granted)
+            {
+                self.answers_due.insert(owner);
+            }
             let timeout_ms = at.extended(EPOCH_READ_TIMEOUT_MS);
-            let reading = assignment.reading.is_some_and(|(_, since)| at.active_time.since(since) < timeout_ms);
+            let reading = assignment.reading.is_some_and(|read| at.active_time.since(read.since) < timeout_ms);
             if assignment.epoch.is_none() && !reading {
                 *requests += 1;
-                assignment.reading = Some((*requests, at.active_time));
+                assignment.reading = Some(PendingRead { request: *requests, since: at.active_time });
                 effects.push(Effect::ReadEpoch { shard: *shard, request: *requests });
             }
         }
@@ -211,7 +218,9 @@ impl ControllerState {
         }
         let leased = self.registry.iter().filter(|(_, registration)| registration.leased_until > at.active_time);
         let applied = leased.map(|(_, registration)| registration.heartbeat.catalog_version);
-        effects.extend(self.replication.advance(at, applied).map(|version| Effect::CatalogReplicated { version }));
+        if let Some(version) = self.replication.advance(at, applied) {
+            effects.push(Effect::CatalogReplicated { version });
+        }
         self.renew_view(at, effects);
     }
 
@@ -335,12 +344,14 @@ impl ControllerState {
         let mut granted = Vec::new();
         let registration = self.registry.get(to)?;
         let free_at = received.active_time + self.timing.shard_lease_wait_ms(registration.heartbeat.shard_lease_ms);
-        for claim in registration.claims().iter().filter(|_| may_be_granted(registration)) {
-            if let Some(assignment) = self.assignments.get_mut(&claim.shard)
-                && assignment.is_grantable(at, to, claim.epoch, claim.active)
-            {
-                assignment.grant(to, claim.epoch, free_at);
-                granted.push((claim.shard, claim.epoch));
+        if may_be_granted(registration) {
+            for claim in registration.claims() {
+                if let Some(assignment) = self.assignments.get_mut(&claim.shard)
+                    && assignment.is_grantable(at, to, claim.epoch, claim.active)
+                {
+                    assignment.grant(to, claim.epoch, free_at);
+                    granted.push((claim.shard, claim.epoch));
+                }
             }
         }
         let orders = self.orders_for(to);
@@ -352,6 +363,7 @@ impl ControllerState {
             controller: self.controller.clone(),
             to,
             sequence: registration.heartbeat.sequence,
+            // Without a proof, the offset is so long ago that no lease results.
             proof_offset_ms: self.proof.map_or(i64::MIN / 4, |proof| proof.minus(received.now)),
             catalog_offset_ms: self.replication.offset_ms(at, registration.heartbeat.catalog_version, &received),
             registration: registration.state.clone(),
@@ -377,7 +389,12 @@ impl ControllerState {
                 }
                 AssignmentPhase::Held { by, .. } if by == to => {}
                 AssignmentPhase::Unknown => {}
-                _ => strays.extend(claim.map(|claim| (*shard, claim.epoch))),
+                _ => {
+                    // The shard is not this broker's, so it has to release it if it has it open.
+                    if let Some(claim) = claim {
+                        strays.push((*shard, claim.epoch));
+                    }
+                }
             }
         }
         for (shard, epoch) in strays {

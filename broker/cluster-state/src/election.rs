@@ -188,13 +188,16 @@ impl ControllerElection {
         recently && self.controller_epoch() >= controller && !self.suspicion.is_suspected(at, &self.timing)
     }
 
+    /// Takes the controller objects from the bucket, and returns whether one is newer than the known controller.
     pub(super) fn controllers_listed(&mut self, at: &Moment, objects: &[ControllerRef]) -> bool {
         self.first_listed.get_or_insert(objects.iter().map(|object| object.epoch).max().unwrap_or(0));
         let own = self.own;
         let earlier_addresses = objects.iter().filter(|object| object.incarnation != own);
         self.earlier_addresses = earlier_addresses.map(|object| object.address.clone()).collect();
-        let newer =
-            objects.iter().max_by_key(|object| object.epoch).is_some_and(|newest| self.learn_controller(at, newest));
+        let newer = match objects.iter().max_by_key(|object| object.epoch) {
+            Some(newest) => self.learn_controller(at, newest),
+            None => false,
+        };
         if let ElectionStep::Asking(pre_vote) = &mut self.step {
             pre_vote.listed = true;
         }
@@ -347,11 +350,16 @@ impl ControllerElection {
             // An early attempt must not delay the regular one.
             self.not_before = self.not_before.min(self.silent_since + at.extended(self.timing.failover_ms));
         }
-        let epoch = pre_vote.epoch.filter(|_| pre_vote.listed && candidacy != Candidacy::None)?;
+        if !pre_vote.listed || candidacy == Candidacy::None {
+            return None;
+        }
+        let epoch = pre_vote.epoch?;
+        // This broker counts as reached. The silent controller is not among the peers.
         let reached = 1 + pre_vote.peers.values().filter(|answered| **answered).count();
         let is_minority = reached * 2 <= pre_vote.peers.len() + 1;
         let factor = if is_minority { MINORITY_FACTOR } else { 1 };
         let silent = at.active_time.since(self.silent_since);
+        // A suspicion shortens the wait only for a broker that has reached a majority.
         let keeps_waiting = silent < (self.timing.failover_ms * factor) << self.doublings && (is_minority || !is_early);
         let may_be_cut_off = match candidacy {
             Candidacy::WithMajority { controller_brokers } => !self.has_majority(reached, view, controller_brokers),
@@ -360,6 +368,7 @@ impl ControllerElection {
         if (keeps_waiting || may_be_cut_off) && !self.is_surely_gone(own_address) {
             return None;
         }
+        // Another broker may have just opened shard 0. Opening it again would fence that one.
         if !self.is_announced(at, epoch) {
             return None;
         }

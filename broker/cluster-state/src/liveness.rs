@@ -99,7 +99,11 @@ impl Liveness {
         if at.active_time >= inquiry.next_read {
             let regular = at.active_time + self.timing.list_interval_ms;
             let deadline = inquiry.requested_at.map(|requested| requested + response_timeout);
-            inquiry.next_read = deadline.filter(|end| *end > at.active_time).map_or(regular, |end| end.min(regular));
+            // Only a read notices that a request has timed out, so one is due at the deadline.
+            inquiry.next_read = match deadline {
+                Some(deadline) if deadline > at.active_time => deadline.min(regular),
+                _ => regular,
+            };
             effects.push(Effect::ReadLiveness(LivenessObject::Response));
         }
     }
@@ -127,6 +131,7 @@ impl Liveness {
     ) {
         let response_timeout = self.response_timeout_ms(at);
         let Some(inquiry) = &mut self.inquiry else { return };
+        // Only a response that has changed since the last read shows that the controller is alive.
         if response.is_some() && inquiry.response.as_ref().is_some_and(|before| *before != response) {
             inquiry.requested_at = None;
             inquiry.brokers = response.as_ref().map_or(0, |response| response.brokers);
@@ -149,7 +154,10 @@ impl Liveness {
         brokers: usize,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(request) = request.filter(|request| Some(request) != self.answered_request.as_ref()) else { return };
+        let Some(request) = request else { return };
+        if self.answered_request.as_ref() == Some(&request) {
+            return;
+        }
         // The first request that is read may be days old.
         if request.isolated && self.answered_request.is_some() && at.active_time >= self.next_report {
             self.next_report = at.active_time + REPORT_INTERVAL_MS;

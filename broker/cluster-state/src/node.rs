@@ -51,10 +51,18 @@ pub struct ClusterNode {
     pub(super) store_clock_due: ActiveTime,
     /// Whether the wall clock was compared with the bucket's at least once.
     pub(super) clock_checked: bool,
-    pub(super) refusal: Option<(Arc<str>, ActiveTime, bool)>,
+    pub(super) refusal: Option<Refusal>,
     pub(super) draining: bool,
     pub(super) drained: bool,
     pub(super) stopped: bool,
+}
+
+/// The controller's refusal to register this broker.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Refusal {
+    pub(super) since: ActiveTime,
+    /// Whether the driver has been told that the refusal lasts.
+    pub(super) is_reported_as_lasting: bool,
 }
 
 impl ClusterNode {
@@ -102,6 +110,7 @@ impl ClusterNode {
         let mut effects = Vec::new();
         let at = self.moment(now);
         let known_epoch = self.controller().map(|controller| controller.epoch);
+        // Reading the time also checks the wall clock. If that was set back, it cannot show a suspension, so all leases end.
         self.clock.now_ms(now);
         let set_back = self.clock.was_set_back();
         self.ownership.end_leases(now, set_back);
@@ -235,8 +244,9 @@ impl ClusterNode {
             }
             Event::OwnershipProved { shard, epoch, began } => {
                 self.ownership.proved(at, shard, epoch, began);
-                if let Some(state) = self.controller_state.as_mut().filter(|state| state.controller.epoch == epoch)
-                    && shard == CATALOG_SHARD
+                if shard == CATALOG_SHARD
+                    && let Some(state) = &mut self.controller_state
+                    && state.controller.epoch == epoch
                 {
                     state.proved(began);
                     self.heartbeat_due = at.active_time;
@@ -267,11 +277,12 @@ impl ClusterNode {
             self.controller_state = Some(state);
             self.heartbeat_due = at.active_time;
             effects.push(Effect::BecameController { epoch: object.epoch });
-            let others = self.view.brokers.values().filter(|broker| broker.address != object.address);
-            effects.extend(others.map(|broker| Effect::Send {
-                to: broker.address.clone(),
-                message: Message::Newest(Some(object.clone())),
-            }));
+            for broker in self.view.brokers.values() {
+                if broker.address != object.address {
+                    let message = Message::Newest(Some(object.clone()));
+                    effects.push(Effect::Send { to: broker.address.clone(), message });
+                }
+            }
         } else if wanted && self.ownership.epoch(CATALOG_SHARD) == Some(object.epoch) {
             // Another broker has the controller object for this epoch, so this one gives up shard 0.
             self.ownership.handle_failed(CATALOG_SHARD, object.epoch, effects);
@@ -296,8 +307,10 @@ impl ClusterNode {
 
     fn notify_successor(&self, at: &Moment, epoch: Epoch, effects: &mut Vec<Effect>) {
         let Some(state) = &self.controller_state else { return };
-        let successor = state.successor(at).and_then(|successor| state.registry.get(successor));
-        if let Some(successor) = successor.filter(|_| state.controller.epoch == epoch) {
+        if state.controller.epoch == epoch
+            && let Some(incarnation) = state.successor(at)
+            && let Some(successor) = state.registry.get(incarnation)
+        {
             let to = successor.heartbeat.broker.address.clone();
             effects.push(Effect::Send { to, message: Message::Resign { controller: epoch } });
         }
@@ -372,7 +385,7 @@ impl ClusterNode {
 
     /// The lease for reads of a shard. A copy is valid until the next effect.
     pub fn read_lease(&self, shard: ShardId, now: ClockReading) -> Option<Lease> {
-        self.ownership.lease(shard, now).filter(|_| !self.stopped)
+        if self.stopped { None } else { self.ownership.lease(shard, now) }
     }
 
     pub fn read_leases(&self, now: ClockReading) -> impl Iterator<Item = (ShardId, Lease)> {
@@ -386,7 +399,7 @@ impl ClusterNode {
 
     /// The lease behind [`has_lease`](Self::has_lease). A copy is valid until the next effect.
     pub fn catalog_lease(&self) -> Option<Lease> {
-        self.broker_lease.filter(|_| !self.stopped)
+        if self.stopped { None } else { self.broker_lease }
     }
 
     /// The shards whose leases arrive late, with their epochs. Shard 0 in epoch 0 stands for the lease on the catalog.

@@ -89,8 +89,7 @@ pub(super) struct ShardOwnership {
 
 impl ShardOwnership {
     pub(super) fn new(timing: ClusterTiming) -> Self {
-        let (handles, followed, failed) = Default::default();
-        Self { timing, handles, followed, failed, has_news: false }
+        Self { timing, handles: BTreeMap::new(), followed: BTreeMap::new(), failed: BTreeMap::new(), has_news: false }
     }
 
     /// Opens shard 0 in order to become controller.
@@ -117,13 +116,16 @@ impl ShardOwnership {
             Some(ShardHandle::Open(open)) => {
                 self.has_news = true;
                 // A controller that has missed the claim would wait for the order's timeout.
-                self.failed.extend(open.order.map(|order| (shard, order)));
+                if let Some(order) = open.order {
+                    self.failed.insert(shard, order);
+                }
                 if open.active {
                     effects.push(Effect::ShardLost { shard, epoch: open.epoch });
                 }
                 effects.push(Effect::CloseShard { shard, epoch: open.epoch });
             }
             Some(ShardHandle::Stopped { epoch, .. }) => effects.push(Effect::CloseShard { shard, epoch }),
+            // An opening cannot be cancelled, so its handle stays until it ends.
             Some(opening @ ShardHandle::Opening { .. }) => {
                 self.handles.insert(shard, opening);
             }
@@ -144,6 +146,7 @@ impl ShardOwnership {
             }
             self.followed.insert(order.shard, order.id);
             match order.action {
+                // This broker has opened the shard already, and the controller has not seen the claim yet.
                 Action::Own { expected, .. } if self.epoch(order.shard).is_some_and(|epoch| epoch > expected) => {
                     if let Some(ShardHandle::Open(open)) = self.handles.get_mut(&order.shard) {
                         open.order = Some(order.id);
@@ -201,7 +204,9 @@ impl ShardOwnership {
     pub(super) fn open_failed(&mut self, shard: ShardId) {
         if let Some(&ShardHandle::Opening { order, .. }) = self.handles.get(&shard) {
             self.handles.remove(&shard);
-            self.failed.extend(order.map(|order| (shard, order)));
+            if let Some(order) = order {
+                self.failed.insert(shard, order);
+            }
             self.has_news = true;
         }
     }
@@ -256,6 +261,7 @@ impl ShardOwnership {
                 open.note_if_late(Lease::new(from, lease_ms), at.now);
                 open.granted = Lease::longer(open.granted, Lease::new(from, lease_ms), at.now);
                 open.order = None;
+                // Only a proof from after the opening shows that the controller was still in charge then.
                 open.confirmed |= proof.monotonic > open.opened.monotonic;
             }
         }
@@ -398,6 +404,7 @@ impl ShardOwnership {
     }
 }
 
+/// Starts to serve a shard that is confirmed and has settled. Returns whether it did so now.
 fn activate(at: &Moment, shard: ShardId, open: &mut OpenShard, effects: &mut Vec<Effect>) -> bool {
     let due = open.confirmed && !open.active && at.active_time >= open.settled;
     if due {

@@ -30,6 +30,7 @@ impl ControllerState {
                 assignment.narrow_candidates(&mut candidates);
             }
             let Some(to) = balance::choose_broker(&candidates, avoid) else { continue };
+            // If the last owner has confirmed its stop, there is no lease from its own proofs to wait for.
             let settle_ms = if clean == Some(expected) { 0 } else { self.timing.settle_ms };
             let order = self.next_order();
             if let Some(assignment) = self.assignments.get_mut(&shard) {
@@ -58,8 +59,11 @@ impl ControllerState {
     /// Shards that a broker has or was ordered to open. The controller also has shard 0.
     fn shards_of(&self, broker: Incarnation) -> BTreeSet<ShardId> {
         let held = self.assignments.iter().filter(|(_, assignment)| assignment.holder() == Some(broker));
-        let catalog = (broker == self.controller.incarnation).then_some(CATALOG_SHARD);
-        held.map(|(shard, _)| *shard).chain(catalog).collect()
+        let mut shards: BTreeSet<ShardId> = held.map(|(shard, _)| *shard).collect();
+        if broker == self.controller.incarnation {
+            shards.insert(CATALOG_SHARD);
+        }
+        shards
     }
 
     /// Starts the next move, if one is due: from a draining broker, from a broker with a stalled store, or for
@@ -70,15 +74,11 @@ impl ControllerState {
         if candidates.is_empty() || moving >= MAX_CONCURRENT_MOVES {
             return;
         }
-        let next = self.next_shard_to_drain(&candidates).or_else(|| {
-            // Only draining moves shards while others have no owner yet.
-            let quiet = moving == 0 && self.is_settled(at) && self.is_complete();
-            quiet
-                .then(|| {
-                    self.next_stalled_shard(at, &candidates).or_else(|| self.next_unbalanced_shard(at, &candidates))
-                })
-                .flatten()
-        });
+        let mut next = self.next_shard_to_drain(&candidates);
+        // Only draining moves shards while others have no owner yet.
+        if next.is_none() && moving == 0 && self.is_settled(at) && self.is_complete() {
+            next = self.next_stalled_shard(at, &candidates).or_else(|| self.next_unbalanced_shard(at, &candidates));
+        }
         if let Some(shard) = next {
             self.release(at, shard);
         }
@@ -91,8 +91,8 @@ impl ControllerState {
     /// A shard of a draining broker. Each broker releases one shard at a time.
     pub(super) fn next_shard_to_drain(&self, candidates: &[PlacementCandidate]) -> Option<ShardId> {
         let releasing = |broker| {
-            let phases = self.assignments.values().map(|assignment| assignment.phase);
-            phases.filter(|phase| matches!(phase, AssignmentPhase::Releasing { by, .. } if *by == broker)).count() > 0
+            let mut phases = self.assignments.values().map(|assignment| assignment.phase);
+            phases.any(|phase| matches!(phase, AssignmentPhase::Releasing { by, .. } if by == broker))
         };
         self.assignments.iter().find_map(|(shard, assignment)| {
             let AssignmentPhase::Held { by, .. } = assignment.phase else { return None };

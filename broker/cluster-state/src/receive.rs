@@ -3,7 +3,7 @@
 use super::event::Effect;
 use super::lease::{LateLease, Lease};
 use super::message::{Address, Answer, Heartbeat, Message, RegistrationState};
-use super::node::ClusterNode;
+use super::node::{ClusterNode, Refusal};
 use super::time::Moment;
 
 impl ClusterNode {
@@ -13,9 +13,12 @@ impl ClusterNode {
             Message::Heartbeat(heartbeat) => self.apply_heartbeat(at, from, *heartbeat, effects),
             Message::Answer(answer) => self.apply_answer(at, *answer, effects),
             Message::Newest(newest) => {
-                if newest.is_some_and(|newest| self.election.learn_controller(at, &newest)) {
+                if let Some(newest) = newest
+                    && self.election.learn_controller(at, &newest)
+                {
                     self.heartbeat_due = at.active_time;
                 } else if self.election.controller.as_ref().is_some_and(|known| known.address == from) {
+                    // The broker at the controller's address knows no newer controller, but the bucket may name one.
                     self.election.list_soon(at);
                 }
             }
@@ -30,7 +33,9 @@ impl ClusterNode {
             }
             Message::Heard { round, heard, newest } => {
                 self.election.peer_answered(at, &from, round, heard);
-                if newest.is_some_and(|newest| self.election.learn_controller(at, &newest)) {
+                if let Some(newest) = newest
+                    && self.election.learn_controller(at, &newest)
+                {
                     self.heartbeat_due = at.active_time;
                 }
             }
@@ -65,6 +70,7 @@ impl ClusterNode {
             return;
         }
         let own = answer.controller.incarnation == self.identity.incarnation;
+        // An own answer counts only while this broker is still the controller that gave it.
         if own && self.controller_state.as_ref().is_none_or(|state| state.controller.epoch != answer.controller.epoch) {
             return;
         }
@@ -100,6 +106,7 @@ impl ClusterNode {
         self.answered_sequence = self.answered_sequence.max(answer.sequence);
         let proof = sent.offset(answer.proof_offset_ms);
         let age = at.now.longest_since(proof);
+        // A controller whose proof is too old to renew leases counts as silent, although it answers.
         if age < i64::try_from(self.timing.granted_lease_ms + at.bucket_ms).unwrap_or(i64::MAX) {
             self.election.controller_answered(at);
             self.liveness.controller_answered();
@@ -112,6 +119,8 @@ impl ClusterNode {
         };
         self.ownership.granted(at, &answer.granted, proof, answer.lease_from(sent), shard_ms);
         if let RegistrationState::Registered(_) = answer.registration {
+            // The lease on the catalog counts from the oldest of three moments: the proof, the heartbeat, and the last time
+            // that this broker's catalog was up to date.
             let from = sent.offset(answer.proof_offset_ms.min(answer.catalog_offset_ms).min(0));
             debug_assert!(from.monotonic <= proof.monotonic, "a catalog lease never starts after its proof");
             if self.broker_lease.is_none() {
@@ -135,15 +144,15 @@ impl ClusterNode {
             }
             RegistrationState::Waiting => {}
             RegistrationState::Refused(reason) => {
-                let (since, reported_lasting) = match &self.refusal {
-                    Some((_, since, reported)) => (*since, *reported),
-                    None => (at.active_time, false),
-                };
-                let lasting = at.active_time.since(since) > 2 * self.timing.failover_ms;
-                if self.refusal.is_none() || (lasting && !reported_lasting) {
+                let is_first = self.refusal.is_none();
+                let refusal =
+                    self.refusal.get_or_insert(Refusal { since: at.active_time, is_reported_as_lasting: false });
+                // A leftover registration of this broker would have expired after the failover time.
+                let lasting = at.active_time.since(refusal.since) > 2 * self.timing.failover_ms;
+                if is_first || (lasting && !refusal.is_reported_as_lasting) {
                     effects.push(Effect::Refused { reason: reason.clone(), lasting });
                 }
-                self.refusal = Some((reason.clone(), since, lasting || reported_lasting));
+                refusal.is_reported_as_lasting |= lasting;
             }
         }
     }

@@ -154,10 +154,11 @@ impl BrokerRegistry {
         }
         self.supersede(at, &heartbeat.broker);
         let last_heard = self.get(incarnation).map_or(0, |registration| registration.heartbeat.heard);
-        // A heartbeat alone does not end a suspicion, because it may be the last one of a killed broker.
         let suspected_sequence = self.get(incarnation).and_then(|registration| registration.suspected_sequence);
-        let hears = (heartbeat.heard > last_heard || heartbeat.heard + 1 >= heartbeat.sequence)
-            && suspected_sequence.is_none_or(|sequence| heartbeat.heard > sequence);
+        // Answers arrive if the broker reports a new one, or one to its previous heartbeat.
+        let gets_answers = heartbeat.heard > last_heard || heartbeat.heard + 1 >= heartbeat.sequence;
+        // A heartbeat alone does not end a suspicion, because it may be the last one of a killed broker.
+        let hears = gets_answers && suspected_sequence.is_none_or(|sequence| heartbeat.heard > sequence);
         let state = match self.get(incarnation) {
             Some(registration) if registration.is_unreachable && !hears => RegistrationState::Waiting,
             _ => self.next_state(&heartbeat, may_assign_ids, active),
@@ -226,11 +227,14 @@ impl BrokerRegistry {
             return RegistrationState::Waiting;
         }
         let taken: BTreeMap<BrokerId, &BrokerRegistration> = self.registered().collect();
+        // A broker keeps the id that an earlier controller gave it, unless that is taken.
         if let Some(id) = heartbeat.id.filter(|id| *id >= 0 && !taken.contains_key(id)) {
             return RegistrationState::Registered(id);
         }
+        if !may_assign_ids {
+            return RegistrationState::Waiting;
+        }
         match broker.configured_id {
-            _ if !may_assign_ids => RegistrationState::Waiting,
             Some(id) => match taken.get(&id) {
                 None if id >= 0 => RegistrationState::Registered(id),
                 None => RegistrationState::Refused(Arc::from(format!(

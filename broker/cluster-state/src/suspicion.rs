@@ -97,7 +97,8 @@ impl ControllerState {
         let is_doubtful = |broker: &BrokerRegistration| {
             broker.is_suspected() || broker.sign.is_some() || broker.silent_ms(at) >= late_ms
         };
-        if others().filter(|(_, broker)| is_doubtful(broker)).count() * 2 > self.registry.iter().count() {
+        let doubtful = others().filter(|(_, broker)| is_doubtful(broker)).count();
+        if doubtful * 2 > self.registry.iter().count() {
             // With doubts about most brokers, it is more likely that this one is overloaded or cut off. The others
             // return one after the other, so suspicions are ignored for a while longer.
             self.ignores_suspicions_until = at.active_time + late_ms;
@@ -125,6 +126,6 @@ impl ControllerState {
             _ => return None,
         };
         let is_paused = self.suspicion_pauses.contains(at, broker.heartbeat.broker.incarnation);
-        (broker.is_reachable() && !is_paused).then_some(cause)
+        if broker.is_reachable() && !is_paused { Some(cause) } else { None }
     }
 }

@@ -33,7 +33,8 @@ impl ClusterNode {
             }
             self.send_answers(at, effects);
             self.ownership.tick(at, &self.view, effects);
-            if !std::mem::take(&mut self.ownership.has_news) && at.active_time < self.heartbeat_due {
+            let has_news = std::mem::take(&mut self.ownership.has_news);
+            if !has_news && at.active_time < self.heartbeat_due {
                 break;
             }
             self.send_heartbeat(at, effects);
@@ -77,14 +78,18 @@ impl ClusterNode {
         let has_features = self.identity.features.supported.includes(self.view.features);
         let may_lead = has_features && self.accepts_shards() && self.ownership.epoch(CATALOG_SHARD).is_none();
         let is_unreachable = self.view.brokers.is_empty() && self.liveness.is_unreachable(at);
-        let candidacy = match may_lead {
-            false => Candidacy::None,
-            true if self.liveness.is_unanswered() && !is_unreachable => Candidacy::Unconditional,
-            true => Candidacy::WithMajority { controller_brokers: self.liveness.controller_brokers() },
+        let candidacy = if !may_lead {
+            Candidacy::None
+        } else if self.liveness.is_unanswered() && !is_unreachable {
+            // The controller does not respond through the bucket either, so no majority is needed.
+            Candidacy::Unconditional
+        } else {
+            Candidacy::WithMajority { controller_brokers: self.liveness.controller_brokers() }
         };
         let address = &self.identity.address;
         let open = self.election.tick(at, candidacy, &self.view, address, &mut self.requests, effects);
         if let Some(expected) = open {
+            // A shard that was never opened has no previous owner with a lease.
             let settle_ms = if expected == 0 { 0 } else { self.timing.settle_ms };
             self.ownership.open_catalog(expected, settle_ms, effects);
         }
@@ -169,11 +174,12 @@ impl ClusterNode {
     /// Whether a draining controller may stop because no broker can succeed it. It leaves last, because the others
     /// learn from it that no broker takes their shards.
     fn controller_may_leave(&mut self, at: &Moment) -> bool {
-        let Some(state) =
-            self.controller_state.as_ref().filter(|state| state.successor(at).is_none() && !state.expects_brokers(at))
-        else {
-            self.no_successor_since = None;
-            return false;
+        let state = match &self.controller_state {
+            Some(state) if state.successor(at).is_none() && !state.expects_brokers(at) => state,
+            _ => {
+                self.no_successor_since = None;
+                return false;
+            }
         };
         let since = *self.no_successor_since.get_or_insert(at.active_time);
         state.is_only_broker() || at.active_time.since(since) >= ANSWER_WAIT_MS

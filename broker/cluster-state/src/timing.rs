@@ -115,7 +115,8 @@ impl ClusterTiming {
             *duration = (*duration as f64 * factor) as u64;
         }
         self.shard_lease_ms = self.shard_lease_ms.min(self.granted_lease_ms);
-        self.check().map(|()| self)
+        self.check()?;
+        Ok(self)
     }
 
     /// Time after a heartbeat at which the leases on shards that count from it have expired in any case. `lease_ms`:
@@ -139,10 +140,10 @@ impl ClusterTiming {
         if self.proven_lease_ms >= self.settle_ms {
             return Err(UnsafeTiming::ProvenLease);
         }
-        if self.longest_gap_ms.saturating_mul(4) < self.failover_ms {
-            return Ok(());
+        if self.longest_gap_ms.saturating_mul(4) >= self.failover_ms {
+            return Err(UnsafeTiming::Gap);
         }
-        Err(UnsafeTiming::Gap)
+        Ok(())
     }
 }
 

@@ -53,7 +53,7 @@ impl<W: JournalWrite> InheritedTails<W> {
 
     /// Forgets the tails of owners before `epoch`, which now serves the shard. Returns the members that had them.
     pub fn forget_before(&mut self, shard: ShardId, epoch: Epoch) -> Vec<Incarnation> {
-        let forgotten = self.tails.extract_if(.., |key, tail| key.0 == shard && tail.epoch < epoch);
+        let forgotten = self.tails.extract_if(.., |(tail_shard, _), tail| *tail_shard == shard && tail.epoch < epoch);
         forgotten.map(|((_, member), _)| member).collect()
     }
 

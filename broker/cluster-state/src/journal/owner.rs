@@ -50,7 +50,8 @@ impl JournalOwner {
         let mut working: Vec<_> = working.iter().map(|follower| follower.member.clone()).collect();
         let next = choose_members(view, shard, &working, &excluded);
         working.sort();
-        (self.may_change() && (next != working || !failed.is_empty())).then_some(next)
+        let needs_new_row = next != working || !failed.is_empty();
+        if self.may_change() && needs_new_row { Some(next) } else { None }
     }
 
     /// All members that get the next write, with the number of the row that named them first.
@@ -141,10 +142,14 @@ impl JournalOwner {
         if !self.followers.iter().any(|follower| follower.is_current) {
             return self.durable;
         }
-        let held = self.followers.iter().map(|follower| follower.held).min().unwrap_or(0);
+        let mut held = self.followers.iter().map(|follower| follower.held).min().unwrap_or(0);
         // Without next members, only the bucket can acknowledge what follows their row.
-        let without_next = self.next_row.filter(|_| !self.followers.iter().any(|follower| follower.is_next));
-        held.min(without_next.unwrap_or(held)).max(self.durable)
+        if let Some(next_row) = self.next_row
+            && !self.followers.iter().any(|follower| follower.is_next)
+        {
+            held = held.min(next_row);
+        }
+        held.max(self.durable)
     }
 
     /// Whether the members acknowledge the next writes, so that the bucket can have them later.

@@ -1,4 +1,4 @@
-//! For how long the openings of shards have waited for journal members.
+//! Measures how long the openings of shards have waited for journal members.
 //!
 //! An opening is given up after some seconds, and the next one may be on another broker. So each reports what it finds to
 //! the controller, which keeps the time. A new controller starts at 0: a wait may become longer, but never shorter.
@@ -58,7 +58,10 @@ impl AwaitedMember {
 
     /// Time until the member counts as lost, if it is silent and there is a limit (ms).
     pub fn lost_in_ms(&self) -> Option<u64> {
-        let limit_ms = self.report.limit_ms.filter(|_| self.report.state == MemberState::Silent)?;
+        if self.report.state != MemberState::Silent {
+            return None;
+        }
+        let limit_ms = self.report.limit_ms?;
         Some(limit_ms.saturating_sub(self.silent_ms))
     }
 
@@ -185,7 +188,7 @@ mod tests {
         let mut waits = JournalWaits::default();
         assert_eq!(overdue_at(&mut waits, &view(&[1, 2]), 0..200), None);
         assert_eq!(overdue_at(&mut waits, &view(&[2]), 200..250), None);
-        // Also between two reports.
+        // A registration between two reports also ends the silence.
         waits.observe(&view(&[1, 2]));
         assert_eq!(overdue_at(&mut waits, &view(&[2]), 250..400), Some(310));
         assert_eq!(waits.members().map(|awaited| awaited.waited_ms).collect::<Vec<_>>(), [310_000]);

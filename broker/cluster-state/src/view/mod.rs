@@ -212,8 +212,12 @@ impl Membership {
 
     /// Returns [`Self::is_serving`] as a function; `None` for a single broker, which needs no leases.
     pub fn lease_check(self: &Arc<Self>) -> Option<LeaseCheck> {
+        if self.is_single_broker() {
+            return None;
+        }
         let membership = self.clone();
-        self.cluster.as_ref().map(|_| Arc::new(move |shard| membership.is_serving(shard)) as LeaseCheck)
+        let check: LeaseCheck = Arc::new(move |shard| membership.is_serving(shard));
+        Some(check)
     }
 
     /// Whether reads of a shard are answered, at once or after a wait for a late lease. It permits no read.
@@ -277,7 +281,8 @@ impl Membership {
     /// All brokers in the order of their ids, with their addresses on `listener`, including lost ones whose shards have
     /// no new owner yet. `own`: host and port that this broker advertises there.
     pub fn nodes(&self, listener: &str, own: &(StrBytes, i32)) -> Vec<Node> {
-        let itself = || Node { id: self.id(), host: host_of(self.id(), &own.0), port: own.1, rack: None };
+        let (host, port) = own;
+        let itself = || Node { id: self.id(), host: host_of(self.id(), host), port: *port, rack: None };
         let Some(cluster) = &self.cluster else { return vec![itself()] };
         let view = cluster.view.load();
         let departures = cluster.departures.load();
@@ -293,16 +298,20 @@ impl Membership {
 
     /// One broker with its address on `listener`.
     pub fn node(&self, id: BrokerId, listener: &str, own: &(StrBytes, i32)) -> Option<Node> {
+        let (host, port) = own;
         match self.view() {
             Some(view) if view.brokers.contains_key(&id) => node_of(&view, id, listener),
-            _ => (id == self.id() && id >= 0).then(|| Node { id, host: host_of(id, &own.0), port: own.1, rack: None }),
+            _ if id == self.id() && id >= 0 => Some(Node { id, host: host_of(id, host), port: *port, rack: None }),
+            _ => None,
         }
     }
 
     /// The ids of all brokers, in order.
     pub fn ids(&self) -> Vec<BrokerId> {
-        let view = self.view().filter(|view| !view.brokers.is_empty());
-        view.map_or_else(|| vec![self.id()], |view| view.brokers.keys().copied().collect())
+        match self.view() {
+            Some(view) if !view.brokers.is_empty() => view.brokers.keys().copied().collect(),
+            _ => vec![self.id()],
+        }
     }
 
     /// The owner of a shard; `None` if there is none, and always on a single broker.
