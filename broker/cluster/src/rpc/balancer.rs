@@ -32,7 +32,7 @@ pub struct TrafficReport {
 pub trait BalancerHandler: Send + Sync + 'static {
     /// Returns the traffic since the previous call, and starts to count again. It must not block.
     fn take_traffic(&self) -> TrafficReport;
-    /// As the controller, returns the plan as JSON.
+    /// Plans a rebalance as the controller, and returns the plan as JSON.
     fn rebalance(self: Arc<Self>, dry_run: bool) -> BoxFuture<'static, Result<Bytes, ControlError>>;
 }
 

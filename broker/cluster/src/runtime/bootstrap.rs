@@ -33,7 +33,7 @@ use super::admin::ClusterAdmin;
 use super::balancing::Balancing;
 use super::catalog_follower::ControllerProposals;
 use super::damage::DamageService;
-use super::driver::{self, DriverConfig, DriverHandle};
+use super::driver::{self, DriverConfig, DriverHandle, StartedDriver};
 use super::joined::JoinedCluster;
 use super::journal_reader::PeerJournalReader;
 use super::peers::PeerClient;
@@ -89,8 +89,10 @@ impl ClusterBootstrap {
         let bucket_check = bucket_check.with_context(|| format!("cannot write a probe object to {}", bucket.url))?;
         let tls = PeerTls::new(trust.clone(), bucket_check, clock.clone()).await?;
         check_address_is_free(&listener, &address, tls.clone()).await?;
+        // With a schedule, the first broker of a rollout has a restore point created before it joins.
         if settings.backup_interval_ms > 0
-            && let Some(controller) = driver::last_controller(&bucket).await.filter(|last| *last != address)
+            && let Some(controller) = driver::last_controller(&bucket).await
+            && controller != address
         {
             let disconnect = CancellationToken::new();
             let _disconnect = disconnect.clone().drop_guard();
@@ -127,8 +129,8 @@ impl ClusterBootstrap {
             clock: self.clock.clone(),
             peers: Arc::new(PeerClient(mesh.clone())),
         };
-        let (handle, notices, driver) = driver::start(driver_config, stop);
-        let driver = tokio::spawn(driver);
+        let StartedDriver { handle, notices, task } = driver::start(driver_config, stop);
+        let driver = tokio::spawn(task);
         tokio::spawn(disconnect.clone().run_until_cancelled_owned(handle.clone().suspect(mesh.refusals())));
         tokio::spawn(journal_reader.waits.clone().follow(handle.status(), disconnect.clone()));
         let catalog =

@@ -31,8 +31,15 @@ struct OpenTransaction {
     producer: ActiveProducer,
 }
 
-/// By topic id, partition index and producer id.
-type OpenTransactions = HashMap<(Uuid, i32, i64), OpenTransaction>;
+/// Identifies an open transaction: a producer has at most one in a partition.
+#[derive(PartialEq, Eq, Hash)]
+struct TransactionKey {
+    topic: Uuid,
+    index: i32,
+    producer_id: i64,
+}
+
+type OpenTransactions = HashMap<TransactionKey, OpenTransaction>;
 
 pub(super) struct HangingTransactionCheck {
     pub(super) services: Arc<Services>,
@@ -48,14 +55,13 @@ impl HangingTransactionCheck {
         let mut earlier = OpenTransactions::new();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
+            let membership = &self.services.cluster.membership;
             // Either feature shows that all brokers know the request FindTransactions.
-            if ![Feature::Journal, Feature::DataObjects]
-                .into_iter()
-                .any(|one| self.services.cluster.membership.is_active(one))
-            {
+            if !membership.is_active(Feature::Journal) && !membership.is_active(Feature::DataObjects) {
                 continue;
             }
             let current = self.open_transactions();
+            // Only transactions that have not changed since the last round are checked.
             earlier.retain(|key, open| current.get(key).is_some_and(|now| now.producer == open.producer));
             let unchanged: Vec<_> = std::mem::replace(&mut earlier, current).into_values().collect();
             for transactions in unchanged.chunks(TRANSACTIONS_PER_REQUEST) {
@@ -70,7 +76,7 @@ impl HangingTransactionCheck {
             for index in 0..topic.partitions {
                 for producer in self.open_producers(topic, index) {
                     let open = OpenTransaction { topic: topic.clone(), index, producer };
-                    found.insert((topic.id, index, producer.producer_id), open);
+                    found.insert(TransactionKey { topic: topic.id, index, producer_id: producer.producer_id }, open);
                 }
             }
         }
@@ -111,8 +117,11 @@ impl HangingTransactionCheck {
             join_all(peers.map(|(_, peer)| self.mesh.find_transactions(&peer.address, producer_ids.clone()))).await;
         answers.push(self.services.find_transactions(producer_ids).await);
         let searched: BTreeSet<i32> = answers.iter().flat_map(|answer| answer.searched.iter().copied()).collect();
-        let is_complete = (0..partitions).all(|index| searched.contains(&index));
-        is_complete.then(|| answers.into_iter().flat_map(|answer| answer.transactions).collect())
+        // A transaction that nobody knows is aborted, so no partition of the coordinators may be left out.
+        if !(0..partitions).all(|index| searched.contains(&index)) {
+            return None;
+        }
+        Some(answers.into_iter().flat_map(|answer| answer.transactions).collect())
     }
 
     async fn end(&self, open: &OpenTransaction, commit: bool) {

@@ -70,7 +70,7 @@ impl PeerJournalReader {
         settings: &ClusterSettings,
     ) -> Arc<Self> {
         let accepts_loss = settings.accept_journal_loss;
-        let limit_ms = settings.journal_wait_ms.filter(|_| accepts_loss);
+        let limit_ms = if accepts_loss { settings.journal_wait_ms } else { None };
         let waits = MemberWaits::new(mesh.clone(), own);
         Arc::new(Self { mesh, keeper, own, accepts_loss, limit_ms, waits, lost: AtomicU64::new(0) })
     }

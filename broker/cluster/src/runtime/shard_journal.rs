@@ -105,12 +105,16 @@ impl OwnedJournal {
                 state.backing_off.retain(|(_, since)| since.elapsed() < MEMBER_RETRY_DELAY);
                 let backing_off = state.backing_off.iter().map(|(member, _)| *member);
                 let excluded: Vec<_> = std::iter::once(self.settings.own).chain(backing_off).collect();
+                // An empty view has no candidates, so a journal that is not needed loses its members.
                 let candidates = if state.is_needed { &*view } else { &View::default() };
                 let next = state.owner.next_members(candidates, self.number, &excluded);
-                let next = next.filter(|_| !state.closed && state.proposed.is_none());
-                if let (Some(members), Some(shard)) = (next, self.shard.upgrade()) {
+                if !state.closed
+                    && state.proposed.is_none()
+                    && let Some(members) = next
+                    && let Some(shard) = self.shard.upgrade()
+                {
                     let row = JournalRow { epoch: self.epoch, members: members.clone() };
-                    let row = (!members.is_empty()).then(|| Bytes::from(row.encode()));
+                    let row = if members.is_empty() { None } else { Some(Bytes::from(row.encode())) };
                     state.proposed = Some(members);
                     // A failed shard has no use for members.
                     let _ = shard.name_journal_members(row);
@@ -210,7 +214,9 @@ impl OwnedJournal {
 
     /// Acknowledges the writes up to `sequence`, but only under a lease: after a pause, the members' answers may be old.
     fn acknowledge(&self, sequence: Sequence) {
-        if let Some(shard) = self.shard.upgrade().filter(|_| self.settings.handle.may_read(self.number)) {
+        if let Some(shard) = self.shard.upgrade()
+            && self.settings.handle.may_read(self.number)
+        {
             shard.acknowledge(sequence);
         }
     }
@@ -249,12 +255,19 @@ impl JournalState {
     /// Queues each write as a part of its own, because together they may exceed the limit of a message. Without writes, the
     /// members only learn what the bucket has.
     fn send(&self, writes: &[(Sequence, Bytes)]) {
+        if writes.is_empty() {
+            self.send_part(&[]);
+        }
+        for write in writes.chunks(1) {
+            self.send_part(write);
+        }
+    }
+
+    fn send_part(&self, writes: &[(Sequence, Bytes)]) {
         let durable = self.owner.durable_sequence();
-        for writes in writes.chunks(1).chain(writes.is_empty().then_some(writes)) {
-            for follower in &self.followers {
-                // A failed member is removed when its task ends.
-                let _ = follower.parts.send(JournalPart { durable, writes: writes.to_vec() });
-            }
+        for follower in &self.followers {
+            // A failed member is removed when its task ends.
+            let _ = follower.parts.send(JournalPart { durable, writes: writes.to_vec() });
         }
     }
 
@@ -320,7 +333,11 @@ impl ShardJournal for OwnedJournal {
                 self.waiting.notify_one();
             }
         }
-        if let Some((members, journal)) = state.proposed.take_if(|_| names_members).zip(self.itself.upgrade()) {
+        // This write is the row that names the proposed members. New ones get all writes after it.
+        if names_members
+            && let Some(members) = state.proposed.take()
+            && let Some(journal) = self.itself.upgrade()
+        {
             for member in state.owner.named(sequence, &members) {
                 let (parts, receiver) = mpsc::unbounded_channel();
                 state.followers.push(Follower {

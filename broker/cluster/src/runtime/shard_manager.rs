@@ -58,13 +58,15 @@ impl ShardManager {
         match notice {
             DriverNotice::ShardActive(shard) => {
                 let number = shard.number();
-                let previous = tasks.remove(&number).map(|task| {
-                    task.stop.cancel();
-                    task.task
-                });
+                let mut previous = None;
+                if let Some(earlier) = tasks.remove(&number) {
+                    earlier.stop.cancel();
+                    previous = Some(earlier.task);
+                }
                 tasks.insert(number, self.start_task(shard, previous));
             }
             DriverNotice::ShardLost { shard, epoch } => {
+                // The task stays in the map, so that the task of the next epoch can wait for its end.
                 if let Some(task) = tasks.get(&shard).filter(|task| task.epoch == epoch) {
                     tracing::info!(shard, epoch, "shard released");
                     task.stop.cancel();

@@ -90,7 +90,9 @@ impl JournalFolder {
             match tail_files::read(&folder, &origin) {
                 Ok((TailHeader { shard, epoch, member, .. }, tail)) => {
                     tracing::info!(shard, epoch, writes = tail.writes.len(), "journal files found");
-                    unrecovered.extend((!tail.writes.is_empty()).then_some(shard));
+                    if !tail.writes.is_empty() {
+                        unrecovered.insert(shard);
+                    }
                     inherited.insert(shard, member, tail);
                 }
                 Err(reason) => {
@@ -163,11 +165,14 @@ impl JournalFolder {
 }
 
 fn delete(folder: &Path) {
-    if let Some(error) = fs::remove_dir_all(folder).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+    if let Err(error) = fs::remove_dir_all(folder)
+        && error.kind() != io::ErrorKind::NotFound
+    {
         tracing::warn!(folder = %folder.display(), %error, "journal files not deleted");
     }
 }
 
+/// Returns a text that differs between the bucket and its copies, from the object [`STAMP`].
 async fn bucket_identity(bucket: &Bucket) -> object_store::Result<String> {
     let path = bucket.path(STAMP);
     let stamp = match bucket.store.head(&path).await {

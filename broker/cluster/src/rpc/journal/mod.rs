@@ -59,7 +59,8 @@ impl Drop for OwnerStream {
         }
         self.keeper.with_folder(|folder| folder.shrink(self.membership.shard));
         let mut memberships = self.keeper.memberships.lock();
-        if let Some((_, ended)) = memberships.get_mut(&self.membership.shard).filter(|known| known.0 == self.membership)
+        if let Some((newest, ended)) = memberships.get_mut(&self.membership.shard)
+            && *newest == self.membership
         {
             *ended = Some(Instant::now());
         }

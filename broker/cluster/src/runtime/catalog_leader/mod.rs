@@ -106,13 +106,17 @@ impl CatalogLeader {
 
     async fn publish_addresses(&self) {
         let mut status = self.handle.status();
-        let mut published = (Vec::new(), Instant::now());
+        let mut published: Vec<String> = Vec::new();
+        let mut published_at = Instant::now();
         loop {
             let addresses = self.addresses(&status.borrow_and_update());
-            let stale = published.0 != addresses || published.1.elapsed() >= REPUBLISH_INTERVAL;
+            let stale = published != addresses || published_at.elapsed() >= REPUBLISH_INTERVAL;
             if stale && !addresses.is_empty() {
                 match self.trust.publish_bootstrap(&addresses).await {
-                    Ok(()) => published = (addresses, Instant::now()),
+                    Ok(()) => {
+                        published = addresses;
+                        published_at = Instant::now();
+                    }
                     Err(error) => tracing::warn!(%error, "bootstrap addresses not published"),
                 }
             }
@@ -125,6 +129,7 @@ impl CatalogLeader {
     }
 
     async fn open_catalog(&self, shard: &Shard) -> anyhow::Result<()> {
+        // Only an empty shard gets a new catalog.
         let first = shard.partitions().is_empty();
         self.logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), first).await?;
         let log = Box::new(PartitionCatalogLog::new(self.logs.clone(), self.clock.clone()));

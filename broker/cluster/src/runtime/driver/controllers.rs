@@ -130,10 +130,10 @@ async fn delete_old(bucket: &Bucket) -> Result<(), Error> {
 async fn delete_old_probes(bucket: &Bucket, age: Duration) -> Result<(), Error> {
     let Some(newest) = epochs(bucket).await?.into_iter().next() else { return Ok(()) };
     let now = bucket.store.head(&path_of(bucket, newest)).await?.last_modified;
-    let tries: Vec<_> = bucket.store.list(Some(&bucket.path("probe"))).try_collect().await?;
-    for left in tries {
-        if (now - left.last_modified).to_std().is_ok_and(|since| since > age) {
-            bucket.store.delete(&left.location).await?;
+    let probes: Vec<_> = bucket.store.list(Some(&bucket.path("probe"))).try_collect().await?;
+    for probe in probes {
+        if (now - probe.last_modified).to_std().is_ok_and(|since| since > age) {
+            bucket.store.delete(&probe.location).await?;
         }
     }
     Ok(())

@@ -196,10 +196,13 @@ impl LateLeases for DriverHandle {
         Box::pin(async move {
             let all_decided = async {
                 loop {
+                    // This comes before the leases are read, so that no change in between is missed.
                     let changed = self.shared.late_leases_changed.notified();
                     let late = self.shared.late_leases.load_full();
                     waiting.retain(|key| late.contains_key(key));
-                    confirmed.extend(waiting.extract_if(.., |key| self.has_lease(key.0) || late[key].covers(arrived)));
+                    confirmed.extend(waiting.extract_if(.., |&mut (shard, epoch)| {
+                        self.has_lease(shard) || late[&(shard, epoch)].covers(arrived)
+                    }));
                     if waiting.is_empty() {
                         return;
                     }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lockgate_bucket::Bucket;
 use lockgate_common::clock::Clock;
 use lockgate_store_bucket::requests::RequestStats;
@@ -91,12 +92,16 @@ pub struct DriverConfig {
     pub peers: Arc<dyn PeerSender>,
 }
 
-/// Creates a driver, which runs until `stop` and then releases all shards. Returns its handle, its notices, and the
-/// future to run.
-pub fn start(
-    config: DriverConfig,
-    stop: CancellationToken,
-) -> (DriverHandle, mpsc::UnboundedReceiver<DriverNotice>, impl Future<Output = ()> + Send) {
+/// The parts of a driver that [`start`] has created.
+pub struct StartedDriver {
+    pub handle: DriverHandle,
+    pub notices: mpsc::UnboundedReceiver<DriverNotice>,
+    /// The driver itself, which the caller has to spawn.
+    pub task: BoxFuture<'static, ()>,
+}
+
+/// Creates a driver, which runs until `stop` and then releases all shards.
+pub fn start(config: DriverConfig, stop: CancellationToken) -> StartedDriver {
     let clocks = MachineClocks::new(config.clock.clone());
     let (handle, inboxes) = DriverHandle::new(clocks.clone());
     let (notices, notice_inbox) = mpsc::unbounded_channel();
@@ -114,7 +119,7 @@ pub fn start(
         notices,
         config,
     };
-    (handle, notice_inbox, driver.run(inboxes, stop))
+    StartedDriver { handle, notices: notice_inbox, task: Box::pin(driver.run(inboxes, stop)) }
 }
 
 /// Events from this broker.
@@ -152,7 +157,10 @@ impl Driver {
                 () = stop.cancelled() => break,
                 Some(input) = inboxes.inputs.recv() => self.handle_input(input),
                 Some((from, message)) = inboxes.messages.recv() => self.handle(Event::Received { from, message }),
-                due = ticks.tick() => {self.tick_delay = (7 * self.tick_delay + due.elapsed()) / 8; self.tick();}
+                due = ticks.tick() => {
+                    self.tick_delay = (7 * self.tick_delay + due.elapsed()) / 8;
+                    self.tick();
+                }
             }
         }
         self.shards.stopping.store(true, Ordering::Release);
@@ -187,7 +195,8 @@ impl Driver {
     fn check_latency(&mut self) {
         let latency_ms = self.config.requests.latency().as_millis() as u64;
         let ms = (latency_ms - latency_ms % LATENCY_STEP_MS).min(MAX_LATENCY_MS);
-        if self.handle.set_bucket_ms(ms) != ms {
+        let previous_ms = self.handle.set_bucket_ms(ms);
+        if ms != previous_ms {
             self.handle(Event::BucketLatency { ms });
         }
         self.shards.lacks_cpu = ms > 0 && TURNS_PER_REQUEST * self.tick_delay >= Duration::from_millis(latency_ms);
@@ -203,12 +212,16 @@ impl Driver {
         }
     }
 
+    /// While the controller does not answer, finds out whether messages reach it, and why this broker is isolated.
     fn check_contact(&mut self) {
         let now = self.clocks.now();
         let controller = self.node.controller().map(|controller| controller.address.clone());
-        let Some(controller) = controller.filter(|_| self.node.misses_controller(now)) else {
-            self.isolation = Isolation::default();
-            return;
+        let controller = match controller {
+            Some(address) if self.node.misses_controller(now) => address,
+            _ => {
+                self.isolation = Isolation::default();
+                return;
+            }
         };
         let delivery = self.config.peers.last_delivery(&controller);
         if matches!(delivery, Some(Ok(()))) {
@@ -224,11 +237,13 @@ impl Driver {
         let effects = self.node.handle(now, event);
         let cluster_ms = self.node.cluster_ms(now);
         let clock = &self.config.environment.clock;
+        // Trusting the own clock may set the cluster's time back, which is safe only without shards.
         if self.node.is_clock_trusted() && self.shards.is_empty() {
             clock.trust_own_clock();
         }
         // The state machine has already refused times that are too far ahead.
         let _ = clock.observe(cluster_ms);
+        // Request handlers have to see that a lease has ended before an effect hands its shard to another broker.
         self.publisher.publish(&self.node, now, self.isolation.reason.clone());
         for effect in effects {
             self.apply_effect(effect);

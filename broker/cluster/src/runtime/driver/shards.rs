@@ -66,6 +66,7 @@ impl OpenShards {
             let epoch =
                 match timeout(handle.bucket_timeout(), offline.attempt(shard, stored_epoch(&bucket, shard))).await {
                     Ok(Ok(epoch)) => Some(epoch.unwrap_or(0)),
+                    // `attempt` has logged the damage.
                     Ok(Err(StoreError::Corrupt(_))) => None,
                     Ok(Err(error)) => {
                         tracing::warn!(shard, %error, "shard epoch not read");
@@ -86,12 +87,8 @@ impl OpenShards {
         let environment = self.environment.clone();
         let handle = self.handle.clone();
         tokio::spawn(async move {
-            match environment
-                .offline
-                .clone()
-                .attempt(shard, Shard::open(&bucket, shard, Some(expected), environment))
-                .await
-            {
+            let offline = environment.offline.clone();
+            match offline.attempt(shard, Shard::open(&bucket, shard, Some(expected), environment)).await {
                 Ok(opened) => {
                     debug_assert!(opened.epoch() as Epoch > expected, "opening a shard raises its epoch");
                     // Runs while the shard waits for the leases of its previous owner.
@@ -101,6 +98,7 @@ impl OpenShards {
                 Err(error) => {
                     match error {
                         StoreError::NotOwner(_) => tracing::info!(shard, %error, "shard opened by another broker"),
+                        // `attempt` has logged the damage.
                         StoreError::Corrupt(_) => {}
                         _ => tracing::warn!(shard, %error, "shard not opened"),
                     }
@@ -134,11 +132,12 @@ impl OpenShards {
         Event::ShardOpened { shard, epoch }
     }
 
+    /// Proves that no other broker has opened the shard. All requests that arrive during one proof share the next one.
     pub(super) fn prove(&mut self, shard: ShardId, epoch: Epoch, clocks: &MachineClocks) {
         let Some(open) = self.open.get_mut(&(shard, epoch)) else { return };
         let now = clocks.now();
         if open.requested_proofs.fetch_add(1, Ordering::AcqRel) > 0 {
-            // A proof is running, and the next one starts after it.
+            // A proof is running, and the next one starts after it. If it is slow, a listing proves the same beside it.
             let interval_ms = if shard == CATALOG_SHARD { CATALOG_OVERLAP_MS } else { DATA_OVERLAP_MS };
             if now.monotonic.since(open.proof_began) >= interval_ms && !self.lacks_cpu {
                 open.proof_began = now.monotonic;
@@ -172,6 +171,7 @@ impl OpenShards {
                     // The lease from the controller or the next proof may still allow the broker to continue.
                     Err(error) => tracing::debug!(shard, %error, "shard ownership not proven"),
                 }
+                // Requests that arrived during this proof need one that begins after them.
                 if requested_proofs.fetch_sub(wanted, Ordering::AcqRel) == wanted {
                     return;
                 }

@@ -113,7 +113,7 @@ impl Broker {
             peers,
         };
         let stop = CancellationToken::new();
-        let (handle, notices, task) = start(config, stop.clone());
+        let StartedDriver { handle, notices, task } = start(config, stop.clone());
         network.reachable.lock().insert(address.clone(), handle.clone());
         let task = tokio::spawn(task);
         tokio::spawn(serve_catalog(handle.clone(), notices));

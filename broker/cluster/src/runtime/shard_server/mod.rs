@@ -1,7 +1,7 @@
 //! Serves one data shard: keeps the open partitions equal to those that the catalog assigns to the shard.
 //!
-//! Invariants: only the deletion of its topic, after any grace period, deletes a partition; one that the catalog has in another shard is released, and
-//! its batches stay as a loan. A partition that has moved is never created.
+//! Invariants: only the deletion of its topic, after any grace period, deletes a partition. One that the catalog has in
+//! another shard is released, and its batches stay as a loan. A partition that has moved is never created.
 
 mod coordinators;
 mod move_steps;
@@ -51,12 +51,28 @@ pub(super) struct ShardServer {
     pub(super) coordinators: CoordinatorClaims,
 }
 
+/// The dynamic broker configs, which are the defaults of topics.
+type Defaults = Arc<BTreeMap<String, String>>;
+
 /// The parts of the catalog that partitions depend on. Unchanged parts are shared between images, so comparing
 /// pointers is enough.
-type Topics = Arc<BTreeMap<TopicName, Arc<Topic>>>;
-type Retained = Arc<BTreeMap<Uuid, RetainedTopic>>;
-type Defaults = Arc<BTreeMap<String, String>>;
-type Moves = Arc<BTreeMap<PartitionId, PartitionMove>>;
+struct CatalogParts {
+    topics: Arc<BTreeMap<TopicName, Arc<Topic>>>,
+    retained: Arc<BTreeMap<Uuid, RetainedTopic>>,
+    defaults: Defaults,
+    moves: Arc<BTreeMap<PartitionId, PartitionMove>>,
+}
+
+impl CatalogParts {
+    fn of(image: &CatalogImage) -> Self {
+        Self {
+            topics: image.topics.clone(),
+            retained: image.retained.clone(),
+            defaults: image.broker_configs.clone(),
+            moves: image.moves.running.clone(),
+        }
+    }
+}
 
 /// The partitions that a shard's task has opened, with the topic and the defaults at that time.
 #[derive(Default)]
@@ -66,14 +82,14 @@ struct OpenPartitions {
     /// well.
     started: HashSet<PartitionId>,
     /// The catalog's state for which all partitions are up to date.
-    up_to_date_with: Option<(Topics, Retained, Defaults, Moves)>,
+    up_to_date_with: Option<CatalogParts>,
     /// Whether the catalog is newer than the opening of the shard.
     has_current_catalog: bool,
 }
 
 impl OpenPartitions {
     fn is_up_to_date(&self, image: &CatalogImage) -> bool {
-        self.up_to_date_with.as_ref().is_some_and(|(topics, retained, defaults, moves)| {
+        self.up_to_date_with.as_ref().is_some_and(|CatalogParts { topics, retained, defaults, moves }| {
             Arc::ptr_eq(topics, &image.topics)
                 && Arc::ptr_eq(retained, &image.retained)
                 && Arc::ptr_eq(defaults, &image.broker_configs)
@@ -122,6 +138,7 @@ impl ShardServer {
     fn release_partitions(&self, shard: &Arc<Shard>, open_partitions: OpenPartitions) {
         let ids: Vec<_> = open_partitions.started.into_iter().collect();
         self.release(shard, &ids);
+        // Only this opening of the shard is removed, never another one with its number.
         if self.store.shard(shard.number()).is_some_and(|current| Arc::ptr_eq(&current, shard)) {
             self.store.remove(shard.number());
         }
@@ -166,9 +183,7 @@ impl ShardServer {
         let is_removed = self.remove_others(shard, &image, &here, open_partitions).await;
         let is_cleaned = self.delete_leftovers(shard, &image, shard.stored_partitions()).await;
         let is_complete = is_opened && is_removed && is_cleaned;
-        open_partitions.up_to_date_with = is_complete.then(|| {
-            (image.topics.clone(), image.retained.clone(), image.broker_configs.clone(), image.moves.running.clone())
-        });
+        open_partitions.up_to_date_with = if is_complete { Some(CatalogParts::of(&image)) } else { None };
         is_complete
     }
 
@@ -276,11 +291,13 @@ impl ShardServer {
     /// whose topic was deleted while the shard had no owner. Returns false if that has to be repeated.
     async fn delete_leftovers(&self, shard: &Shard, image: &CatalogImage, mut ids: Vec<PartitionId>) -> bool {
         ids.retain(|id| image.stored_topic(id.topic).is_none() && image.deleted_topics.contains(&id.topic));
-        let is_deleted = self.delete(shard, &ids).await;
-        for id in ids.iter().filter(|_| is_deleted) {
+        if !self.delete(shard, &ids).await {
+            return false;
+        }
+        for id in &ids {
             tracing::info!(topic = %id.topic, partition = id.index, "leftover partition of a deleted topic deleted");
         }
-        is_deleted
+        true
     }
 
     async fn delete(&self, shard: &Shard, ids: &[PartitionId]) -> bool {
