@@ -32,18 +32,18 @@ const FAILURE_DELAY: Duration = Duration::from_millis(100);
 /// The session of a connection, and the SASL exchange that is in progress.
 pub(super) struct Authentication {
     session: Option<Arc<Session>>,
-    /// The mechanism that authenticated the session. None without SASL.
+    /// The mechanism that authenticated the session. It is `None` without SASL.
     mechanism: Option<SaslMechanism>,
     /// When the session expires, unless the client reauthenticates.
     expires: Option<Instant>,
-    /// With a session, the client reauthenticates.
+    /// The exchange in progress. If there is a session too, the client is reauthenticating.
     exchange: Option<SaslExchange>,
     last_reauthentication: Option<Instant>,
 }
 
 struct SaslExchange {
     sasl: SaslSession,
-    /// After SaslHandshake version 0, and with GSSAPI without a handshake, tokens are frames without a request header.
+    /// Whether tokens are frames without a request header, as after SaslHandshake version 0 and with GSSAPI without a handshake.
     has_bare_tokens: bool,
     started: Instant,
 }
@@ -242,7 +242,7 @@ impl Authentication {
                 Some(session) if session.principal != principal => other_principal(&session.principal, &principal),
                 _ => {
                     let lifetime = session_lifetime(ends_ms, services);
-                    // Also after a reauthentication, whose principal has a newer proof.
+                    // A reauthentication replaces the session too, because its principal has a newer proof.
                     let session = self.session.insert(new_session(info, principal));
                     services.clients.authorizer.audit().log_login(session, mechanism.map_or("", mechanism_name));
                     self.mechanism = mechanism;
@@ -260,7 +260,7 @@ impl Authentication {
 }
 
 impl SaslExchange {
-    /// None on a listener without SASL.
+    /// Starts an exchange. Returns `None` on a listener without SASL.
     fn start(info: &ConnectionInfo, services: &Services) -> Option<Self> {
         let mechanisms = info.sasl.as_ref()?;
         let sasl = services.clients.authenticator.session(Arc::clone(mechanisms));

@@ -10,7 +10,8 @@ use super::{CloseReason, Connection, Transport};
 pub(super) const AUTHENTICATION_TIMEOUT: &str = "authentication timed out";
 
 impl<T: Transport> Connection<T> {
-    /// Checked after each request, because the timer does not fire while a client keeps the connection busy.
+    /// Fails if the authentication has timed out. It is called after each request, because the timer does not fire while
+    /// a client keeps the connection busy.
     pub(super) fn check_authentication_deadline(&self) -> Result<(), CloseReason> {
         match self.authentication.deadline() {
             Some(deadline) if deadline < Instant::now() => Err(CloseReason::Timeout(AUTHENTICATION_TIMEOUT)),
@@ -81,7 +82,7 @@ impl<T: Transport> Connection<T> {
     }
 }
 
-/// `None` if `limits.idle_seconds` is too large for the clock: such a connection never times out.
+/// When an idle connection is closed. Returns `None`, for never, if `limits.idle_seconds` is too large for the clock.
 fn idle_deadline(last_activity: Instant, idle_seconds: u64) -> Option<Instant> {
     last_activity.checked_add(Duration::from_secs(idle_seconds))
 }

@@ -37,7 +37,7 @@ pub(super) struct FrameReader {
     /// The memory of the frame that is being received, if it is large.
     memory: Option<MemoryShare>,
     pub(super) budget: AddressBudget,
-    /// It waits for the memory budget, not for the client.
+    /// Whether the reader waits for the memory budget, and not for the client.
     waits_for_memory: bool,
     /// Buffer space for the next read.
     read_size: usize,
@@ -120,7 +120,7 @@ impl FrameReader {
         }
     }
 
-    /// Reads more. 0 means that the client has closed its side. Cancel safe.
+    /// Reads more bytes and returns their number, which is 0 if the client has closed its side. Cancel safe.
     pub(super) async fn read(&mut self, source: &mut (impl AsyncRead + Unpin), limit: usize) -> io::Result<usize> {
         let missing = self.missing_bytes(limit);
         let received = self.buffer.len();

@@ -59,18 +59,18 @@ pub struct ConnectionInfo {
     pub advertised: (StrBytes, i32),
     /// The SASL mechanisms that are offered. None on listeners without SASL.
     pub sasl: Option<Arc<[lockgate_config::SaslMechanism]>>,
-    /// From the client's certificate, or anonymous. With SASL it is not used.
+    /// The principal of the client's certificate, or the anonymous one. It is not used with SASL.
     pub principal: Principal,
     /// Whether the client's certificate is revoked by now.
     pub is_revoked: Option<RevocationCheck>,
-    /// `None` for the console's connections within the process.
+    /// The connection's share of the connection limit. The console's connections within the process have none.
     pub slot: Option<ConnectionSlot>,
 }
 
-/// The part of one connection in the limit of all.
+/// One connection's share of the broker's connection limit.
 pub struct ConnectionSlot {
     pub holding: Holding,
-    /// It was accepted beyond a limit, and stays only if its principal holds no more connections than this.
+    /// Set if the connection was accepted beyond a limit. It then stays only if its principal has at most this many connections.
     pub most_held: Option<u64>,
 }
 
@@ -113,7 +113,7 @@ pub async fn serve(
         }
         Err(reason) => tracing::info!(%host, listener = &*listener, %reason, "connection closed"),
     }
-    // Its requests are cancelled first, so that they acquire no more records.
+    // The connection's requests are cancelled before its share sessions are closed, so that they acquire no more records.
     connection.pending.clear();
     connection.services.share.close_sessions(&*connection.services, connection.id);
 }
@@ -130,13 +130,14 @@ struct Connection<T> {
     pipelining: Pipelining,
     /// A request that waits until all earlier ones are answered.
     held: Option<(EncodedRequest, Option<MemoryShare>)>,
-    /// No requests are read or started meanwhile, so that batches keep their order and back pressure reaches the client.
+    /// A produce request that waits for its append. No requests are read or started meanwhile, so that batches keep their
+    /// order and back pressure reaches the client.
     appending: Option<Appending>,
     /// The response to a produce request that is too large, until its frame is discarded.
     oversized: Option<ThrottledResponse>,
-    /// Because of a quota, no requests are read or started until then.
+    /// The end of the throttling by a quota. No requests are read or started until then.
     muted_until: Option<Instant>,
-    /// When the broker stops, the deadline for requests in progress.
+    /// The deadline for requests in progress, which is set when the broker stops.
     stop_deadline: Option<Instant>,
     traffic: ListenerTraffic,
     /// When the last request came or the last response was ready.
@@ -174,7 +175,7 @@ impl<T: Transport> Connection<T> {
     async fn run(&mut self, stop: CancellationToken) -> Result<(), CloseReason> {
         let _open = self.traffic.open();
         self.count_for_principal()?;
-        // A token of its own, because checking one takes a lock.
+        // Checking a token takes a lock, so each connection has a token of its own.
         let stop = stop.child_token();
         let mut stopped = pin!(stop.cancelled());
         // Resetting a timer costs more than a read, and every request moves a deadline. So the timer is only reset to earlier

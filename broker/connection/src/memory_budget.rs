@@ -33,7 +33,7 @@ struct AddressShares {
 }
 
 impl MemoryBudget {
-    /// The reserve for the largest request is a part of `bytes`.
+    /// Creates a budget of `bytes`, which include the reserve for the largest request.
     pub fn new(bytes: usize, max_request_bytes: usize) -> Arc<Self> {
         let units = (bytes.saturating_sub(max_request_bytes) / UNIT).clamp(1, Semaphore::MAX_PERMITS);
         let limit = SharedLimit(bytes as u64);
@@ -68,7 +68,7 @@ impl MemoryBudget {
 pub(super) struct AddressBudget {
     budget: Arc<MemoryBudget>,
     address_share: Arc<Semaphore>,
-    /// Empty. Shares count for its holder.
+    /// An empty holding of the connection's principal, once that is known. The memory of requests counts for that principal.
     pub(super) principal: Option<Holding>,
 }
 

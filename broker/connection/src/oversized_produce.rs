@@ -24,18 +24,19 @@ const ERROR_MESSAGES: i16 = 8;
 
 /// The start of a produce request for one partition, up to its records.
 pub(super) struct OversizedProduce {
-    /// With the received part of the body.
+    /// The request, whose body is only the part that was received.
     pub(super) request: EncodedRequest,
-    /// With the topic's name or id.
+    /// The topic of the response, which has only its name or id so far.
     topic: TopicProduceResponse,
     partition: i32,
 }
 
 impl OversizedProduce {
-    /// Enough for a client id, a transactional id and a topic name of usual length.
+    /// The bytes that are parsed. They are enough for a client id, a transactional id and a topic name of usual length.
     pub(super) const START_BYTES: usize = 2 << 10;
 
-    /// `None` for other requests, for acks=0, and for several partitions, whose indexes are between the records.
+    /// Parses the start of a frame. Returns `None` for other requests, for acks=0, and for several partitions, whose
+    /// indexes are between the records.
     pub(super) fn parse(start: Bytes) -> Option<Self> {
         let request = EncodedRequest::parse(start).ok().filter(|request| request.api.key == ApiKey::Produce)?;
         let mut fields = PartialRequest { rest: &request.body, flexible: request.version >= FLEXIBLE };
@@ -102,7 +103,7 @@ struct PartialRequest<'a> {
 }
 
 impl PartialRequest<'_> {
-    /// `Some(None)` for null.
+    /// Reads a nullable string. Returns `Some(None)` for null, and `None` if the string is incomplete or invalid.
     fn read_string(&mut self) -> Option<Option<String>> {
         let length = if self.flexible { self.read_compact()? } else { i64::from(self.rest.try_get_i16().ok()?) };
         let Ok(length) = usize::try_from(length) else { return Some(None) };

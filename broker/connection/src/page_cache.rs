@@ -11,7 +11,7 @@ use lockgate_log::store::FileRange;
 /// Distance between the bytes that are checked for being cached. The kernel reads ahead at least this much.
 const PROBE_STEP: u64 = 128 << 10;
 
-/// Returns when the range is in the page cache, most likely.
+/// Reads the range into the page cache, unless samples of it show that it is there already.
 pub(super) async fn load_into_page_cache(range: &FileRange) -> io::Result<()> {
     let end = range.position + range.len as u64;
     let mut probes = (range.position..end).step_by(PROBE_STEP as usize).chain(end.checked_sub(1));
@@ -54,7 +54,7 @@ pub(super) async fn read(range: FileRange, mut buffer: Vec<u8>) -> io::Result<Ve
     Ok(buffer)
 }
 
-/// False on file systems that do not support the check.
+/// Whether the byte at `position` is in the page cache. Returns false on file systems that do not support the check.
 fn is_cached(range: &FileRange, position: u64) -> bool {
     read_cached(&*range.file, &mut [0], position).is_ok()
 }

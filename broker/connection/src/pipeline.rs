@@ -1,6 +1,6 @@
 //! Starts requests in the order in which they came, and sends their responses in the same order.
 //!
-//! A request overlaps with earlier ones of its own [`Pipelining`](lockgate_protocol::api::Pipelining) class. Otherwise it waits until all of
+//! A request overlaps with earlier ones of its own [`Pipelining`] class. Otherwise it waits until all of
 //! them are answered, as in Kafka.
 
 use std::collections::VecDeque;
@@ -38,7 +38,7 @@ pub(super) struct PendingResponse {
     /// The result of `future`, until all earlier responses are sent.
     ready: Option<Result<ThrottledResponse, ProtocolError>>,
     api: ApiKey,
-    /// Its request has a share of the memory budget.
+    /// Whether the request has a share of the memory budget.
     is_large: bool,
     started: Instant,
 }
@@ -134,7 +134,7 @@ impl<T: Transport> Connection<T> {
 
     fn may_start(&self, request: &EncodedRequest, is_large: bool) -> bool {
         let pipelining = request.api.pipelining;
-        // Only one large request per connection, so that pipelining does not use more memory.
+        // A connection runs only one large request at a time, so that pipelining does not use more memory.
         let blocked = self.pending.iter().any(|pending| is_large && pending.is_large);
         self.pending.is_empty() || pipelining != Pipelining::Sequential && pipelining == self.pipelining && !blocked
     }
@@ -153,7 +153,7 @@ impl<T: Transport> Connection<T> {
         Err(ProtocolError::SessionExpired(api))
     }
 
-    /// `None` before authentication.
+    /// The context for the request's handler. Returns `None` before authentication.
     pub(super) fn request_context(&self, request: &EncodedRequest) -> Option<RequestContext> {
         Some(RequestContext {
             version: request.version,
@@ -178,7 +178,8 @@ impl<T: Transport> Connection<T> {
         let pending = match api.handler {
             Handler::Produce => {
                 let ProduceTask { response, throttle_ms, appended } = start_produce(&self.services, &context, request);
-                // Muted before the response is ready, so that requests pipelined behind this one do not exceed the quota, too.
+                // The connection is muted before the response is ready, so that requests pipelined behind this one do not
+                // exceed the quota, too.
                 self.mute(throttle_ms);
                 self.appending = appended.map(|appended| (appended, memory));
                 PendingResponse::new(api.key, response)
@@ -220,7 +221,7 @@ impl<T: Transport> Connection<T> {
         if !response.is_empty() {
             self.send(response, now).await?;
         }
-        // Muted after the response, which tells the client the throttle time (KIP-219).
+        // The connection is muted only after the response, which tells the client the throttle time (KIP-219).
         self.mute(throttle_ms);
         Ok(())
     }

@@ -73,9 +73,9 @@ fn milliseconds(duration: Duration) -> f64 {
 pub(super) struct ProduceTask {
     /// Ready when the records are as durable as the client's acks demand.
     pub(super) response: ResponseFuture,
-    /// For how long quotas mute the connection.
+    /// The time for which quotas mute the connection.
     pub(super) throttle_ms: i32,
-    /// If the records are appended later: ready when they are. The next request has to wait for that.
+    /// Set if the records are appended later, and ready when they are. The next request has to wait for that.
     pub(super) appended: Option<oneshot::Receiver<()>>,
 }
 
@@ -125,7 +125,7 @@ pub(super) fn start_produce(
             Some(response) => encode(&response, version, correlation_id)?,
             None => EncodedResponse::default(),
         };
-        // The connection is muted since the append.
+        // The connection was muted when the request started, so the response does not mute it again.
         Ok(ThrottledResponse { response, throttle_ms: 0 })
     });
     ProduceTask { response, throttle_ms, appended }

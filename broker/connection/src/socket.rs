@@ -18,8 +18,8 @@ const MAX_LOW_WATER: usize = 64 << 10;
 
 /// A byte stream that can wait for a number of bytes.
 pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send {
-    /// The reader needs at least this many more bytes, and does not have to wake before. They have to be sure to come, or it waits
-    /// forever.
+    /// Announces that the reader needs at least this many more bytes, and does not have to wake before. If they never
+    /// come, it waits forever.
     fn expect(&mut self, bytes: usize);
 }
 

@@ -31,7 +31,7 @@ impl StalledTransaction {
         }
     }
 
-    /// Cancel safe.
+    /// Waits until the transaction has stalled, and returns the reason for closing the connection. Cancel safe.
     pub(super) async fn detected(&mut self) -> CloseReason {
         match &mut self.0 {
             Some(stalled) => stalled.await,

@@ -66,9 +66,9 @@ enum TlsProgress {
     Continue,
     /// More bytes have to be received.
     Receive,
-    /// [`Outgoing`] is encrypted.
+    /// The [`OutgoingData`] was encrypted.
     Encrypted,
-    /// The client has closed its side. Reported once.
+    /// The client has closed its side. This is reported only once.
     PeerClosed,
     /// Both sides are closed.
     Closed,
@@ -204,7 +204,7 @@ impl<S: Socket> TlsSocket<S> {
 }
 
 impl ReceiveBuffer {
-    /// Reads more bytes. 0 when the client has closed its side.
+    /// Reads more bytes and returns their number, which is 0 if the client has closed its side.
     fn poll_fill(
         &mut self,
         socket: &mut (impl AsyncRead + Unpin),
@@ -330,7 +330,7 @@ impl<S: Socket> AsyncWrite for TlsSocket<S> {
         Poll::Ready(Ok(piece.len()))
     }
 
-    /// Also releases a large send buffer, which an idle connection does not need.
+    /// Sends the buffered bytes, and releases a large send buffer, which an idle connection does not need.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
         ready!(this.send_buffer.poll_send(&mut this.socket, context))?;
@@ -386,7 +386,7 @@ mod tests {
     }
 
     impl TestConfigs {
-        /// Connected over a pipe that takes `pipe` bytes at a time.
+        /// Connects a server and a client over a pipe that takes `pipe` bytes at a time.
         async fn connected(&self, pipe: usize) -> (TlsSocket<DuplexStream>, TlsStream<DuplexStream>) {
             let (near, far) = duplex(pipe);
             let name = ServerName::try_from("broker.example.com").expect("a name");
@@ -397,7 +397,7 @@ mod tests {
         }
     }
 
-    /// Bytes that are not the same anywhere.
+    /// Test data without a repeating pattern.
     fn data(size: usize) -> Vec<u8> {
         (0..size as u32).flat_map(|number| number.wrapping_mul(2_654_435_761).to_le_bytes()).take(size).collect()
     }
@@ -414,7 +414,7 @@ mod tests {
                 let [at_server, at_client] = &mut arrived;
                 let (a, b, c, d) = tokio::join!(
                     async {
-                        // Pieces of every size, so that records are cut wherever they can be.
+                        // The pieces have every size, so that records are cut at every possible place.
                         let mut piece = [0; 5000];
                         for size in (1..5000).cycle() {
                             match server_in.read(&mut piece[..size]).await? {
@@ -493,7 +493,7 @@ mod tests {
     async fn endless_handshake_is_refused() {
         let (near, mut far) = duplex(100_000);
         let endless = tokio::spawn(async move {
-            // A hello of 16 MiB, in records as they should be.
+            // The client sends a hello of 16 MiB in well-formed records.
             let mut record = vec![22, 3, 1, 0x40, 0];
             record.resize(5 + 0x4000, 0);
             record[5..9].copy_from_slice(&[1, 0xff, 0xff, 0xff]);

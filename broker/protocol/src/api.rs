@@ -134,28 +134,28 @@ pub enum Handler {
     Produce,
     /// The fetch path, whose responses refer to records in files.
     Fetch,
-    /// The same for share groups.
+    /// The fetch path of share groups, whose responses also refer to records in files.
     ShareFetch,
-    /// An implementation of `service::RequestHandler`.
+    /// An implementation of `RequestHandler` in the crate `lockgate-handlers`.
     Service,
 }
 
 /// Where a response has its throttle time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ThrottleTime {
-    /// Nowhere: clients are throttled without being told.
+    /// The response has none: clients are throttled without being told.
     Absent,
-    /// Behind fields of variable length, where only the handler can set it.
+    /// It follows fields of variable length, where only the handler can set it.
     AtEnd,
-    /// At the start, in all versions.
+    /// It is the first field in all versions.
     SinceV0,
-    /// At the start, since version 1.
+    /// It is the first field since version 1.
     SinceV1,
-    /// At the start, since version 2.
+    /// It is the first field since version 2.
     SinceV2,
-    /// At the start, since version 3.
+    /// It is the first field since version 3.
     SinceV3,
-    /// Behind the error code at the start.
+    /// It follows the error code, which is the first field.
     AfterError,
 }
 
@@ -183,9 +183,9 @@ pub enum OnDisconnect {
 /// Whether a broker answers a request that an administrator has sent to another broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relay {
-    /// Applications find the right broker themselves, and every broker answers the rest.
+    /// The request is not relayed: applications find the right broker themselves, or every broker can answer it.
     Refused,
-    /// Administrators ask for it, and only one broker knows the answer.
+    /// The request is relayed: administrators send it, and only one broker knows the answer.
     Allowed,
 }
 

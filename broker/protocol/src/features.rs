@@ -3,7 +3,7 @@
 /// A feature with the levels that this release supports. The highest level is always the finalized one.
 #[derive(Clone, Copy, Debug)]
 pub struct Feature {
-    /// Kafka's name.
+    /// The feature's name in Kafka.
     pub name: &'static str,
     pub min: i16,
     pub max: i16,

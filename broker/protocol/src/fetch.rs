@@ -134,7 +134,7 @@ impl FrameEncoder {
         }
         self.put_aborted_transactions(partition.aborted.as_deref());
         if self.version >= 11 {
-            // No preferred read replica.
+            // -1 means that there is no preferred read replica.
             self.frame.put_i32(-1);
         }
         self.put_records(partition.records);
@@ -155,7 +155,7 @@ impl FrameEncoder {
         }
     }
 
-    /// Tags 0 (diverging epoch) and 1 (current leader).
+    /// Writes the tagged fields 0 (diverging epoch) and 1 (current leader).
     fn put_partition_tags(&mut self, diverging: Option<(i32, Offset)>, leader: Option<(i32, i32)>) {
         self.put_varint(u32::from(diverging.is_some()) + u32::from(leader.is_some()));
         if let Some((epoch, end_offset)) = diverging {
@@ -174,7 +174,7 @@ impl FrameEncoder {
         }
     }
 
-    /// Tag 0 of the response: node endpoints.
+    /// Writes the response's tagged field 0, which has the addresses of the leaders.
     fn put_leaders(&mut self, leaders: &[NodeEndpoint]) {
         if self.version < NODE_ENDPOINTS || leaders.is_empty() {
             return self.put_varint(0);

@@ -22,7 +22,7 @@ impl FrameEncoder {
         Self { version, flexible, frame, parts: Vec::new(), fields_len: 0 }
     }
 
-    /// Only for flexible versions.
+    /// Writes the addresses of brokers. Only flexible versions have them.
     pub(super) fn put_node_endpoints(&mut self, nodes: &[NodeEndpoint]) {
         self.put_array_len(nodes.len());
         for node in nodes {
@@ -34,7 +34,7 @@ impl FrameEncoder {
         }
     }
 
-    /// Only for flexible versions.
+    /// Writes a string or null. It supports only flexible versions.
     pub(super) fn put_nullable_string(&mut self, text: Option<&str>) {
         match text {
             Some(text) => self.put_string(text),

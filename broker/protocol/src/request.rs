@@ -67,7 +67,7 @@ impl EncodedRequest {
         Ok(Self { api, version, correlation_id, client_id: header.client_id, body: frame })
     }
 
-    /// False only for ApiVersions.
+    /// Whether the broker serves the request's version. Only for ApiVersions can this be false.
     pub fn has_supported_version(&self) -> bool {
         self.api.supports(self.version)
     }

@@ -9,7 +9,7 @@ use thiserror::Error;
 use super::api_versions;
 use super::schema_table::request_schema;
 
-/// Last version of fields that still exist.
+/// The last version of a field that has not been removed.
 pub(super) const LAST: i16 = i16::MAX;
 
 /// Bytes before the client id: key, version, correlation id.

@@ -260,7 +260,7 @@ fn element_count_above_limit_is_refused() {
 
 #[test]
 fn tagged_fields_need_exact_size_and_order() {
-    // DescribeCluster 0: one boolean, then tagged fields.
+    // DescribeCluster 0 has one boolean, and then tagged fields.
     assert_eq!(check(60, 0, &[0, 1, 5, 2, 9, 9]), Ok(()));
     assert_eq!(check(60, 0, &[0, 2, 5, 0, 5, 0]), Err(MalformedRequest::Tag { tag: 5 }));
     // Fetch 12, tag 0: the cluster id says that it is shorter than its field.

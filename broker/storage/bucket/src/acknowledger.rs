@@ -22,15 +22,15 @@ pub(super) struct PendingWrite {
     sequence: u64,
     since: Instant,
     batches: Vec<AppendedBatch>,
-    /// `None` for a write that journal members can acknowledge.
+    /// The end of the write's group. It is `None` for a write that journal members can acknowledge.
     group: Option<GroupEnd>,
 }
 
-/// What follows when the bucket has a group.
+/// What the acknowledger needs when the bucket has a group.
 pub(super) struct GroupEnd {
     /// When its flush began, unless it waits for that of a later group.
     pub(super) flushed: Option<Instant>,
-    /// Of all its batches.
+    /// The size of all batches of the group.
     pub(super) bytes: usize,
     /// Bytes that the bucket lacked when the group ended.
     pub(super) bytes_in_flight: usize,
@@ -43,7 +43,7 @@ impl PendingWrite {
         Self { sequence, since: Instant::now(), batches, group: None }
     }
 
-    /// `batches`: those that only the bucket acknowledges.
+    /// The write that ends a group. `batches` are those that only the bucket acknowledges.
     pub(super) fn group(sequence: u64, since: Instant, batches: Vec<AppendedBatch>, end: GroupEnd) -> Self {
         Self { sequence, since, batches, group: Some(end) }
     }
@@ -77,7 +77,7 @@ pub(super) async fn run_acknowledger(
         let mut ends = NewEnds::default();
         // Memory is released first: a notified producer may send its next batch at once.
         let callers = queue.release(&shard, durable, &mut ends);
-        // After the release, because the journal counts only while the oldest remaining write is young.
+        // This follows the release, because the journal counts only while the oldest remaining write is young.
         queue.acknowledge(shard.acknowledged(durable), &mut ends);
         for (partition, end) in ends.0.into_values() {
             partition.advance_durable_end(end);
@@ -106,7 +106,7 @@ pub(super) async fn run_acknowledger(
                 shard.fail("the database was dropped");
                 return;
             },
-            // The sender is in the shard.
+            // This cannot fail, because the shard holds the sender.
             _ = journaled.changed() => {}
         }
     }
@@ -129,12 +129,13 @@ impl NewEnds {
 #[derive(Default)]
 struct PendingWrites {
     writes: VecDeque<PendingWrite>,
-    /// Journal members have the first ones of them.
+    /// The number of the oldest writes that journal members have.
     held: usize,
 }
 
 impl PendingWrites {
-    /// Journal members have all writes up to this one, but not the batches that only the bucket acknowledges.
+    /// Acknowledges the writes up to `sequence`, which journal members have. Batches that only the bucket acknowledges
+    /// keep waiting.
     fn acknowledge(&mut self, sequence: u64, ends: &mut NewEnds) {
         while let Some(write) = self.writes.get(self.held).filter(|write| write.sequence <= sequence) {
             if write.group.is_none() {

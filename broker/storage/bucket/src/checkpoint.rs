@@ -44,7 +44,7 @@ impl BucketPartitionHandle {
 }
 
 /// The writes that turn the stored state into the state at `end`, without entries that later appends have changed.
-/// `changed`: whether an append has changed an entry since the checkpoint began.
+/// `changed` tells whether an append has changed an entry since the checkpoint began.
 fn checkpoint_ops(
     number: PartitionNumber,
     end: Offset,

@@ -245,7 +245,7 @@ mod tests {
         machine.state = ClockState::new(machine.own_ms, machine.now);
         machine.observe(NOW + YEAR + 10_000).expect("the other clock is as wrong");
         assert_eq!(machine.cluster_ms(), NOW + YEAR + 10_000);
-        // In small steps, so that none is a jump.
+        // The clock goes back in small steps, so that none is a jump.
         for _ in 0..YEAR / 50_000 {
             machine.own_ms -= 50_000;
             machine.state.trust_own_clock(machine.own_ms, machine.now);

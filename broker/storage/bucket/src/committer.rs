@@ -29,7 +29,7 @@ pub(super) struct EndedGroup {
     pub(super) readable: Vec<oneshot::Sender<()>>,
     /// The write-ahead log is flushed after it.
     pub(super) flush: bool,
-    /// It begins after this group, and before the next.
+    /// The checkpoint of a restore point, which begins after this group and before the next.
     pub(super) checkpoint: Option<PendingCheckpoint>,
 }
 

@@ -25,7 +25,7 @@ use super::unknown;
 use super::writer::{WriteCallback, WriteCommand, WriteOp, WriteRoute};
 
 pub(super) struct ShardContext {
-    /// For reads. Only the shard's own tasks write and flush.
+    /// The database. Everyone may read it, but only the shard's own tasks write and flush.
     pub(super) db: Db,
     pub(super) epoch: i32,
     pub(super) clock: Arc<ClusterClock>,
@@ -42,10 +42,10 @@ pub(super) struct ShardContext {
     pub(super) flush_requested: Notify,
     /// Wakes the flusher: SlateDB has a group that is to be flushed.
     pub(super) group_written: Notify,
-    /// Someone waits for the bucket since the last flush, although a journal acknowledges.
+    /// Whether a caller has begun to wait for the bucket since the last flush, although a journal acknowledges.
     bucket_awaited: AtomicBool,
     journal: OnceLock<Arc<dyn ShardJournal>>,
-    /// All journal members have the writes up to this one.
+    /// The last write that all journal members have.
     journaled: watch::Sender<u64>,
     commands: mpsc::UnboundedSender<WriteCommand>,
     /// No more commands are accepted.
@@ -187,12 +187,12 @@ impl ShardContext {
         });
     }
 
-    /// Changes when journal members acknowledge writes.
+    /// A receiver that changes when journal members acknowledge writes.
     pub(super) fn journaled(&self) -> watch::Receiver<u64> {
         self.journaled.subscribe()
     }
 
-    /// The writes up to this one are acknowledged. `durable`: the bucket has these.
+    /// The last write that is acknowledged. `durable` is the last one that the bucket has.
     pub(super) fn acknowledged(&self, durable: u64) -> u64 {
         if self.memory.undurable_age().is_some_and(|age| age > MAX_UNDURABLE_AGE) {
             durable

@@ -8,7 +8,7 @@ use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt, Result};
 
 type Backoff = lockgate_common::Backoff<25, 400>;
-/// Then the error is returned, and the layers above retry.
+/// After this many retries the error is returned, and the layers above retry.
 const MAX_RETRIES: u32 = 5;
 
 /// Repeats `put`, which creates an object only if it is absent, while the store refuses it without having the object.

@@ -24,7 +24,7 @@ use super::validation::{get_validated, with_checksum};
 
 pub(super) struct DatabaseStore {
     store: Arc<dyn ObjectStore>,
-    /// Only S3 has delete markers.
+    /// Whether listings start at an offset. That helps only on S3, which has delete markers.
     lists_from_offset: bool,
     wal: Arc<NumberedFolder>,
     manifests: Arc<NumberedFolder>,
@@ -81,7 +81,7 @@ impl DatabaseStore {
     }
 }
 
-/// Without details: SlateDB logs stores, and some stores print their credentials.
+/// Prints no details: SlateDB logs stores, and some stores print their credentials.
 impl fmt::Debug for DatabaseStore {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("ObjectStore")

@@ -32,7 +32,8 @@ pub(super) fn floor_path(bucket: &Bucket, shard: u32) -> Path {
     bucket.path(&format!("floors/{shard}"))
 }
 
-/// `None` also if the floor is invalid or may not be read: it holds no data, so the shard opens as it would without one.
+/// Reads a shard's floor. Returns `None` also if it is invalid or may not be read: it holds no data, so the shard opens
+/// as it would without one.
 pub(super) async fn read_floor(bucket: &Bucket, shard: u32) -> Result<Option<Floor>, StoreError> {
     let path = floor_path(bucket, shard);
     let error = match async { bucket.store.get(&path).await?.bytes().await }.await {
@@ -55,8 +56,8 @@ pub(super) async fn write_floor(bucket: &Bucket, shard: u32, floor: Floor) -> Re
     written.map(drop).map_err(|error| unknown(format_args!("writing {path} to the bucket failed: {error}")))
 }
 
-/// Raises the floor after the opening, while the shard gets writes, and when it is released. `wal_ids`: this owner's last
-/// object of the write-ahead log.
+/// Raises the floor after the opening, while the shard gets writes, and when it is released. `wal_ids` has this owner's
+/// last object of the write-ahead log.
 pub(super) async fn run_floor(shard: Arc<ShardContext>, mut wal_ids: watch::Receiver<u64>, stop: CancellationToken) {
     let bucket = &shard.moves.bucket;
     let number = shard.moves.number;

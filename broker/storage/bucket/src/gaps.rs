@@ -20,9 +20,9 @@ use super::rows::Compacted;
 const COUNTED_BYTES: usize = 4 << 20;
 
 impl BucketPartitionHandle {
-    /// The batches of the rows up to the first one that is missing or damaged, and whether none is. An error if that is the first.
+    /// Loads the batches of the rows, up to the first one that is missing or damaged. Fails if that is the very first one.
     ///
-    /// `from`: where the scan began. `end`: the end of a batch that the scan has reached.
+    /// `from` is where the scan began, and `end` the end of a batch that the scan has reached.
     pub(super) async fn load_without_gaps(
         &self,
         from: Offset,
@@ -46,7 +46,8 @@ impl BucketPartitionHandle {
         Ok((batches, has_all))
     }
 
-    /// The segments are looked at after the scan: trims and replacements change them before they change any batch.
+    /// Finds a segment that has lost batches in a gap. It runs after the scan, because trims and replacements change the
+    /// segments before they change any batch.
     async fn find_incomplete_segment(&self, gap: &Range<Offset>) -> Result<Option<BucketSegment>, StoreError> {
         let suspects: Vec<_> = {
             let log = self.partition.log.lock();
@@ -83,7 +84,7 @@ impl BucketPartitionHandle {
     }
 }
 
-/// Compacted topics are left out, because nearly all their segments would be read twice.
+/// Whether a segment's bytes may be counted. Compacted topics are left out, because nearly all their segments would be read twice.
 fn is_countable(log: &PartitionLog, segment: &BucketSegment) -> bool {
     let expects_gaps = log.may_be_compacted() || segment.row.prefix.class == RetentionClass::COMPACTED;
     segment.row.compacted == Compacted::Unknown && !expects_gaps && segment.start >= log.log_start

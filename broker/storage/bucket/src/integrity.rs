@@ -29,17 +29,17 @@ const REMEDY: &str = "restore the objects, or accept the loss with `lockgate clu
 /// What a shard lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum MissingObjects {
-    /// All manifests, although the shard has a floor or files.
+    /// All manifests are missing, although the shard has a floor or files.
     Manifests,
-    /// The manifests after the epoch `found`, up to the floor's.
+    /// The manifests after the epoch `found` are missing, up to the floor's.
     NewestManifest { found: u64, floor: u64 },
-    /// All objects of the write-ahead log, fences included. The replay would begin at `first`; its end is unknown.
+    /// All objects of the write-ahead log are missing, fences included. The replay would begin at `first`; its end is unknown.
     WholeWal { first: u64 },
-    /// These ids of the write-ahead log, in ascending order.
+    /// These ids of the write-ahead log are missing. They are in ascending order.
     Wal(Vec<RangeInclusive<u64>>),
 }
 
-/// With the names below the shard's folder.
+/// Names the objects relative to the shard's folder.
 impl fmt::Display for MissingObjects {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -60,14 +60,15 @@ impl fmt::Display for MissingObjects {
     }
 }
 
-/// `Corrupt` if opening the shard would lose writes.
+/// Fails with `Corrupt` if opening the shard would lose writes.
 pub(super) async fn check_complete(bucket: &Bucket, shard: u32) -> Result<(), StoreError> {
     let (missing, boundary) = tokio::join!(find_missing(bucket, shard), check_boundary(bucket, shard, "compactions"));
     let Some(missing) = missing? else { return boundary };
     Err(corrupt(format_args!("{} is missing {missing}; {REMEDY}", shard_path(bucket, shard))))
 }
 
-/// Garbage collection never passes the newest object of a folder. If it seems to have, SlateDB would repeat its requests for ever.
+/// Checks that garbage collection has not passed the newest object of a folder. If it seems to have, SlateDB would repeat
+/// its requests for ever.
 async fn check_boundary(bucket: &Bucket, shard: u32, name: &str) -> Result<(), StoreError> {
     let folder = shard_path(bucket, shard).join(name);
     let path = shard_path(bucket, shard).join("gc").join(format!("{name}.boundary"));
@@ -91,9 +92,10 @@ pub(super) async fn name_damage(bucket: &Bucket, shard: u32) -> Option<StoreErro
     (!names.is_empty()).then(|| corrupt(format_args!("corrupt objects: {}; {REMEDY}", names.join(", "))))
 }
 
-/// Only reads. An owner may write and delete objects meanwhile, so a finding counts when the next search has it too.
+/// Searches for missing objects, and only reads. An owner may write and delete objects meanwhile, so a finding counts
+/// when the next search has it too.
 pub(super) async fn find_missing(bucket: &Bucket, shard: u32) -> Result<Option<MissingObjects>, StoreError> {
-    // At once, because a failover waits. The manifests that confirm a finding are read after the floor.
+    // Both are read at once, because a failover waits. The manifests that confirm a finding are read after the floor.
     let (floor, manifest) = tokio::try_join!(read_floor(bucket, shard), read_manifest(bucket, shard))?;
     let Some(mut last) = search(bucket, shard, floor, manifest).await? else { return Ok(None) };
     for _ in 1..MAX_SEARCHES {

@@ -26,7 +26,7 @@ use super::{corrupt, unknown};
 /// Journal members acknowledge only while the bucket lacks nothing older than this. Otherwise a slow bucket would turn the
 /// last second, which can be lost, into hours.
 pub(super) const MAX_UNDURABLE_AGE: Duration = Duration::from_secs(5);
-/// Length of the value of a deleted key in an encoded write.
+/// The length that stands for the value of a deleted key in an encoded write.
 const DELETED: u32 = u32::MAX;
 
 /// Keeps the writes of one shard outside of the bucket.
@@ -36,16 +36,17 @@ pub trait ShardJournal: Send + Sync + 'static {
 
     /// Takes the write `sequence`, before SlateDB has it. Called in the order of the writes. Must not block.
     ///
-    /// Without `write`, only the bucket can acknowledge it. `names_members`: the write contains the row of [`Shard::name_journal_members`].
+    /// Without `write`, only the bucket can acknowledge it. `names_members` says that the write contains the row of
+    /// [`Shard::name_journal_members`].
     fn written(&self, sequence: u64, write: Option<Bytes>, names_members: bool);
 
-    /// The bucket has all writes up to this one.
+    /// Tells the journal that the bucket has all writes up to this one.
     fn durable(&self, sequence: u64);
 
     /// Whether writes are acknowledged without the bucket at present, so that it can have them later.
     fn acknowledges(&self) -> bool;
 
-    /// The shard is handed over: from now on, only the bucket acknowledges.
+    /// Tells the journal that the shard is handed over: from now on, only the bucket acknowledges.
     fn close(&self);
 }
 
@@ -53,7 +54,7 @@ pub trait ShardJournal: Send + Sync + 'static {
 pub trait JournalReader: Send + Sync + 'static {
     /// Returns the writes after `last`, the last one in the bucket, without a gap. They may be none.
     ///
-    /// `epoch`: of the new owner. `members`: the content of the row.
+    /// `epoch` is the writer epoch of the new owner, and `members` the content of the row.
     fn read(
         &self,
         shard: u32,
@@ -76,7 +77,7 @@ impl Shard {
         self.context.send(vec![op], WriteRoute::Journal, WriteCallback::MembersNamed)
     }
 
-    /// All journal members have the writes up to this one.
+    /// Notes that all journal members have the writes up to this one.
     pub fn acknowledge(&self, sequence: u64) {
         self.context.acknowledge(sequence);
     }
@@ -165,7 +166,7 @@ pub(super) fn encode_write<'a>(written_ms: i64, ops: impl Iterator<Item = &'a Wr
     write.freeze()
 }
 
-/// `None` if the write is damaged.
+/// Decodes the result of [`encode_write`]. Returns `None` if the write is damaged.
 pub(super) fn decode_write(mut write: Bytes) -> Option<(i64, Vec<WriteOp>)> {
     let written_ms = write.try_get_i64().ok()?;
     let mut ops = Vec::new();
@@ -185,7 +186,7 @@ pub(super) fn decode_write(mut write: Bytes) -> Option<(i64, Vec<WriteOp>)> {
     Some((written_ms, ops))
 }
 
-/// Any bytes are refused, or are exactly what [`encode_write`] returns.
+/// Checks that any bytes are refused, or are exactly what [`encode_write`] returns.
 pub fn fuzz_journal_write(input: &[u8]) {
     if let Some((written_ms, ops)) = decode_write(Bytes::copy_from_slice(input)) {
         assert_eq!(encode_write(written_ms, ops.iter()), input);

@@ -35,9 +35,9 @@ pub(super) const PREFIX_LEN: usize = 5;
 const BATCH_KEY_LEN: usize = PREFIX_LEN + 12;
 
 const KIND_SHARD: u8 = 0;
-/// These follow [`KIND_SHARD`].
+/// This byte follows [`KIND_SHARD`] in the key of the journal members.
 const JOURNAL_MEMBERS: u8 = 1;
-/// Format 5 has the byte 2, and so on.
+/// A format's number minus this is the byte in its key: format 5 has the byte 2, and so on.
 const FORMAT_OFFSET: u8 = 3;
 const KIND_PARTITION: u8 = 1;
 const KIND_SEGMENT: u8 = 2;
@@ -140,7 +140,7 @@ pub(super) struct SegmentPrefix {
 impl SegmentPrefix {
     pub(super) const META: Self = Self { class: RetentionClass::META, time_span: 0 };
 
-    /// `None` for an unknown prefix.
+    /// Parses the first bytes of a key. Returns `None` for an unknown prefix.
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let (class, time_span) = bytes.get(..PREFIX_LEN)?.split_first()?;
         Some(Self {
@@ -172,7 +172,7 @@ pub(super) fn shard() -> Bytes {
     meta_key(KIND_SHARD, 0).freeze()
 }
 
-/// Older releases refuse to open a shard with this key, because they would lose the writes that journal members have.
+/// The key of the journal members. Older releases refuse to open a shard with it, because they would lose the members' writes.
 pub(super) fn journal_members() -> Bytes {
     let mut key = meta_key(KIND_SHARD, 1);
     key.put_u8(JOURNAL_MEMBERS);
@@ -255,7 +255,7 @@ pub(super) enum ShardKey {
 }
 
 impl ShardKey {
-    /// `None` for an unknown key.
+    /// Parses a key. Returns `None` for an unknown one.
     pub(super) fn parse(key: &[u8]) -> Option<Self> {
         let prefix = SegmentPrefix::parse(key)?;
         let rest = &key[PREFIX_LEN..];
@@ -289,7 +289,7 @@ fn parse_number_and_offset(bytes: &[u8]) -> Option<(PartitionNumber, Offset)> {
 pub(super) struct SegmentPrefixExtractor;
 
 impl PrefixExtractor for SegmentPrefixExtractor {
-    /// Stored with every shard; another name would mean another key format.
+    /// The name is stored with every shard; another name would mean another key format.
     fn name(&self) -> &str {
         "lockgate-segment-1"
     }

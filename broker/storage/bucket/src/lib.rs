@@ -100,7 +100,7 @@ fn corrupt(text: impl Display) -> StoreError {
 
 /// Which shard a partition is in. It changes when a move of the partition has finished.
 pub trait ShardPlacement: Send + Sync + 'static {
-    /// `None` for an unknown partition.
+    /// The partition's shard, or `None` for an unknown partition.
     fn shard_of(&self, id: PartitionId) -> Option<u32>;
 }
 
@@ -129,7 +129,7 @@ impl BucketStore {
         })
     }
 
-    /// How the shards of other brokers are reached. Has an effect only once.
+    /// Sets how the shards of other brokers are reached. Has an effect only once.
     pub fn set_remote_shards(&self, remote: Arc<dyn RemoteShards>) {
         _ = self.remote.set(remote);
     }
@@ -177,7 +177,7 @@ impl Store for BucketStore {
         true
     }
 
-    /// Only partitions in shards of this broker.
+    /// Lists only the partitions in shards of this broker.
     fn list(&self) -> BoxFuture<'_, Result<Vec<PartitionId>, StoreError>> {
         async move { Ok(self.shards().iter().flat_map(|shard| shard.partitions()).collect()) }.boxed()
     }

@@ -52,7 +52,7 @@ impl Shard {
         self.context.check_usable()?;
         let created = {
             let mut partitions = self.context.registry.write();
-            // Also if it has moved away: the caller's catalog may be older than the move.
+            // A partition that has moved away exists too: the caller's catalog may be older than the move.
             if partitions.rows_of(id).next().is_some() {
                 return Err(rejected("the partition exists"));
             }
@@ -65,7 +65,7 @@ impl Shard {
             // The journal may lack the removal of a partition with the same id, and must not restore both.
             let has_removals = partitions.by_number.len() > partitions.by_id.len() + partitions.sealed.len();
             let route = if has_removals { WriteRoute::Withheld } else { WriteRoute::Journal };
-            // Sent under the lock, so that the last stored number is the highest one.
+            // The write is sent under the lock, so that the last stored number is the highest one.
             let created = self.context.write_durably(ops, route)?;
             let partition = Arc::new(partition);
             partitions.next_number = next_number;
@@ -148,7 +148,7 @@ impl Shard {
     pub(crate) async fn delete_with_loans(&self, id: PartitionId) -> Result<(), StoreError> {
         loop {
             self.context.check_usable()?;
-            // The oldest first, because the newest one refuses stale imports.
+            // The oldest row is deleted first, because the newest one refuses stale imports.
             let Some(partition) = self.context.registry.read().rows_of(id).next().cloned() else { return Ok(()) };
             let moves = partition.log.lock().moves;
             self.context.delete_row(&partition, moves).await?;

@@ -54,7 +54,7 @@ impl NumberedFolder {
         Arc::new(Self { store, path, boundary, start: AtomicU64::new(UNKNOWN), listings: AtomicU64::new(0) })
     }
 
-    /// This owner has written an object of the write-ahead log. Its first one is its fence.
+    /// Notes that this owner has written an object of the write-ahead log. Its first one is its fence.
     pub(super) fn wal_written(&self, location: &Path) {
         if let Some(number) = number(location) {
             self.move_start(UNKNOWN, number.saturating_sub(WAL_LOOK_BACK));
@@ -83,7 +83,7 @@ impl NumberedFolder {
         Ok(found)
     }
 
-    /// Does nothing if another listing has moved the start meanwhile, possibly back to older garbage.
+    /// Moves the start of listings, unless another listing has moved it meanwhile, possibly back to older garbage.
     fn move_start(&self, from: u64, to: u64) {
         let _ = self.start.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire);
     }
@@ -100,7 +100,7 @@ impl NumberedFolder {
         Ok(self.start.load(Ordering::Acquire))
     }
 
-    /// Nothing waits for this listing, so it may be slow or fail.
+    /// Lists the whole folder to find garbage before the start. Nothing waits for this listing, so it may be slow or fail.
     async fn find_older_garbage(self: Arc<Self>) {
         let lower = |object: ObjectMeta| {
             self.start.fetch_min(deletable_number(&object).unwrap_or(UNKNOWN), Ordering::AcqRel);
@@ -116,7 +116,7 @@ pub(super) fn number(location: &Path) -> Option<u64> {
     location.filename()?.split_once('.')?.0.parse().ok()
 }
 
-/// `None` for fences, which are empty and never deleted.
+/// The number of an object. Returns `None` for fences, which are empty and never deleted.
 fn deletable_number(object: &ObjectMeta) -> Option<u64> {
     number(&object.location).filter(|_| object.size > 0)
 }

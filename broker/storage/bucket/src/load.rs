@@ -45,7 +45,7 @@ pub(super) async fn load_partitions(db: &Db) -> Result<(ShardPartitions, i64), S
 }
 
 impl ShardHeaders {
-    /// `None` for an unknown or misplaced row. A partition's row comes before those of its segments.
+    /// Adds a row. Returns `None` for an unknown or misplaced one: a partition's row comes before those of its segments.
     fn add(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         match ShardKey::parse(key)? {
             ShardKey::Shard => self.next_number = ShardRow::decode(value)?.next_number,

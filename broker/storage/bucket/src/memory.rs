@@ -97,7 +97,7 @@ pub(super) struct ShardMemory {
 #[derive(Default)]
 struct ShardUsage {
     undurable: usize,
-    /// Since when the oldest of these bytes wait.
+    /// The time since which the oldest of these bytes have been waiting.
     oldest_undurable: Option<Instant>,
     /// The parts of `undurable` that internal topics have, and that the journal got.
     internal: usize,
@@ -144,7 +144,8 @@ impl ShardMemory {
         true
     }
 
-    /// The newest of these durable batches stay in memory for consumers. `oldest`: since when the next write waits.
+    /// Releases batches that have become durable; the newest stay in memory for consumers. `oldest` is the time since
+    /// which the next write has been waiting.
     pub(super) fn release(&self, batches: Vec<AppendedBatch>, oldest: Option<Instant>, settings: &BucketSettings) {
         let bytes = batches.iter().map(|batch| batch.bytes).sum();
         let internal: usize = batches.iter().filter(|batch| batch.is_internal).map(|batch| batch.bytes).sum();
@@ -177,7 +178,7 @@ impl ShardMemory {
         self.usage.lock().oldest_undurable.map(|since| since.elapsed())
     }
 
-    /// Returns the bytes that were given to the journal, and that the bucket lacks.
+    /// Counts bytes that are given to the journal. Returns all such bytes that the bucket lacks.
     pub(super) fn add_journaled(&self, bytes: usize) -> usize {
         let mut usage = self.usage.lock();
         usage.journaled += bytes;
@@ -198,7 +199,7 @@ impl ShardMemory {
         self.update_active(&usage);
     }
 
-    /// SlateDB's files have all writes up to this one.
+    /// Releases the memory of the writes up to `flushed`, which SlateDB's files now have.
     pub(super) fn release_memtable(&self, flushed: u64) {
         let mut usage = self.usage.lock();
         while let Some((_, bytes)) = usage.memtable_writes.pop_front_if(|(sequence, _)| *sequence <= flushed) {

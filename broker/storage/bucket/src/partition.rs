@@ -35,9 +35,9 @@ pub(super) struct BucketPartition {
     pub(super) number: PartitionNumber,
     pub(super) id: PartitionId,
     pub(super) log: Mutex<PartitionLog>,
-    /// Compaction may drop the records below.
+    /// The log start that the bucket has. Compaction may drop the records below it.
     durable_log_start: AtomicI64,
-    /// The bucket has the import or the seal of this move.
+    /// The last move whose import or seal the bucket has.
     durable_move: AtomicU32,
     /// Why the partition stays offline.
     damage: Option<Arc<str>>,
@@ -55,14 +55,14 @@ impl BucketSegment {
         Self { start, row: SegmentRow::empty(prefix, start) }
     }
 
-    /// `moves`: of its partition.
+    /// The write that stores the segment's row. `moves` are those of its partition, and decide the row's version.
     pub(super) fn put_op(&self, number: PartitionNumber, moves: RowMoves) -> WriteOp {
         let row = if moves.made_by > 0 { self.row.encode_version_2() } else { self.row.encode() };
         WriteOp::Put(keys::segment(number, self.start), row)
     }
 }
 
-/// What appends read and change.
+/// The state of a partition that appends read and change.
 pub(super) struct PartitionLog {
     /// Generation of the current handle.
     generation: u64,
@@ -71,11 +71,11 @@ pub(super) struct PartitionLog {
     options: PartitionOptions,
     pub(super) log_start: Offset,
     pub(super) moves: RowMoves,
-    /// Oldest first; never empty, and the last one is open.
+    /// The segments, oldest first. There is at least one, and the last one is open.
     pub(super) segments: Vec<BucketSegment>,
     pub(super) tail: LogTail,
     pub(super) durable: watch::Sender<DurableEnd>,
-    /// During a checkpoint: keys of the state entries that appends have changed since it began.
+    /// The keys of the state entries that appends have changed since the running checkpoint began, if there is one.
     changed_keys: Option<HashSet<Bytes>>,
     /// State entries of the last append. Equal entries of the next one are not written again.
     last_delta: Vec<StateEntry>,
@@ -116,7 +116,7 @@ impl BucketPartition {
                 compacted: false,
                 may_be_compacted: false,
                 internal: false,
-                // Right for every partition that has no write yet.
+                // This is right for every partition that has no write yet.
                 journaled: true,
             },
             log_start: row.log_start,
@@ -165,7 +165,7 @@ impl BucketPartition {
         }
     }
 
-    /// `log`: its own, which the caller has locked.
+    /// The write that stores the partition's row. `log` is the partition's own, which the caller has locked.
     pub(super) fn put_op(&self, log: &PartitionLog, aside: bool) -> WriteOp {
         let row = PartitionRow { id: self.id, aside, log_start: log.log_start, moves: log.moves };
         WriteOp::Put(keys::partition(self.number), row.encode())
@@ -228,14 +228,14 @@ impl PartitionLog {
         self.failure.get_or_insert_with(|| Arc::from("the partition is moving to another shard"));
     }
 
-    /// Returns the generation that follows the invalidated handle's.
+    /// Ends the current handle, and returns the next generation.
     pub(super) fn invalidate_handle(&mut self, reason: &str) -> u64 {
         self.fail(&Arc::from(reason));
         self.generation += 1;
         self.generation
     }
 
-    /// Called when all appends of earlier handles are durable.
+    /// Makes the new handle usable. All appends of earlier handles have to be durable by now.
     pub(super) fn finish_opening(&mut self, generation: u64) -> Result<(), StoreError> {
         self.check_unsealed()?;
         if generation != self.generation {
@@ -297,7 +297,7 @@ impl PartitionLog {
         self.options.may_be_compacted
     }
 
-    /// Kafka's compaction would leave objects that are mostly dead.
+    /// Whether batches may go into data objects. With Kafka's compaction, those objects would be mostly dead.
     pub(super) fn may_use_objects(&self) -> bool {
         !self.options.internal && !self.options.may_be_compacted
     }

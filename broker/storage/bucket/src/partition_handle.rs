@@ -60,7 +60,7 @@ impl BucketPartitionHandle {
         let partition = self.partition.clone();
         let may_use_objects = log.may_use_objects();
         let callback = WriteCallback::Appended(AppendedBatch { partition, end, bytes, is_internal, may_use_objects });
-        // Sent under the lock, so that the writer task receives the appends of a partition in order.
+        // The writes are sent under the lock, so that the writer task receives the appends of a partition in order.
         let sent = self.shard.send(ops, log.next_route(), callback);
         if let Err(StoreError::Unknown(reason)) = &sent {
             log.fail(reason);

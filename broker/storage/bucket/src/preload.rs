@@ -40,7 +40,7 @@ impl PreloadedState {
 }
 
 impl Shard {
-    /// Returns the scan, which partitions wait for from now on. To be called before the shard is used.
+    /// Returns the scan, which partitions wait for from now on. Call it before the shard is used.
     pub fn preload_state(&self) -> BoxFuture<'static, ()> {
         self.preload_up_to(PRELOADED_STATE_BYTES)
     }
@@ -75,7 +75,7 @@ async fn scan(db: &Db, states: &mut States, unread: &mut Range<PartitionNumber>,
         unread.start = number;
         let Some(state) = states.get_mut(&number) else { continue };
         left_bytes = left_bytes.checked_sub(row.key.len() + row.value.len())?;
-        // Copies, because a slice would keep a whole response of the bucket in memory.
+        // The value is copied, because a slice would keep a whole response of the bucket in memory.
         let entry = StateRow::decode(&Bytes::copy_from_slice(&row.value))?;
         state.push((Bytes::copy_from_slice(&row.key[keys::STATE_PREFIX_LEN..]), entry));
     }

@@ -41,7 +41,7 @@ pub struct ProbeResult {
 
 /// Objects that concurrent requests try to write. A store that checks conditions too early may pass a single race by chance.
 const RACES: usize = 4;
-/// Concurrent requests for each of these objects. Few, because some stores allow one change of an object per second.
+/// Concurrent requests for each of these objects. They are few, because some stores allow one change of an object per second.
 const REQUESTS_PER_RACE: usize = 3;
 
 /// Creates and replaces objects below `probe/`, with conditions that hold and conditions that do not.
@@ -60,14 +60,14 @@ pub async fn probe(bucket: &Bucket) -> Result<ProbeResult, ProbeError> {
     probed
 }
 
-/// Like [`probe`], for a process that ends afterwards: returns when its objects are deleted, or why they are not.
+/// Probes like [`probe`], for a process that ends afterwards: returns when its objects are deleted, or why they are not.
 pub async fn probe_and_delete(bucket: &Bucket) -> Result<(ProbeResult, Option<DeleteError>), ProbeError> {
     let (probed, paths) = try_conditions(bucket).await;
     let deleted = delete(bucket.clone(), paths).await;
     Ok((probed?, deleted.err()))
 }
 
-/// Returns the result, and the objects to delete.
+/// Runs the probes. Returns the result, and the objects to delete.
 async fn try_conditions(bucket: &Bucket) -> (Result<ProbeResult, ProbeError>, Vec<Path>) {
     let paths: Vec<Path> = (0..=RACES).map(|_| bucket.path(&format!("probe/{}", Uuid::new_v4()))).collect();
     let probes: Vec<_> = paths.iter().map(|path| Probe { bucket, path }).collect();
@@ -77,7 +77,7 @@ async fn try_conditions(bucket: &Bucket) -> (Result<ProbeResult, ProbeError>, Ve
     (probed, paths)
 }
 
-/// Objects that cannot be deleted now are deleted by a controller later.
+/// Deletes the probe's objects. Those that cannot be deleted now are deleted by a controller later.
 async fn delete(bucket: Bucket, paths: Vec<Path>) -> Result<(), DeleteError> {
     let deleted = join_all(paths.iter().map(|path| bucket.store.delete(path))).await;
     // A repeated request does not find the object that its first attempt has deleted.
@@ -164,8 +164,8 @@ impl Probe<'_> {
         Ok(version)
     }
 
-    /// A refusal may follow an earlier attempt of the same request whose response was lost. Then the stored object has the stamp
-    /// of this write, and the write counts as successful.
+    /// Writes a stamp under a condition. A refusal may follow an earlier attempt of the same request whose response was
+    /// lost. Then the stored object has this stamp, and the write counts as successful.
     async fn put(&self, stamp: &str, mode: PutMode, operation: &'static str) -> Result<PutOutcome, ProbeError> {
         let put = self.bucket.store.put_opts(self.path, PutPayload::from(stamp.to_owned()), mode.into()).await;
         match put {

@@ -9,7 +9,7 @@ use lockgate_log::store::StoreError;
 
 use super::unknown;
 
-/// Checks within the timeout. A pause of the process counts as one.
+/// The number of checks within the timeout. A pause of the process counts as one.
 const CHECKS: u32 = 15;
 /// A step ends after this many timeouts in any case, because the database's background tasks get responses too.
 const MAX_TIMEOUTS: u32 = 40;

@@ -40,7 +40,7 @@ impl BucketPartitionHandle {
         Ok(slice)
     }
 
-    /// Returns whether the slice got all batches of the range.
+    /// Adds the stored batches of a range to the slice, and returns whether it got all of them.
     async fn read_stored(
         &self,
         read: ReadRange,
@@ -54,7 +54,7 @@ impl BucketPartitionHandle {
             scan.advance(left.saturating_add(left / 16).max(MIN_SCAN_BYTES), Offset::MAX).await?;
             scan.is_full |= scan.bytes >= read.max_bytes.max(1);
         }
-        // Elsewhere, `until` may be within a batch.
+        // The check for gaps needs the end of a batch. Except at the start of the tail, `until` may be within a batch.
         let end = if read.until == tail_start {
             Some(tail_start)
         } else {
@@ -95,7 +95,7 @@ impl BucketPartitionHandle {
 }
 
 impl ShardContext {
-    /// The state of a partition from the key `from` on, until it has `max_bytes`. Returns whether that is all of it.
+    /// Reads the state of a partition from the key `from` on, until it has `max_bytes`.
     pub(super) async fn read_state(
         &self,
         number: PartitionNumber,
@@ -118,7 +118,7 @@ impl ShardContext {
     }
 }
 
-/// A failed read does not end the shard: if another broker took it over, the acknowledger task learns that.
+/// Converts the error of a read, which does not end the shard: if another broker took it over, the acknowledger task learns that.
 pub(super) fn read_error(error: slatedb::Error) -> StoreError {
     match error.kind() {
         slatedb::ErrorKind::Closed(_) => unknown(format_args!("the shard is closed: {error}")),

@@ -12,7 +12,7 @@ use super::merges::failures::FailingMerges;
 use super::partition::BucketPartition;
 use super::rows::RowMoves;
 
-/// Shared by the shard and its compaction, see [`super::retention`].
+/// The partitions of a shard, which it shares with its compaction; see [`super::retention`].
 #[derive(Default)]
 pub(super) struct PartitionRegistry {
     partitions: RwLock<ShardPartitions>,
@@ -21,16 +21,16 @@ pub(super) struct PartitionRegistry {
 
 #[derive(Default)]
 pub(super) struct ShardPartitions {
-    /// Without the partitions that were sealed or set aside.
+    /// The partitions by id, without those that were sealed or set aside.
     pub(super) by_id: HashMap<PartitionId, Arc<BucketPartition>>,
     /// Partitions that have moved away. One that has returned may have several.
     pub(super) sealed: BTreeMap<(PartitionId, PartitionNumber), Arc<BucketPartition>>,
     /// All partitions whose data is kept.
     pub(super) by_number: HashMap<PartitionNumber, Arc<BucketPartition>>,
-    /// All smaller numbers were used.
+    /// The number of the next partition. All smaller numbers were used.
     pub(super) next_number: PartitionNumber,
-    /// False until the headers were read. SlateDB compacts as soon as it is open, and must not drop the data of partitions that
-    /// are not known yet.
+    /// Whether the headers were read. SlateDB compacts as soon as it is open, and must not drop the data of partitions
+    /// that are not known yet.
     pub(super) loaded: bool,
     /// The features whose format has a header.
     pub(super) formats: HashSet<Feature>,

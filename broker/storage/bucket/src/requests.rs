@@ -22,7 +22,7 @@ const NAMES_PER_LIST_REQUEST: usize = 1_000;
 
 /// The latency is the median of this many reads, so that single slow ones do not count.
 const LATENCY_SAMPLES: usize = 7;
-/// Older reads say nothing about the present latency.
+/// Reads older than this say nothing about the present latency.
 const MAX_SAMPLE_AGE: Duration = Duration::from_secs(20);
 
 /// Kinds of requests with different prices.
@@ -32,7 +32,7 @@ pub enum RequestKind {
     Put,
     /// Reads of objects and ranges, and HEAD requests.
     Get,
-    /// Each lists up to 1,000 objects.
+    /// Listings. Each request returns up to 1,000 objects.
     List,
     /// Deleted objects. Stores do not charge for them.
     Delete,
@@ -90,7 +90,7 @@ struct Outage {
 }
 
 impl Outage {
-    /// `None` without recent requests, because then the store's state is unknown.
+    /// When the store's state was last observed. Returns `None` without recent requests, because then it is unknown.
     fn last_observed(&self) -> Option<Instant> {
         if self.open_requests > 0 {
             Some(Instant::now())
@@ -124,7 +124,7 @@ impl Drop for OpenRequest<'_> {
     }
 }
 
-/// Older failures say nothing about the present state of the store.
+/// Failures older than this say nothing about the present state of the store.
 const MAX_FAILURE_AGE: Duration = Duration::from_secs(60);
 
 impl RequestStats {
@@ -210,7 +210,7 @@ struct CountingStore {
     requests: Arc<RequestStats>,
 }
 
-/// Without details: SlateDB logs stores, and some stores print their credentials.
+/// Prints no details: SlateDB logs stores, and some stores print their credentials.
 impl fmt::Debug for CountingStore {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("ObjectStore")
@@ -296,7 +296,8 @@ impl ObjectStore for CountingStore {
     }
 }
 
-/// Stores return listings in pages. Each page is a request, which runs while its first name is awaited.
+/// Counts the requests of a listing. Stores return it in pages, and each page is a request that runs while its first name
+/// is awaited.
 fn count_list_requests(
     found: BoxStream<'static, Result<ObjectMeta>>,
     requests: Arc<RequestStats>,

@@ -30,9 +30,9 @@ pub(super) struct ShardRow {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PartitionRow {
     pub(super) id: PartitionId,
-    /// Set aside because the catalog does not know it: the data is kept, but the id no longer leads to it.
+    /// Whether it was set aside because the catalog does not know it: the data is kept, but the id no longer leads to it.
     pub(super) aside: bool,
-    /// Records below may already be deleted. In a sealed row, the start of the loan.
+    /// The log start, below which records may already be deleted. In a sealed row, it is the start of the loan.
     pub(super) log_start: Offset,
     pub(super) moves: RowMoves,
 }
@@ -45,7 +45,7 @@ pub(super) struct RowMoves {
     pub(super) seal: Option<Seal>,
 }
 
-/// The partition has left the shard, which keeps its batches as a loan.
+/// Marks a partition that has left the shard, which keeps its batches as a loan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Seal {
     pub(super) number: MoveNumber,
@@ -72,7 +72,7 @@ pub(super) struct SegmentHome {
 /// Whether Kafka's compaction has rewritten a segment. If not, its batches have all its offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Compacted {
-    /// Version 1 does not store it.
+    /// It is not known, because version 1 of the row does not store it.
     Unknown = 0,
     Never = 1,
     Yes = 2,
@@ -90,7 +90,7 @@ pub(super) struct SegmentRow {
     /// Time of the first append, on the cluster clock (ms since 1970); -1 before it.
     pub(super) first_append_ms: i64,
     pub(super) compacted: Compacted,
-    /// `None` if the batches are stored under the partition's own number.
+    /// Where the batches are stored, or `None` if they are under the partition's own number.
     pub(super) home: Option<SegmentHome>,
 }
 
@@ -178,7 +178,7 @@ impl SegmentRow {
         Self { prefix, end, bytes: 0, max_timestamp: -1, first_append_ms: -1, compacted: Compacted::Never, home: None }
     }
 
-    /// Version 1, which earlier releases read.
+    /// Encodes the row in version 1, which earlier releases read.
     pub(super) fn encode(self) -> Bytes {
         assert!(self.home.is_none(), "only a partition that has moved has segments with another home");
         self.common_fields(VERSION).freeze()

@@ -100,7 +100,8 @@ impl BucketSettings {
         Self { max_undurable_bytes: bytes / 4, recent_bytes: bytes / 4, memtable_bytes: bytes / 2, ..self }
     }
 
-    /// `local`: the store is a directory, which cannot replace an object only if it is unchanged.
+    /// SlateDB's settings. `local` says that the store is a directory, which does not support replacing an object only if
+    /// it is unchanged.
     pub(super) fn slatedb(&self, local: bool) -> Settings {
         Settings {
             // `flusher` flushes on demand.
@@ -113,9 +114,9 @@ impl BucketSettings {
             min_filter_keys: 0,
             l0_max_ssts: MAX_L0_FILES,
             l0_max_ssts_per_key: MAX_L0_FILES,
-            // A last resort: at this limit SlateDB stops all writes of the shard.
+            // This limit is a last resort: at it, SlateDB stops all writes of the shard.
             max_unflushed_bytes: 2 * self.memtable_bytes.max(self.l0_bytes) + self.max_undurable_bytes,
-            // Set by the compactor's own builder.
+            // The compactor's own builder sets its options.
             compactor_options: None,
             garbage_collector_options: Some(garbage_collector_options(self, local)),
             object_store_max_retries: Some(self.max_retries),
@@ -138,7 +139,7 @@ impl BucketSettings {
 
     pub(super) fn compactor(&self) -> CompactorOptions {
         let [poll_interval, compactions_poll_interval] = poll_intervals(self);
-        // Above the broker's slots, because SlateDB does not call the scheduler at this limit.
+        // The limit is above the broker's slots, because SlateDB does not call the scheduler once it is reached.
         let max_concurrent_compactions = self.large_merges() + SMALL_MERGES + MAX_DRAINS;
         let worker = CompactionWorkerOptions {
             max_concurrent_compactions,
@@ -169,7 +170,7 @@ pub struct ShardEnvironment {
     pub settings: BucketSettings,
     pub clock: Arc<ClusterClock>,
     pub cold_reads: Arc<ColdReads>,
-    /// Needed for shards whose last owner had journal members.
+    /// The reader of journals, which is needed for shards whose last owner had journal members.
     pub journal: Option<Arc<dyn JournalReader>>,
     pub memory: Arc<BrokerMemory>,
     pub stats: Arc<WriteStats>,
@@ -178,7 +179,8 @@ pub struct ShardEnvironment {
 }
 
 impl ShardEnvironment {
-    /// Without a journal and without threads for cold reads. `cache_bytes`: size of the cache for data that was read from the bucket.
+    /// An environment without a journal and without threads for cold reads. `cache_bytes` is the size of the cache for
+    /// data that was read from the bucket.
     pub fn new(settings: BucketSettings, clock: Arc<ClusterClock>, cache_bytes: u64) -> Self {
         let cold_reads = ColdReads::on_shared_runtime(cache_bytes);
         let merges = Arc::new(BrokerMerges::new(&settings));

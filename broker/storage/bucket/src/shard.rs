@@ -64,7 +64,7 @@ pub struct Shard {
     pub(super) preloaded: PreloadedState,
     pub(super) holds: mpsc::UnboundedSender<HoldRequest>,
     stop: CancellationToken,
-    /// Finished when the database is closed.
+    /// The shard's tasks. They have finished when the database is closed.
     tasks: TaskTracker,
 }
 
@@ -86,7 +86,7 @@ pub async fn stored_epoch(bucket: &Bucket, number: u32) -> Result<Option<u64>, S
 impl Shard {
     /// Opens a shard, and creates it if it has never existed.
     ///
-    /// `expected_epoch`: result of [`stored_epoch`], or 0 for a shard that was never opened. Only one opening with the same
+    /// `expected_epoch` is the result of [`stored_epoch`], or 0 for a shard that was never opened. Only one opening with the same
     /// expected epoch succeeds. Without it, the shard is taken over from any owner. A failed opening may have used up an epoch.
     /// Errors: `NotOwner` if the epoch has changed, `Corrupt`, and `Unknown` for everything that may be temporary.
     pub async fn open(
@@ -125,7 +125,7 @@ impl Shard {
             warm_headers(&db).await;
             recover(&db, number, clock, journal.as_deref(), settings.open_timeout).await
         };
-        // Longer than the wait for journal members, so that the error names them and not the bucket.
+        // The timeout is longer than the wait for journal members, so that the error names them and not the bucket.
         progress.watch(number, 2 * settings.open_timeout, recovering).await??;
         let (partitions, written_ms) = progress.watch(number, settings.open_timeout, load_partitions(&db)).await??;
         clock.observe(written_ms).map_err(|error| unknown(format_args!("shard {number}: {error}")))?;
@@ -289,7 +289,7 @@ impl Drop for Shard {
     }
 }
 
-/// Without this, the callers of a task that has panicked would wait forever.
+/// Runs a task, and ends the shard if it panics. Otherwise the task's callers would wait forever.
 async fn fail_on_panic(shard: Arc<ShardContext>, task: impl Future<Output = ()>) {
     if AssertUnwindSafe(task).catch_unwind().await.is_err() {
         shard.fail("a task of the shard panicked");

@@ -31,7 +31,7 @@ pub enum ConditionalWrites {
     UpdateOverwrites,
     /// Conditions are checked some time before the write, and writes in between are overwritten.
     ChecksFirst,
-    /// The same, but only when an object is replaced.
+    /// Conditions are checked some time before the write, but only when an object is replaced.
     ChecksUpdatesFirst,
     /// A write whose condition does not hold is refused, but the object is replaced.
     RefusesAndWrites,
@@ -100,12 +100,12 @@ impl TestStore {
         self.refusals.store(refusals, Ordering::SeqCst);
     }
 
-    /// Whether deletions fail from now on.
+    /// Sets whether deletions fail from now on.
     pub fn refuse_deletes(&self, refuse: bool) {
         self.refusing_deletes.store(refuse, Ordering::SeqCst);
     }
 
-    /// Whether uploads of data objects fail from now on.
+    /// Sets whether uploads of data objects fail from now on.
     pub fn refuse_data_objects(&self, refuse: bool) {
         self.refusing_data_objects.store(refuse, Ordering::SeqCst);
     }

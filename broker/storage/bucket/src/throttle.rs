@@ -104,20 +104,20 @@ impl Throttle {
         self.waiting.load(Ordering::Acquire) > 0
     }
 
-    /// The bucket needed `latency` for a group of `bytes`, and so for all bytes that were in flight with it.
+    /// Adapts the window: the bucket needed `latency` for a group of `bytes`, and so for all bytes that were in flight with it.
     pub(super) fn adjust_window(&self, latency: Duration, bytes: usize, bytes_in_flight: usize) {
         let within_target = (bytes_in_flight as f64 * TARGET_LATENCY.div_duration_f64(latency)) as usize;
         let window = self.window.load(Ordering::Relaxed);
         let next = if latency > TARGET_LATENCY {
             window.min(within_target)
         } else {
-            // At most doubled with each round trip.
+            // The window at most doubles with each round trip.
             window.max(within_target.min(window + bytes))
         };
         self.window.store(next.max(MIN_WINDOW_BYTES).min(self.max_window), Ordering::Relaxed);
     }
 
-    /// The highest number of L0 files under one segment prefix.
+    /// Sets the highest number of L0 files under one segment prefix.
     pub(super) fn set_l0_files(&self, files: usize) {
         self.l0_files.store(files, Ordering::Relaxed);
         if files > FREE_L0_FILES {
@@ -135,12 +135,12 @@ impl Throttle {
         }
     }
 
-    /// Memory was released, the backlog has changed, or the shard has ended.
+    /// Wakes waiting requests, because memory was released, the backlog has changed, or the shard has ended.
     pub(super) fn wake(&self) {
         self.released.notify_waiters();
     }
 
-    /// Bytes per second that may go into SlateDB. `memtables`: their size as a multiple of their limit.
+    /// Bytes per second that may go into SlateDB. `memtables` is their size as a multiple of their limit.
     fn rate(&self, memtables: f64) -> Option<f64> {
         let l0_files = self.l0_files.load(Ordering::Relaxed).saturating_sub(FREE_L0_FILES);
         let halvings = (l0_files as f64 / L0_FILES_PER_HALVING).max((memtables - 1.0) * HALVINGS_PER_MEMTABLE_LIMIT);
@@ -170,7 +170,7 @@ impl ShardContext {
         self.throttle.set_l0_files(manifest.segments().iter().map(backlog).max().unwrap_or(0));
     }
 
-    /// `None` if a request with this many bytes may append now. Otherwise it may when the future is ready.
+    /// Returns `None` if a request with this many bytes may append now. Otherwise it may when the future is ready.
     pub(super) fn throttle_request(self: &Arc<Self>, bytes: usize) -> Option<BoxFuture<'static, ()>> {
         if !self.throttle.has_waiting_requests() && self.has_room() && self.try_charge(bytes).is_ok() {
             return None;
@@ -194,7 +194,7 @@ impl ShardContext {
                 return;
             }
             if !self.has_room() {
-                // With a journal, the memory may be held by a group that is in no hurry.
+                // With a journal, the memory may be held by a group whose flush is not due for a while.
                 self.request_flush();
                 released.await;
                 continue;

@@ -10,7 +10,7 @@ use object_store::{
     Error, GetOptions, GetRange, GetResult, GetResultPayload, ObjectStore, ObjectStoreExt, PutPayload, Result,
 };
 
-/// Follows the CRC-32C.
+/// The end of the trailer, which follows the CRC-32C.
 const MAGIC: &[u8] = b"\xffcrc32c\xff";
 
 fn has_trailer(location: &Path) -> bool {
@@ -25,7 +25,8 @@ pub(super) fn with_checksum(location: &Path, payload: PutPayload) -> PutPayload 
     payload.into_iter().chain([Bytes::from([&crc.to_be_bytes(), MAGIC].concat())]).collect()
 }
 
-/// Empty if the checksum does not match, which SlateDB reports as damage. It would repeat a request that fails.
+/// Returns the object, or no bytes if its checksum does not match. SlateDB reports those as damage, but would repeat a
+/// request that fails.
 pub(super) fn verified(object: Bytes) -> Bytes {
     match object.strip_suffix(MAGIC).and_then(<[u8]>::split_last_chunk) {
         Some((content, crc)) if crc32c::crc32c(content) != u32::from_be_bytes(*crc) => Bytes::new(),

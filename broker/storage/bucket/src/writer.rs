@@ -51,9 +51,9 @@ impl WriteOp {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WriteRoute {
     Journal,
-    /// They never get it, but get later commands, which therefore must not depend on it.
+    /// The members never get the command, but they get later ones, which therefore must not depend on it.
     Bucket,
-    /// It depends on commands that they lack. They get nothing more until the bucket has it.
+    /// The command depends on others that the members lack. They get nothing more until the bucket has it.
     Withheld,
 }
 
@@ -68,7 +68,7 @@ pub(super) struct AppendedBatch {
 
 /// What happens after a write.
 pub(super) enum WriteCallback {
-    /// When the write is durable: advance the partition's durable end, and release the batch's memory.
+    /// When the write is durable, advance the partition's durable end, and release the batch's memory.
     Appended(AppendedBatch),
     /// Notify the caller when the write is readable.
     Readable(oneshot::Sender<()>),
@@ -97,9 +97,9 @@ pub(super) struct ShardWriter {
     group: Group,
     /// The next write is not given to the journal's members.
     withholds: bool,
-    /// Since when a write waits for a flush.
+    /// The time since which a write has been waiting for a flush.
     unflushed_since: Option<Instant>,
-    /// One of these writes is acknowledged only by the bucket.
+    /// Whether one of the unflushed writes is acknowledged only by the bucket.
     awaits_bucket: bool,
     last_flush: Option<Instant>,
 }
@@ -121,7 +121,7 @@ struct Group {
     bytes: usize,
     /// Indexes of the batches that may go into a data object.
     candidates: Vec<usize>,
-    /// It has changes that no write of the journal contains.
+    /// Whether the group has changes that no write of the journal contains.
     has_left_out: bool,
     /// Batches that only the bucket acknowledges.
     batches: Vec<AppendedBatch>,
@@ -131,7 +131,7 @@ struct Group {
 }
 
 impl ShardWriter {
-    /// `last_sequence`: of the last write in the database.
+    /// Creates the writer. `last_sequence` is the number of the last write in the database.
     pub(super) fn new(
         shard: Arc<ShardContext>,
         last_sequence: u64,
@@ -187,8 +187,8 @@ impl ShardWriter {
         pause.wait().await;
     }
 
-    /// Every flush is a paid request: it waits for `linger`, so that more writes share it, and for the flush interval since the
-    /// last one. While a journal acknowledges, it waits longer.
+    /// When the next flush is due. Every flush is a paid request: it waits for `linger`, so that more writes share it,
+    /// and for the flush interval since the last one. While a journal acknowledges, it waits longer.
     fn flush_due(&self) -> Option<Instant> {
         let since = self.unflushed_since?;
         let settings = &self.shard.settings;
@@ -202,7 +202,8 @@ impl ShardWriter {
         Some(if may_wait { due.max(since + settings.journal_flush_interval) } else { due })
     }
 
-    /// At most half of the window, so that producers can fill the next group during the upload.
+    /// The size at which a group is flushed. It is at most half of the window, so that producers can fill the next group
+    /// during the upload.
     fn full_group_bytes(&self) -> usize {
         FULL_GROUP_BYTES.min(self.shard.throttle.window() / 2)
     }
@@ -279,7 +280,8 @@ impl ShardWriter {
         }
     }
 
-    /// `copy`: indexes of the changes that the journal's members get, unless the write is withheld.
+    /// Gives a write the next number, and tells the journal. `copy` has the indexes of the changes that the journal's
+    /// members get, and is `None` if the write is withheld.
     fn number_write(&mut self, copy: Option<&[usize]>, names_members: bool) {
         self.last_sequence += 1;
         if let Some(journal) = self.shard.journal() {

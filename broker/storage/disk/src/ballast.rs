@@ -12,7 +12,7 @@ use super::fs::{FileSystem, Volume};
 
 const BALLAST_FILE: &str = "ballast";
 const BALLAST_BYTES: u64 = 8 << 20;
-/// Released at a time, because the other program may take what is left over.
+/// Bytes that are released at a time. They are few, because the other program may take what is left over.
 const STEP_BYTES: u64 = 512 << 10;
 
 pub(super) struct Ballast {
@@ -31,7 +31,7 @@ impl Ballast {
         Self { fs, volume, path, reserve_bytes, len }
     }
 
-    /// Completes the file if there is space. With a smaller reserve there is none: records would use up what it releases.
+    /// Fills the file up if there is space. A store with a small reserve has no ballast: records would use up what it releases.
     pub(super) fn fill(&self) {
         let mut len = self.len.lock();
         let has_space = || self.volume.space().is_ok_and(|space| space.free >= 2 * BALLAST_BYTES);

@@ -60,7 +60,7 @@ fn text(error: impl std::fmt::Debug) -> String {
 
 fn start(disk: &FaultFs, durability: Durability) -> Result<Arc<LocalStore>, StoreError> {
     let settings = LocalSettings { path: "/data".into(), durability, reserve_bytes: 0 };
-    // Small segments, so that they are used again all the time.
+    // The segments are small, so that they are used again all the time.
     let wal = WalSettings { segment_bytes: 20 << 10, first_flush: 0 };
     LocalStore::open_with_wal(settings, Some(wal), disk.boot(), Arc::new(ManualClock::at(0)))
 }
@@ -155,7 +155,7 @@ impl PartitionModel {
                 let bytes =
                     if is_gap { gap(self.end..self.end + width) } else { batch(self.end, count, self.end, padding) };
                 let flush = if random.random_bool(0.5) { FlushTiming::Now } else { FlushTiming::Soon };
-                // Added before the append, because a failed one may have succeeded or not.
+                // The batch is added to the model before the append, because a failed append may still have stored it.
                 let last = self.end + width - 1;
                 let base = self.end;
                 self.batches.push((base, last, bytes.clone()));
@@ -321,7 +321,7 @@ async fn run_machine(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_crashes_lose_no_acknowledged_change() {
     for seed in (0..longer(50)).chain(FIRST_SEED_WITH_GAPS..FIRST_SEED_WITH_GAPS + longer(15)) {
-        // Sometimes with so many partitions that flushes sync the whole volume.
+        // Some runs have so many partitions that flushes sync the whole volume.
         let partitions = if seed % 20 == 0 { 24 } else { 1 + seed as usize % 3 };
         if let Err(error) = run_machine(seed, Durability::Fsync, SkippedSyncs::default(), partitions).await {
             panic!("seed {seed}: {error}");
@@ -396,8 +396,8 @@ async fn power_failure_after_a_new_segment_and_an_opening_loses_nothing() {
     cut_power_after_each_operation(ROLL).await;
 }
 
-/// Long segments, so that almost all appends go through the write-ahead log. Each state of the disk is tried with several outcomes of
-/// the power failure.
+/// Segments are long here, so that almost all appends go through the write-ahead log. Each state of the disk is tried
+/// with several outcomes of the power failure.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn write_ahead_log_keeps_acknowledged_records_at_random_cut_points() {
     const CRASHES: u64 = 20;
@@ -479,7 +479,7 @@ async fn tests_detect_skipped_syncs_of_folders() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tests_detect_acknowledgements_before_the_flush() {
-    // In page-cache mode, the durable end advances before the flush. With `Fsync` that would be an error.
+    // In page-cache mode, the durable end advances before the flush, so the runs have to detect a loss.
     assert!(is_detected(Durability::PageCache, SkippedSyncs::default()).await);
 }
 

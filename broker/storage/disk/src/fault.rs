@@ -50,7 +50,7 @@ struct DiskState {
     next_node: NodeId,
     /// Changes of names that are not durable yet, in order.
     names: Vec<NameChange>,
-    /// Incremented by each crash. Handles of earlier generations fail.
+    /// The number of crashes so far. Handles of earlier generations fail.
     generation: u64,
     locked: bool,
     total: u64,
@@ -328,7 +328,7 @@ impl FaultFs {
         self.0.state.lock().waiting_syncs
     }
 
-    /// Whether the process has too many open files to open another one.
+    /// Sets whether the process has too many open files to open another one.
     pub fn exhaust_descriptors(&self, exhausted: bool) {
         self.0.state.lock().exhausted = exhausted;
     }
@@ -403,7 +403,7 @@ impl BootedFs {
         Ok(state)
     }
 
-    /// For operations that need a file descriptor.
+    /// Locks the disk for an operation that needs a file descriptor. Fails while these are exhausted.
     fn lock_to_open(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let state = self.lock()?;
         if state.exhausted { Err(Errno::MFILE.into()) } else { Ok(state) }

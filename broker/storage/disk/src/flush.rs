@@ -27,7 +27,7 @@ use super::state::LogPosition;
 /// Maximum time without a flush for records that no producer waits for. It adds to the latency of consumers, who see
 /// records only afterwards. With a much shorter time, a stream of acks=0 appends would flush permanently.
 const SOON_DELAY: Duration = Duration::from_millis(10);
-/// The same when the page cache counts as durable. It limits only what a power failure can lose.
+/// Maximum time without a flush when the page cache counts as durable. It limits only what a power failure can lose.
 const BACKGROUND_DELAY: Duration = Duration::from_secs(1);
 /// From this number of changed partitions on, one syncfs is cheaper than a flush for each.
 const MIN_PARTITIONS_FOR_VOLUME_SYNC: usize = 17;
@@ -109,16 +109,16 @@ pub(super) struct Flusher {
     queue: Mutex<FlushQueue>,
     wake: Condvar,
     wake_checkpoints: Condvar,
-    /// Help in rounds with more than one partition.
+    /// The threads that help in rounds with more than one partition.
     pub(super) workers: FlushWorkers<PartitionFlush>,
     /// Moving average of a round's duration (ns).
     average_round_ns: AtomicU64,
-    /// Called with the duration of each round.
+    /// The observer, which is called with the duration of each round.
     observer: OnceLock<Box<dyn Fn(Duration) + Send + Sync>>,
 }
 
 impl Flusher {
-    /// Adds a partition to the next round. `newly_queued`: it is not in that round yet.
+    /// Adds a partition to the next round. `newly_queued` says that it is not in that round yet.
     pub(super) fn request(&self, partition: &Arc<LocalPartition>, newly_queued: bool, urgency: FlushUrgency) {
         let now = Instant::now();
         let due = match urgency {
@@ -167,7 +167,7 @@ impl Flusher {
     pub(super) fn flush_now(&self, shared: &StoreContext) {
         let mut queue = self.queue.lock();
         queue.batching.add_request();
-        // Zero partitions: another thread is about to add its partition.
+        // If no partition is queued, another thread is about to add its partition.
         let few = (1..=MAX_INLINE_PARTITIONS).contains(&queue.dirty.len());
         if queue.flushing || queue.stopped || !few || !self.can_flush_inline() {
             return self.set_due_now(&mut queue);
@@ -288,7 +288,7 @@ impl Flusher {
         }
     }
 
-    /// Also runs on the threads of [`FlushWorkers`].
+    /// Flushes the files of one partition. It also runs on the threads of [`FlushWorkers`].
     pub(super) fn flush_one(&self, flush: PartitionFlush) {
         let _syncing = flush.partition.syncing.lock();
         match sync_files(&flush.partition, &flush.work) {
@@ -339,7 +339,7 @@ impl Flusher {
 }
 
 fn sync_files(partition: &LocalPartition, work: &FlushWork) -> io::Result<()> {
-    // Usually the same file.
+    // The file with logged bytes is usually one of `files`, and is then synced only once.
     let logged = work.logged.iter().map(|logged| &logged.file);
     let logged = logged.filter(|logged| !work.files.iter().any(|file| Arc::ptr_eq(file, logged)));
     work.files.iter().chain(logged).try_for_each(|file| file.sync_data())?;

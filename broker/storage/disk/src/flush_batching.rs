@@ -28,7 +28,7 @@ impl FlushBatching {
         self.requested += 1;
     }
 
-    /// Until when the next round waits; `None` if it starts at once.
+    /// The time until which the next round waits, or `None` if it starts at once.
     pub(super) fn wait_deadline(&self, now: Instant) -> Option<Instant> {
         self.until.filter(|until| self.requested < self.expected && now < *until)
     }
@@ -41,7 +41,8 @@ impl FlushBatching {
         self.served = std::mem::take(&mut self.requested);
     }
 
-    /// `average`: duration of a round; `None` if rounds are so short that waiting does not help.
+    /// Decides how long the next round may wait. `average` is the duration of a round, or `None` if rounds are so short
+    /// that waiting does not help.
     pub(super) fn end_round(&mut self, now: Instant, average: Option<Duration>) {
         self.expected = self.served + self.requested;
         self.until = average.filter(|_| self.paused == 0).map(|average| now + average / WAIT_DIVISOR);
@@ -87,7 +88,7 @@ mod tests {
             batching.begin_round();
             batching.end_round(start, Some(AVERAGE));
         }
-        // Two requests at once, then single ones.
+        // Two requests come at once, and then single ones.
         for _ in 0..2 {
             batching.add_request();
         }

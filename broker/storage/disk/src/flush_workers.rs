@@ -101,7 +101,7 @@ mod tests {
     fn run_all_finishes_all_work_concurrently_or_without_workers() {
         let workers = Arc::new(FlushWorkers::default());
         let done = AtomicUsize::new(0);
-        // Returns only when two tasks run at the same time.
+        // The barrier opens only when two tasks run at the same time.
         let together = Barrier::new(2);
         let work = |_task: u32| {
             together.wait();

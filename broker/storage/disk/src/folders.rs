@@ -29,13 +29,13 @@ const MAX_CLOCK_EPOCH: i64 = 1 << 30;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StoredEpoch {
     pub(super) number: i32,
-    /// After a crash, partition files lack what the write-ahead log has.
+    /// Whether partition files may lack what the write-ahead log has, so that it is needed after a crash.
     pub(super) needs_wal: bool,
 }
 
 impl StoredEpoch {
-    /// With the write-ahead log, the file is one byte longer. So releases that do not know the log refuse the data folder instead of
-    /// losing records.
+    /// Writes the file durably. With `needs_wal` it is one byte longer, so releases that do not know the write-ahead log
+    /// refuse the data folder instead of losing records.
     fn write(self, fs: &dyn FileSystem, data: &Path) -> io::Result<()> {
         write_checksummed(fs, &data.join(LEADER_EPOCH_FILE), &self.encode())?;
         fs.sync_dir(data)
@@ -51,15 +51,14 @@ impl StoredEpoch {
     }
 }
 
-/// The leader epoch of a start. `stored`: 0 at the first one.
+/// The leader epoch of a start. `stored` is 0 at the first one.
 fn next_epoch(stored: i32, now_ms: i64) -> Option<i32> {
     let seconds = now_ms / 1_000 - EPOCH_ORIGIN_S;
     let by_clock = if stored > 0 && (0..=MAX_CLOCK_EPOCH).contains(&seconds) { seconds as i32 } else { 0 };
     Some(stored.checked_add(1)?.max(by_clock))
 }
 
-/// Prepares the data folder after a clean or unclean stop. Returns whether the stop was clean, and the leader epoch of
-/// this start.
+/// Prepares the data folder after a clean or unclean stop.
 pub(super) fn prepare_data_folder(
     fs: &dyn FileSystem,
     volume: &dyn Volume,

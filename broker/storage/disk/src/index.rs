@@ -26,7 +26,7 @@ pub(super) struct OffsetEntry {
     pub(super) position: u32,
 }
 
-/// No record up to the batch at `relative` (inclusive) has a later timestamp.
+/// An entry of the time index: no record up to the batch at `relative` (inclusive) has a later timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TimeEntry {
     pub(super) timestamp: i64,
@@ -150,7 +150,7 @@ pub(super) struct IndexFiles {
 }
 
 impl IndexFiles {
-    /// `None` if the files do not match a segment of `len` bytes. Then they are rebuilt.
+    /// Opens and checks the index files. Returns `None` if they do not match a segment of `len` bytes; then they are rebuilt.
     pub(super) fn open(
         base: Offset,
         offsets: Arc<dyn DataFile>,

@@ -96,10 +96,10 @@ const DELETED_EXTENSION: &str = ".deleted";
 /// When a record counts as durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// When its bytes are on the disk.
+    /// A record is durable when its bytes are on the disk.
     Fsync,
-    /// When its bytes are in the page cache, like Kafka's default. They survive a crash of the process, but not of the
-    /// machine.
+    /// A record is durable when its bytes are in the page cache, like Kafka's default. They survive a crash of the
+    /// process, but not of the machine.
     PageCache,
 }
 
@@ -132,7 +132,7 @@ struct StoreContext {
 /// A partition, independent of whether it is open.
 #[derive(Default)]
 struct PartitionEntry {
-    /// Held while the partition's files are changed, except by appends.
+    /// This lock is held while the partition's files are changed, except by appends.
     structure: Mutex<()>,
     opened: Mutex<LastOpening>,
 }
@@ -197,7 +197,7 @@ impl LocalStore {
         Self::open_with_wal(settings, None, fs, clock)
     }
 
-    /// `wal`: sizes of the write-ahead log; by default those for this volume.
+    /// Opens the store with these sizes of the write-ahead log, or by default with those for this volume.
     fn open_with_wal(
         settings: LocalSettings,
         wal: Option<WalSettings>,

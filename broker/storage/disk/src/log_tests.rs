@@ -1,4 +1,4 @@
-//! The log on this store.
+//! Tests of the log on this store.
 
 use std::sync::Arc;
 

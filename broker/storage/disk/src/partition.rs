@@ -44,9 +44,10 @@ pub(super) struct LocalPartition {
     /// End of the flushed log, also when the page cache counts as durable.
     pub(super) synced: watch::Sender<LogPosition>,
     pub(super) durable: watch::Sender<DurableEnd>,
-    /// What the files beside the log contain. Changed under the `structure` lock.
+    /// What the files beside the log contain. It changes only under the `structure` lock.
     pub(super) stored: Mutex<CheckpointStatus>,
-    /// Held during a flush of files until its result is noted: of two flushes at the same time, the kernel reports an error to only one.
+    /// This lock is held during a flush of files until its result is noted: of two flushes at the same time, the kernel
+    /// reports an error to only one.
     pub(super) syncing: Mutex<()>,
     closed: AtomicBool,
     /// The [`FlushUrgency`] of the pending flush request.
@@ -60,7 +61,7 @@ pub(super) struct CheckpointStatus {
     pub(super) state_end: Offset,
     /// Whether the last write of the `state` file is durable.
     pub(super) durable: bool,
-    /// Of the `active-index` file: base offset of its segment, and the bytes that it covers.
+    /// The part of the log that the `active-index` file covers.
     pub(super) indexed: (Offset, u64),
 }
 
@@ -75,7 +76,7 @@ impl CheckpointStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RollDecision {
     No,
-    /// Because of `segment.bytes` or `segment.ms`. It can wait.
+    /// `segment.bytes` or `segment.ms` is reached. The new segment can wait.
     Wanted,
     /// The batch does not fit into the active segment.
     Needed,
@@ -107,17 +108,17 @@ pub(super) struct LogWriter {
 #[derive(Clone)]
 pub(super) struct LoggedFile {
     pub(super) file: Arc<dyn DataFile>,
-    /// The log's last entry with bytes of this file.
+    /// The sequence number of the write-ahead log's last entry with bytes of this file.
     pub(super) sequence: u64,
     /// End of these bytes.
     pub(super) mark: LogPosition,
 }
 
-/// What reads need.
+/// The segments and bounds of the log, as reads see them.
 pub(super) struct LogView {
     pub(super) log_start: Offset,
     pub(super) end: Offset,
-    /// Oldest first.
+    /// The closed segments, oldest first.
     pub(super) closed: Vec<Arc<LocalSegment>>,
     pub(super) active: ActiveSegment,
 }
@@ -299,7 +300,7 @@ impl LocalPartition {
         });
     }
 
-    /// Called after a successful flush that started after `mark` was taken.
+    /// Notes a successful flush that started after `mark` was taken.
     pub(super) fn finish_flush(&self, mark: LogPosition) {
         self.advance_durable_end(mark.offset);
         self.advance_synced(mark);
@@ -307,7 +308,7 @@ impl LocalPartition {
 
     pub(super) fn advance_synced(&self, mark: LogPosition) {
         if self.durable.borrow().failed.is_none() {
-            // Flushes in the background end later than newer ones.
+            // A flush in the background may end later than a newer one, and must not move the position back.
             self.synced.send_if_modified(|synced| {
                 let advances = (synced.offset, synced.base) < (mark.offset, mark.base);
                 if advances {
@@ -444,7 +445,7 @@ pub(super) fn write_error(doing: &str, folder: &Path, error: &io::Error) -> Stor
 impl PartitionStore for LocalPartition {
     fn append(&self, batch: NewBatch<'_>, flush: FlushTiming) -> Result<(), StoreError> {
         let append = || self.append_locked(&mut self.writer.lock(), &batch);
-        // Not for committed offsets, which would leave nothing for the deletion of a topic.
+        // Only the catalog may use the ballast. Committed offsets would use it up, and leave nothing for the deletion of a topic.
         let result = if self.id == CATALOG_PARTITION { self.shared.ballast.with_room(append) } else { append() };
         match result {
             Ok(()) => {}

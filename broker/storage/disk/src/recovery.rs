@@ -32,7 +32,7 @@ const MAX_ACTIVE_INDEX: usize = 128 << 20;
 pub(super) enum FileTrust {
     /// After a clean stop, everything is durable and complete, also after the checkpoint.
     Clean,
-    /// After an unclean stop. The whole volume was synced since.
+    /// The stop was not clean, but the whole volume was synced since.
     Synced,
     /// An earlier handle of this process may have left unsynced bytes.
     Unsynced,
@@ -48,7 +48,7 @@ struct PartitionRecovery<'a> {
     state: PartitionState,
     /// Files were cut, removed or renamed.
     changed: bool,
-    /// Of the `active-index` file: base offset of its segment, and the bytes that it covers.
+    /// The part of the log that the `active-index` file covers.
     indexed: (Offset, u64),
 }
 

@@ -23,7 +23,7 @@ use super::state::{SegmentSwap, write_checksummed};
 use super::{rejected, unknown};
 
 pub(super) const SWAP_FILE: &str = "swap";
-/// Added to the names of new segments' files until the replacement is committed.
+/// The extension that the files of new segments have until the replacement is committed.
 const CLEANED_EXTENSION: &str = "cleaned";
 
 pub(super) type Batches = Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>;

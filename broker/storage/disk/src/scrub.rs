@@ -44,7 +44,7 @@ enum ScrubResult {
         position: u64,
         reason: String,
     },
-    /// Not read, because too many files are open.
+    /// The segment was not read, because too many files are open.
     Unread,
 }
 
@@ -257,7 +257,7 @@ fn is_stored(table: &PartitionTable, damage: &DamagedSegment) -> bool {
     view.closed.iter().any(is_same)
 }
 
-/// The same, but waits for a running change of the partition's files.
+/// Checks like [`is_stored`], but first waits for a running change of the partition's files.
 fn is_stored_now(table: &PartitionTable, damage: &DamagedSegment) -> bool {
     let Some(entry) = table.lock().get(&damage.id).cloned() else { return false };
     let _structure = entry.structure.lock();

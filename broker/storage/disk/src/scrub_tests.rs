@@ -85,8 +85,8 @@ async fn round_continues_after_a_restart() {
     let store = open(settings(&folder));
     let (id, _) = with_segments(&store, SEGMENTS).await;
     let size = fs::metadata(&logs(&folder, id)[0]).expect("metadata").len();
-    // A segment each 100 ms, because small segments count as 64 KiB. So the round is not complete when the store is
-    // closed.
+    // The scrubber reads a segment each 100 ms, because small ones count as 64 KiB. So the round is not complete when the
+    // store is closed.
     let started = Instant::now();
     store.start_scrubber(NonZeroU64::new(10 * (64 << 10)).unwrap(), Duration::ZERO).expect("started");
     until("a part is read", || store.scrub_status().bytes >= size * 3).await;

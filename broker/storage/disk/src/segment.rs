@@ -17,14 +17,14 @@ use super::index::{IndexFiles, OffsetEntry, SegmentIndex, newest_timestamp};
 /// fewer if the process may open few files.
 const MAX_OPEN_SEGMENTS: u64 = 128;
 
-/// Index files have signed positions of 32 bits, like Kafka's.
+/// Maximum size of a segment: index files have signed positions of 32 bits, like Kafka's.
 pub(super) const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
 
 pub(super) const LOG_EXTENSION: &str = "log";
 pub(super) const INDEX_EXTENSION: &str = "index";
 pub(super) const TIME_INDEX_EXTENSION: &str = "timeindex";
 
-/// `<folder>/<base offset, 20 digits>.<extension>`
+/// The path of a segment's file: `<folder>/<base offset, 20 digits>.<extension>`.
 pub(super) fn file_path(folder: &Path, base: Offset, extension: &str) -> PathBuf {
     folder.join(format!("{base:020}.{extension}"))
 }

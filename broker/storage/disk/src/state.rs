@@ -28,7 +28,7 @@ pub(super) struct LogPosition {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PartitionState {
     pub(super) log_start: Offset,
-    /// Everything before is durable and was complete. Recovery scans from here.
+    /// Everything before this position is durable and was complete. Recovery scans from here.
     pub(super) checkpoint: LogPosition,
     pub(super) state_end: Offset,
     pub(super) entries: Vec<StateEntry>,
@@ -205,7 +205,7 @@ pub(super) fn replace_file(fs: &dyn FileSystem, path: &Path, parts: [&[u8]; 2]) 
     fs.rename(&beside, path)
 }
 
-/// Like [`replace_file`], with a checksum for [`read_checksummed`].
+/// Replaces a file like [`replace_file`], and adds a checksum for [`read_checksummed`].
 pub(super) fn write_checksummed(fs: &dyn FileSystem, path: &Path, body: &[u8]) -> io::Result<()> {
     replace_file(fs, path, [&head_of(body), body])
 }

@@ -316,7 +316,7 @@ async fn until(condition: impl Fn() -> bool) {
 async fn brief_flush_runs_on_the_requesting_thread() {
     let disk = FaultFs::new(1 << 30);
     let store = on_disk(&disk, 0);
-    // On a worker thread of the runtime, which the test's main thread is not.
+    // The append runs on a worker thread of the runtime, which the test's main thread is not.
     let appended = tokio::spawn(async move {
         let (_, (handle, _)) = created(&store, 1 << 20).await;
         append(&*handle, &batch(0, 1, 0, 0), FlushTiming::Now).expect("appended");

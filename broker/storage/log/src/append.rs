@@ -20,7 +20,7 @@ use super::producer_state::{ProducerAppendInfo, SequenceCheck, has_gap_before};
 use super::{Acks, LogAppendInfo, LogError, PendingFlush, records, refusal, validate};
 use crate::store::{FlushTiming, NewBatch, StateEntry};
 
-/// Time in which a refused batch and those behind it arrive again. Responses keep their order and quotas delay
+/// The time in which a refused batch and those behind it arrive again. Responses keep their order and quotas delay
 /// requests, but librdkafka closes a connection after this time (`socket.timeout.ms`).
 pub const RETRY_WINDOW: Duration = Duration::from_secs(60);
 
@@ -44,8 +44,8 @@ pub struct VerificationGuard {
 }
 
 impl Partition {
-    /// Call this before asking the transaction's coordinator. `None` if the transaction is already open in this
-    /// partition.
+    /// Returns a guard, which the caller takes before it asks the transaction's coordinator. Returns `None` if the
+    /// transaction is already open in this partition.
     pub fn begin_verification(&self, producer_id: i64, epoch: i16) -> Result<Option<VerificationGuard>, LogError> {
         let handle = self.handle()?;
         let ends = handle.tail.lock().producers.ended_transactions_unless_open(producer_id, epoch);
@@ -57,7 +57,7 @@ impl Partition {
         self.append_verified(batch, acks, None, EarlierBatches::Unknown)
     }
 
-    /// Like [`Self::append`], for a batch that may begin a transaction which its coordinator has verified.
+    /// Appends like [`Self::append`]. With a guard, the batch may begin a transaction that its coordinator has verified.
     pub fn append_verified(
         &self,
         batch: Bytes,
@@ -88,7 +88,7 @@ impl Partition {
         self.append_batch(&handle, header, &body, FlushTiming::Now, None, (None, EarlierBatches::Completed))
     }
 
-    /// Like [`Self::append_records`], compressed with zstd.
+    /// Appends like [`Self::append_records`], and compresses the records with zstd if that makes them smaller.
     pub fn append_compressed_records(&self, records: &[records::NewRecord]) -> Result<LogAppendInfo, LogError> {
         let handle = self.handle()?;
         let (mut header, mut body) = validate::build_broker_batch(records, &self.config.load())?;
@@ -101,7 +101,7 @@ impl Partition {
         self.append_batch(&handle, header, &body, FlushTiming::Now, None, (None, EarlierBatches::Completed))
     }
 
-    /// Like [`Self::append_records`], if the log ends at `offset`. `None` if it does not.
+    /// Appends like [`Self::append_records`] if the log ends at `offset`. Returns `None` if it does not.
     pub fn append_records_at(
         &self,
         offset: i64,
@@ -124,7 +124,7 @@ impl Partition {
         Ok(self.handle()?.bytes.persist().await?)
     }
 
-    /// Like [`Self::append_records`], as part of a transaction of this producer (id and epoch).
+    /// Appends like [`Self::append_records`], as part of a transaction of this producer (id and epoch).
     pub fn append_transactional(
         &self,
         records: &[records::NewRecord],
@@ -191,8 +191,8 @@ impl Partition {
         if !matches!(sequence_check, Ok(SequenceCheck::Duplicate { .. })) {
             self.check_writable(&tail)?;
         }
-        // Appended, the batch would shut out the missing one. OUT_OF_ORDER_SEQUENCE_NUMBER would end a producer of
-        // librdkafka, and make others begin a new epoch, in which duplicates of earlier batches are not detected.
+        // An earlier batch is missing and may still arrive, so the client has to retry. OUT_OF_ORDER_SEQUENCE_NUMBER would end a
+        // producer of librdkafka, and make others begin a new epoch, in which duplicates of earlier batches are not detected.
         if has_gap_before(&sequence_check) && handle.may_miss_batches(earlier, sequence_check.is_ok()) {
             return Err(LogError::NotLeader);
         }
@@ -293,7 +293,7 @@ impl Partition {
 impl VerificationGuard {
     /// Whether the guard allows this batch to begin a transaction.
     fn allows(self, handle: &PartitionHandle, tail: &LogTail, header: &BatchHeader) -> Result<bool, LogError> {
-        // Each opening counts from 0, and two openings may have the same leader epoch.
+        // Each opening counts ended transactions from 0, and two openings may have the same leader epoch.
         if self.opening_id != handle.opening_id {
             return Err(LogError::NotLeader);
         }

@@ -14,7 +14,7 @@ use super::{FetchDataInfo, IsolationLevel, LogError};
 use crate::linux::read_cached;
 use crate::store::{BatchSlice, ByteSource, ColdRead, FileRange, Offset, StoreError};
 
-/// After a batch of less than this, copying the next ones costs less than a system call for each header.
+/// After a batch smaller than this, copying the next ones costs less than a system call for each header.
 const SMALL_BATCH_BYTES: usize = 2 << 10;
 const HEADER_BUFFER_BYTES: usize = 16 << 10;
 
@@ -22,9 +22,9 @@ const HEADER_BUFFER_BYTES: usize = 16 << 10;
 pub struct ListedBatch {
     pub first: Offset,
     pub last: Offset,
-    /// False for markers, empty batches, and with `ReadCommitted` for batches of aborted transactions.
+    /// Whether consumers get its records. That excludes markers, empty batches and, with `ReadCommitted`, aborted transactions.
     pub is_for_consumers: bool,
-    /// Its place in the list's bytes.
+    /// The batch's place in the list's bytes.
     bytes: Range<usize>,
 }
 
@@ -34,7 +34,7 @@ pub struct BatchList {
     pub batches: Vec<ListedBatch>,
     /// The log has no other batch from the start of the read up to here.
     pub next_offset: Offset,
-    /// `Some` if the batches that follow are in a bucket.
+    /// What is known of the batches that follow, if they are in a bucket.
     pub cold: Option<ColdRead>,
     pieces: Vec<ByteSource>,
 }
@@ -56,7 +56,7 @@ impl Partition {
         let end = bounds.visible_end(isolation);
         let mut list = BatchList { next_offset: slice.next_offset, cold, pieces: slice.pieces, batches: Vec::new() };
         if cold.is_none() && list.next_offset < offsets.end.min(end) {
-            // Stores return no batch that ends after the range.
+            // Stores return no batch that ends after the range, so the batch with the last offsets needs a read of its own.
             let (last, cold) = self.fetch_with(list.next_offset..end, 0, true, isolation, Some(loaded)).await?;
             list.cold = cold;
             if last.slice.is_empty() && cold.is_none() {
@@ -106,7 +106,7 @@ fn part_of(piece: &ByteSource, part: Range<usize>) -> ByteSource {
     }
 }
 
-/// Adjacent ranges of a file are sent with one system call.
+/// Adds a piece, and joins adjacent ranges of a file, so that they are sent with one system call.
 fn push_joined(pieces: &mut Vec<ByteSource>, piece: ByteSource) {
     match (pieces.last_mut(), piece) {
         (Some(ByteSource::File(last)), ByteSource::File(next))
@@ -118,7 +118,8 @@ fn push_joined(pieces: &mut Vec<ByteSource>, piece: ByteSource) {
     }
 }
 
-/// `aborted` has producer id and first offset of each aborted transaction that ends in these batches or later.
+/// Finds the offsets and the place of each batch. `aborted` has producer id and first offset of each aborted transaction
+/// that ends in these batches or later.
 fn describe(headers: &[BatchHeader], mut aborted: Vec<(i64, Offset)>) -> Vec<ListedBatch> {
     aborted.sort_unstable_by_key(|(_, first)| *first);
     let mut aborted = aborted.into_iter().peekable();
@@ -154,7 +155,7 @@ async fn read_headers(pieces: &[ByteSource]) -> Result<Vec<BatchHeader>, StoreEr
     run_blocking(move || scan(&pieces, |range, position, buffer| range.file.read_exact_at(buffer, position))).await
 }
 
-/// Each piece has whole batches.
+/// Reads the headers of all batches. Each piece has to consist of whole batches.
 fn scan(
     pieces: &[ByteSource],
     read: impl Fn(&FileRange, u64, &mut [u8]) -> std::io::Result<()>,

@@ -10,10 +10,10 @@ use super::header::BatchHeader;
 use super::marker::EndMarker;
 use super::transactions::AbortedTxn;
 
-/// Must be given every batch in log order. A clone continues at the same place.
+/// The transactions that a cleaning pass has met. It must be given every batch in log order. A clone continues at the same place.
 #[derive(Clone)]
 pub(super) struct CleanedTransactionMetadata {
-    /// In order of their first offsets. Those from `next` on begin after the last batch.
+    /// The aborted transactions in order of their first offsets. Those from `next` on begin after the last batch.
     aborted: Arc<[AbortedTxn]>,
     next: usize,
     /// Current aborted transactions by producer id, and whether they have batches.
@@ -23,8 +23,7 @@ pub(super) struct CleanedTransactionMetadata {
 }
 
 impl CleanedTransactionMetadata {
-    /// `aborted`: the transactions with a marker at or above the offset of the first batch, in order of their first
-    /// offsets.
+    /// `aborted` has the transactions with a marker at or above the offset of the first batch, in order of their first offsets.
     pub(super) fn new(aborted: Vec<AbortedTxn>) -> Self {
         Self { aborted: aborted.into(), next: 0, aborting: HashMap::new(), committing: HashSet::new() }
     }

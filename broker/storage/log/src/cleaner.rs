@@ -245,7 +245,7 @@ impl Partition {
 /// The cleanable part of a log, as in Kafka's `LogToClean`.
 #[derive(Debug, PartialEq, Eq)]
 struct LogToClean {
-    /// Closed, durable, and older than `min.compaction.lag.ms`.
+    /// The segments that are closed, durable, and older than `min.compaction.lag.ms`.
     segments: Vec<LogSegment>,
     first_dirty: Offset,
     end: Offset,

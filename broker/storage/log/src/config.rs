@@ -5,12 +5,12 @@ use std::sync::Arc;
 /// Who may append to a partition. `mirror` is the mirror's name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum WriteMode {
-    /// Producers and the broker.
+    /// Producers and the broker may append.
     #[default]
     Writable,
-    /// Only the mirror.
+    /// Only the mirror may append.
     Mirrored { mirror: Arc<str> },
-    /// Neither, so the log end does not move.
+    /// Nobody may append, so the log end does not move.
     Sealed { mirror: Arc<str> },
 }
 
@@ -45,7 +45,7 @@ pub enum CompressionType {
 pub struct LogConfig {
     pub cleanup: CleanupPolicy,
     pub compression: CompressionType,
-    /// On the codec's own scale; `None` is its default.
+    /// The level on the codec's own scale; `None` is its default.
     pub compression_level: Option<i32>,
     pub delete_retention_ms: i64,
     pub max_compaction_lag_ms: i64,
@@ -63,7 +63,7 @@ pub struct LogConfig {
     /// Whether this is one of the broker's own topics: clients may not append to it, and it may use the free-space
     /// reserve.
     pub internal: bool,
-    /// In a cluster: whether the journal acknowledges records, and not only the bucket.
+    /// Whether, in a cluster, the journal acknowledges records, and not only the bucket.
     pub journaled: bool,
     pub mode: WriteMode,
 }

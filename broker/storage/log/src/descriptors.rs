@@ -1,6 +1,6 @@
 //! Limits how many file descriptors clients and new partitions use.
 //!
-//! Owner of the counts for the whole process, like the kernel's own limit.
+//! This module keeps the counts for the whole process, because the kernel's limit applies to that, too.
 //!
 //! Invariant: clients cannot use the last descriptors. Storage needs them for new segments, checkpoints and reads.
 

@@ -20,7 +20,7 @@ use crate::store::{BatchSlice, BufferedRead, ColdRead, Offset, ReadRange, StoreE
 const LOOKUP_BYTES: usize = 256 * 1024;
 
 impl Partition {
-    /// Whole batches from `from` up to the high watermark, or to the last stable offset for `ReadCommitted`.
+    /// Reads whole batches from `from` up to the high watermark, or to the last stable offset for `ReadCommitted`.
     pub async fn fetch(
         &self,
         from: Offset,
@@ -31,8 +31,8 @@ impl Partition {
         Ok(self.fetch_with(from..Offset::MAX, max_bytes, at_least_one, isolation, None).await?.0)
     }
 
-    /// Like [`fetch`](Self::fetch), but does not wait for a bucket: it returns what [`read_ahead`](Self::read_ahead) has loaded.
-    /// `loaded` is notified when there may be more.
+    /// Reads like [`fetch`](Self::fetch), but does not wait for a bucket: it returns what
+    /// [`read_ahead`](Self::read_ahead) has loaded. `loaded` is notified when there may be more.
     pub fn fetch_buffered(
         &self,
         from: Offset,
@@ -49,7 +49,7 @@ impl Partition {
         self.handle().map_or(0, |handle| handle.bytes.read_ahead(from, max_bytes, loaded))
     }
 
-    /// Returns no batch that ends after the range.
+    /// Reads the batches of a range, but none that ends after it. With `loaded`, it does not wait for a bucket.
     pub(super) async fn fetch_with(
         &self,
         Range { start: from, end }: Range<Offset>,
@@ -86,8 +86,7 @@ impl Partition {
         Ok(self.handle()?.transactions.lock().aborted_transactions_in(from, until))
     }
 
-    /// Whole batches up to the log end, durable or not: for the broker's own topics, which are read when they are
-    /// loaded.
+    /// Reads whole batches up to the log end, durable or not. The broker loads its own topics with it.
     pub async fn read_to_log_end(&self, from: Offset, max_bytes: usize) -> Result<BatchSlice, LogError> {
         let handle = self.handle()?;
         let bounds = check_in_range(&handle, from)?;

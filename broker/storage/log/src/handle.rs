@@ -37,12 +37,12 @@ pub(super) struct PartitionHandle {
     pub(super) bytes: Arc<dyn PartitionStore>,
     pub(super) durable: watch::Receiver<DurableEnd>,
     pub(super) leader_epoch: i32,
-    /// Unique in this process.
+    /// Identifies this opening among all of this process.
     pub(super) opening_id: u64,
     opened_at: Instant,
     /// Whether clients may still wait for responses about an earlier handle, here or at another broker.
     pub(super) is_takeover: bool,
-    /// This process has created the partition.
+    /// Whether this process has created the partition.
     pub(super) is_new: AtomicBool,
     pub(super) checked_lz4: CheckedLz4Ranges,
     pub(super) log_start: AtomicI64,
@@ -52,9 +52,9 @@ pub(super) struct PartitionHandle {
     /// The largest high watermark that `bounds` has returned. Only debug assertions use it.
     seen_high_watermark: AtomicI64,
     pub(super) tail: Mutex<LogTail>,
-    /// Lock order: the tail first, then this.
+    /// A task that needs both locks takes `tail` first, and then this one.
     pub(super) transactions: Mutex<PartitionTransactions>,
-    /// False if no transaction is open and all markers are durable, so that readers need not lock `transactions`.
+    /// Whether a transaction may be open, or a marker not yet durable. Only then do readers have to lock `transactions`.
     pub(super) has_unstable: AtomicBool,
 }
 
@@ -167,7 +167,7 @@ impl PartitionHandle {
     }
 
     pub(super) fn bounds(&self) -> LogBounds {
-        // All three only grow. Reading them in ascending order keeps them ordered while other tasks move them.
+        // All three offsets only grow. Reading them in ascending order keeps them ordered while other tasks move them.
         let log_start = self.log_start.load(Ordering::Acquire);
         let high_watermark = self.high_watermark();
         let log_end = self.log_end.load(Ordering::Acquire).max(high_watermark);
@@ -182,7 +182,8 @@ impl PartitionHandle {
         LogBounds { log_start, last_stable, high_watermark, log_end }
     }
 
-    /// Never goes back within one handle. It may after reopening, if the page cache or a journal lost records.
+    /// The high watermark, which never goes back within one handle. It may after reopening, if the page cache or a
+    /// journal lost records.
     fn high_watermark(&self) -> Offset {
         // The borrow keeps the store from changing the value during the check.
         let durable = self.durable.borrow();
@@ -209,7 +210,7 @@ impl PartitionHandle {
         match earlier {
             EarlierBatches::Pending => true,
             EarlierBatches::Completed => false,
-            // They may have gone to another broker, or to this one before its restart. The client's retry will tell.
+            // They may have gone to another broker, or to this one before its restart. The client's retry will show that.
             EarlierBatches::Unknown => {
                 (self.is_takeover || is_unknown_producer && !self.is_new.load(Ordering::Relaxed))
                     && self.opened_at.elapsed() < RETRY_WINDOW

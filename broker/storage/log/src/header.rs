@@ -58,7 +58,7 @@ impl Attributes {
         Self(TRANSACTIONAL_BIT | CONTROL_BIT)
     }
 
-    /// `None` if the codec is unknown.
+    /// The batch's codec, or `None` if it is unknown.
     pub fn codec(self) -> Option<Codec> {
         Codec::from_id(self.0 & CODEC_BITS)
     }
@@ -83,7 +83,7 @@ impl Attributes {
         Self(self.0 | TRANSACTIONAL_BIT)
     }
 
-    /// Only the bits that describe the records.
+    /// Keeps only the bits that describe the records.
     pub(super) fn without_transaction(self) -> Self {
         Self(self.0 & (CODEC_BITS | LOG_APPEND_TIME_BIT | DELETE_HORIZON_BIT))
     }

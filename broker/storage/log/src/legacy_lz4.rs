@@ -162,7 +162,7 @@ fn recompress_legacy_lz4(slice: BatchSlice, read: &ReadRange) -> Result<BatchSli
     Ok(BatchSlice { pieces: vec![ByteSource::Memory(Bytes::from(rebuilt))], next_offset: slice.next_offset })
 }
 
-/// `None` for a damaged batch: its new CRC would hide the damage.
+/// Recompresses one batch. Returns `None` for a damaged one, because a new CRC would hide the damage.
 fn with_independent_blocks(header: &BatchHeader, batch: &[u8]) -> Option<Vec<u8>> {
     if crc_of(batch) != header.crc {
         return None;

@@ -118,11 +118,11 @@ fn refusal(code: ResponseError, message: impl ToString) -> LogError {
 /// When a producer wants the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// 0: never.
+    /// With acks=0, it wants none.
     None,
-    /// 1: after the write.
+    /// With acks=1, it wants it after the write.
     Leader,
-    /// -1: when durable.
+    /// With acks=-1, it wants it when the batch is durable.
     All,
 }
 
@@ -131,7 +131,7 @@ pub enum Acks {
 pub struct LogAppendInfo {
     pub base_offset: Offset,
     pub last_offset: Offset,
-    /// Milliseconds since 1970, or -1 unless the topic uses LogAppendTime.
+    /// The time of the append (ms since 1970), or -1 unless the topic uses LogAppendTime.
     pub log_append_time: i64,
     pub log_start: Offset,
     /// Whether this was a retry of an idempotent producer, whose batch was in the log already.

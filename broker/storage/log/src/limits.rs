@@ -25,7 +25,7 @@ pub const INLINE_DECOMPRESSION_BYTES: usize = 32 << 10;
 /// Largest log end that a mirror takes from its source. The offsets above it are left for producers after a promotion.
 pub const MAX_MIRRORED_OFFSET: i64 = 1 << 62;
 
-/// Least size of a load for a sequential consumer (bytes). A fetch of many partitions rather reads some of them at a time.
+/// Least size of a load for a sequential consumer (bytes). A fetch of many partitions loads only some of them at a time instead.
 pub const MIN_READ_AHEAD_BYTES: usize = 256 << 10;
 
 /// What is read ahead for a fetch with a smaller `max_bytes` (bytes).

@@ -37,7 +37,7 @@ pub struct LogManager {
     opening_locks: [tokio::sync::Mutex<()>; MAX_CONCURRENT],
     /// Wakes maintenance when a partition's handle has failed.
     pub(super) failure_signal: Arc<Notify>,
-    /// Changes that must be complete before the store closes.
+    /// The running changes, which must be complete before the store closes.
     changes: TaskTracker,
 }
 
@@ -139,7 +139,7 @@ impl LogManager {
         }
         if create {
             match self.store.create(id, partition_options(id, &config)).await {
-                // `Rejected`: an interrupted attempt may have created it. If not, opening it fails.
+                // `Rejected` is fine: an interrupted attempt may have created the partition. If not, opening it fails.
                 Ok(()) | Err(StoreError::Rejected(_)) => {}
                 Err(error) => return Err(error.into()),
             }

@@ -19,8 +19,8 @@ pub fn aborted_producers(state: impl Iterator<Item = StateEntry>) -> BTreeMap<Of
     transactions.aborted_transactions_from(0).iter().map(|aborted| (aborted.last, aborted.producer_id)).collect()
 }
 
-/// Empty batches, with their last offsets. Abort markers come back: without one, a consumer also drops the producer's later
-/// transactions.
+/// Returns empty batches for a gap, with their last offsets. Abort markers are restored: without one, a consumer also
+/// drops the producer's later transactions.
 pub fn lost_batches(gap: Range<Offset>, aborted: &BTreeMap<Offset, i64>, timestamp: i64) -> Vec<(Offset, Bytes)> {
     let empty = |offsets: Range<Offset>| {
         (!offsets.is_empty()).then(|| (offsets.end - 1, Bytes::copy_from_slice(&gap_batch(offsets).encode())))

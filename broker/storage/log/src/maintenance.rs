@@ -17,7 +17,7 @@ use crate::store::StoreError;
 
 /// Interval of checks for failed handles that were not reported. A request reports its partition's at once.
 const FAILURE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// With many partitions, that interval is this for each, so that an idle broker stays idle.
+/// With many partitions, the interval grows to this time for each of them, so that an idle broker stays idle.
 const FAILURE_CHECK_INTERVAL_PER_PARTITION: Duration = Duration::from_micros(500);
 /// Maximum time between checkpoints of a partition that is written to (ms).
 const CHECKPOINT_MS: u64 = 60_000;
@@ -35,7 +35,7 @@ impl LogManager {
         tokio::join!(reopening, rounds);
     }
 
-    /// A loop of its own: compaction may take minutes, and a failed partition must not wait for it.
+    /// Reopens failed partitions in a loop of its own: compaction may take minutes, and a failed partition must not wait for it.
     async fn reopen_failed_partitions(&self, stop: &CancellationToken) {
         while !stop.is_cancelled() {
             let partitions = self.all_partitions();
@@ -64,13 +64,13 @@ impl LogManager {
         }
     }
 
-    /// On a bucket, each trim and checkpoint waits for a flush of its shard, so many of them run at once and share one.
+    /// Runs one round. On a bucket, each trim and checkpoint waits for a flush of its shard, so many run at once and share one.
     async fn maintain_once(&self, stop: &CancellationToken) {
         let at_once = if self.has_shared_store() { PARTITIONS_MAINTAINED_AT_ONCE } else { 1 };
         let partitions = self.all_partitions();
         let running = || stream::iter(partitions.iter().take_while(|_| !stop.is_cancelled()));
         running().for_each_concurrent(at_once, |partition| partition.expire()).await;
-        // One at a time: compaction needs memory for the keys of a partition.
+        // Partitions are compacted one at a time, because each needs memory for its keys.
         running().for_each(|partition| partition.compact_when_due(stop)).await;
         running().for_each_concurrent(at_once, |partition| partition.checkpoint_when_due()).await;
     }

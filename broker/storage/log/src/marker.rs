@@ -14,7 +14,7 @@ const COMMIT: i16 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndMarker {
     pub producer_id: i64,
-    /// Fences producers with a lower epoch. From transaction version 2 on, it is one above the transaction's.
+    /// The producer's epoch, which fences lower ones. From transaction version 2 on, it is one above the transaction's.
     pub producer_epoch: i16,
     /// Leader epoch of the coordinator's partition. Markers of previous coordinators are refused.
     pub coordinator_epoch: i32,

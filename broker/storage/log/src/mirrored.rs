@@ -50,7 +50,7 @@ impl Partition {
         Ok(Some(append_info(&handle, &header, FlushTiming::Now, None)))
     }
 
-    /// Like [`Self::append_mirrored`], for offsets up to `end` that have no records.
+    /// Advances the log end to `end` like [`Self::append_mirrored`], over offsets that have no records.
     pub fn advance_to(&self, expected_end: Offset, end: Offset) -> Result<Option<LogAppendInfo>, LogError> {
         if end > MAX_MIRRORED_OFFSET {
             let reason = format_args!("the source's offset {end} is above the limit of {MAX_MIRRORED_OFFSET}");

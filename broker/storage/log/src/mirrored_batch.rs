@@ -46,7 +46,7 @@ pub enum MirroredBatchError {
 }
 
 impl MirroredBatchError {
-    /// `from`: the log end.
+    /// Converts this to the log's error. `from` is the log end.
     pub(super) fn at(self, from: Offset) -> LogError {
         refusal(ResponseError::InvalidRecord, format_args!("the source's batch at offset {from} is refused: {self}"))
     }
@@ -117,7 +117,7 @@ fn parse(batch: &[u8]) -> Result<BatchHeader, MirroredBatchError> {
     {
         return Err(MirroredBatchError::Count(header.count));
     }
-    // Compaction could empty it, and it would then look like a wide gap.
+    // Compaction could empty such a batch, and it would then look like a wide gap.
     if header.count > 0 && header.attributes.delete_horizon() && header.base_timestamp < 0 {
         return Err(MirroredBatchError::DeleteHorizon(header.base_timestamp));
     }

@@ -58,7 +58,7 @@ pub fn read_batch<'a>(
     read_small_records(header, batch, usize::MAX)
 }
 
-/// Like [`read_batch`], without the records of more than `max_bytes`. They take no memory.
+/// Reads like [`read_batch`], but skips the records of more than `max_bytes`. They take no memory.
 pub fn read_small_records<'a>(
     header: &BatchHeader,
     batch: &'a [u8],

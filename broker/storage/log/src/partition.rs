@@ -27,12 +27,12 @@ use crate::store::{DurableEnd, Offset, PartitionId, PartitionOptions, Store, Sto
 pub struct Partition {
     id: PartitionId,
     pub(super) store: Arc<dyn Store>,
-    /// If it is set, the partition is opened only there, and not where the store finds it.
+    /// The shard in which the partition is opened. Without one, it is opened wherever the store finds it.
     pub(super) location: Option<ShardLocation>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) config: ArcSwap<LogConfig>,
     phase: RwLock<PartitionPhase>,
-    /// Held for every change of the partition except appending.
+    /// This lock is held for every change of the partition except appending.
     pub(super) maintenance: tokio::sync::Mutex<MaintenanceState>,
     /// Wakes the maintenance task when the handle has failed.
     failure_signal: Arc<Notify>,
@@ -49,7 +49,7 @@ enum PartitionPhase {
     OnOtherBroker,
     /// The stored data is damaged or missing. Only an operator can repair it.
     Offline(Arc<str>),
-    /// Closed because the broker stops or the partition moves.
+    /// The partition was closed, because the broker stops or the partition moves.
     Closed,
     Deleted,
 }
@@ -209,13 +209,13 @@ impl Partition {
         }
     }
 
-    /// Back pressure for a produce request with this many bytes for the partition's shard: `None` if it may append now,
-    /// otherwise when the future is ready. Requests take turns, so the future has to be polled without pauses.
+    /// Applies back pressure to a produce request with this many bytes for the shard. It may append at once with `None`,
+    /// and otherwise when the future is ready. Requests take turns, so the future has to be polled without pauses.
     pub fn throttle(&self, bytes: usize) -> Option<BoxFuture<'static, ()>> {
         self.handle().ok()?.bytes.throttle(bytes)
     }
 
-    /// Whether only the bucket acknowledges the next appends, although the partition is journaled.
+    /// Sets whether only the bucket acknowledges the next appends, although the partition is journaled.
     pub fn bypass_journal(&self, bypasses: bool) {
         if let Ok(handle) = self.handle() {
             handle.bytes.bypass_journal(bypasses);
@@ -303,7 +303,7 @@ impl Partition {
         self.config.store(config);
     }
 
-    /// FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH when the client's leader epoch is not the current one; -1 is any.
+    /// Fails with FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH unless the client's leader epoch is the current one, or -1.
     pub fn check_epoch(&self, current_epoch: i32) -> Result<(), LogError> {
         let epoch = self.handle()?.leader_epoch;
         match current_epoch {
@@ -318,19 +318,19 @@ impl Partition {
         }
     }
 
-    /// The last known bounds while the partition is being reopened; all 0 if there is no handle.
+    /// The log's bounds. They are the last known ones while the partition is being reopened, and all 0 if there is no handle.
     pub fn bounds(&self) -> LogBounds {
         let unknown = LogBounds { log_start: 0, last_stable: 0, high_watermark: 0, log_end: 0 };
         self.phase.read().last_handle().map_or(unknown, |handle| handle.bounds())
     }
 
-    /// The last known leader epoch while the partition is being reopened; -1 if there is no handle.
+    /// The leader epoch. It is the last known one while the partition is being reopened, and -1 if there is no handle.
     pub fn leader_epoch(&self) -> i32 {
         self.phase.read().last_handle().map_or(-1, |handle| handle.leader_epoch)
     }
 
-    /// Changes when the high watermark moves or the handle fails; long polls wait for it. After `failed`, or when the
-    /// sender is gone, call this again: a reopened partition has a new channel.
+    /// A receiver that changes when the high watermark moves or the handle fails; long polls wait for it. After `failed`,
+    /// or when the sender is gone, call this again: a reopened partition has a new channel.
     pub fn watch(&self) -> watch::Receiver<DurableEnd> {
         match self.phase.read().last_handle() {
             Some(handle) => {

@@ -13,11 +13,11 @@ use crate::store::Offset;
 
 /// Batches kept per producer: the maximum of `max.in.flight.requests.per.connection` with idempotence.
 pub(super) const BATCHES_TO_RETAIN: usize = 5;
-/// Version 1 has no transactions.
+/// The version of the stored form. Version 1 has no transactions.
 const VALUE_VERSION: u8 = 2;
 /// Sequence numbers wrap at 2^31. Up to half of that, an old number can be told from a future one.
 const MAX_CONTIGUOUS_SEQUENCES: u32 = 1 << 30;
-/// Stored for producers without an open transaction.
+/// The offset that is stored for producers without an open transaction.
 pub(super) const NO_OFFSET: Offset = -1;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -24,11 +24,11 @@ const KEY_TAG: u8 = b'p';
 pub struct ActiveProducer {
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// -1 if it has written no batch in this epoch.
+    /// The last sequence number, or -1 if it has written no batch in this epoch.
     pub last_sequence: i32,
     /// Time of its last append on the broker's clock (ms).
     pub last_seen: i64,
-    /// -1 if no transaction has ended.
+    /// The epoch of the coordinator that ended its last transaction, or -1 if none has ended.
     pub coordinator_epoch: i32,
     /// First offset of the open transaction; -1 if there is none.
     pub transaction_start: Offset,
@@ -191,7 +191,8 @@ impl ProducerStateManager {
         self.insert(update);
     }
 
-    /// Asserts nothing, for replay: the log has gaps in sequence numbers where a producer expired and came back.
+    /// Stores an update without assertions. A replay needs that: the log has gaps in sequence numbers where a producer
+    /// expired and came back.
     fn insert(&mut self, update: ProducerAppendInfo) {
         if self.by_id.len() >= MAX_PRODUCERS && !self.by_id.contains_key(&update.producer_id) {
             self.evict_longest_idle();
@@ -215,7 +216,7 @@ impl ProducerStateManager {
         });
     }
 
-    /// Like [`Self::replay`], for a marker. Returns the first offset of the transaction that it ends.
+    /// Updates the state for a marker that is already in the log. Returns the first offset of the transaction that it ends.
     pub(super) fn replay_marker(&mut self, marker: &EndMarker, now_ms: i64) -> Option<Offset> {
         let known = self.by_id.get(&marker.producer_id).filter(|known| known.epoch <= marker.producer_epoch);
         let ended_transaction = known.and_then(|known| known.open_transaction);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::limits::{MIN_FETCH_READ_AHEAD_BYTES, MIN_READ_AHEAD_BYTES};
 use crate::store::{ColdRead, Offset};
 
-/// Waiting partitions from which a small response lingers, and the time for each.
+/// A small response is held back if at least this many partitions wait for loads. The next constant is the delay for each.
 const MIN_LINGER_PARTITIONS: usize = 64;
 const LINGER_PER_PARTITION: Duration = Duration::from_micros(100);
 const MAX_LINGER: Duration = Duration::from_millis(40);
@@ -14,7 +14,7 @@ const SMALL_RESPONSE_DIVISOR: usize = 8;
 
 /// A partition of a fetch whose next records are in the bucket.
 pub struct ColdPartition {
-    /// Its place in the fetch.
+    /// The partition's place in the fetch.
     pub at: usize,
     pub next_offset: Offset,
     pub has_records: bool,

@@ -23,7 +23,7 @@ const WALK_BUFFER_BYTES: usize = 64 * 1024;
 pub struct NewRecord {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
-    /// Milliseconds since 1970.
+    /// The record's time (ms since 1970).
     pub timestamp: i64,
 }
 
@@ -466,7 +466,7 @@ fn varlong_len(value: i64) -> usize {
     (64 - (zigzag | 1).leading_zeros() as usize).div_ceil(7)
 }
 
-/// Also for varints, which have the same encoding.
+/// Appends a zigzag varlong. It also serves for varints, which have the same encoding.
 pub(super) fn put_varlong(out: &mut Vec<u8>, value: i64) {
     let mut zigzag = ((value << 1) ^ (value >> 63)) as u64;
     while zigzag >= 0x80 {

@@ -94,7 +94,7 @@ fn expired_count(segments: &[LogSegment], config: &LogConfig, now_ms: i64) -> us
     expired_by_time(segments, config.retention_ms, now_ms).max(expired_by_size(segments, config.retention_bytes))
 }
 
-/// A segment without timestamps is as old as the next one that has some.
+/// Number of the oldest segments that are older than `retention_ms`. One without timestamps is as old as the next that has some.
 fn expired_by_time(segments: &[LogSegment], retention_ms: i64, now_ms: i64) -> usize {
     if retention_ms < 0 {
         return 0;
@@ -104,7 +104,7 @@ fn expired_by_time(segments: &[LogSegment], retention_ms: i64, now_ms: i64) -> u
     segments[..old].iter().rposition(|segment| segment.max_timestamp >= 0).map_or(0, |index| index + 1)
 }
 
-/// Deletes no more than leaves at least `retention_bytes`, as Kafka does.
+/// Number of the oldest segments whose deletion leaves at least `retention_bytes`, as in Kafka.
 fn expired_by_size(segments: &[LogSegment], retention_bytes: i64) -> usize {
     let Ok(keep) = u64::try_from(retention_bytes) else { return 0 };
     let total: u64 = segments.iter().map(|segment| segment.bytes).sum();

@@ -12,9 +12,9 @@ use super::partition::{Partition, partition_options};
 use crate::store::{OpenPartition, PartitionId, PartitionOptions, StoreError};
 use crate::store::{PartitionMove, PartitionPlacement, ShardStore};
 
-/// One stay of a partition in one opening of a shard.
+/// The opening of a shard in which a partition is open, and the partition's placement there.
 pub(super) struct ShardLocation {
-    /// Weak, because dropping a shard ends it.
+    /// The reference is weak, because dropping a shard ends it.
     shard: Weak<dyn ShardStore>,
     number: u32,
     placement: PartitionPlacement,
@@ -27,7 +27,8 @@ impl ShardLocation {
         shard.open(id, options, self.placement).await
     }
 
-    /// Clients would ignore a leader with a lower epoch, and markers of its coordinators would be fenced.
+    /// Fails if the leader epoch is below the stored one. Clients would ignore such a leader, and markers of its
+    /// coordinators would be fenced.
     pub(super) fn check_leader_epoch(&self, epoch: i32, stored: i32) -> Result<(), StoreError> {
         if self.placement.last_move == 0 || epoch >= stored {
             return Ok(());
@@ -43,7 +44,7 @@ impl Partition {
         self.location.as_ref().map(|location| location.number)
     }
 
-    /// `None` unless it was opened in this opening of the shard.
+    /// The partition's placement, if it was opened in this opening of the shard.
     fn placement_in(&self, shard: &dyn ShardStore) -> Option<PartitionPlacement> {
         let location = self.location.as_ref().filter(|location| std::ptr::addr_eq(location.shard.as_ptr(), shard))?;
         Some(location.placement)
@@ -51,7 +52,7 @@ impl Partition {
 }
 
 impl LogManager {
-    /// Like [`open`](Self::open), in this shard. `NotLeader` if the shard has sealed the partition, or has it from another move
+    /// Opens a partition in this shard. Fails with `NotLeader` if the shard has sealed it, or has it from another move
     /// than `placement` names. It replaces the same partition of another shard, unless that has a higher leader epoch.
     pub async fn open_in(
         &self,
@@ -70,7 +71,7 @@ impl LogManager {
         }
         if create && placement.last_move == 0 {
             match shard.create(id, partition_options(id, &config)).await {
-                // `Rejected`: it exists, or has moved away.
+                // `Rejected` means that the partition exists, or has moved away.
                 Ok(()) | Err(StoreError::Rejected(_)) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -104,14 +105,14 @@ impl LogManager {
         shard.seal(moves, &release).await
     }
 
-    /// Like [`release`](Self::release), but only for partitions that are open in this shard.
+    /// Releases partitions like [`release`](Self::release), but only those that are open in this shard.
     pub fn release_from(&self, shard: &dyn ShardStore, ids: &[PartitionId]) {
         for partition in ids.iter().filter_map(|id| self.remove_if(*id, |open| open.placement_in(shard).is_some())) {
             partition.close();
         }
     }
 
-    /// Deletes everything that this shard has of these partitions, also their loans. Only for deleted topics.
+    /// Deletes everything that this shard has of these partitions, also their loans. Call it only for deleted topics.
     pub async fn delete_from(&self, shard: &dyn ShardStore, ids: &[PartitionId]) -> Result<(), LogError> {
         let deletions = stream::iter(ids.to_vec()).map(|id| self.delete_one_from(shard, id));
         let results: Vec<_> = deletions.buffer_unordered(MAX_CONCURRENT).collect().await;

@@ -17,7 +17,7 @@ pub async fn read_slice(slice: BatchSlice) -> Result<Bytes, StoreError> {
     run_blocking(move || read_slice_blocking(&slice)).await
 }
 
-/// Like [`read_slice`], for threads that may block.
+/// Reads all bytes of a slice like [`read_slice`], on a thread that may block.
 pub fn read_slice_blocking(slice: &BatchSlice) -> Result<Bytes, StoreError> {
     let mut bytes = BytesMut::zeroed(slice.len());
     let mut at = 0;

@@ -379,7 +379,7 @@ async fn idempotent_producer_keeps_order_through_stalls_failures_and_restarts() 
                 }
                 acknowledged += 1;
             }
-            // A late copy of an acknowledged batch, from another connection.
+            // A late copy of an acknowledged batch arrives from another connection.
             if acknowledged > 0 {
                 let late = rng.random_range(0..acknowledged);
                 if let Ok(appended) = partition.append(batch(late), Acks::All) {

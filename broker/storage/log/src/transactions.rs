@@ -29,14 +29,15 @@ struct CompletedTxn {
     first: Offset,
 }
 
-/// Owned by the partition's handle. Appends change it while they also hold the lock of the log's tail.
+/// The open and aborted transactions of a partition. Its handle owns them, and appends change them while they also hold
+/// the lock of the log's tail.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct PartitionTransactions {
     /// Producer ids of open transactions, by first offset.
     ongoing: BTreeMap<Offset, i64>,
-    /// In order of the markers.
+    /// The transactions whose markers may not be durable yet, in order of the markers.
     completed: VecDeque<CompletedTxn>,
-    /// In order of the markers.
+    /// The aborted transactions, in order of their markers.
     aborted: VecDeque<AbortedTxn>,
 }
 

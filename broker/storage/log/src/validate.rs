@@ -1,6 +1,6 @@
 //! Validates batches of clients before they are appended, as Kafka's `LogValidator` does.
 //!
-//! A pure function of the bytes, the topic's settings and the time.
+//! Validation is a pure function of the bytes, the topic's settings and the time.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -68,7 +68,7 @@ pub fn validate<'a>(batch: &'a [u8], config: &LogConfig, now_ms: i64) -> Result<
             validated.header.max_timestamp = now_ms;
             validated.log_append_time = now_ms;
         }
-        // Some clients do not set it, but the time index needs it.
+        // Some clients do not set the largest timestamp, but the time index needs it.
         TimestampType::CreateTime => validated.header.max_timestamp = max_timestamp,
     }
     if validated.header != header {
@@ -202,7 +202,7 @@ fn check_records(header: &BatchHeader, records: &[u8], config: &LogConfig, now_m
 /// The topic's rules for each record.
 struct RecordRules {
     requires_key: bool,
-    /// Valid timestamps; `None` with LogAppendTime.
+    /// The range of valid timestamps. It is `None` with LogAppendTime, which accepts any.
     timestamps: Option<RangeInclusive<i64>>,
 }
 
@@ -506,7 +506,7 @@ mod tests {
                 let at = rng.random_range(0..batch.len());
                 batch[at] = rng.random();
             }
-            // A valid CRC, so that the later checks are reached.
+            // The batch gets a valid CRC, so that the later checks are reached.
             let crc = crc_of(&batch);
             batch[17..21].copy_from_slice(&crc.to_be_bytes());
             if validate(&batch, &LogConfig::default(), NOW).is_ok() {

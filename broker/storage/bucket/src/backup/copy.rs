@@ -22,14 +22,14 @@ use crate::integrity::has_objects;
 use crate::shard::shard_path;
 use crate::{rejected, unknown};
 
-/// Each holds up to three parts of 10 MiB in memory.
+/// Objects that are copied at the same time. Each copy holds up to three parts of 10 MiB in memory.
 const PARALLEL_COPIES: usize = 8;
 const PARALLEL_DELETIONS: usize = 32;
 /// A running command writes its lock at this interval, and the lock of a killed one counts for five times as long.
 const LOCK_INTERVAL: Duration = Duration::from_secs(60);
 
 impl PointStore {
-    /// Fails if a cluster has the URL.
+    /// Opens the destination of a backup. Fails if a cluster has the URL.
     pub async fn for_backup(bucket: Bucket) -> Result<Self, StoreError> {
         if has_objects(&bucket, &bucket.path("shards")).await? {
             return Err(rejected(format_args!("{} has a cluster; a backup needs its own URL", bucket.object_url(""))));
@@ -62,7 +62,7 @@ impl PointStore {
         self.with_lock("copy", "delete", copying).await
     }
 
-    /// Deletes points of a backup, and then the objects that none of the others needs. Returns their number.
+    /// Deletes points of a backup, and then the objects that none of the others needs. Returns the number of these objects.
     pub async fn delete_copies(&self, ids: &[String]) -> Result<usize, StoreError> {
         let deleting = async {
             for id in ids {
@@ -86,7 +86,8 @@ impl PointStore {
         self.with_lock("delete", "copy", deleting).await
     }
 
-    /// A deletion would remove objects that a running copy counts on. Each writes its lock before it looks for the other's.
+    /// Runs `work` under the lock `own`, unless a command holds the lock `other`: a deletion would remove objects that a
+    /// running copy counts on. Each command writes its lock before it looks for the other's.
     async fn with_lock<T>(
         &self,
         own: &str,
@@ -120,7 +121,7 @@ impl PointStore {
             }
         };
         let result = locked.await;
-        // It expires otherwise.
+        // If the deletion fails, the lock expires.
         _ = delete(&self.bucket, &lock).await;
         result
     }
@@ -155,7 +156,7 @@ pub(super) async fn copy_objects(
     stream::iter(copies).buffer_unordered(PARALLEL_COPIES).try_collect().await
 }
 
-/// Reads the copy again, and deletes it unless it is known to be equal: later runs take it for granted.
+/// Copies an object and reads the copy again. It is deleted unless it is known to be equal, because later runs trust it.
 async fn copy_object(source: &Bucket, from: &Path, target: &Bucket, to: &Path) -> Result<(), StoreError> {
     let mut writer = BufWriter::new(target.store.clone(), to.clone()).with_max_concurrency(2);
     let copying = async {

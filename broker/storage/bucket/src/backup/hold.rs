@@ -1,6 +1,6 @@
 //! An owner's part in a restore point: it holds the shard's writer, and stores a checkpoint of the writes before that.
 //!
-//! Only the order of the writes has to stand still. The checkpoint follows them to SlateDB, so no hold waits for the bucket.
+//! Only the order of the writes has to be fixed. The checkpoint follows them to SlateDB, so no hold waits for the bucket.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::registry::PartitionRegistry;
 use crate::shard::{Shard, shard_path};
 use crate::{rejected, unknown};
 
-/// What the writer gets.
+/// Asks the shard's writer to put a checkpoint behind its writes so far, and then to pause.
 pub(crate) struct HoldRequest {
     pub(crate) checkpoint: PendingCheckpoint,
     pub(crate) pause: Pause,
@@ -30,11 +30,12 @@ pub(crate) struct HoldRequest {
 
 pub(crate) struct Pause {
     began: oneshot::Sender<()>,
-    /// Brings the sender for the confirmation that the writer was still held.
+    /// Signals the release. The writer confirms through the enclosed sender that it was still held.
     released: oneshot::Receiver<oneshot::Sender<()>>,
 }
 
-/// While one exists, the shard drops no data: a trim after the hold could be applied to the files before they are pinned.
+/// A checkpoint that is not stored yet. While one exists, the shard drops no data: a trim after the hold could be applied
+/// to the files before they are pinned.
 pub(crate) struct PendingCheckpoint {
     point: String,
     registry: Arc<PartitionRegistry>,
@@ -50,7 +51,8 @@ pub struct ShardHold {
 }
 
 impl Shard {
-    /// Returns when the shard takes no more writes. Needs the format of [`Feature::Backups`]: earlier releases would sweep.
+    /// Holds the writer, and returns when the shard takes no more writes. The shard needs the format of
+    /// [`Feature::Backups`], because the sweep of earlier releases would delete the point's objects.
     pub async fn hold_writes(&self, point: &str) -> Result<ShardHold, StoreError> {
         let number = self.number();
         if !self.has_format(Feature::Backups) || self.context.is_ending() {
@@ -96,12 +98,12 @@ impl Pause {
 }
 
 impl PendingCheckpoint {
-    /// Returns when later writes can no longer become part of it.
+    /// Begins the checkpoint, and returns when later writes can no longer become part of it. A task waits until it is stored.
     pub(crate) async fn begin(mut self, shard: &ShardContext) {
         let name = PointCheckpoint::name(&self.point, self.last_object);
         let options = CheckpointOptions { name: Some(name), ..CheckpointOptions::default() };
         let begun = async {
-            // Otherwise it would pin the write-ahead log, whose listings begin at the oldest object.
+            // Without this flush, the checkpoint would pin the write-ahead log, whose listings begin at the oldest object.
             shard.db.flush_with_options(FlushOptions { flush_type: FlushType::Wal }).await?;
             shard.db.begin_checkpoint(CheckpointScope::All, &options).await
         };
@@ -121,7 +123,7 @@ impl Drop for PendingCheckpoint {
     }
 }
 
-/// Removes the checkpoints of deleted and void points at intervals, until the shard is closed.
+/// Removes the checkpoints of points that were deleted or never recorded, at intervals, until the shard is closed.
 pub(crate) async fn run_checkpoint_cleanup(shard: Arc<ShardContext>, stop: CancellationToken) {
     let cleaning = async {
         loop {

@@ -34,12 +34,12 @@ use super::check::snapshot::{get, list};
 use super::integrity::{has_objects, read_manifest};
 use super::{corrupt, rejected, unknown};
 
-/// Records are below `private/`, because they have the CA's key.
+/// The folder of the points' records. It is below `private/`, because they have the CA's key.
 const POINTS: &str = "private/points";
-/// Has all of a backup, so that no broker can be started on it.
+/// The folder with everything that belongs to a backup. No broker can be started on a backup, because none looks there.
 const BACKUP: &str = "private/backup";
 const PARALLEL_READS: usize = 16;
-/// What a cluster has besides its shards and its description.
+/// The files that a cluster has besides its shards and its description.
 const TRUST_FILES: [&str; 5] =
     ["private/ca.pem", "public/ca.pem", "admin/admin.json", "admin/terraform.json", "admin/metrics.token"];
 
@@ -51,7 +51,7 @@ pub struct RestorePoint {
     pub expires_ms: i64,
     pub reason: String,
     pub cluster_id: String,
-    /// Differs between clusters whose objects can have the same names.
+    /// Identifies the cluster among others whose objects can have the same names.
     pub origin: u32,
     /// The manifest of each shard's checkpoint.
     pub manifests: BTreeMap<u32, u64>,
@@ -59,7 +59,7 @@ pub struct RestorePoint {
 }
 
 impl RestorePoint {
-    /// Ids are sorted by time.
+    /// The id of a point that is created at this time. Ids sort by time.
     pub fn id_at(time_ms: i64) -> String {
         let time = DateTime::from_timestamp_millis(time_ms).unwrap_or_default();
         let day = time.month() * 100 + time.day();
@@ -67,7 +67,7 @@ impl RestorePoint {
         format!("{}{day:04}-{clock:06}-{:03}", time.year(), time.timestamp_subsec_millis())
     }
 
-    /// `restored_ms`: when the cluster was restored, or 0.
+    /// Computes a cluster's `origin`. `restored_ms` is the time when the cluster was restored, or 0.
     pub fn origin_of(bucket: &Bucket, cluster_id: &str, restored_ms: i64) -> u32 {
         crc32c::crc32c(format!("{} {cluster_id} {restored_ms}", bucket.object_url("")).as_bytes())
     }
@@ -96,7 +96,7 @@ impl PointStore {
         Self { bucket, is_backup: false }
     }
 
-    /// Whichever the URL has.
+    /// Opens the points at a URL: those of a backup if there is one, and otherwise those of a cluster.
     pub async fn find(bucket: Bucket) -> Result<Self, StoreError> {
         Ok(Self { is_backup: has_objects(&bucket, &bucket.path(BACKUP)).await?, bucket })
     }
@@ -115,7 +115,7 @@ impl PointStore {
         Bucket { prefix: if self.is_backup { copies } else { self.bucket.prefix.clone() }, ..self.bucket.clone() }
     }
 
-    /// Oldest first.
+    /// The ids of all points, oldest first.
     pub async fn ids(&self) -> Result<Vec<String>, StoreError> {
         let listed = list(&*self.bucket.store, &self.folder()).await?;
         Ok(listed.keys().filter_map(|path| Some(path.filename()?.to_owned())).collect())
@@ -124,11 +124,11 @@ impl PointStore {
     async fn get(&self, id: &str) -> Result<Option<RestorePoint>, StoreError> {
         let path = self.folder().join(id);
         let point = get(&self.bucket, &path).await?.map(|json| serde_json::from_slice(&json));
-        // The parser's message could quote a secret.
+        // The parser's message is dropped, because it could quote a secret.
         point.transpose().map_err(|_| corrupt(format_args!("{path} is not a valid restore point; delete it")))
     }
 
-    /// Without an id, the newest one.
+    /// Reads the point with this id, or the newest one if there is no id.
     pub async fn read(&self, id: Option<&str>) -> Result<RestorePoint, StoreError> {
         let none = || rejected(format_args!("there is no restore point at {}", self.bucket.object_url("")));
         let id = match id {
@@ -143,14 +143,15 @@ impl PointStore {
         rejected(format_args!("restore point {id:?} does not exist at {url}; see `lockgate backup list`"))
     }
 
-    /// Oldest first.
+    /// Reads all points, oldest first.
     async fn read_all(&self) -> Result<Vec<RestorePoint>, StoreError> {
         let reads = stream::iter(self.ids().await?).map(|id| async move { self.get(&id).await });
         let points: Vec<_> = reads.buffered(PARALLEL_READS).try_collect().await?;
         Ok(points.into_iter().flatten().collect())
     }
 
-    /// Oldest first. A shard loses its checkpoints with its manifests.
+    /// The status of all points, oldest first. In a cluster, it names the shards that have lost the point's checkpoint
+    /// together with their manifests.
     pub async fn statuses(&self) -> Result<Vec<RestorePointStatus>, StoreError> {
         let points = self.read_all().await?;
         let mut statuses: Vec<_> = points.iter().map(RestorePoint::status).collect();
@@ -163,7 +164,7 @@ impl PointStore {
         let shards = points.iter().filter_map(|point| point.manifests.keys().max()).max();
         for shard in shards.into_iter().flat_map(|last| 0..=*last).collect::<Vec<_>>() {
             let stored = match read_manifest(&self.bucket, shard).await {
-                // Nothing is collected in a shard that cannot be opened, and its points are needed most then.
+                // No garbage is collected in a shard that cannot be opened, and its points are needed most then.
                 Ok(None) | Err(StoreError::Corrupt(_)) => continue,
                 Ok(Some(manifest)) => Vec::from_iter(manifest.checkpoints().iter().map(|one| one.manifest_id)),
                 Err(error) => return Err(error),
@@ -187,7 +188,7 @@ impl PointStore {
         delete(&self.bucket, &path).await
     }
 
-    /// As the cluster has them now.
+    /// Reads the trust files as the cluster has them now.
     pub async fn trust_files(&self) -> Result<BTreeMap<String, String>, StoreError> {
         let mut files = BTreeMap::new();
         for name in TRUST_FILES {
@@ -209,7 +210,7 @@ async fn delete(bucket: &Bucket, path: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// Only `Unknown` is retried.
+/// Converts an error of the bucket. Errors that may be temporary become `Unknown`, which is the only kind that is retried.
 fn failed(action: &str, path: &Path, error: &Error) -> StoreError {
     let text = format!("{action} {path} failed: {}", store_error_reason(error));
     match error {

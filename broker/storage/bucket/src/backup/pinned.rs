@@ -26,7 +26,7 @@ pub(crate) struct PointCheckpoint {
     pub(super) point: String,
     pub(super) created_ms: i64,
     manifest: u64,
-    /// Later data objects were written after it.
+    /// The last data object before the checkpoint. Those with later ids were written after it.
     last_object: ObjectId,
 }
 
@@ -35,7 +35,7 @@ impl PointCheckpoint {
         format!("{NAME_PREFIX}{point} {}", last_object.to_bits())
     }
 
-    /// Oldest first, and without those of SlateDB's compactor.
+    /// The checkpoints of restore points in a manifest, oldest first. Those of SlateDB's compactor are left out.
     pub(super) fn all(manifest: &VersionedManifest) -> Vec<Self> {
         let named = manifest.checkpoints().iter().filter_map(|one| {
             let (point, last_object) = one.name.as_deref()?.strip_prefix(NAME_PREFIX)?.split_once(' ')?;
@@ -94,7 +94,7 @@ pub(super) fn damage(path: &Path) -> StoreError {
     ))
 }
 
-/// `names`: all of one prefix.
+/// The data objects in a range that have a row. All of `names` have to be under one prefix.
 async fn object_rows(shard: &Snapshot, names: RangeInclusive<ObjectName>) -> Result<BTreeSet<ObjectName>, StoreError> {
     let prefix = names.start().prefix;
     let mut found = BTreeSet::new();
@@ -114,7 +114,7 @@ async fn object_rows(shard: &Snapshot, names: RangeInclusive<ObjectName>) -> Res
 pub(crate) struct PinnedObjects(BTreeMap<ObjectName, u64>);
 
 impl PinnedObjects {
-    /// Those of these sorted objects that no restore point needs.
+    /// Returns the objects among the sorted `dead` ones that no restore point needs.
     pub(crate) async fn unpinned(
         &mut self,
         shard: &ShardContext,
@@ -123,7 +123,7 @@ impl PinnedObjects {
         if dead.is_empty() || !shard.registry.read().formats.contains(&Feature::Backups) {
             return Ok(dead);
         }
-        // A checkpoint that begins after this has no row of a dead object.
+        // A pending checkpoint may have rows of these objects, so all have to stay. One that begins after this check has none.
         if shard.registry.read().pending_checkpoints > 0 {
             return Ok(Vec::new());
         }
@@ -140,7 +140,8 @@ impl PinnedObjects {
         Ok(dead)
     }
 
-    /// A row is in all points from its upload to its removal, so this bisects. Most objects have died after the newest point.
+    /// Finds the newest point that has each object's row. A row is in all points from its upload to its removal, so this
+    /// bisects. It looks at the newest point first, because most objects have died after it.
     async fn find_points(
         &mut self,
         shard: &ShardContext,

@@ -31,7 +31,7 @@ use crate::validation::with_checksum;
 use crate::writer::WriteOp;
 use crate::{BucketSettings, BucketStore, Shard, ShardEnvironment, corrupt, rejected};
 
-/// Names the point while a restore runs, so that the same command can continue it.
+/// The object that names the point while a restore runs, so that the same command can continue it.
 const MARKER: &str = "shards/0/restoring";
 const CACHE_BYTES: u64 = 16 << 20;
 
@@ -40,9 +40,9 @@ pub struct Restore {
     point: RestorePoint,
     memory: Bucket,
     catalog: Arc<Shard>,
-    /// Has the catalog's partition.
+    /// A store with the catalog's partition.
     pub store: Arc<BucketStore>,
-    /// Stands at the time of the point, so that this machine's clock has no effect on the shard.
+    /// A clock that stands at the time of the point, so that this machine's clock has no effect on the shard.
     pub clock: Arc<dyn Clock>,
 }
 
@@ -81,7 +81,8 @@ impl Restore {
         Ok(())
     }
 
-    /// `epoch_step`: by how much all leader epochs rise. Data objects that are missing are left to the check afterwards.
+    /// Writes the new cluster, with all leader epochs raised by `epoch_step`. Missing data objects are left to the check
+    /// afterwards.
     pub async fn write(
         self,
         target: &Bucket,
@@ -97,7 +98,7 @@ impl Restore {
             let shard = retry(|| PinnedShard::read(&self.source, number, manifest)).await?;
             write_shard(&shard, target, epoch_step, copied).await?;
         }
-        // Without the addresses of the original's brokers.
+        // The description leaves out the addresses of the original cluster's brokers.
         let description = serde_json::json!({"cluster_id": self.point.cluster_id, "bootstrap_servers": []}).to_string();
         put(target, &target.path("public/cluster.json"), description).await?;
         for (name, content) in self.point.trust_files.iter().filter(|(name, _)| TRUST_FILES.contains(&name.as_str())) {
@@ -108,7 +109,7 @@ impl Restore {
     }
 }
 
-/// Returns a time that is later than all of the shard's writes.
+/// Copies a shard's objects and writes its first manifest. Returns a time that is later than all of the shard's writes.
 async fn write_shard(
     shard: &PinnedShard,
     target: &Bucket,
@@ -119,7 +120,7 @@ async fn write_shard(
     let stored = shard.snapshot.manifest.as_ref().expect("a pinned shard has a manifest");
     // Names of files begin with their time.
     let time_ms = stored.all_sst_views().map(|view| view.sst.id.value().timestamp_ms() as i64).max().unwrap_or(0) + 1;
-    // Like a new database, it has no write-ahead log and has had no compactor. The files have all writes of a checkpoint.
+    // Like a new database, the shard has no write-ahead log and has had no compactor. The files have all writes of a checkpoint.
     let mut manifest = Manifest {
         writer_epoch: stored.writer_epoch() + epoch_step,
         last_write: stored.last_l0_seq() + 1,
@@ -128,7 +129,7 @@ async fn write_shard(
     };
     let new = Snapshot::empty(target, shard.snapshot.number);
     let mut files = FileWriter::new(&new, manifest.writer_epoch, manifest.last_write, time_ms);
-    // The members belong to the original cluster, and would refuse their owner once they are asked.
+    // The journal members belong to the original cluster, and would refuse their owner once they are asked.
     files.add(WriteOp::Delete(keys::journal_members())).await?;
     files.add(WriteOp::Put(keys::format(Feature::Backups), FORMAT_ROW)).await?;
     manifest.trees.entry(SegmentPrefix::META.to_bytes()).or_default().l0.splice(..0, files.finish().await?);

@@ -17,14 +17,14 @@ use super::Fault;
 use super::snapshot::{Snapshot, StoredFile, decoded};
 use super::window::WindowStore;
 
-/// Above the size of any index (bytes). Each file has a cache that holds only its own.
+/// A cache size above that of any index (bytes). Each file has a cache that holds only its own index.
 const INDEX_CACHE_BYTES: usize = 1 << 30;
 
 pub(crate) struct Cursor<'a> {
     shard: &'a Snapshot,
     prefix: SegmentPrefix,
     from: Bytes,
-    /// By their next rows. A file is opened when the scan reaches its first key.
+    /// The files and the write-ahead log, ordered by their next rows. A file is opened when the scan reaches its first key.
     sources: BTreeMap<(Bytes, Reverse<u64>, usize), Box<Source<'a>>>,
     last_key: Bytes,
     /// The highest number and time (ms since 1970) of the writes so far.
@@ -34,22 +34,22 @@ pub(crate) struct Cursor<'a> {
 
 #[derive(Default)]
 struct Source<'a> {
-    /// `None` for the write-ahead log.
+    /// The file of these rows, or `None` for the write-ahead log.
     file: Option<&'a StoredFile>,
-    /// With the blocks that are left.
+    /// The open file, and the blocks that are left to read.
     opened: Option<(SstFile, Range<usize>)>,
     rows: VecDeque<RowEntry>,
 }
 
 impl<'a> Cursor<'a> {
-    /// Blocks before the key `from` are not read.
+    /// Starts a scan of a prefix. Blocks before the key `from` are not read.
     pub(crate) fn new(shard: &'a Snapshot, prefix: SegmentPrefix, from: Bytes) -> Self {
         let mut sources = BTreeMap::new();
         for (index, file) in shard.files.get(&prefix).into_iter().flatten().enumerate() {
             let source = Box::new(Source { file: Some(file), ..Source::default() });
             sources.insert((file.first_key.clone(), Reverse(u64::MAX), index + 1), source);
         }
-        // It comes first among equal numbers, which a fenced owner may have given to other rows.
+        // The write-ahead log comes first among equal sequence numbers, which a fenced owner may have given to other rows.
         let rows: VecDeque<_> = shard.wal.range(key_range(prefix)).map(|(_, row)| row.clone()).collect();
         if let Some(position) = rows.front().map(|row| (row.key.clone(), Reverse(row.seq), 0)) {
             sources.insert(position, Box::new(Source { rows, ..Source::default() }));

@@ -71,7 +71,7 @@ impl Headers {
         Some(())
     }
 
-    /// Only its row says to which topic a number belongs. Without it, the partition is set aside.
+    /// Finds or adds a partition. Only its row says to which topic a number belongs, so one without a row is set aside.
     fn partition(&mut self, number: PartitionNumber) -> &mut StoredPartition {
         self.next_number = self.next_number.max(number + 1);
         let id = PartitionId { topic: Uuid::nil(), index: number as i32 };
@@ -135,7 +135,7 @@ impl Headers {
 }
 
 impl ShardScan {
-    /// Afterwards, the segments of each partition are contiguous and include all its batches.
+    /// Completes the headers, so that the segments of each partition are contiguous and include all its batches.
     pub(super) async fn complete_headers(&mut self, moved: &MovedRows) -> Result<(), StoreError> {
         let broken = self.headers.partitions.values().filter(|one| find_damage(&one.row, &one.segments).is_some());
         self.offline = broken.map(StoredPartition::offsets).collect();
@@ -230,7 +230,7 @@ impl StoredPartition {
         found.is_some_and(|segment| segment.start <= offset && (segment.row.prefix, segment.row.home) == (prefix, None))
     }
 
-    /// Of overlapping segments the wider one counts: the others are earlier versions, or were merged into it.
+    /// Adds segments. Where two overlap, the wider one counts: the other is an earlier version, or was merged into it.
     fn add_segments(&mut self, segments: impl IntoIterator<Item = BucketSegment>) {
         self.segments.extend(segments);
         self.segments.sort_by_key(|segment| (segment.start, -segment.row.end));
@@ -258,7 +258,8 @@ impl StoredPartition {
         self.segments = closed;
     }
 
-    /// If the row of the open segment is lost, the last one may be compacted. Brokers would take its holes for damage.
+    /// Starts a new open segment. If the row of the open one is lost, the last one may be compacted, and brokers would
+    /// take its holes for damage.
     fn roll(&mut self) {
         let last = self.segments.last().filter(|last| last.start < last.row.end);
         self.segments.extend(last.map(|last| BucketSegment::empty(last.row.end, last.row.prefix)));

@@ -69,7 +69,8 @@ pub(crate) struct ShardHealth {
 }
 
 impl ShardHealth {
-    /// The error lets the opening be repeated, so that restoring the file is enough.
+    /// Handles the result of reading a partition's state. Its error lets the opening be repeated, so that restoring the
+    /// file is enough.
     pub(crate) fn state_read<T>(
         &self,
         partition: PartitionNumber,
@@ -108,7 +109,7 @@ impl Shard {
         unreadable.values().map(|(_, reason)| reason.clone()).collect()
     }
 
-    /// What the last search has found.
+    /// The missing objects that the last search has found.
     pub fn missing_objects(&self) -> BTreeSet<String> {
         self.context.health.missing.lock().clone()
     }
@@ -143,7 +144,7 @@ impl Shard {
         let bucket = &self.context.moves.bucket;
         let mut missing = self.unlisted_objects().await?;
         if !missing.is_empty() {
-            // They may have become garbage meanwhile, or a later owner has deleted them.
+            // The objects may have become garbage meanwhile, or a later owner may have deleted them.
             self.prove_ownership().await?;
             missing = &missing & &self.unlisted_objects().await?;
         }

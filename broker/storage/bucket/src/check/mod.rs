@@ -37,11 +37,11 @@ use super::rows::SegmentHome;
 use super::unknown;
 
 const PARALLEL_READS: usize = 16;
-/// Each has its write-ahead log and one segment in memory.
+/// Shards that are checked at the same time. Each has its write-ahead log and one segment in memory.
 const PARALLEL_SHARDS: usize = 3;
 /// Failed reads in a row after which a check ends. A read also fails when an owner has just deleted the object.
 const MAX_ATTEMPTS: u32 = 6;
-/// Longer than the bucket lacks the writes that a journal has acknowledged.
+/// The pause before a finding is confirmed. It is longer than the bucket lacks the writes that a journal has acknowledged.
 const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,17 +62,18 @@ pub struct PartitionOffsets {
 pub struct ShardReport {
     pub shard: u32,
     pub objects: BTreeMap<Path, Fault>,
-    /// What a repair turns into gaps. In a compacted topic, this includes the holes that compaction has left nearby.
+    /// The offsets that a repair turns into gaps. In a compacted topic, they include the holes that compaction has left nearby.
     pub lost: Vec<PartitionOffsets>,
-    /// Not served, because headers or a loan are incomplete. A repair brings back what is not also lost.
+    /// The offsets that are not served, because headers or a loan are incomplete. A repair brings back those that are not
+    /// also lost.
     pub offline: Vec<PartitionOffsets>,
     /// Records whose topic is not known any more, with their partition's number as the index. A repair sets them aside.
     pub unnamed: Vec<PartitionOffsets>,
-    /// Writes may be lost of which nothing is known: the last records of any partition, or whole partitions.
+    /// Whether writes may be lost of which nothing is known: the last records of any partition, or whole partitions.
     pub lacks_writes: bool,
     /// The stored ends of the partitions that the shard has, or has handed over.
     pub ends: BTreeMap<PartitionId, Offset>,
-    /// What a repair has to write again.
+    /// The prefixes that a repair has to write again.
     pub(super) prefixes: BTreeSet<SegmentPrefix>,
 }
 
@@ -94,7 +95,7 @@ impl ShardReport {
     }
 }
 
-/// A report for each shard, by number. `checksums`: also reads the data objects.
+/// Returns a report for each shard, by number. With `checksums`, it also reads the data objects.
 pub fn check(bucket: &Bucket, checksums: bool) -> BoxFuture<'_, Result<Vec<ShardReport>, StoreError>> {
     Box::pin(async move {
         let moved = read_moved_rows(bucket).await?;
@@ -117,7 +118,7 @@ pub fn check(bucket: &Bucket, checksums: bool) -> BoxFuture<'_, Result<Vec<Shard
     })
 }
 
-/// A scan can take longer than its files exist, and then continues in a newer state.
+/// Checks one shard. A scan can take longer than its files exist, and then continues in a newer state.
 pub(super) async fn check_shard(
     bucket: &Bucket,
     number: u32,

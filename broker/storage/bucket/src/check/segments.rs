@@ -27,7 +27,7 @@ pub(crate) struct ShardScan {
     /// The data objects in the bucket, with their sizes.
     pub objects: BTreeMap<ObjectName, u64>,
     pub lacks_headers: bool,
-    /// What brokers refuse to read because of its headers.
+    /// The offsets that brokers refuse to read because of the shard's headers.
     pub offline: Vec<PartitionOffsets>,
     checksums: bool,
 }
@@ -74,7 +74,8 @@ impl ShardScan {
         all.filter(|(_, one)| (one.row.prefix, one.row.home) == (prefix, None) && one.row.bytes > 0).collect()
     }
 
-    /// Adds what is damaged from the key `position` on, and advances it. `only`: prefixes that an earlier scan has found damaged.
+    /// Adds what is damaged from the key `position` on, and advances it. `only` limits this to prefixes that an earlier
+    /// scan has found damaged.
     pub(crate) async fn examine(
         &self,
         only: Option<&BTreeSet<SegmentPrefix>>,
@@ -129,8 +130,8 @@ impl ShardScan {
         Ok(())
     }
 
-    /// Compaction leaves holes between batches, but keeps a segment's size exact. So holes count only if the size is wrong,
-    /// or if a file of the prefix is damaged.
+    /// Reads what is left of a segment. Compaction leaves holes between batches, but keeps a segment's size exact. So
+    /// holes count only if the size is wrong, or if a file of the prefix is damaged.
     pub(crate) async fn read_segment(
         &self,
         cursor: &mut Cursor<'_>,
@@ -177,7 +178,7 @@ impl ShardScan {
         Ok(content)
     }
 
-    /// `run`: batches, or pointers into one object.
+    /// Checks a run, which consists of batches, or of pointers into one object.
     async fn read_run(
         &self,
         prefix: SegmentPrefix,
@@ -222,7 +223,7 @@ impl SegmentContent {
     }
 }
 
-/// `None` if the batch is damaged.
+/// The first offset of a batch, or `None` if the batch is damaged.
 fn first_offset(batch: &[u8], last: Offset) -> Option<Offset> {
     let header = StoredBatchHeader::parse(batch)?;
     (header.size == batch.len() as u64 && header.last_offset == last && crc_matches(batch))

@@ -35,9 +35,9 @@ pub(crate) struct Snapshot {
     pub number: u32,
     pub path: Path,
     pub floor: Floor,
-    /// The newest one that can be read.
+    /// The newest manifest that can be read.
     pub manifest: Option<VersionedManifest>,
-    /// The files are those of the listing, in unknown order.
+    /// Whether the manifest is lost. Then the files are those of the listing, in unknown order.
     pub is_manifest_lost: bool,
     /// The highest numbers that are known to be used.
     pub last_manifest: u64,
@@ -47,7 +47,7 @@ pub(crate) struct Snapshot {
     /// Files that the manifest does not name.
     pub other_files: Vec<Path>,
     pub wal: BTreeMap<Bytes, RowEntry>,
-    /// Each with the prefix whose rows it may have had. Scans add to it.
+    /// The damaged objects, each with the prefix whose rows it may have had. Scans add to them.
     pub damaged: Mutex<BTreeMap<Path, (Fault, Option<SegmentPrefix>)>>,
 }
 
@@ -92,7 +92,7 @@ impl Snapshot {
         let replayed = shard.manifest.as_ref().map_or(0, VersionedManifest::replay_after_wal_id);
         let wal = shard.list_wal(replayed).await?;
         let files = list(&*bucket.store, &shard.folder("compacted")).await?;
-        // Only here is nothing left that shows a hole.
+        // Without a write-ahead log or a manifest, no remaining object shows that others are missing.
         if wal.is_empty() || shard.manifest.is_none() {
             shard.find_missing_folders().await?;
         }
@@ -172,7 +172,7 @@ impl Snapshot {
         self.admin_with(path, bytes).await
     }
 
-    /// Reads from a copy in memory, so that each of its errors means damage.
+    /// An admin client that reads a copy of the object in memory, so that each of its errors means damage.
     async fn admin_with(&self, path: &Path, bytes: Bytes) -> Result<Admin, StoreError> {
         let copy = Arc::new(InMemory::new());
         copy.put(path, verified(bytes).into()).await.map_err(unknown)?;
@@ -227,7 +227,8 @@ impl Snapshot {
         let mut files: BTreeMap<_, _> =
             named.map(|view| (file_path(&self.path, view.sst.id), view.sst.clone())).collect();
         self.other_files = listed.keys().filter(|path| !files.contains_key(path)).cloned().collect();
-        // So it looks when a later manifest is gone, and the log that its files replaced. Names begin with the time.
+        // A later manifest is gone if the log lacks its start and an unnamed file is the newest. Names of files begin
+        // with their time.
         self.is_manifest_lost |= lacks_first_wal && self.other_files.last() > files.keys().next_back();
         if self.is_manifest_lost {
             files.clear();
@@ -269,7 +270,7 @@ impl Snapshot {
         self.add_wal(objects, true).await
     }
 
-    /// A damaged object counts as lost as a whole, because its writes are atomic.
+    /// Adds the rows of the write-ahead log. A damaged object counts as lost as a whole, because its writes are atomic.
     async fn add_wal(&mut self, objects: BTreeMap<u64, ObjectMeta>, is_replaced: bool) -> Result<(), StoreError> {
         let store = self.bucket.store.clone();
         let path = self.path.clone();
@@ -348,7 +349,7 @@ pub(crate) async fn get(bucket: &Bucket, path: &Path) -> Result<Option<Bytes>, S
     }
 }
 
-/// `None` if the bytes are damaged. SlateDB's decoders panic at some damage that no checksum covers.
+/// Runs a read, and returns `None` if the bytes are damaged. SlateDB's decoders panic at some damage that no checksum covers.
 pub(super) async fn decoded<T>(read: impl Future<Output = Result<T, slatedb::Error>>) -> Result<Option<T>, StoreError> {
     match AssertUnwindSafe(read).catch_unwind().await {
         Ok(Err(error)) if error.kind() == ErrorKind::Unavailable => Err(unknown(error)),

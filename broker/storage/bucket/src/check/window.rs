@@ -32,7 +32,7 @@ impl WindowStore {
         Arc::new(Self { store: store.clone(), meta: meta.clone(), window: Mutex::default() })
     }
 
-    /// `None` if the object lacks the range.
+    /// Reads a range, or returns `None` if the object lacks it.
     pub(super) async fn read(&self, range: Range<u64>) -> Result<Option<Bytes>> {
         let ObjectMeta { location, size, .. } = &self.meta;
         if range.is_empty() || range.end > *size {

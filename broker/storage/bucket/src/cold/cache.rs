@@ -15,7 +15,7 @@ use tokio::sync::OnceCell;
 /// Memory of an entry beside its data (bytes).
 const ENTRY_OVERHEAD_BYTES: usize = 256;
 
-/// Evicts the oldest entry that was not used since the last round (CLOCK).
+/// A cache that evicts the oldest entry that was not used since the last round (CLOCK).
 pub(crate) struct ClockCache {
     max_bytes: usize,
     entries: Mutex<Entries>,
@@ -25,7 +25,7 @@ pub(crate) struct ClockCache {
 #[derive(Default)]
 struct Entries {
     by_key: HashMap<CachedKey, Entry>,
-    /// Oldest first. May have keys that were removed.
+    /// The keys, oldest first. Some of them may have been removed from the cache.
     order: VecDeque<CachedKey>,
     bytes: usize,
 }

@@ -29,7 +29,7 @@ pub(crate) fn filter_policies() -> Vec<Arc<dyn FilterPolicy>> {
 struct OffsetFilterPolicy;
 
 impl FilterPolicy for OffsetFilterPolicy {
-    /// Stored in every file; another format needs another name.
+    /// The name is stored in every file, so another format needs another name.
     fn name(&self) -> &str {
         "lockgate-offsets-1"
     }
@@ -56,7 +56,7 @@ impl FilterPolicy for OffsetFilterPolicy {
     }
 }
 
-/// `None` after a key that the filter cannot describe.
+/// Builds a filter. It holds `None` after a key that the filter cannot describe.
 struct OffsetFilterBuilder(Option<OffsetFilter>);
 
 impl FilterBuilder for OffsetFilterBuilder {
@@ -73,12 +73,12 @@ impl FilterBuilder for OffsetFilterBuilder {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct OffsetFilter {
-    /// First and last key, in order.
+    /// The first and last key of each partition, in order.
     partitions: Vec<(Key, Key)>,
 }
 
 impl OffsetFilter {
-    /// `None` for headers and state, and for keys that are out of order.
+    /// Adds a key. Returns `None` for headers and state, and for keys that are out of order.
     fn add(&mut self, key: &[u8]) -> Option<()> {
         let (ShardKey::Batch(..) | ShardKey::Object(_)) = ShardKey::parse(key)? else { return None };
         let key = Key::try_from(key).ok()?;
@@ -143,7 +143,7 @@ impl Filter for OffsetFilter {
     }
 }
 
-/// Any bytes are refused as a filter, or are exactly what the encoder returns and match their own keys.
+/// Checks that any bytes are refused as a filter, or are exactly what the encoder returns and match their own keys.
 pub fn fuzz_offset_filter(input: &[u8]) {
     if let Some(filter) = OffsetFilter::decode(input) {
         let mut encoded = Vec::new();

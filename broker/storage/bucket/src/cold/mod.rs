@@ -42,21 +42,22 @@ use crate::limits::{COLD_READS, COLD_REQUESTS};
 const MAX_READ_AHEAD: usize = 4 << 20;
 const MIN_READ_AHEAD: usize = 256 << 10;
 const MAX_FETCH_TASKS: usize = 4;
-/// Clients repeat a failed fetch at once.
+/// Least time between two warnings about failed reads, because clients repeat a failed fetch at once.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Bytes of one permit for memory.
 const MEMORY_UNIT: usize = 1 << 10;
 
 /// What the cold reads of all shards of a broker share.
 pub struct ColdReads {
-    /// SlateDB's default is 640 MB for each database.
+    /// One cache for all shards. By default, SlateDB would use 640 MB for each database.
     pub(super) cache: Arc<dyn DbCache>,
-    /// For loaded batches. Granted in order, so that no consumer starves.
+    /// The memory for loaded batches. It is granted in order, so that no consumer starves.
     memory: Arc<Semaphore>,
     memory_units: u32,
     /// Loads that wait for memory. Receivers are woken only when the first one begins.
     memory_waiters: watch::Sender<usize>,
-    /// A load takes its permit before its memory: otherwise loads that need more memory could wait for each other.
+    /// The permits for loads. A load takes its permit before its memory: otherwise loads that need more memory could wait
+    /// for each other.
     loads: Semaphore,
     requests: Arc<Semaphore>,
     runtime: ColdRuntime,
@@ -64,13 +65,13 @@ pub struct ColdReads {
 }
 
 impl ColdReads {
-    /// `cache_bytes`: half for loaded batches, a quarter for indexes and filters, an eighth for blocks. The rest is left for
-    /// responses of the bucket that are being copied.
+    /// Divides `cache_bytes`: half for loaded batches, a quarter for indexes and filters, an eighth for blocks. The rest
+    /// is left for responses of the bucket that are being copied.
     pub fn new(cache_bytes: u64) -> Arc<Self> {
         Self::with_runtime(cache_bytes, ColdRuntime::default())
     }
 
-    /// Without threads of their own, for tests that control the order of tasks or the time.
+    /// Creates cold reads without threads of their own, for tests that control the order of tasks or the time.
     pub(super) fn on_shared_runtime(cache_bytes: u64) -> Arc<Self> {
         Self::with_runtime(cache_bytes, ColdRuntime::shared())
     }
@@ -103,7 +104,7 @@ impl ColdReads {
         self.memory_units as usize * MEMORY_UNIT
     }
 
-    /// A batch that is larger than the memory gets all of it.
+    /// The permits that this many bytes need. A batch that is larger than the memory gets all of it.
     fn units(&self, bytes: usize) -> u32 {
         bytes.div_ceil(MEMORY_UNIT).min(self.memory_units as usize) as u32
     }
@@ -161,7 +162,7 @@ impl Drop for MemoryWaiter<'_> {
 /// What the cold reads of one shard share.
 pub(super) struct ShardReads {
     pub(super) broker: Arc<ColdReads>,
-    /// For data objects.
+    /// The queue for reads of data objects.
     pub(super) queue: Arc<RangeQueue>,
     warmed: WarmedPrefixes,
 }

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 use super::ColdReads;
 
-/// How long ranges are collected. Repeated while more are coming.
+/// How long ranges are collected. The wait is repeated while more are coming.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_COLLECT_INTERVALS: usize = 5;
 /// Size above which no range is added to a request (bytes). Its transfer takes about as long as a second request.
@@ -45,7 +45,7 @@ struct MergedRequest {
 pub(crate) struct RangeQueue {
     store: Arc<dyn ObjectStore>,
     limits: Arc<ColdReads>,
-    /// Not empty only while a task is about to send them.
+    /// The ranges that wait. There are some only while a task is about to send them.
     queued: Mutex<Vec<QueuedRange>>,
 }
 

@@ -22,7 +22,7 @@ pub(super) struct QueuedStore {
     pub(super) queue: Arc<RangeQueue>,
 }
 
-/// Merges, the write-ahead log, headers and state must not wait for consumers.
+/// Whether a request reads records for consumers. Merges, the write-ahead log, headers and state must not wait for those.
 fn reads_records(options: &GetOptions) -> bool {
     let tag = options.extensions.get::<ObjectStoreCallTag>().filter(|tag| tag.kind == TableStoreKind::Main);
     let prefix = tag.and_then(|tag| SegmentPrefix::parse(tag.segment.as_ref()?));

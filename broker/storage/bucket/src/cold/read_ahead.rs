@@ -26,7 +26,8 @@ use crate::limits::{FIRST_READ_AHEAD_BYTES, MAX_READ_AHEAD_BYTES, READ_AHEAD_AGE
 const MAX_GROWTH: f64 = 8.0;
 /// Chunks grow while a consumer needs less than this for one, and shrink otherwise: slow consumers should hold little memory.
 const CHUNK_TIME: Duration = Duration::from_secs(1);
-/// A scan also reads the block before its first row, which is a whole batch if batches are large.
+/// A chunk has room for this many batches in SlateDB: a scan also reads the block before its first row, which is a whole
+/// batch if batches are large.
 const MIN_INLINE_BATCHES: usize = 8;
 /// Sequential consumers of a partition that are recognized.
 const MAX_POSITIONS: usize = 8;
@@ -38,7 +39,7 @@ pub(crate) struct ReadAhead(Mutex<Chunks>);
 #[derive(Default)]
 struct Chunks {
     by_start: BTreeMap<Offset, Chunk>,
-    /// Of the newest chunks. They outlive them.
+    /// The positions of the newest chunks, which are kept after the chunks are dropped.
     positions: VecDeque<Position>,
     last_id: u64,
 }
@@ -67,11 +68,11 @@ impl Position {
 struct Chunk {
     id: u64,
     state: ChunkState,
-    /// When it was loaded, or last asked for.
+    /// When the chunk was loaded, or last asked for.
     used: Instant,
     /// Fetches to wake when it is loaded or dropped.
     waiters: Vec<Weak<Notify>>,
-    /// Wakes its task: the last batch was returned.
+    /// Wakes the chunk's task when the last batch was returned.
     consumed: Arc<Notify>,
     _task: AbortOnDropHandle<()>,
 }
@@ -87,7 +88,7 @@ struct LoadedChunk {
     bytes: ChunkBytes,
     /// Last offset of each batch, and the bytes up to its end.
     batches: Vec<(Offset, usize)>,
-    /// A batch was returned, and the last one.
+    /// Whether any batch was returned. `is_consumed` says whether the last one was.
     is_started: bool,
     is_consumed: bool,
     loaded: Instant,
@@ -95,7 +96,7 @@ struct LoadedChunk {
 }
 
 enum ChunkBytes {
-    /// A copy: batches from SlateDB are parts of blocks that other partitions share, and would keep these in memory.
+    /// A copy of all batches: those from SlateDB are parts of blocks that other partitions share, and would keep these in memory.
     Joined(Bytes),
     /// Each batch as it came from its data object.
     Separate(Vec<Bytes>),
@@ -120,7 +121,7 @@ impl LoadedChunk {
         (first, first.checked_sub(1).map_or(0, |before| self.batches[before].1))
     }
 
-    /// Adds batches to a slice. `None` if it got all from `from` on.
+    /// Adds batches to a slice. Returns why it stopped, or `None` if the slice got all batches from `from` on.
     fn read(&mut self, from: Offset, read: &ReadRange, slice: &mut BatchSlice) -> Option<ReadEnd> {
         let (first, start) = self.seek(from);
         let len = slice.len();
@@ -161,7 +162,7 @@ impl Chunk {
         }
     }
 
-    /// How much longer it is kept.
+    /// How much longer the chunk is kept.
     fn time_left(&self, is_memory_full: bool) -> Duration {
         match &self.state {
             ChunkState::Loaded(chunk) if is_memory_full && chunk.is_consumed => Duration::ZERO,
@@ -329,7 +330,7 @@ impl BucketPartitionHandle {
         bytes
     }
 
-    /// `None` if its consumer went away while it waited.
+    /// Loads a chunk. Returns `None` if its consumer went away while it waited.
     async fn load_chunk(&self, load: &Load) -> Option<Result<(LoadedChunk, Position), StoreError>> {
         let limits = &self.shard.reads.broker;
         let _permit = limits.loads.acquire().await;

@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 
 const THREAD_NAME: &str = "cold-read";
 
-/// Starts its threads with the first task, so a broker whose consumers keep up has none.
+/// The runtime of cold reads. It starts its threads with the first task, so a broker whose consumers keep up has none.
 #[derive(Default)]
 pub(super) struct ColdRuntime(OnceLock<Option<Runtime>>);
 

@@ -33,7 +33,7 @@ pub(crate) struct ScanRange {
 pub(crate) struct StoredRows(DbIterator);
 
 impl StoredRows {
-    /// `bytes`: about how much will be read.
+    /// Starts a scan. `bytes` is about how much will be read.
     pub(crate) async fn scan(
         shard: &ShardContext,
         prefix: SegmentPrefix,
@@ -66,14 +66,14 @@ pub(crate) struct RowScan<'a> {
     /// Offsets that a scan covers at least, so that it reaches the end of a batch.
     min_offsets: Offset,
     pub rows: Vec<BatchRow>,
-    /// Of the batches of `rows`.
+    /// The size of the batches of `rows`.
     pub bytes: usize,
     /// The next batch does not fit.
     pub is_full: bool,
 }
 
 impl<'a> RowScan<'a> {
-    /// `batch_offsets`: expected offsets in a batch.
+    /// Creates a scan without rows. `batch_offsets` is the expected number of offsets in a batch.
     pub(crate) fn new(handle: &'a BucketPartitionHandle, read: ReadRange, batch_offsets: Offset) -> Self {
         Self { handle, read, min_offsets: batch_offsets.max(1), rows: Vec::new(), bytes: 0, is_full: false }
     }

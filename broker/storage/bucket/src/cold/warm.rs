@@ -40,12 +40,12 @@ impl WarmedPrefixes {
     }
 }
 
-/// For the scans of headers and state that open a shard.
+/// Loads the filters for the scans of headers and state that open a shard.
 pub(crate) async fn warm_headers(db: &Db) {
     warm_prefix(db, SegmentPrefix { class: RetentionClass::META, time_span: 0 }).await;
 }
 
-/// Errors are ignored: the scan that needs the file reports them.
+/// Loads the filters of one prefix. Errors are ignored: the scan that needs the file reports them.
 async fn warm_prefix(db: &Db, prefix: SegmentPrefix) {
     let manifest = db.manifest();
     let mut loads = Vec::new();

@@ -15,7 +15,7 @@ use super::super::keys::SegmentPrefix;
 
 #[derive(Default)]
 pub(crate) struct FailingMerges {
-    /// Of the unfinished merges, by their ids.
+    /// The progress of the unfinished merges, by their ids.
     progress: Mutex<HashMap<u128, Progress>>,
     prefixes: ArcSwap<Vec<SegmentPrefix>>,
 }
@@ -28,8 +28,8 @@ enum Progress {
 }
 
 impl FailingMerges {
-    /// Returns those of the unfinished merges that have not failed. SlateDB reports no failure, but schedules the merge again.
-    /// `start_time`: the worker takes a scheduled merge within this time.
+    /// Returns those of the unfinished merges that have not failed. SlateDB reports no failure, but schedules the merge
+    /// again. The worker takes a scheduled merge within `start_time`.
     pub(crate) fn update<'a>(
         &self,
         active: impl Iterator<Item = &'a Compaction>,

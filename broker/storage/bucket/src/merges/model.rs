@@ -11,7 +11,7 @@ use crate::limits::MAX_RUNS;
 
 const MIB: u64 = 1 << 20;
 const DAY_MS: i64 = 86_400_000;
-/// Batches in a memtable of 32 MiB. With 10 MiB/s it is full after this time.
+/// Bytes of the batches in a memtable of 32 MiB. With 10 MiB/s it is full after `L0_FILE_MS`.
 const L0_FILE_BYTES: u64 = 24 * MIB;
 const L0_FILE_MS: i64 = 2_400;
 /// A merge takes this long to start and to be committed, and writes 80 MiB/s.
@@ -27,7 +27,7 @@ struct Outcome {
 }
 
 impl Outcome {
-    /// With batches of 1 KiB, the write-ahead log has 1.3 bytes for each of their bytes, and other files 1.04.
+    /// Bytes written for each byte of a batch. With batches of 1 KiB, the write-ahead log has 1.3 for each, and other files 1.04.
     fn bytes_written(&self) -> f64 {
         1.3 + 1.04 * (1.0 + self.merges)
     }

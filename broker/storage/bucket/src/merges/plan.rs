@@ -37,7 +37,7 @@ const SMALL_MERGE_BYTES: u64 = 4 << 20;
 pub(crate) struct Source {
     pub(crate) id: SourceId,
     pub(crate) bytes: u64,
-    /// A merge or a drain of it is running or scheduled.
+    /// Whether a merge or a drain of it is running or scheduled.
     pub(crate) is_busy: bool,
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct PrefixFiles {
     pub(crate) prefix: SegmentPrefix,
     pub(crate) l0: Vec<Source>,
     pub(crate) runs: Vec<Source>,
-    /// Its time span has ended.
+    /// Whether the prefix's time span has ended.
     pub(crate) is_over: bool,
     /// Bytes of its live batches, also of those in data objects. `None` while this is not known.
     pub(crate) live_bytes: Option<u64>,
@@ -151,20 +151,20 @@ impl MergePlanner {
         merges.into_iter().map(|(_, merge)| merge).collect()
     }
 
-    /// A planned merge has got a slot.
+    /// Notes that a planned merge has got a slot.
     pub(crate) fn start(&mut self, merge: &Merge) {
         self.cleanups.extend(merge.cleanup.map(|cleanup| (merge.prefix, cleanup)));
     }
 
-    /// Whether it has more deleted than live bytes. Rows are at most twice as long as the smallest batch, so this is false after
-    /// a merge of all files.
+    /// Whether a prefix has more deleted than live bytes. Rows are at most twice as long as the smallest batch, so this
+    /// is false after a merge of all files.
     fn has_many_deleted_bytes(&self, files: &PrefixFiles) -> bool {
         let Some(live) = files.live_bytes.filter(|_| files.prefix.class != RetentionClass::META) else { return false };
         let min_deleted = (2 * self.l0_bytes).clamp(MIN_DELETED_BYTES.0, MIN_DELETED_BYTES.1);
         total_bytes(&files.l0) + total_bytes(&files.runs) > live.saturating_mul(2).saturating_add(min_deleted)
     }
 
-    /// SlateDB allows one merge of L0 files in a prefix at a time, and it has to include the oldest.
+    /// The next merge of L0 files. SlateDB allows one in a prefix at a time, and it has to include the oldest file.
     fn l0_merge(&self, files: &PrefixFiles, is_cleanup: bool) -> Option<Merge> {
         let min_files = if files.is_over || is_cleanup {
             1
@@ -177,7 +177,7 @@ impl MergePlanner {
             .then(|| Merge::new(files, oldest(&files.l0), true, is_cleanup.then_some(Cleanup::L0Merged)))
     }
 
-    /// Headers are overwritten, so they do not grow with the number of merges.
+    /// Whether a file counts as small. Headers are overwritten, so they do not grow with the number of merges.
     fn is_small(&self, files: &PrefixFiles, bytes: u64) -> bool {
         files.prefix.class == RetentionClass::META || bytes < SMALL_RUN * self.l0_bytes
     }
@@ -207,7 +207,7 @@ impl MergePlanner {
         };
         let worthwhile = || runs.windows(MAX_SOURCES).filter(is_worthwhile);
         match worthwhile().map(total_bytes).min() {
-            // The oldest of the cheap ones, so that no smaller runs are left between larger ones.
+            // Among the cheap merges the oldest is taken, so that no smaller runs are left between larger ones.
             Some(least) => worthwhile().rfind(|sources| total_bytes(sources) <= least + least / 2),
             None => runs.windows(MAX_SOURCES).filter(|_| is_at_limit).min_by_key(|sources| total_bytes(sources)),
         }

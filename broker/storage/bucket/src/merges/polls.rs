@@ -43,22 +43,23 @@ impl MergePolls {
         Arc::new(Self { clock, coordinator, worker, has_new_merges: AtomicBool::new(false) })
     }
 
-    /// Notifying it makes the coordinator poll.
+    /// The signal that makes the coordinator poll.
     pub(crate) fn coordinator(&self) -> Arc<Notify> {
         self.coordinator.wake.clone()
     }
 
-    /// Whether the last proposal had merges. The worker is woken only for these, so a merge that fails is not repeated at once.
+    /// Notes whether the last proposal had merges. The worker is woken only for these, so a merge that fails is not
+    /// repeated at once.
     pub(crate) fn set_has_new_merges(&self, has_new_merges: bool) {
         self.has_new_merges.store(has_new_merges, Ordering::Release);
     }
 
-    /// There may be new L0 files or runs.
+    /// Reacts to a new manifest, which may have new L0 files or runs.
     pub(crate) fn manifest_written(&self) {
         self.coordinator.wake.notify_one();
     }
 
-    /// A merge may have been scheduled or finished.
+    /// Reacts to a new list of compactions, in which a merge may have been scheduled or finished.
     pub(crate) fn compactions_written(&self) {
         self.coordinator.wake.notify_one();
         if self.has_new_merges.load(Ordering::Acquire) {

@@ -12,10 +12,10 @@ use crate::limits::SMALL_MERGES;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MergeKind {
-    /// Of headers, or of few bytes. These have their own slots.
+    /// A merge of headers, or of few bytes. These have their own slots.
     Small,
     L0,
-    /// These may take minutes, so they get at most half of the slots for large merges.
+    /// A merge of sorted runs. These may take minutes, so they get at most half of the slots for large merges.
     Runs,
 }
 
@@ -43,7 +43,7 @@ impl MergeSlots {
         Arc::new(Self { large_merges, state: Mutex::default() })
     }
 
-    /// `wake` is notified when a slot is free that the shard has asked for.
+    /// Registers a shard. `wake` is notified when a slot is free that the shard has asked for.
     pub(crate) fn for_shard(self: &Arc<Self>, wake: Arc<Notify>) -> ShardSlots {
         let mut state = self.state.lock();
         state.next_shard += 1;

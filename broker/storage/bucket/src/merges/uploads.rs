@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use crate::limits::UPLOAD_BYTES_PER_MERGE;
 
-/// Parts of L0 files count too, but never wait: their memtables hold more memory than they do.
+/// Counts the parts that are being uploaded. Those of L0 files count too, but never wait: their memtables hold more memory.
 #[derive(Debug)]
 pub(crate) struct FileUploads {
     max_bytes: usize,
@@ -28,7 +28,7 @@ impl FileUploads {
         self.bytes.load(Ordering::Acquire) >= self.max_bytes
     }
 
-    /// Merges call this for each row.
+    /// Waits while too many parts are being uploaded. Merges call this for each row.
     pub(crate) async fn wait_for_room(&self) {
         while self.is_full() {
             let finished = self.finished.notified();

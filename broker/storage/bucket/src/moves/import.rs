@@ -103,7 +103,7 @@ impl Shard {
         exported: Fetched,
         ops: &mut Vec<WriteOp>,
     ) -> Result<Option<MovedRow>, StoreError> {
-        // Again, because another call may have been faster.
+        // The decision is made again, because another call may have been faster.
         if self.decide(partitions, wanted)? == Step::Write {
             let exported = exported?.ok_or_else(|| rejected("the partition was deleted during its import"))?;
             add_partition(partitions, wanted, exported, ops)?;

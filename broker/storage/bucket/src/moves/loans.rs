@@ -48,7 +48,7 @@ pub(crate) async fn run_loans(shard: Arc<ShardContext>, stop: CancellationToken)
         loop {
             tokio::time::sleep(shard.settings.garbage_interval).await;
             if let Err(error) = answers.round(&shard, Instant::now()).await {
-                // Expected while another shard changes its owner.
+                // Such an error is expected while another shard changes its owner.
                 tracing::debug!(shard = shard.moves.number, %error, "loans not checked");
             }
         }
@@ -135,7 +135,8 @@ impl ShardContext {
         Ok(answered.map(|(partition, needed_from)| LoanAnswer { partition, needed_from, received }).collect())
     }
 
-    /// From which offset this shard needs each loan. An answer stays true, even from a former owner: needs only shrink.
+    /// Returns the offset from which this shard needs each loan. An answer stays true, even from a former owner: needs
+    /// only shrink.
     pub(super) async fn answer_loans(&self, loans: &[Loan]) -> Result<Vec<Option<Offset>>, StoreError> {
         let answer = |loan: &Loan| {
             let partition = self.registry.read().by_id.get(&loan.id).cloned()?;
@@ -149,7 +150,8 @@ impl ShardContext {
         Ok(answers)
     }
 
-    /// Also deletes the state, because an answer shows that the move's import is durable.
+    /// Moves the start of a loan to `needed_from`. It also deletes the state, because an answer shows that the move's
+    /// import is durable.
     async fn shrink_loan(&self, partition: &BucketPartition, needed_from: Offset) -> Result<(), StoreError> {
         let number = partition.number;
         let is_imported = partition.log.lock().moves.seal.is_some_and(|seal| seal.is_imported);
@@ -158,7 +160,7 @@ impl ShardContext {
             let partitions = self.registry.read();
             let mut log = partition.log.lock();
             let start = needed_from.min(log.end()).max(log.log_start);
-            // Its topic may have been deleted since the answer.
+            // The partition's topic may have been deleted since the answer.
             if !partitions.sealed.contains_key(&(partition.id, number)) || (is_imported && start == log.log_start) {
                 return Ok(());
             }

@@ -26,19 +26,19 @@ pub(super) const ROW_OVERHEAD_BYTES: usize = 12;
 pub(super) enum Request {
     Export(Vec<ExportRequest>),
     Read(LoanRead),
-    /// From which offset the shard needs these loans.
+    /// Asks from which offset the shard needs these loans.
     Loans(Vec<Loan>),
-    /// Which of these partitions could not be exported. Release 0.2.0 refuses it.
+    /// Asks which of these partitions could not be exported. Release 0.2.0 refuses it.
     Damage(Vec<PartitionId>),
 }
 
-/// Lists have the order of the request.
+/// The response to a [`Request`]. Its lists have the order of the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Response {
     Export(Vec<Result<ExportPage, String>>),
     Read(LentRows),
     Loans(Vec<Option<Offset>>),
-    /// Only the damaged ones, with the reason.
+    /// The damaged partitions, each with the reason.
     Damage(Vec<(PartitionId, Bytes)>),
 }
 
@@ -49,11 +49,11 @@ pub(super) struct ExportRequest {
     pub(super) number: MoveNumber,
     pub(super) target: u32,
     pub(super) segments_from: Offset,
-    /// The least key of the state.
+    /// The key from which the state is wanted.
     pub(super) state_from: Bytes,
 }
 
-/// State follows only after the last segment.
+/// One page of a sealed partition's rows. The state follows only after the last segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ExportPage {
     pub(super) log_start: Offset,
@@ -66,12 +66,12 @@ pub(super) struct ExportPage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LoanRead {
     pub(super) id: PartitionId,
-    /// Of the sealed row.
+    /// The partition number of the sealed row.
     pub(super) number: PartitionNumber,
     pub(super) prefix: SegmentPrefix,
     /// The last offsets of the batches.
     pub(super) offsets: Range<Offset>,
-    /// Of the batches, also those in data objects. The first one may be larger.
+    /// The limit for the size of the batches, also those in data objects. The first one may be larger.
     pub(super) max_bytes: u32,
 }
 
@@ -100,7 +100,7 @@ impl Request {
         }
     }
 
-    /// `None` if it is invalid, or names too many partitions.
+    /// Decodes a request. Returns `None` if it is invalid, or names too many partitions.
     pub(super) fn decode(mut input: Bytes) -> Option<Self> {
         let request = match input.try_get_u8().ok()? {
             EXPORT => Self::Export(Field::read(&mut input)?),
@@ -129,7 +129,7 @@ impl Response {
         }
     }
 
-    /// `None` if it is invalid.
+    /// Decodes a response. Returns `None` if it is invalid.
     pub(super) fn decode(mut input: Bytes) -> Option<Self> {
         let response = match input.try_get_u8().ok()? {
             EXPORT => Self::Export(Field::read(&mut input)?),
@@ -149,7 +149,7 @@ fn encode(kind: u8, body: &impl Field) -> Bytes {
     output.freeze()
 }
 
-/// Any bytes are refused, or are exactly the encoding of a message.
+/// Checks that any bytes are refused, or are exactly the encoding of a message.
 pub fn fuzz_shard_messages(input: &[u8]) {
     let input = Bytes::copy_from_slice(input);
     if let Some(request) = Request::decode(input.clone()) {

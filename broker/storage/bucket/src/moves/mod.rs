@@ -61,7 +61,7 @@ pub trait RemoteShards: Send + Sync + 'static {
 
 /// How an open shard reaches others.
 pub(super) struct ShardMoves {
-    /// Has the data objects of all shards.
+    /// The bucket, which has the data objects of all shards.
     pub(super) bucket: Bucket,
     pub(super) number: u32,
     store: OnceLock<Weak<BucketStore>>,
@@ -72,7 +72,7 @@ impl ShardMoves {
         Self { bucket, number, store: OnceLock::new() }
     }
 
-    /// Only the first store counts.
+    /// Connects the shard to the broker's store. Only the first call has an effect.
     pub(super) fn attach(&self, store: Weak<BucketStore>) {
         _ = self.store.set(store);
     }
@@ -155,7 +155,7 @@ impl ShardContext {
         Some(self.write_durably(ops, WriteRoute::Withheld))
     }
 
-    /// Waits until the bucket has these rows. `sent`: the write of those that are new; an earlier call may have sent others.
+    /// Waits until the bucket has these rows. `sent` is the write of the new ones; an earlier call may have sent others.
     async fn confirm_moved_rows(
         &self,
         sent: Option<Result<impl Future<Output = Result<(), StoreError>>, StoreError>>,

@@ -73,7 +73,8 @@ impl ShardContext {
         self.check_lent(read).map(|()| lent)
     }
 
-    /// Unlike the read of a log, this one must not begin later than it was asked to: the reader would take that for compaction.
+    /// Fails unless the loan still has the whole range. Unlike the read of a log, this one must not begin later than it
+    /// was asked to: the reader would take that for compaction.
     fn check_lent(&self, read: &LoanRead) -> Result<(), StoreError> {
         let partition = self.registry.read().sealed.get(&(read.id, read.number)).cloned();
         let partition = partition.ok_or_else(|| rejected("it has no loan of the partition"))?;

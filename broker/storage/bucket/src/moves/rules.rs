@@ -15,7 +15,7 @@ pub(super) enum Step {
     IsWritten,
 }
 
-/// `rows`: all that the source has of the partition.
+/// Decides whether a move has to seal the partition. `rows` are all that the source has of it.
 pub(super) fn decide_seal(rows: &[RowMoves], wanted: &PartitionMove) -> Result<Step, StoreError> {
     let PartitionMove { number, target, .. } = *wanted;
     if rows.iter().filter_map(|row| row.seal).any(|seal| (seal.number, seal.target) == (number, target)) {
@@ -35,7 +35,7 @@ pub(super) fn is_exportable(row: RowMoves, number: MoveNumber, target: u32) -> b
     row.seal.is_some_and(|seal| (seal.number, seal.target) == (number, target) && !seal.is_imported)
 }
 
-/// `rows`: all that the target has of the partition.
+/// Decides whether a move has to import the partition. `rows` are all that the target has of it.
 pub(super) fn decide_import(rows: &[RowMoves], number: MoveNumber) -> Result<Step, StoreError> {
     if rows.iter().any(|row| row.made_by >= number) {
         return Ok(Step::IsWritten);
@@ -46,7 +46,7 @@ pub(super) fn decide_import(rows: &[RowMoves], number: MoveNumber) -> Result<Ste
     Ok(Step::Write)
 }
 
-/// The segments with offsets from the log start on, as another shard sees them. `own`: the sealed row.
+/// The segments with offsets from the log start on, as another shard sees them. `own` names the sealed row.
 pub(crate) fn exported_segments(
     segments: &[BucketSegment],
     log_start: Offset,

@@ -14,7 +14,7 @@ use super::{MovedRow, PartitionMove};
 impl Shard {
     /// Returns a result for each move, when the bucket has the seals. Appends that were accepted before are acknowledged.
     ///
-    /// `release`: called for each sealed partition, before the wait for the bucket.
+    /// `release` is called for each sealed partition, before the wait for the bucket.
     pub(crate) async fn seal(
         &self,
         moves: &[PartitionMove],
@@ -56,7 +56,7 @@ impl Shard {
             let mut log = partition.log.lock();
             log.seal(Seal { number, target, is_imported: false });
             ops.push(partition.put_op(&log, false));
-            // It stays in `by_number`, so merges and the sweep keep its batches.
+            // The partition stays in `by_number`, so merges and the sweep keep its batches.
             partitions.remove_id(id, partition.number);
             partitions.sealed.insert((id, partition.number), partition.clone());
         }

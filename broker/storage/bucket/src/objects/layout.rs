@@ -15,7 +15,7 @@ use object_store::path::Path;
 use super::super::keys::{PartitionNumber, RetentionClass, SegmentPrefix};
 
 const VERSION: u8 = 1;
-/// A batch begins with its offset, which is not negative.
+/// The first byte of a pointer. A batch cannot begin with it, because its offset is not negative.
 const POINTER_MARK: u8 = 0xFF;
 const POINTER_LEN: usize = 18;
 const RUN_LEN: usize = 24;
@@ -47,14 +47,14 @@ pub(crate) struct ObjectName {
 }
 
 impl ObjectName {
-    /// Ids have leading zeros, so that listings are in their order.
+    /// The object's path. Ids have leading zeros, so that listings are in their order.
     pub(crate) fn path(self, folder: &Path) -> Path {
         let Self { prefix, id } = self;
         let prefix = format!("{}-{}", prefix.class.byte(), prefix.time_span);
         folder.clone().join(prefix).join(format!("{:010}-{:010}", id.epoch, id.counter))
     }
 
-    /// `None` unless [`path`](Self::path) returns exactly this path.
+    /// Parses a path. Returns `None` unless [`path`](Self::path) returns exactly this one.
     pub(crate) fn parse(folder: &Path, path: &Path) -> Option<Self> {
         let mut parts = path.prefix_match(folder)?;
         let prefix = parts.next()?;
@@ -151,7 +151,7 @@ impl ObjectRow {
     }
 }
 
-/// Any bytes are refused as a pointer, an object's row and an object's path, or are exactly what the encoder returns.
+/// Checks that any bytes are refused as a pointer, an object's row and an object's path, or are exactly what the encoder returns.
 pub fn fuzz_object_layout(input: &[u8]) {
     if let Some(pointer) = BatchPointer::decode(input) {
         assert_eq!(pointer.encode(), input);

@@ -30,16 +30,16 @@ fn objects_folder(shard: &Path) -> Path {
 /// The data objects of an open shard.
 pub(super) struct DataObjects {
     pub(super) store: Arc<dyn ObjectStore>,
-    /// Has one folder for each segment prefix.
+    /// The folder of the objects, which has one folder for each segment prefix.
     pub(super) folder: Path,
-    /// The bucket has the shard's header of format 5, at which earlier releases stop.
+    /// Whether the bucket has the shard's header of format 5, at which earlier releases stop.
     enabled: AtomicBool,
     last_durable: AtomicU64,
     pub(super) sweep: SweepState,
 }
 
 impl DataObjects {
-    /// `epoch`: of this opening, which has fenced the owners of all earlier objects.
+    /// `epoch` is the writer epoch of this opening, which has fenced the owners of all earlier objects.
     pub(super) fn new(store: Arc<dyn ObjectStore>, shard: &Path, epoch: u32, enabled: bool) -> Self {
         let last_durable = AtomicU64::new(ObjectId { epoch, counter: 0 }.to_bits());
         Self {
@@ -64,7 +64,7 @@ impl DataObjects {
         self.enabled.store(true, Ordering::Release);
     }
 
-    /// The rows of all objects up to this one are durable, or will never be.
+    /// The last object such that the rows of all objects up to it are durable, or will never be.
     pub(super) fn last_durable(&self) -> ObjectId {
         ObjectId::from_bits(self.last_durable.load(Ordering::Acquire))
     }

@@ -27,7 +27,7 @@ pub(crate) struct BatchRow {
 
 enum BatchValue {
     Inline(Bytes),
-    /// `home`: the shard that has the object, for a foreign segment.
+    /// The batch is in a data object. For a foreign segment, `home` is the shard that has the object.
     Pointer {
         home: Option<u32>,
         object: ObjectName,

@@ -21,7 +21,7 @@ struct Candidate {
     partition: PartitionNumber,
     last_offset: Offset,
     len: usize,
-    /// Of its write in the group.
+    /// The index of the batch's write in the group.
     index: usize,
 }
 
@@ -31,8 +31,8 @@ fn total_len(batches: &[Candidate]) -> usize {
 
 /// Replaces the batches of large runs in `ops` by pointers, and adds a row for each returned object.
 ///
-/// `candidates`: indexes of the batches whose topics allow it. `last`: the id before the first new one; it is advanced. When
-/// an epoch has used up its ids, batches stay in SlateDB.
+/// `candidates` are the indexes of the batches whose topics allow it. `last` is the id before the first new one, and is advanced.
+/// When an epoch has used up its ids, batches stay in SlateDB.
 pub(crate) fn move_into_objects(ops: &mut Vec<WriteOp>, candidates: &[usize], last: &mut ObjectId) -> Vec<NewObject> {
     let candidate = |index: &usize| {
         let WriteOp::Put(key, batch) = &ops[*index] else { return None };
@@ -87,10 +87,10 @@ mod tests {
     use super::super::super::keys::RetentionClass;
     use super::*;
 
-    /// Partition, last offset and KiB.
+    /// A run as an object's row describes it.
     type Run = (PartitionNumber, Offset, u32);
 
-    /// For batches given as time span, partition, count and size in KiB: time span and runs of each object.
+    /// Moves these batches into objects, and returns the time span and the runs of each object.
     fn objects(runs: &[(u32, PartitionNumber, i64, usize)]) -> Vec<(u32, Vec<Run>)> {
         let mut ops = Vec::new();
         for offset in 0..runs.iter().map(|run| run.2).max().unwrap_or(0) {

@@ -19,13 +19,13 @@ impl Upload {
         Self(AbortOnDropHandle::new(tokio::spawn(async move { upload(&shard, object).await })))
     }
 
-    /// The error says why the object is missing.
+    /// Waits for the upload. The error says why the object is missing.
     pub(crate) async fn finish(self) -> Result<(), String> {
         self.0.await.unwrap_or_else(|error| Err(format!("uploading a data object failed: {error}")))
     }
 }
 
-/// Needs no condition: only this owner uses the name, and always for the same bytes.
+/// Uploads an object, with retries. The write needs no condition: only this owner uses the name, and always for the same bytes.
 async fn upload(shard: &ShardContext, object: NewObject) -> Result<(), String> {
     let path = shard.objects.path(object.name);
     let payload = PutPayload::from_iter(object.batches);

@@ -26,7 +26,7 @@ pub(crate) struct FileWriter<'a> {
     /// machine that repairs has no effect.
     last_write: u64,
     last_write_ms: i64,
-    /// For the name of the next file.
+    /// The seed for the name of the next file.
     seed: u64,
     ops: Vec<WriteOp>,
     bytes: usize,
@@ -46,14 +46,14 @@ impl<'a> FileWriter<'a> {
         Self { shard, last_write, last_write_ms, seed: epoch << 32, ops: Vec::new(), bytes: 0, files: Vec::new() }
     }
 
-    /// Keys have to ascend until [`Self::finish`].
+    /// Adds a row. Keys have to ascend until [`Self::finish`].
     pub(crate) async fn add(&mut self, op: WriteOp) -> Result<(), StoreError> {
         self.bytes += op.len();
         self.ops.push(op);
         if self.bytes >= FILE_BYTES { Box::pin(self.write_file()).await } else { Ok(()) }
     }
 
-    /// The files since the last call.
+    /// Writes the remaining rows, and returns the files since the last call.
     pub(crate) async fn finish(&mut self) -> Result<Vec<SsTableView>, StoreError> {
         if !self.ops.is_empty() {
             Box::pin(self.write_file()).await?;

@@ -9,7 +9,7 @@ use flatbuffers::{FlatBufferBuilder, UnionWIPOffset, WIPOffset, field_index_to_f
 use slatedb::manifest::{SsTableHandle, SsTableView};
 use slatedb::{Checkpoint, VersionedManifest};
 
-/// Of both objects, and of the files that all releases write.
+/// The format version of both objects, and of the files that all releases write.
 const VERSION: u16 = 2;
 
 /// The files of a segment prefix, newest first.
@@ -28,7 +28,7 @@ pub(crate) struct Manifest {
     pub(crate) last_wal: u64,
     pub(crate) last_write: u64,
     pub(crate) trees: BTreeMap<Bytes, Tree>,
-    /// Those of restore points, which have a name and do not expire.
+    /// The checkpoints of restore points, which have a name and do not expire.
     pub(crate) checkpoints: Vec<Checkpoint>,
 }
 
@@ -85,12 +85,12 @@ impl Manifest {
             (16, List(segments.collect())),
             (17, Text(key_format.to_owned())),
         ];
-        // L0 files and runs outside of segments.
+        // These fields are for L0 files and runs outside of segments, of which there are none.
         fields.extend([9, 10].map(|field| (field, List(Vec::new()))));
         encode(fields)
     }
 
-    /// Without any compaction: those of the last owner may name files that are gone.
+    /// Encodes an empty list of compactions: those of the last owner may name files that are gone.
     pub(crate) fn encode_compactions(&self) -> Bytes {
         encode(vec![(0, U64(self.compactor_epoch)), (1, List(Vec::new()))])
     }
@@ -128,7 +128,7 @@ fn encode(fields: Vec<(u16, Value)>) -> Bytes {
     [&VERSION.to_be_bytes(), builder.finished_data()].concat().into()
 }
 
-/// `None` for numbers, which are part of their table.
+/// Adds a value to the buffer. Returns `None` for numbers, which are part of their table.
 fn add(builder: &mut FlatBufferBuilder<'_>, value: &Value) -> Option<WIPOffset<UnionWIPOffset>> {
     Some(match value {
         Byte(_) | U16(_) | U32(_) | U64(_) => return None,

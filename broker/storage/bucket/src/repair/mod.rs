@@ -35,9 +35,9 @@ use super::floor::{Floor, write_floor};
 use super::keys::SegmentPrefixExtractor;
 use super::{rejected, unknown};
 
-/// In place of the format of the keys while a repair runs.
+/// The name that a manifest has in place of the format of the keys while a repair runs.
 pub(super) const LOCKED: &str = "lockgate-repair";
-/// The same if the list of files was lost.
+/// The name that replaces [`LOCKED`] if the list of files was lost.
 pub(super) const LOCKED_WITHOUT_FILES: &str = "lockgate-repair-without-files";
 /// Epochs that are skipped when the last one is not known. Clients ignore a leader with an epoch below one that they have seen.
 const EPOCH_MARGIN: u64 = 1_000;
@@ -46,9 +46,9 @@ const PARALLEL_COPIES: usize = 4;
 pub struct RepairedShard {
     /// The damage after the owner was fenced.
     pub report: ShardReport,
-    /// Below the cluster's URL.
+    /// The folder with the objects that were set aside, relative to the cluster's URL.
     pub set_aside: String,
-    /// A check afterwards has found nothing.
+    /// Whether a check after the repair has found no damage.
     pub is_complete: bool,
 }
 
@@ -105,7 +105,7 @@ pub fn repair<'a>(
     })
 }
 
-/// Returns the manifest that keeps brokers out, and its number.
+/// Fences the owner. Returns the manifest that keeps brokers out, and its number.
 async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreError> {
     let mut shard = Snapshot::read(bucket, number).await?;
     let mut epoch = shard.floor.epoch;
@@ -123,7 +123,7 @@ async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreErr
         manifest.trees.retain(|_, _| !is_lost);
         let encoded = manifest.encode(if is_lost { LOCKED_WITHOUT_FILES } else { LOCKED });
         let path = shard.numbered("manifest", shard.last_manifest + 1);
-        // Not `create`: another repair would write the same bytes.
+        // `create` does not fit here: another repair would write the same bytes, and both would count as the writer.
         match bucket.store.put_opts(&path, encoded.into(), PutMode::Create.into()).await {
             Err(Error::AlreadyExists { .. }) if !is_lost => shard.read_manifest().await?,
             created => break created.map(|_| manifest).map_err(unknown)?,
@@ -149,7 +149,7 @@ async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreErr
     Ok((manifest, shard.last_manifest + 1))
 }
 
-/// False if the object exists with another content.
+/// Creates an object if it is absent. Returns false if it exists with another content.
 async fn create(bucket: &Bucket, path: &Path, content: Bytes) -> Result<bool, StoreError> {
     let put = || bucket.store.put_opts(path, content.clone().into(), PutMode::Create.into());
     match create_if_absent(&*bucket.store, path, put).await {
@@ -164,7 +164,7 @@ async fn copy(shard: &Snapshot, path: Path, folder: Path) -> std::io::Result<()>
         return Ok(());
     };
     let mut pieces = match shard.bucket.store.get(&path).await {
-        // Garbage that the last owner was deleting.
+        // A missing object is garbage that the last owner was deleting.
         Err(Error::NotFound { .. }) => return Ok(()),
         found => found?.into_stream(),
     };

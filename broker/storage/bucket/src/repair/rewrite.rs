@@ -19,7 +19,7 @@ use super::manifest::{Manifest, Tree};
 struct Rewrite<'a> {
     scan: &'a ShardScan,
     files: FileWriter<'a>,
-    /// Of the segments that were written, by their starts.
+    /// The sizes of the segments that were written, by partition and start.
     sizes: BTreeMap<(PartitionNumber, Offset), u64>,
     /// Data objects with batches that no row points to any more.
     orphans: BTreeSet<ObjectName>,

@@ -69,7 +69,7 @@ impl CompactionScheduler for RetentionScheduler {
             let run = merge.replaced_run.unwrap_or(new_run);
             proposed.push(CompactionSpec::for_segment(merge.prefix.to_bytes(), sources, run));
         }
-        // Last, because SlateDB ignores the proposals beyond its limit.
+        // Drains come last, because SlateDB ignores the proposals beyond its limit.
         proposed.extend(empty.iter().filter_map(drain_spec));
         proposed
     }
@@ -114,7 +114,7 @@ fn running_kind(spec: &CompactionSpec, prefixes: &[PrefixFiles]) -> Option<Merge
     Some(merge_kind(prefix, sources.map(|source| source.bytes).sum(), !spec.has_sr_sources()))
 }
 
-/// A new run needs a higher number than all others in the shard.
+/// The number for the next run, which has to be higher than all others in the shard.
 fn first_unused_run(state: &CompactorStateView, active: &[&CompactionSpec]) -> u32 {
     let stored = state.manifest().segments().iter().flat_map(|segment| segment.compacted()).map(|run| run.id);
     let highest = stored.chain(active.iter().filter_map(|spec| spec.destination())).max();

@@ -4,12 +4,12 @@ use slatedb::config::{GarbageCollectorDirectoryOptions, GarbageCollectorOptions}
 
 use super::super::settings::BucketSettings;
 
-/// `local`: the store is a directory, which cannot replace an object only if it is unchanged.
+/// `local` says that the store is a directory, which does not support replacing an object only if it is unchanged.
 pub(crate) fn garbage_collector_options(settings: &BucketSettings, local: bool) -> GarbageCollectorOptions {
     let directory = Some(GarbageCollectorDirectoryOptions {
         interval: Some(settings.garbage_interval),
-        // Counts from the creation of an object, and protects new ones that no manifest names yet. How long removed files are
-        // kept depends on the compactor's `checkpoint_lifetime`.
+        // The age counts from the creation of an object, and protects new ones that no manifest names yet. How long
+        // removed files are kept depends on the compactor's `checkpoint_lifetime`.
         min_age: settings.garbage_age,
         dry_run: false,
     });

@@ -54,7 +54,7 @@ impl ShardRetention {
     /// Bytes of the segments that have records above their partition's log start, by prefix. All other data under prefixes of
     /// records can be dropped. `None` if this is not known for all partitions.
     ///
-    /// `writer_epoch`: of the manifest that lists the files, which has to be read first. With another epoch than this shard's,
+    /// `writer_epoch` is that of the manifest with the files, which has to be read first. With another epoch than this shard's,
     /// the files may contain records of another owner.
     fn live_bytes(&self, writer_epoch: u64) -> Option<HashMap<SegmentPrefix, u64>> {
         let partitions = {
@@ -74,7 +74,7 @@ impl ShardRetention {
                 *live.entry(segment.row.prefix).or_default() += segment.row.bytes;
             }
         }
-        // Read last: a log start may have moved after a hold that began meanwhile.
+        // This is read last: a log start may have moved after a hold that began meanwhile.
         (self.registry.read().pending_checkpoints == 0).then_some(live)
     }
 
@@ -100,13 +100,12 @@ mod tests {
     const HOUR: i64 = 3_600_000;
     const WRITER_EPOCH: u64 = 7;
 
-    /// Of a class with time spans of an hour.
+    /// A prefix of a class with time spans of an hour.
     pub(super) fn prefix(time_span: u32) -> SegmentPrefix {
         SegmentPrefix { class: RetentionClass::from_byte(3).expect("a class"), time_span }
     }
 
-    /// At hour 9, a shard that has used the numbers 0 and 1, with partition 0 that has a segment of ten offsets in each of
-    /// these hours.
+    /// A shard at hour 9 that has used the numbers 0 and 1. Its partition 0 has a segment of ten offsets in each of these hours.
     pub(super) fn retention(
         hours: &[u32],
         loaded: bool,
@@ -131,7 +130,7 @@ mod tests {
         (ShardRetention { registry, clock }, partition)
     }
 
-    /// Time spans and bytes.
+    /// The live bytes of each time span.
     fn live_bytes(retention: &ShardRetention) -> Option<Vec<(u32, u64)>> {
         let live = retention.live_bytes(WRITER_EPOCH)?;
         let mut live: Vec<_> = live.into_iter().map(|(prefix, bytes)| (prefix.time_span, bytes)).collect();

@@ -50,7 +50,8 @@ impl PartitionLog {
 }
 
 impl BucketPartition {
-    /// Only a durable log start allows compaction to drop records: otherwise a crash restores the old one without them.
+    /// Notes that a log start is durable. Only then may compaction drop records: otherwise a crash restores the old start
+    /// without them.
     pub(crate) fn finish_trim(&self, log_start: Offset, removed: &[Offset]) {
         self.advance_durable_log_start(log_start);
         self.log.lock().segments.retain(|segment| removed.binary_search(&segment.start).is_err());

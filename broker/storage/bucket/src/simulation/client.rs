@@ -23,7 +23,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A batch with one record.
 struct Sent {
     bytes: Bytes,
-    /// Compaction may have removed it.
+    /// Whether compaction may have removed it.
     is_obsolete: bool,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Client {
     pub(super) id: PartitionId,
     options: PartitionOptions,
     random: StdRng,
-    /// By offset.
+    /// The batches that were sent, by offset.
     sent: Vec<Sent>,
     acknowledged: Offset,
     /// The log start that was last asked for.
@@ -40,7 +40,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// The bucket acknowledges partition 0, and the journal the others.
+    /// Creates a partition. The bucket acknowledges partition 0, and the journal the others.
     pub(super) async fn create(cluster: &Cluster, index: i32, seed: u64) -> Self {
         let id = PartitionId { topic: Uuid::from_u128(7), index };
         let shard = SHARDS[index as usize % 2];

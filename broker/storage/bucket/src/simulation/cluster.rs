@@ -122,7 +122,7 @@ impl Cluster {
         }
     }
 
-    /// Some processes crash while they open the shard.
+    /// Gives a shard a new owner. Some processes crash while they open the shard.
     async fn take_over(self: &Arc<Self>, number: u32, random: &mut StdRng) {
         loop {
             let connection = self.objects.connect();
@@ -143,7 +143,7 @@ impl RemoteShards for Cluster {
         Box::pin(async move { owner.ok_or(StoreError::NotFound)?.shard.serve(request).await })
     }
 
-    /// So a former owner does not answer itself.
+    /// No broker has a lease, so that a former owner does not answer its own requests.
     fn has_lease(&self, _: u32) -> bool {
         false
     }

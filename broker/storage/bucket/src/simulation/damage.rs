@@ -30,7 +30,7 @@ pub(super) fn bucket_of(objects: &Arc<Objects>) -> Bucket {
     bucket_on(Arc::new(objects.connect()))
 }
 
-/// Each damage of each object. Left out are objects that only wait for the garbage collector, and what cannot be noticed.
+/// Each damage of each object, except for objects that only wait for the garbage collector, and damage that cannot be noticed.
 pub(super) async fn cases(objects: &Arc<Objects>) -> Vec<(Path, Damage)> {
     let bucket = bucket_of(objects);
     let paths = objects.paths();
@@ -128,7 +128,7 @@ pub(super) async fn check(
     assert!(!reports.is_empty(), "{case}: the check does not find: {error}");
     let lacks_writes = reports.iter().any(|report| report.lacks_writes);
     if lacks_writes {
-        // As the command asks for when rebuilt headers need more from other shards.
+        // The repair is repeated, as the command asks for when rebuilt headers need more from other shards.
         reports.extend(check_and_repair(&bucket).await);
     }
     let is_reported = |(index, offset): &(i32, Offset)| {

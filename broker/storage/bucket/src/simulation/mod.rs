@@ -27,7 +27,7 @@ const FAULT_TIME: Duration = Duration::from_secs(30);
 /// One seed of so many damages each object in turn; the others damage one.
 const EXHAUSTIVE_SEEDS: u64 = 200;
 
-/// Returns a hash of all requests and their times.
+/// Runs one seed, and returns a hash of all requests and their times.
 async fn simulate(seed: u64) -> u64 {
     let mut random = StdRng::seed_from_u64(seed);
     let objects = Objects::new(random.random());

@@ -9,12 +9,12 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 
-/// Makes the test program run this one seed.
+/// The environment variable that makes the test program run this one seed.
 const CHILD_SEED: &str = "LOCKGATE_SIMULATED_SEED";
 /// After this line of its output, a run may catch panics of SlateDB's decoders.
 pub(super) const DAMAGE_BEGINS: &str = "damaging objects";
 const TRACE: &str = "trace=";
-/// In simulated time.
+/// The limit for a run, in simulated time.
 const TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
 
 thread_local! {

@@ -23,7 +23,7 @@ use rand::{Rng, SeedableRng};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// 15 s before a time span of records ends.
+/// The start of a run: 15 s before a time span of records ends.
 const START_MS: i64 = 1_800_000_000_000 - 15_000;
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(super) struct Objects {
 
 #[derive(Clone, Debug)]
 struct State {
-    /// In simulated time, which the garbage collector needs.
+    /// When each object was written, in simulated time. The garbage collector needs it.
     written_ms: BTreeMap<Path, i64>,
     random: StdRng,
     is_faulty: bool,
@@ -103,7 +103,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// The way of one message, which may be lost. It also arrives if its sender crashes meanwhile.
+    /// Simulates the way of one message, which may be lost. It also arrives if its sender crashes meanwhile.
     pub(super) async fn travel(&self) -> Result<()> {
         let process =
             *self.process.subscribe().wait_for(|process| *process != Process::Paused).await.expect("a sender");

@@ -62,7 +62,7 @@ async fn conforms_in_a_directory() {
 #[ignore = "needs LOCKGATE_TEST_URL, a cluster URL below which it may write"]
 async fn conforms_at_a_url() {
     let url: ClusterUrl = std::env::var(URL).expect(URL).parse().unwrap_or_else(|error| panic!("{error}"));
-    // Like a broker, with counted requests and after a probe.
+    // The test uses the bucket like a broker: with counted requests, and after a probe.
     let (bucket, _) = count_requests(url.open().await.unwrap_or_else(|error| panic!("{error}")));
     probe(&bucket).await.unwrap_or_else(|error| panic!("{error}"));
     conformance::run(|| {

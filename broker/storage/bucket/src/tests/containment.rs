@@ -56,7 +56,7 @@ async fn failing_merge_does_not_throttle_producers_and_ends_when_its_file_is_res
                 wait_until("the merge fails", async || shard.failing_merges() == 1).await;
             }
         }
-        // At any limited rate, the second of these would have to wait.
+        // At any limited rate, the second of these requests would have to wait.
         wait_until("producers are not throttled", async || (0..2).all(|_| other.throttle(1 << 30).is_none())).await;
         let manifest = shard.context.db.manifest();
         assert!(manifest.segments().iter().all(|files| files.l0().len() <= 26), "new records go to another prefix");

@@ -75,7 +75,7 @@ async fn shards_merge_on_two_levels_without_waiting_for_polls() {
     };
     let bucket = in_memory();
     let environment = environment(settings);
-    // More shards than slots. Not shard 0, which counts as lost if shard 1 exists first.
+    // There are more shards than slots. Shard 0 is left out, because it counts as lost if shard 1 exists first.
     let fill = async |number| {
         let shard = Shard::open(&bucket, number, None, environment.clone()).await.expect("opened");
         let store = store_of(shard.clone());
@@ -103,7 +103,7 @@ async fn large_merges_of_three_shards_finish_on_a_slow_bucket() {
         let store = store_of(shard.clone());
         let handle = create(&store, PartitionOptions { compacted: true, ..options(32 << 20) }).await;
         let mut all = Vec::new();
-        // Together more than one part of a multipart upload.
+        // Together, these batches are more than one part of a multipart upload.
         for offset in 0..16 {
             all.extend(flush_batch_of(&shard, &*handle, offset, 700_000).await);
         }

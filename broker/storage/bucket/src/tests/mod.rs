@@ -27,7 +27,7 @@ use object_store::path::Path;
 use super::clock::ClusterClock;
 use super::{BucketSettings, BucketStore, Shard, ShardEnvironment};
 
-/// With short intervals, because requests cost nothing here.
+/// Settings with short intervals, because requests cost nothing here.
 pub(super) fn settings() -> BucketSettings {
     BucketSettings {
         flush_interval: Duration::from_millis(1),

@@ -1,4 +1,4 @@
-//! Which stores pass the probe.
+//! Tests of which stores pass the probe.
 
 use std::time::Duration;
 

@@ -17,7 +17,7 @@ const MINUTE: i64 = 60_000;
 /// Padding of a batch (bytes).
 const PADDING: usize = 20_000;
 
-/// Retention of an hour, so time spans of ten minutes.
+/// Options with a retention of an hour, and so with time spans of ten minutes.
 fn one_hour() -> PartitionOptions {
     PartitionOptions { retention_ms: 60 * MINUTE, ..options(1 << 20) }
 }
@@ -162,7 +162,7 @@ async fn concurrent_trims_store_the_higher_log_start() {
     let rig = Rig::new().await;
     let (id, handle) = rig.create(one_hour()).await;
     append(&*handle, &batch(0, 20, 0, 1), FlushTiming::Soon).expect("appended");
-    // Both wait for the batch.
+    // Both trims wait for the batch.
     futures_util::future::try_join(handle.trim(20), handle.trim(10)).await.expect("trimmed");
     let store = store_of(open_with(&rig.bucket, rig.environment.clone()).await);
     assert_eq!(store.open(id, one_hour()).await.expect("opened").1.log_start, 20);
@@ -204,7 +204,7 @@ async fn records_stay_until_trimmed_and_a_drained_time_span_can_be_reused() {
     rig.wait_until("the present time span is drained", async || rig.prefixes().is_empty()).await;
     let kept = fill(&*handle, 5..10).await;
     rig.shard.flush_memory().await.expect("flushed");
-    // Much longer than the retention: only the log decides which records expire.
+    // Much more time passes than the retention: only the log decides which records expire.
     rig.advance(600);
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(rig.prefixes().len(), 1);
@@ -252,12 +252,12 @@ async fn compaction_drops_deleted_records_of_shared_prefixes() {
     rig.store.delete(deleted_id).await.expect("deleted");
     trimmed.trim(30).await.expect("trimmed");
     rig.store.set_aside(aside_id).await.expect("set aside");
-    // Enough files for a compaction.
+    // These rounds write enough files for a compaction.
     for round in 7..12 {
         all.extend(fill(&*kept, round * 5..(round + 1) * 5).await);
         rig.shard.flush_memory().await.expect("flushed");
     }
-    // Of the partitions that were set aside, trimmed and kept, 35, 5 and 60 records stay. 65 records are deleted.
+    // The partitions that were set aside, trimmed and kept retain 35, 5 and 60 records. 65 records are deleted.
     rig.wait_until_deleted(&*kept, (35 + 5 + 60 + 20) * PADDING as u64).await;
     assert!(read_all(&*kept, 0, 60, 1 << 20).await == all);
     let read = ReadRange { from: 0, until: 35, max_bytes: 1 << 30, at_least_one: true };

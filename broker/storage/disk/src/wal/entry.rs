@@ -100,7 +100,7 @@ impl EntryWriter {
 pub(super) struct EntryHeader {
     pub(super) log_id: u64,
     pub(super) sequence: u64,
-    /// Without the padding.
+    /// The entry's length without the padding.
     pub(super) len: usize,
 }
 

@@ -7,7 +7,7 @@ use super::super::partition::{LocalPartition, LoggedFile};
 use super::super::state::LogPosition;
 
 impl LocalPartition {
-    /// Called when the write-ahead log has all new bytes up to `mark`, which are in `file`. Does not wake waiting requests yet.
+    /// Notes that the write-ahead log has all new bytes up to `mark`, which are in `file`. Does not wake waiting requests yet.
     pub(in super::super) fn finish_logged(&self, file: Arc<dyn DataFile>, mark: LogPosition, sequence: u64) {
         debug_assert!(mark.offset <= self.view.read().end, "the durable end is not above the log end");
         self.writer.lock().logged = Some(LoggedFile { file, sequence, mark });
@@ -37,13 +37,14 @@ impl LocalPartition {
         }
     }
 
-    /// `None` also after a failure: a repeated flush can succeed without having written the bytes.
+    /// The file that needs a flush. Returns `None` after a failure, too: a repeated flush can succeed without having
+    /// written the bytes.
     fn logged(&self) -> Option<LoggedFile> {
         let writer = self.writer.lock();
         writer.logged.clone().filter(|_| writer.failure.is_none())
     }
 
-    /// Called when the files have the bytes that the write-ahead log had at this time.
+    /// Notes that the files now have the bytes of `logged`, so that the write-ahead log no longer has to keep them.
     pub(in super::super) fn release_logged(&self, logged: &LoggedFile) {
         {
             let mut writer = self.writer.lock();

@@ -2,7 +2,7 @@
 //!
 //! A flush of a partition's file makes the file system write its own journal, too. So a round of small appends goes to one
 //! preallocated file instead, without the page cache. The partitions' files have the same bytes in the page cache, where consumers
-//! read them, and are flushed in the background before their part of the log is used again. After a crash, [`replay`] writes the
+//! read them, and are flushed in the background before their part of the log is used again. After a crash, [`replay()`] writes the
 //! log's bytes to them.
 //!
 //! ```text
@@ -52,14 +52,14 @@ const MAX_BYTES_PER_PARTITION: usize = 256 << 10;
 const MAX_ENTRY_BYTES: usize = 4 << 20;
 /// While one segment is written and one is flushed, a third one is free.
 const MAX_SEGMENTS: usize = 3;
-/// The log uses at most this part of the volume for each segment.
+/// Each segment of the log uses at most this fraction of the volume.
 const VOLUME_PART: u64 = 512;
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 4 << 20..=16 << 20;
 /// Partitions are flushed in the background after this number of bytes. With more, writes to the log would wait behind them.
 const FLUSH_BYTES: u64 = 4 << 20;
-/// Each partition needs a flush of its own, so that thousands of them wait until they have this many bytes on average.
+/// Each partition needs a flush of its own. So with thousands of them, the flush waits until they have this many bytes on average.
 const MIN_FLUSH_BYTES_PER_PARTITION: u64 = 8 << 10;
-/// Bytes per write while a segment is allocated, and the pause after each, for the same reason.
+/// Bytes per write while a segment is allocated, and the pause after each. Writes to the log would wait behind larger ones.
 const FILL_BYTES: usize = 512 << 10;
 const FILL_PAUSE: Duration = Duration::from_millis(10);
 
@@ -129,7 +129,7 @@ pub(super) struct WriteAheadLog {
     id: u64,
     state: Mutex<WalState>,
     wake: Condvar,
-    /// Locked from the reservation of an entry to the end of its write.
+    /// This lock is held from the reservation of an entry to the end of its write.
     writer: Mutex<EntryWriter>,
     flushes: AtomicU64,
 }
@@ -163,7 +163,7 @@ pub(super) fn release_segments(fs: &dyn FileSystem, data: &Path) -> io::Result<(
 }
 
 impl WriteAheadLog {
-    /// `settings`: none if the page cache counts as durable.
+    /// Creates a log without segments. `settings` is `None` if the page cache counts as durable.
     pub(super) fn new(settings: Option<WalSettings>, data: &Path) -> Self {
         Self {
             settings: settings.unwrap_or(WalSettings { segment_bytes: 0, first_flush: u64::MAX }),
@@ -202,7 +202,8 @@ impl WriteAheadLog {
         };
         match self.write_entry(&mut writer, &reservation, &small) {
             Ok(()) => {
-                // A request for several partitions waits for one after the other. So it wakes up only once.
+                // All durable ends move before any request is woken. So a request for several partitions, which waits for
+                // one after the other, wakes up only once.
                 for flush in &small {
                     flush.finish_logged(reservation.sequence);
                 }
@@ -322,7 +323,7 @@ impl WriteAheadLog {
         reservation.file.write_at(reservation.position, [writer.finish(self.id, reservation.sequence), &[]])
     }
 
-    /// The files of a partition have all entries up to `sequence`.
+    /// Notes that the files of a partition have all entries up to `sequence`.
     pub(super) fn release(&self, id: PartitionId, sequence: u64) {
         let mut state = self.state.lock();
         if let Some(logged) = state.logged.get_mut(&id) {
@@ -334,7 +335,7 @@ impl WriteAheadLog {
         }
     }
 
-    /// A partition was deleted.
+    /// Forgets a partition that was deleted.
     pub(super) fn forget(&self, id: PartitionId) {
         self.state.lock().logged.remove(&id);
     }
@@ -370,7 +371,7 @@ impl WriteAheadLog {
             } else if let Some(last) = state.flush_up_to.take() {
                 let old = state.logged.values().filter(|logged| logged.first <= last);
                 let handles: Vec<_> = old.filter_map(|logged| logged.handle.upgrade()).collect();
-                // One after the other: writes to the log would wait for all of them together.
+                // Partitions are flushed one after the other: writes to the log would wait for all concurrent flushes together.
                 MutexGuard::unlocked(&mut state, || {
                     for partition in &handles {
                         partition.sync_logged();

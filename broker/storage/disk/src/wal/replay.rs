@@ -30,7 +30,7 @@ struct FoundEntry {
 /// A partition that gets bytes from the log.
 struct ReplayTarget {
     folder: PathBuf,
-    /// Everything before is in the partition's files.
+    /// The partition's files have everything before this position.
     checkpoint: LogPosition,
     /// The segment that was written last, unless it is gone.
     open: Option<(Offset, Option<Arc<dyn DataFile>>)>,
@@ -107,7 +107,7 @@ fn find_entries(file: &dyn DataFile, log_id: u64, index: usize, entries: &mut Ve
 }
 
 impl ReplayTarget {
-    /// `None` if the partition was deleted.
+    /// Reads the checkpoint of a partition. Returns `None` if the partition was deleted.
     fn find(fs: &dyn FileSystem, data: &Path, id: PartitionId) -> Option<Self> {
         let folder = data.join(PARTITIONS_FOLDER).join(folder_name(id));
         let names = fs.read_dir(&folder).ok()?;
@@ -120,7 +120,7 @@ impl ReplayTarget {
         Some(Self { folder, checkpoint, open: None })
     }
 
-    /// Returns the number of written bytes.
+    /// Writes the bytes of one extent to their segment file, and returns the number of written bytes.
     fn apply(&mut self, fs: &dyn FileSystem, place: &ExtentPlace, bytes: &[u8]) -> io::Result<usize> {
         let end = (place.base, place.position.saturating_add(place.len as u64));
         if end <= (self.checkpoint.base, self.checkpoint.position) {

@@ -1,4 +1,4 @@
-//! What the random power failures in `crash_tests` do not reach: failures of the log itself, and the real file system.
+//! Tests of what the random power failures in `crash_tests` do not reach: failures of the log itself, and the real file system.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -80,7 +80,7 @@ async fn releases_without_the_log_refuse_the_data_folder_until_a_clean_stop() {
     let disk = FaultFs::new(1 << 30);
     let store = start(&disk);
     let epoch_bytes = || disk.boot().open(Path::new("/data/leader-epoch")).and_then(|file| file.size());
-    // They accept a checksum of 8 bytes and a number of 4.
+    // Those releases accept only a checksum of 8 bytes and a number of 4.
     assert_eq!(epoch_bytes().expect("a size"), 13);
     store.close().await.expect("closed");
     assert_eq!(epoch_bytes().expect("a size"), 12);

@@ -10,7 +10,7 @@ use twox_hash::XxHash32;
 use super::invalid;
 
 const MAGIC: [u8; 4] = 0x184d_2204u32.to_le_bytes();
-/// Magic, flags and block size.
+/// Bytes of magic, flags and block size.
 const MIN_DESCRIPTOR_LEN: usize = 6;
 const CONTENT_SIZE_LEN: usize = 8;
 const CHECKSUM_LEN: usize = 4;
@@ -200,7 +200,7 @@ pub(super) fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
     encoder.finish().map_err(io::Error::other)
 }
 
-/// Linked blocks are the default of some lz4 libraries.
+/// Compresses with linked blocks, which are the default of some lz4 libraries.
 #[cfg(any(test, feature = "testing"))]
 pub(crate) fn compress_linked(bytes: &[u8]) -> Vec<u8> {
     let info = FrameInfo::new().block_mode(BlockMode::Linked).block_size(BlockSize::Max64KB);

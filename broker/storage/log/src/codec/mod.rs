@@ -125,7 +125,7 @@ pub fn compress(codec: Codec, bytes: &[u8]) -> io::Result<Vec<u8>> {
     compress_at(codec, None, bytes)
 }
 
-/// Like [`compress`], at a level of the codec's own scale; `None` is its default. Snappy and lz4 have only one level.
+/// Compresses at a level of the codec's own scale; `None` is its default. Snappy and lz4 have only one level.
 pub fn compress_at(codec: Codec, level: Option<i32>, bytes: &[u8]) -> io::Result<Vec<u8>> {
     match codec {
         Codec::None => Ok(bytes.to_vec()),
@@ -234,7 +234,7 @@ mod tests {
             let mut decoder = Decoder::new(codec, &bomb).unwrap();
             assert!(io::copy(&mut decoder, &mut io::sink()).is_err(), "{codec:?}");
         }
-        // A raw snappy block whose header has a length of 4 GiB - 1.
+        // This raw snappy block has a length of 4 GiB - 1 in its header.
         let mut out = Vec::new();
         assert!(decompress(Codec::Snappy, &[0xff, 0xff, 0xff, 0xff, 0x0f, 0], &mut out).is_err());
         assert!(out.capacity() < MIN_DECOMPRESSED_LIMIT);

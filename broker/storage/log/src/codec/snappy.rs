@@ -7,10 +7,10 @@ use super::invalid;
 /// Block size of xerial's framing, as the Java client writes it.
 const BLOCK: usize = 32 * 1024;
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-/// Magic, version and lowest compatible version.
+/// Bytes of magic, version and lowest compatible version.
 const HEADER_LEN: usize = 16;
 const VERSION: i32 = 1;
-/// The densest element of the format has 3 bytes, and stands for 64.
+/// Maximum decompressed bytes per compressed byte: the densest element of the format has 3 bytes, and stands for 64.
 const MAX_RATIO: usize = 22;
 
 pub(super) struct SnappyBlocks<'a> {

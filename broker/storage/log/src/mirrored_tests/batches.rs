@@ -1,4 +1,4 @@
-//! What is made of single batches of a source.
+//! Tests of how single batches of a source are checked and cut.
 
 use rand::Rng;
 

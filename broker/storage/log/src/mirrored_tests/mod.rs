@@ -116,7 +116,7 @@ async fn sealed_end_waits_until_it_is_durable() {
 #[tokio::test]
 async fn only_a_partition_without_records_starts_elsewhere() {
     let (mut rig, partition) = Rig::new(LogConfig { cleanup: COMPACT, ..mirrored() }).await;
-    // A crash between the two steps leaves this.
+    // This is the state that a crash between the two steps leaves.
     partition.advance_to(0, 50).unwrap();
     let partition = rig.restart().await;
     assert_eq!(partition.start_at(1 << 40).await.unwrap(), 1 << 40);

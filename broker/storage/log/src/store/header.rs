@@ -8,12 +8,12 @@ pub const HEADER_LEN: usize = 61;
 const LENGTH_OVERHEAD: usize = 12;
 /// The CRC covers all bytes from the attributes on.
 const CRC_START: usize = 21;
-/// In the second byte of the attributes.
+/// The attribute for a delete horizon, as a bit of the attributes' second byte.
 const DELETE_HORIZON_BIT: u8 = 1 << 6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredBatchHeader {
-    /// Includes the [`skipped_offsets`], so a batch of any width begins where the one before it ends.
+    /// The first offset. It includes the [`skipped_offsets`], so a batch of any width begins where the one before it ends.
     pub base_offset: Offset,
     pub last_offset: Offset,
     pub max_timestamp: i64,
@@ -26,7 +26,7 @@ fn be_bytes<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 }
 
 impl StoredBatchHeader {
-    /// `None` for bytes that cannot be a batch header.
+    /// Parses a header. Returns `None` for bytes that cannot be one.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         if bytes.len() < HEADER_LEN || bytes[16] != 2 {
             return None;

@@ -83,7 +83,7 @@ pub struct PartitionOptions {
     pub may_be_compacted: bool,
     /// Internal topics may use the reserved space, so that the coordinators and the catalog work on a full disk.
     pub internal: bool,
-    /// A journal may acknowledge its records, if the store has one. Otherwise they are not given to the journal.
+    /// Whether a journal may acknowledge its records, if the store has one. Otherwise they are not given to the journal.
     pub journaled: bool,
 }
 
@@ -207,14 +207,14 @@ impl ReadRange {
 #[derive(Debug)]
 pub struct BufferedRead {
     pub slice: BatchSlice,
-    /// `Some` if more batches follow that have to be loaded, or were.
+    /// What is known of the batches that follow, if they come from a bucket.
     pub cold: Option<ColdRead>,
 }
 
 /// What follows the slice of a [`BufferedRead`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ColdRead {
-    /// The next batch is not loaded. Otherwise it did not fit.
+    /// Whether the next batch is not loaded yet. Otherwise it is loaded, but did not fit.
     pub is_missing: bool,
     /// Bytes that are loaded or being loaded.
     pub bytes_ahead: usize,
@@ -227,7 +227,7 @@ pub struct LogSegment {
     pub bytes: u64,
     /// Largest record timestamp (milliseconds since 1970); -1 without records.
     pub max_timestamp: i64,
-    /// False for the last segment, to which batches are appended.
+    /// Whether the segment is closed. Only the last one, to which batches are appended, is not.
     pub closed: bool,
 }
 
@@ -267,7 +267,7 @@ pub trait Store: Send + Sync + 'static {
     /// Removes a partition that the catalog does not know, but keeps its data. Returns where the data is.
     fn set_aside(&self, id: PartitionId) -> BoxFuture<'_, Result<String, StoreError>>;
     fn space(&self) -> StorageSpace;
-    /// Those of the partitions that cannot move because they are damaged, with the reason. Other brokers may lead them.
+    /// Returns the partitions among these that cannot move because they are damaged, with the reason. Other brokers may lead them.
     fn immovable(&self, _ids: Vec<PartitionId>) -> BoxFuture<'_, HashMap<PartitionId, String>> {
         Box::pin(async { HashMap::new() })
     }
@@ -275,7 +275,7 @@ pub trait Store: Send + Sync + 'static {
     fn is_shared(&self) -> bool {
         false
     }
-    /// Object stores check their data themselves, so the default is an empty status.
+    /// The status of the check for damaged segments. Object stores check their data themselves, so the default is empty.
     fn scrub_status(&self) -> ScrubStatus {
         ScrubStatus::default()
     }
@@ -290,12 +290,12 @@ pub trait Store: Send + Sync + 'static {
 pub trait PartitionStore: Send + Sync + 'static {
     /// Appends a batch. After an error other than `Rejected` and `Full`, the handle no longer works.
     fn append(&self, batch: NewBatch<'_>, flush: FlushTiming) -> Result<(), StoreError>;
-    /// Back pressure for a producer's request with this many bytes: `None` if it may append now, otherwise when the future is ready.
-    /// Requests take turns, so the future has to be polled without pauses.
+    /// Applies back pressure to a produce request with this many bytes. It may append at once with `None`, and otherwise
+    /// when the future is ready. Requests take turns, so the future has to be polled without pauses.
     fn throttle(&self, _bytes: usize) -> Option<BoxFuture<'static, ()>> {
         None
     }
-    /// Whether the journal is left out although the options allow it.
+    /// Sets whether appends bypass the journal although the options allow it.
     fn bypass_journal(&self, _bypasses: bool) {}
     /// Requests that all appends so far become durable now. May flush before it returns, if that is fast.
     fn flush(&self);
@@ -338,8 +338,8 @@ pub trait PartitionStore: Send + Sync + 'static {
         offsets: Range<Offset>,
         batches: Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>,
     ) -> BoxFuture<'_, Result<(), StoreError>>;
-    /// Bytes of batches that the next opening would replay to complete the state. Maximum by default, so that the caller stores the
-    /// state.
+    /// Bytes of batches that the next opening would replay to complete the state. The default is the maximum, so that the
+    /// caller stores the state.
     fn replay_bytes(&self) -> u64 {
         u64::MAX
     }

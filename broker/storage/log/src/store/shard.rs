@@ -19,16 +19,16 @@ pub struct PartitionMove {
 /// What the catalog says about a partition in its shard. The default is for one that has never moved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PartitionPlacement {
-    /// Its last finished move.
+    /// The partition's last finished move.
     pub last_move: MoveNumber,
-    /// Its leader epoch is that of the shard plus this.
+    /// The partition's leader epoch is that of the shard plus this.
     pub epoch_offset: i32,
 }
 
 /// One opening of a shard.
 pub trait ShardStore: Send + Sync + 'static {
     fn number(&self) -> u32;
-    /// `Rejected` if the partition exists, or has moved away.
+    /// Creates an empty partition. Fails with `Rejected` if it exists, or has moved away.
     fn create(&self, id: PartitionId, options: PartitionOptions) -> BoxFuture<'_, Result<(), StoreError>>;
     fn open(
         &self,

@@ -79,7 +79,7 @@ pub async fn check(store: Arc<dyn Store>) {
     let read = read_records(bytes).unwrap();
     assert_eq!(read.iter().map(|record| record.offset).collect::<Vec<_>>(), (0..12).collect::<Vec<_>>());
     assert!(read.iter().zip(&all).all(|(read, sent)| read.value == sent.value && read.timestamp == sent.timestamp));
-    // No more bytes than asked for, except for one batch.
+    // A fetch returns no more bytes than it asks for, except for one batch.
     let second = fetch(3, 1, true).await.unwrap().slice;
     assert_eq!(second.next_offset, 6);
     let len = second.len();

@@ -130,7 +130,7 @@ fn last_values(records: &[WholeRecord]) -> BTreeMap<&[u8], &WholeRecord> {
     records.iter().map(|record| (&record.2[..], record)).collect()
 }
 
-/// `rng` makes a generator from the number of a run.
+/// Mirrors random logs into a store, and checks them after restarts and compaction. `rng` makes a generator from a run's number.
 pub async fn run(rng: fn(u64) -> StdRng, open_store: impl AsyncFn() -> Arc<dyn Store>) {
     for (seed, start) in [(0, 7), (1, 1 << 31), (2, 1 << 61)] {
         let mut random = rng(seed);

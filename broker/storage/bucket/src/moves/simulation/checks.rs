@@ -15,7 +15,7 @@ impl World {
         self.violation = self.violation.take().or(outcome.err());
     }
 
-    /// `None` if the home refuses the read.
+    /// Reads the batches of a loan. Returns `None` if the home refuses the read.
     pub(super) fn read_loan(&self, home: SegmentHome, offsets: Range<Offset>) -> Option<Vec<(Offset, State)>> {
         let row = self.shards[home.shard as usize].bucket.rows.get(&home.number)?;
         let is_lent = row.log_start <= offsets.start || self.has(Mutation::ReadSkips);
@@ -44,7 +44,7 @@ impl World {
         self.report(outcome);
     }
 
-    /// After every change of a shard in the bucket, and of the catalog.
+    /// Checks the invariants after every change of a shard in the bucket, and of the catalog.
     pub(super) fn check_bucket(&mut self) {
         if self.catalog().is_deleted {
             return;
@@ -106,7 +106,7 @@ impl World {
         }
     }
 
-    /// After all records have expired, or the topic was deleted.
+    /// Checks that no data is left after all records have expired, or the topic was deleted.
     pub(super) fn check_nothing_is_left(&mut self) {
         let max_rows = usize::from(!self.catalog().is_deleted);
         let is_empty = |rows: Vec<&Row>| rows.len() <= max_rows && rows.iter().all(|row| row.batches.is_empty());

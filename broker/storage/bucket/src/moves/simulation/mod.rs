@@ -44,7 +44,7 @@ impl World {
         }
     }
 
-    /// Everything happens once, in order, at the newest owners.
+    /// Runs every step once, in order, at the newest owners.
     fn round_without_faults(&mut self) {
         self.now += GARBAGE_AGE;
         if let Some(running) = self.running {
@@ -86,7 +86,7 @@ impl World {
     }
 }
 
-/// The error is the first violation.
+/// Runs one seed. The error is the first violation.
 fn run(seed: u64, mutation: Option<Mutation>) -> Result<Counts, String> {
     let mut world = World::new(seed, mutation);
     for step in 0..STEPS {

@@ -39,7 +39,7 @@ pub(super) enum Mutation {
 }
 
 impl Mutation {
-    /// With a part of the violation that each has to cause.
+    /// All mutations, each with a part of the violation that it has to cause.
     pub(super) const ALL: [(Self, &str); 17] = [
         (Self::ExportBeforeDurable, "two unsealed rows"),
         (Self::FinishBeforeDurable, "lacks the row"),

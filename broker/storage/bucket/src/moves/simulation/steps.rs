@@ -20,7 +20,7 @@ use super::world::{Body, Catalog, GARBAGE_AGE, Message, OwnerId, Read, Row, SHAR
 /// Messages in flight, above which old ones are lost.
 const MAX_MESSAGES: usize = 24;
 
-/// Clients.
+/// The steps of clients.
 impl World {
     /// The row that an owner has open.
     fn served(&mut self, owner: OwnerId) -> Option<(PartitionNumber, Row)> {
@@ -58,7 +58,7 @@ impl World {
         });
     }
 
-    /// Without faults, all records expire.
+    /// Moves the log start to a random offset. Without faults, all records expire.
     pub(super) fn trim(&mut self, owner: OwnerId) {
         let Some((number, row)) = self.served(owner) else { return };
         let start = if self.has_faults { self.random.random_range(row.log_start..=row.end()) } else { row.end() };
@@ -123,7 +123,7 @@ impl World {
     }
 }
 
-/// Moves.
+/// The steps of moves.
 impl World {
     pub(super) fn start_move(&mut self) {
         let Catalog { shard: source, placement, is_deleted } = self.catalog();
@@ -135,7 +135,7 @@ impl World {
         }
     }
 
-    /// Steps come in any order, and also for earlier moves.
+    /// Picks a random move. Steps come in any order, and also for earlier moves.
     fn any_move(&mut self) -> Option<(OwnerId, PartitionMove)> {
         let wanted =
             *if self.random.random_bool(0.7) { self.started.last() } else { self.started.choose(&mut self.random) }?;
@@ -211,7 +211,7 @@ impl World {
         self.check_bucket();
     }
 
-    /// A message may stay, and arrive again much later.
+    /// Delivers a random message. It may stay, and arrive again much later.
     pub(super) fn deliver_any(&mut self) {
         if self.messages.len() > MAX_MESSAGES {
             let lost = self.random.random_range(0..self.messages.len());
@@ -245,7 +245,7 @@ impl World {
     }
 }
 
-/// Loans.
+/// The steps of loans.
 impl World {
     pub(super) fn ask_loans(&mut self, to: OwnerId) {
         let current = self.catalog_of(to).shard;

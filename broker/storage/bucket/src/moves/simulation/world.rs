@@ -19,7 +19,7 @@ pub(super) const GARBAGE_AGE: u64 = 4;
 /// What the state rows say after a record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct State {
-    /// Unique for each append.
+    /// A number that is unique for each append.
     pub(super) last_record: u64,
     pub(super) open_transaction: Option<Offset>,
     pub(super) leader_epoch: i32,
@@ -33,7 +33,7 @@ pub(super) struct Row {
     pub(super) segments: Vec<BucketSegment>,
     pub(super) state: State,
     pub(super) batches: BTreeMap<Offset, State>,
-    /// For the checker: the offsets that compaction has removed.
+    /// The offsets that compaction has removed. Only the checker uses them.
     pub(super) compacted: BTreeSet<Offset>,
 }
 
@@ -77,7 +77,7 @@ pub(super) struct OwnerId {
     pub(super) epoch: usize,
 }
 
-/// A former owner goes on in memory, but the bucket gets none of its writes.
+/// An owner of a shard. A former owner goes on in memory, but the bucket gets none of its writes.
 #[derive(Default)]
 pub(super) struct Owner {
     pub(super) memory: Database,
@@ -87,7 +87,7 @@ pub(super) struct Owner {
     pub(super) durable: u64,
     /// Index of the catalog that it knows.
     pub(super) catalog: usize,
-    /// By loan: the first offset that is needed, and when that was received.
+    /// The answer for each loan: the first offset that is needed, and when that was received.
     pub(super) answers: BTreeMap<PartitionNumber, (Offset, u64)>,
 }
 
@@ -103,7 +103,7 @@ pub(super) struct Catalog {
     pub(super) is_deleted: bool,
 }
 
-/// It can be delivered when the bucket has `after` writes of its sender.
+/// A message between shards. It can be delivered when the bucket has `after` writes of its sender.
 #[derive(Clone)]
 pub(super) struct Message {
     pub(super) sender: OwnerId,
@@ -123,7 +123,7 @@ pub(super) struct Read {
     pub(super) home: SegmentHome,
     pub(super) offsets: Range<Offset>,
     pub(super) expected: Vec<Offset>,
-    /// Until then it must succeed. `None` at a former owner.
+    /// The time until which the read must succeed. It is `None` at a former owner.
     pub(super) deadline: Option<u64>,
 }
 
@@ -146,10 +146,10 @@ pub(super) struct World {
     pub(super) has_faults: bool,
     pub(super) now: u64,
     pub(super) shards: Vec<ModelShard>,
-    /// All versions.
+    /// All versions of the catalog.
     pub(super) catalogs: Vec<Catalog>,
     pub(super) running: Option<PartitionMove>,
-    /// Former controllers may repeat the steps of any of them.
+    /// The moves that have started. Former controllers may repeat the steps of any of them.
     pub(super) started: Vec<PartitionMove>,
     pub(super) messages: Vec<Message>,
     pub(super) reads: Vec<Read>,
@@ -220,7 +220,7 @@ impl World {
         }
     }
 
-    /// One atomic write.
+    /// Makes one atomic write.
     pub(super) fn write(&mut self, id: OwnerId, change: impl FnOnce(&mut Database)) {
         let is_newest = id == self.newest(id.shard);
         let owner = self.owner(id);
@@ -255,7 +255,7 @@ impl World {
         }
     }
 
-    /// Merges and the sweep delete what they may at once.
+    /// Stores the next write of a shard in the bucket. Merges and the sweep at once delete what they may.
     fn store_next_write(&mut self, shard: u32) {
         let mut database = self.owner(self.newest(shard)).pending.pop_front().expect("a write is pending");
         for row in database.rows.values_mut() {
@@ -266,7 +266,7 @@ impl World {
         self.check_bucket();
     }
 
-    /// The journal restores some of the pending writes, or is lost. The new owner may have any catalog.
+    /// Gives a shard a new owner, which may have any catalog. The journal restores some of the pending writes, or is lost.
     pub(super) fn take_over(&mut self, shard: u32) {
         let old = self.newest(shard);
         let pending = self.owner(old).pending.len();

@@ -12,7 +12,7 @@ use super::super::layout::{ObjectId, ObjectName, ObjectRun};
 use super::DataObjectUsage;
 use crate::keys::PartitionNumber;
 
-/// Counters of one block.
+/// The number of object counters that one block covers.
 pub(super) const BLOCK_LEN: u32 = 1_024;
 /// Blocks that one scan reads, and whose rows are in memory together.
 const MAX_SCANNED_BLOCKS: usize = 8;
@@ -61,7 +61,7 @@ struct LiveRuns {
 struct Block {
     /// Bytes of each object, by its counter.
     objects: BTreeMap<u32, u32>,
-    /// It has objects whose rows were not read yet.
+    /// Whether the block has objects whose rows were not read yet.
     has_new_objects: bool,
     live: BTreeMap<PartitionNumber, LiveRuns>,
     dead_bytes: u64,
@@ -69,7 +69,7 @@ struct Block {
 
 #[derive(Default)]
 pub(super) struct ObjectIndex {
-    /// By the first name that each can have.
+    /// The blocks, by the first name that each can have.
     blocks: BTreeMap<ObjectName, Block>,
 }
 
@@ -87,7 +87,7 @@ impl ObjectIndex {
         block.has_new_objects |= block.objects.insert(name.id.counter, bytes).is_none();
     }
 
-    /// Returns the object's bytes.
+    /// Removes an object, and returns its size.
     pub(super) fn remove(&mut self, name: ObjectName) -> Option<u32> {
         let block = self.blocks.get_mut(&block_start(name))?;
         let bytes = block.objects.remove(&name.id.counter);

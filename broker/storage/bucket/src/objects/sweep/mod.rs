@@ -50,10 +50,10 @@ type SizedObject = (ObjectName, u32);
 
 /// What the sweep needs of its shard. A read that is incomplete has to return an error.
 trait SweptShard {
-    /// Monotonic time.
+    /// The time of a monotonic clock.
     fn now(&self) -> Duration;
 
-    /// The rows of all objects up to this one are durable, or will never be.
+    /// The last object such that the rows of all objects up to it are durable, or will never be.
     fn last_durable(&self) -> ObjectId;
 
     /// The objects whose upload has begun since the last call.
@@ -69,7 +69,7 @@ trait SweptShard {
 
     async fn list(&self) -> Result<Vec<SizedObject>, StoreError>;
 
-    /// `names`: all of one prefix.
+    /// Reads the rows of the objects in a range. All of `names` have to be under one prefix.
     async fn rows(&self, names: RangeInclusive<ObjectName>) -> Result<BTreeMap<ObjectName, ObjectRow>, StoreError>;
 
     /// The objects that the batches with these last offsets point to.
@@ -83,12 +83,12 @@ trait SweptShard {
     /// Replaces or removes rows, and waits until the bucket has them and all earlier writes.
     async fn write_rows(&self, rows: Vec<(ObjectName, Option<ObjectRow>)>) -> Result<(), StoreError>;
 
-    /// Those of these sorted dead objects that no restore point needs.
+    /// Returns the objects among the sorted `dead` ones that no restore point needs.
     async fn unpinned(&self, dead: Vec<ObjectName>) -> Result<Vec<ObjectName>, StoreError> {
         Ok(dead)
     }
 
-    /// Succeeds for a missing object.
+    /// Deletes an object. It also succeeds if the object is missing.
     async fn delete(&self, name: ObjectName) -> Result<(), StoreError>;
 }
 
@@ -119,7 +119,7 @@ struct Sweeper {
 }
 
 impl Sweeper {
-    /// `may_have_objects`: of earlier owners.
+    /// `may_have_objects` says whether earlier owners may have written data objects.
     fn new(garbage_age: Duration, may_have_objects: bool) -> Self {
         Self {
             garbage_age,
@@ -169,7 +169,7 @@ impl Sweeper {
     }
 
     async fn find_dead(&mut self, shard: &impl SweptShard) -> Result<(), StoreError> {
-        // In this order, so that the objects of all replaced batches are known.
+        // Replacements are taken before uploads, so that the objects of all replaced batches are known.
         self.replaced.extend(shard.take_replaced());
         self.uploaded.extend(shard.take_uploaded());
         self.may_have_objects |= !self.uploaded.is_empty();
@@ -184,7 +184,7 @@ impl Sweeper {
         if !self.replaced.is_empty() {
             shard.write_rows(Vec::new()).await?;
         }
-        // Before any row is read: a row that is missing then will never be written.
+        // The bound is read before any row is: a row that is missing then will never be written.
         let bound = shard.last_durable();
         let uploaded = self.uploaded.extract_if(.., |(name, _)| name.id <= bound);
         for (name, bytes) in uploaded.chain(listed.into_iter().filter(|(name, _)| name.id <= bound)) {

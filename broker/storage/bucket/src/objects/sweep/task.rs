@@ -44,14 +44,14 @@ impl SweepState {
         self.uploaded.lock().push((object.name, object.batches.iter().map(Bytes::len).sum::<usize>() as u32));
     }
 
-    /// Pointers of these offsets may have been replaced, by a write that was sent before.
+    /// Notes that pointers of these offsets may have been replaced, by a write that was sent before.
     pub(crate) fn add_replacement(&self, partition: PartitionNumber, offsets: Range<Offset>) {
         self.replaced.lock().add(partition, offsets.start..=offsets.end.saturating_sub(1));
     }
 }
 
 impl Shard {
-    /// Zero until the first sweep, `garbage_interval` after the opening.
+    /// The shard's data objects as of its last sweep. All is zero until the first one, `garbage_interval` after the opening.
     pub fn data_object_usage(&self) -> DataObjectUsage {
         *self.context.objects.sweep.usage.lock()
     }
@@ -96,7 +96,7 @@ impl OpenShard {
         Self { shard, opened: Instant::now(), pinned: Default::default() }
     }
 
-    /// `take` returns `None` for a damaged row.
+    /// Passes the rows of a range to `take`, which returns `None` for a damaged row.
     async fn scan(
         &self,
         range: RangeInclusive<Bytes>,
@@ -181,7 +181,7 @@ impl SweptShard for OpenShard {
     }
 
     async fn write_rows(&self, rows: Vec<(ObjectName, Option<ObjectRow>)>) -> Result<(), StoreError> {
-        // Not through the journal, which may lack the replacements that these rows depend on.
+        // The write bypasses the journal, which may lack the replacements that these rows depend on.
         self.shard.write_durably(row_ops(rows), WriteRoute::Bucket)?.await
     }
 

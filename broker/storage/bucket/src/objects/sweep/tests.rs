@@ -24,7 +24,8 @@ use crate::{BucketSettings, BucketStore, Shard};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// The shard's own sweep never runs, SlateDB does nothing in the background, and appends of one test step share a group.
+/// Settings with which the shard's own sweep never runs, SlateDB does nothing in the background, and appends of one test
+/// step share a group.
 fn manual_settings() -> BucketSettings {
     let linger = Duration::from_millis(10);
     BucketSettings {
@@ -38,7 +39,7 @@ fn manual_settings() -> BucketSettings {
     }
 }
 
-/// Large enough for an object of its own.
+/// A batch that is large enough for an object of its own.
 fn record(offset: Offset) -> Bytes {
     batch(offset, 1, offset, MIN_OBJECT_BYTES)
 }
@@ -50,7 +51,7 @@ struct Rig {
     shard: Arc<Shard>,
     store: Arc<BucketStore>,
     swept: OpenShard,
-    /// Deletes in one round what the round before has found.
+    /// A sweeper that deletes in one round what the round before has found.
     sweeper: Sweeper,
 }
 
@@ -130,7 +131,7 @@ async fn shard_leaves_no_data_object_of_expired_or_deleted_partitions() {
     let garbage_age = Duration::from_millis(100);
     let rig = Rig::new(BucketSettings { garbage_age, garbage_interval: garbage_age, ..manual_settings() }).await;
     let (_, by_time) = rig.create(PartitionOptions { retention_ms: 60_000, ..options(1 << 20) }).await;
-    // Without a limit in time, as with `retention.bytes` alone: its prefix stays in use.
+    // This partition has no limit in time, as with `retention.bytes` alone, so its prefix stays in use.
     let (_, by_size) = rig.create(options(1 << 20)).await;
     let (deleted_id, deleted) = rig.create(options(1 << 20)).await;
     for handle in [&by_time, &by_size, &deleted] {
@@ -187,7 +188,7 @@ async fn paused_owner_deletes_nothing_of_the_next_one() {
     let new = old.next_owner().await;
     let (handle, _) = new.store.open(id, options(1 << 20)).await.expect("opened");
     fill(&[&handle], 1..3).await;
-    // It lists the new objects, and has no rows of them.
+    // The old owner lists the new objects, and has no rows of them.
     old.sweep(5).await;
     assert!(old.shard.failed().borrow().is_none(), "it does not know that it is fenced");
     assert_eq!(new.objects().await.len(), 3);
@@ -205,7 +206,7 @@ async fn orphans_are_deleted_also_if_they_are_uploaded_late() {
     let mut kept = old.objects().await;
     old.upload_orphan(old.shard.epoch(), 2).await;
     let mut new = old.next_owner().await;
-    // Its rows may be on their way.
+    // An object of the current owner stays, because its rows may be on their way.
     kept.insert(0, new.upload_orphan(new.shard.epoch(), 1).await);
     new.sweep(2).await;
     assert_eq!(new.objects().await, kept);

@@ -39,7 +39,7 @@ use super::super::{bucket_on, open_with, settings, store_of};
 #[derive(Debug)]
 pub(super) struct FrozenStore {
     pub(super) inner: Arc<InMemory>,
-    /// Gets the ranged reads. Polls of the manifest are not counted, because their number depends on time.
+    /// The store that gets the ranged reads. Polls of the manifest are not counted, because their number depends on time.
     counted: Arc<dyn ObjectStore>,
     /// Whether ranged reads wait, and how many do.
     pub(super) held: watch::Sender<bool>,

@@ -63,7 +63,7 @@ async fn only_the_unsealed_row_of_a_later_move_shrinks_a_loan() {
     cluster.shrink_loans(1).await;
     assert_eq!(cluster.loan_starts(1), [3], "shard 1 has no use for the segments of shard 0");
     let current = cluster.catalog.lock()[&id];
-    // Old catalogs, which name a sealed row; and no answer.
+    // Nothing shrinks if an old catalog names a sealed row, or if the shard does not answer.
     for (shard, is_down) in [(1, false), (0, false), (2, true)] {
         cluster.catalog.lock().insert(id, (shard, PartitionPlacement::default()));
         cluster.network.is_down.store(is_down, Ordering::SeqCst);
@@ -73,7 +73,7 @@ async fn only_the_unsealed_row_of_a_later_move_shrinks_a_loan() {
     cluster.network.is_down.store(false, Ordering::SeqCst);
     cluster.catalog.lock().insert(id, current);
     let returned = cluster.move_to(id, 1).await;
-    // A former owner, whose unsealed row is older than the loan.
+    // Nothing shrinks if a former owner answers, whose unsealed row is older than the loan.
     let owner = cluster.network.owners.lock().insert(1, before_seal).expect("an owner");
     cluster.shrink_loans(2).await;
     assert_eq!(cluster.loan_starts(2), [0]);
@@ -99,7 +99,7 @@ async fn files_and_data_objects_stay_on_loan_and_go_with_expiry_or_the_topic() {
     home.enable_format(Feature::DataObjects).await.expect("enabled");
     let batches = [batch(0, 1, 0, MIN_OBJECT_BYTES), record(1)];
     let mut partitions = Vec::new();
-    // Each has a segment prefix and a data object of its own.
+    // Each batch has a segment prefix and a data object of its own.
     for hours in [1, 6, 24] {
         let (id, handle) = cluster
             .create(PartitionOptions { retention_ms: hours * 3_600_000, segment_bytes: 1 << 30, ..small_segments() })

@@ -30,7 +30,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 
 type Handle = Arc<dyn PartitionStore>;
 
-/// Nothing runs in the background, and no durable record stays in memory.
+/// Settings with which nothing runs in the background, and no durable record stays in memory.
 fn manual_settings() -> BucketSettings {
     BucketSettings {
         garbage_interval: HOUR,
@@ -42,7 +42,7 @@ fn manual_settings() -> BucketSettings {
     }
 }
 
-/// Three batches of [`record`] fill a segment.
+/// Options with which three batches of [`record`] fill a segment.
 fn small_segments() -> PartitionOptions {
     PartitionOptions { retention_ms: 3_600_000, ..options(3 * record(0).len() as u64) }
 }
@@ -106,7 +106,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// With the shards from 0 on.
+    /// Opens this many shards, numbered from 0.
     async fn new(shards: u32, settings: BucketSettings) -> Self {
         let test_store = TestStore::new(ConditionalWrites::Honored);
         let mut cluster = Self {
@@ -124,7 +124,7 @@ impl Cluster {
         cluster
     }
 
-    /// The former owner is not told.
+    /// Opens a shard on a new broker. The former owner is not told.
     async fn take_over(&mut self, number: u32) {
         let shard = Shard::open(&self.bucket, number, None, environment(self.settings.clone())).await;
         let shard = shard.unwrap_or_else(|error| panic!("{error}"));
@@ -140,7 +140,7 @@ impl Cluster {
         self.network.owners.lock()[&number].clone()
     }
 
-    /// In shard 0.
+    /// Creates a partition in shard 0, and opens it.
     async fn create(&self, options: PartitionOptions) -> (PartitionId, Handle) {
         let id = new_id();
         self.catalog.lock().insert(id, (0, PartitionPlacement::default()));

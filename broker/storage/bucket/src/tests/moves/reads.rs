@@ -148,7 +148,7 @@ async fn replacement_writes_unchanged_foreign_batches_and_reads_wait_for_them() 
 
 #[tokio::test]
 async fn lost_batch_is_an_error_and_never_a_gap() {
-    // Its segment is known to be complete, or has to be counted; and is at home, or not.
+    // The lost batch's segment is known to be complete or has to be counted, and it is in its home or has moved.
     for (lost, reopens, moves) in
         [(1, false, false), (2, true, false), (7, true, false), (4, false, true), (0, true, true)]
     {
@@ -194,7 +194,7 @@ async fn gaps_of_a_mirror_are_read_after_a_takeover_and_a_move() {
 
 #[tokio::test]
 async fn lost_batch_beside_a_gap_of_a_mirror_is_an_error() {
-    // Records between wide gaps, a wide gap, and a narrow one.
+    // The lost batch has the records between wide gaps, or is a wide gap, or a narrow one.
     for lost in [1, 2, 12] {
         let mut cluster = Cluster::new(1, manual_settings()).await;
         let (id, handle) = cluster.create(small_segments()).await;

@@ -14,7 +14,7 @@ use super::*;
 const END: Offset = 12;
 type Objects = BTreeMap<Path, Bytes>;
 
-/// Every fourth one is large enough for a data object.
+/// A batch for this offset. Every fourth one is large enough for a data object.
 fn sized(offset: Offset) -> Bytes {
     batch(offset, 1, offset, if offset % 4 == 1 { 1 << 20 } else { 3_000 })
 }

@@ -69,7 +69,7 @@ async fn steps_survive_takeovers_and_can_be_repeated() {
         cluster.seal(wanted).await.expect("sealed");
         cluster.take_over(0).await;
     }
-    // A new owner with an old catalog.
+    // The source is a new owner with an old catalog.
     let source = cluster.shard(0);
     let default = PartitionPlacement::default();
     assert!(source.has_moved_away(id) && source.partitions().is_empty() && source.stored_partitions() == [id]);
@@ -194,7 +194,7 @@ async fn many_segments_and_large_state_move_in_pages() {
     let cluster = Cluster::new(2, manual_settings()).await;
     let (id, handle) = cluster.create(options(1)).await;
     let others = join_all((1..MAX_SHARD_REQUEST_PARTITIONS).map(|_| cluster.create(options(1)))).await;
-    // More than fit into its part of the first response.
+    // The partition has more segments than fit into its part of the first response.
     fill(&handle, 0..200).await;
     let entry = |key: u8| StateEntry { key: vec![key].into(), value: vec![key; MAX_SHARD_RESPONSE_BYTES / 16].into() };
     let state: Vec<_> = (0..20).map(entry).collect();

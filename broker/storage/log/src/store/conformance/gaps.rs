@@ -6,7 +6,7 @@ use super::{StoreFixture, append, batch, bytes_of, created, options, read_all, w
 use crate::mirrored_batch::gap_batch;
 use crate::store::{FlushTiming, Offset, PartitionStore, ReadRange, StoreError};
 
-/// Around the limits of a batch's offset delta and of an index entry.
+/// Widths of gaps around the limits of a batch's offset delta and of an index entry.
 pub const GAP_WIDTHS: [Offset; 7] = [1, 1_000, (1 << 31) - 1, 1 << 31, (1 << 31) + 1, (1 << 32) + 5, 1 << 50];
 
 pub fn gap(offsets: std::ops::Range<Offset>) -> Bytes {
@@ -82,7 +82,7 @@ pub(super) async fn gaps_are_trimmed_and_replaced(fixture: &dyn StoreFixture) {
     handle.roll().expect("rolled");
     handle.trim(1 << 40).await.expect("trimmed into the first gap");
     assert!(read_all(&*handle, 1 << 40, end, 1 << 20).await == joined(&made));
-    // Like compaction, which keeps only the last empty batch.
+    // The replacement keeps only the last empty batch, as compaction does.
     let is_kept = |(first, bytes): &&(Offset, Bytes)| bytes.len() > gap(0..1).len() || *first == made[made.len() - 1].0;
     let kept: Vec<_> = made.iter().filter(is_kept).cloned().collect();
     for segment in handle.segments().into_iter().filter(|segment| segment.closed) {

@@ -282,7 +282,7 @@ async fn time_lookup(fixture: &dyn StoreFixture) {
     let store = fixture.open().await;
     let (_, (handle, _)) = created(&*store, options(2000)).await;
     assert_eq!(handle.seek_time(0).await.expect("sought"), None);
-    // Increasing timestamps, except for one in the middle.
+    // The timestamps increase, except for one in the middle.
     for n in 0..100 {
         let timestamp = if n == 50 { 5000 } else { 1000 + n };
         append(&*handle, &batch(n, 1, timestamp, 60), FlushTiming::Soon).expect("appended");

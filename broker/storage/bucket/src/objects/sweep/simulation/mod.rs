@@ -104,7 +104,7 @@ impl Simulation<'_> {
         }
     }
 
-    /// Without faults, the newest owner has to delete all dead objects, also those that its predecessors upload only now.
+    /// Ends the faults. The newest owner then has to delete all dead objects, also those that its predecessors upload only now.
     fn settle(&mut self) {
         self.world.borrow_mut().has_faults = false;
         if self.world.borrow().owners.last().is_some_and(|owner| owner.has_ended) {
@@ -115,7 +115,7 @@ impl Simulation<'_> {
             self.world.borrow_mut().finish_writes(owner);
         }
         let rounds = |world: &RefCell<World>| world.borrow().owners[newest].rounds;
-        // Until the next listing, and the deletion of what it finds.
+        // The sweep runs until the next listing, and the deletion of what that finds.
         let last_round = (rounds(self.world) + 1) * super::LISTING_BACKOFF + 2;
         for round in rounds(self.world)..last_round {
             self.world.borrow_mut().now += GARBAGE_AGE;
@@ -129,7 +129,7 @@ impl Simulation<'_> {
     }
 }
 
-/// The error is the first violation.
+/// Runs one seed. The error is the first violation.
 fn run(seed: u64, mutation: Option<Mutation>) -> Result<Counts, String> {
     let world = RefCell::new(World::new(seed, mutation));
     let mut simulation = Simulation { world: &world, sweeps: Vec::new() };

@@ -29,7 +29,7 @@ pub(super) enum Mutation {
 }
 
 impl Mutation {
-    /// With a part of the violation that each has to cause.
+    /// All mutations, each with a part of the violation that it has to cause.
     pub(super) const ALL: [(Self, &str); 12] = [
         (Self::RowsBeforeUpload, "is missing"),
         (Self::NamesReused, "has other bytes"),

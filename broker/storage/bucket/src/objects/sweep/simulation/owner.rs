@@ -25,7 +25,7 @@ pub(super) struct Group {
 
 pub(super) struct Owner {
     pub(super) paused_until: Duration,
-    /// It has crashed, or knows that its shard has failed.
+    /// Whether the owner has crashed, or knows that its shard has failed.
     pub(super) has_ended: bool,
     /// The database with all its changes, and with those that SlateDB has.
     pub(super) sent: Database,
@@ -49,7 +49,7 @@ pub(super) struct Owner {
 
 impl Owner {
     pub(super) fn new(last_object: ObjectId, durable: &Database) -> Self {
-        // As if all partitions were opened as compacted ones.
+        // All offsets count as replaced, as if all partitions were opened as compacted ones.
         let mut replaced = OffsetRanges::default();
         for partition in 0..durable.log_starts.len() {
             replaced.add(partition as u32, 0..=Offset::MAX);
@@ -105,7 +105,7 @@ impl SimulatedShard<'_> {
         self.world.borrow().has(mutation)
     }
 
-    /// A request can fail before or after its effect.
+    /// Simulates a request, which can fail before or after its effect.
     async fn request<T>(&self, effect: impl FnOnce() -> T) -> Result<T, StoreError> {
         let succeeds = || !self.world.borrow_mut().fails(0.03);
         interruption().await;

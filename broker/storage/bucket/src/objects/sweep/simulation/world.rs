@@ -23,7 +23,7 @@ use crate::writer::WriteOp;
 
 pub(super) const GARBAGE_AGE: Duration = Duration::from_secs(4);
 const TIME_SPAN_SECS: u64 = 25;
-/// Those with even numbers use the journal.
+/// The number of partitions. Those with even numbers use the journal.
 const PARTITIONS: PartitionNumber = 4;
 /// Log start of a deleted partition.
 const DELETED: Offset = Offset::MAX;
@@ -44,7 +44,7 @@ pub(super) enum Change {
 /// The content of the shard's database.
 #[derive(Clone, Default)]
 pub(super) struct Database {
-    /// By their decoded keys, which keeps the checker fast.
+    /// The batches by their decoded keys, which keeps the checker fast.
     pub(super) batches: BTreeMap<Record, (SegmentPrefix, Bytes)>,
     pub(super) objects: BTreeMap<ObjectName, Bytes>,
     pub(super) log_starts: [Offset; PARTITIONS as usize],
@@ -90,7 +90,7 @@ impl Database {
     }
 }
 
-/// Shows that a run has tested something.
+/// Counts of events, which show that a run has tested something.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Counts {
     pub(super) deleted: u64,
@@ -111,7 +111,7 @@ pub(super) struct World {
     durable: Database,
     /// Changes of the newest owner that the bucket lacks, with the numbers of their groups.
     journal: Vec<(u64, Change)>,
-    /// The last one has fenced all others.
+    /// All owners so far. The last one has fenced all others.
     pub(super) owners: Vec<Owner>,
     last_len: usize,
     /// Objects that were deleted by hand.
@@ -157,7 +157,7 @@ impl World {
         owner + 1 < self.owners.len()
     }
 
-    /// Returns the new owner. It writes the batches of the journal into SlateDB.
+    /// Adds a new owner and returns it. It writes the batches of the journal into SlateDB.
     pub(super) fn take_over(&mut self) -> usize {
         self.counts.recovered += self.journal.len() as u64;
         for (_, change) in self.journal.drain(..) {
@@ -165,7 +165,7 @@ impl World {
         }
         self.needs_check = true;
         let epoch = if self.has(Mutation::NamesReused) { 1 } else { self.owners.len() as u32 + 1 };
-        // Near the end of a block, so that a run has several.
+        // The counter starts near the end of a block, so that a run has several blocks.
         self.owners.push(Owner::new(ObjectId { epoch, counter: BLOCK_LEN - 4 }, &self.durable));
         self.owners.len() - 1
     }
@@ -312,7 +312,7 @@ impl World {
         }
     }
 
-    /// A fenced owner learns of it when it has something to flush.
+    /// Flushes an owner's writes. A fenced owner learns of its fencing when it has something to flush.
     pub(super) fn flush(&mut self, owner: usize) {
         let is_fenced = self.is_fenced(owner);
         let owner = &mut self.owners[owner];
