@@ -12,7 +12,7 @@ fn main() -> anyhow::Result<()> {
     for folder in [&pages, &completions] {
         std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
     }
-    // Without the mark of a development build: the packages have a release build.
+    // The version lacks the mark of a development build, because the packages have a release build.
     let command = || lockgate::cli::command().version(env!("CARGO_PKG_VERSION"));
     clap_mangen::generate_to(command(), &pages)?;
     for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {

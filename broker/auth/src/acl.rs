@@ -207,7 +207,7 @@ impl AclIndex {
         self.types[type_index(resource)].masks_for(principal, host.to_canonical(), name).allows(operation)
     }
 
-    /// Like [`Self::allows`], by the ACLs of several resources: one allows the operation, and none denies it.
+    /// Decides like [`Self::allows`], by the ACLs of several resources: one has to allow the operation, and none may deny it.
     pub fn allows_together(
         &self,
         principal: &Principal,

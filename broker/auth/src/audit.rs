@@ -19,19 +19,21 @@ use parking_lot::Mutex;
 use super::Session;
 use super::token_bucket::{BucketRate, TokenBucket};
 
-/// Entries of one principal on one host: 20 at once, then one per second.
+/// The limit for the entries of one principal on one host: 20 at once, then one per second.
 const SOURCE_RATE: BucketRate = BucketRate { per_second: 1.0, burst_seconds: 20.0 };
-/// Logins of one principal on one host, and its commits to a group without being a member: 5 at once, then one in 50 s.
+/// The limit for logins of one principal on one host, and for its commits to a group without being a
+/// member: 5 at once, then one in 50 s.
 const ROUTINE_RATE: BucketRate = BucketRate { per_second: 0.02, burst_seconds: 250.0 };
-/// Entries of all sources together: 500 at once, then 50 per second. Clients can invent names, but not disk space.
+/// The limit for the entries of all sources together: 500 at once, then 50 per second.
+/// Clients can invent names, but not disk space.
 const TOTAL_RATE: BucketRate = BucketRate { per_second: 50.0, burst_seconds: 10.0 };
-/// Principals and hosts with a bucket of their own (32 bytes each).
+/// Maximum number of pairs of principal and host that have a bucket of their own (32 bytes each).
 const MAX_SOURCES: usize = 10_000;
 /// Minimum time between two searches for idle sources, which look at all of them.
 const SWEEP_MS: i64 = 1000;
-/// Characters of a name in an entry; clients choose the user name that they claim.
+/// Maximum number of characters of a name in an entry; clients choose the user name that they claim.
 const NAME_CHARACTERS: usize = 256;
-/// Characters of a reason. It may hold two names from a certificate, and the command that creates a better one.
+/// Maximum number of characters of a reason. It may hold two names from a certificate, and the command that creates a better one.
 const REASON_CHARACTERS: usize = 1000;
 
 /// The result of a change that may or may not have been stored.
@@ -40,18 +42,18 @@ const UNKNOWN: &str = "unknown";
 struct AuditLimits {
     source_rate: BucketRate,
     total: TokenBucket,
-    /// By a keyed hash of principal and host. Sources with the same hash share a bucket.
+    /// The bucket of each source, by a keyed hash of principal and host. Sources with the same hash share a bucket.
     sources: HashMap<u64, TokenBucket>,
     suppressed: u64,
     swept_ms: i64,
 }
 
-/// Writes audit entries. One per broker.
+/// Writes audit entries. A broker has one.
 pub struct AuditLog {
     clock: Arc<dyn Clock>,
     hasher: RandomState,
     refusals: Mutex<AuditLimits>,
-    /// Apart from refusals, so that neither suppresses the other.
+    /// Routine entries such as logins are limited apart from refusals, so that neither kind suppresses the other.
     routine: Mutex<AuditLimits>,
     denied: AtomicU64,
     authentication_failures: AtomicU64,
@@ -159,7 +161,7 @@ impl AuditLog {
         );
     }
 
-    /// For a change whose request is cancelled when its client disconnects.
+    /// Begins the entry of a change whose request is cancelled when its client disconnects. The change is logged even then.
     pub fn begin<'a>(&'a self, session: &'a Session, operation: &'a str, resource: String) -> PendingChange<'a> {
         PendingChange { log: self, session, operation, resource: Some(resource) }
     }
@@ -214,7 +216,7 @@ impl AuditLog {
         );
     }
 
-    /// If an entry may be written, the number of entries that were suppressed since the last one.
+    /// Returns `None` if the entry has to be suppressed, and otherwise the number of entries suppressed since the last one.
     fn admit_entry(&self, limits: &Mutex<AuditLimits>, source: impl Hash) -> Option<u64> {
         let source = self.hasher.hash_one(source);
         let now_ms = self.clock.now_ms();

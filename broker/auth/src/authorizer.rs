@@ -9,7 +9,7 @@ use super::acl::AclIndex;
 use super::audit::AuditLog;
 use super::{Access, Principal, Session};
 
-/// One per broker.
+/// Creates the [`Access`] of requests, and keeps the index of the newest ACLs. A broker has one.
 pub struct Authorizer {
     super_users: Arc<[Principal]>,
     audit: Arc<AuditLog>,
@@ -34,7 +34,7 @@ impl IndexedAcls {
 }
 
 impl Authorizer {
-    /// `super_users` with their type: `User:admin`.
+    /// The names in `super_users` include their type, as in `User:admin`.
     pub fn new(super_users: &[String], audit: Arc<AuditLog>) -> Self {
         let super_users = super_users.iter().map(|name| Principal::parse(name)).collect();
         let indexed = ArcSwap::from_pointee(IndexedAcls::new(Arc::default()));

@@ -15,7 +15,7 @@ pub enum HttpCredentials {
 }
 
 impl HttpCredentials {
-    /// From the header `Authorization`, with the scheme Basic or Bearer.
+    /// Parses the header `Authorization`, with the scheme Basic or Bearer.
     pub fn from_header(header: &str) -> Option<Self> {
         let (scheme, value) = header.split_once(' ')?;
         if scheme.eq_ignore_ascii_case("bearer") {

@@ -23,7 +23,7 @@ pub(crate) enum CaseConversion {
 }
 
 impl CaseConversion {
-    /// From the end of a rule.
+    /// Parses the end of a rule: `L` for lower case, `U` for upper case, or nothing.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         match text {
             "" => Some(Self::AsIs),
@@ -133,7 +133,7 @@ pub(crate) fn compile(java: &str) -> Result<Regex, regex::Error> {
     regex::RegexBuilder::new(&convert_pattern(java)).size_limit(MAX_COMPILED).build()
 }
 
-/// For a pattern that has to match a whole text.
+/// Compiles a pattern in Java's syntax so that it has to match a whole text.
 pub fn compile_whole(java: &str) -> Result<Regex, regex::Error> {
     regex::RegexBuilder::new(&format!("^(?:{})$", convert_pattern(java))).size_limit(MAX_COMPILED).build()
 }
@@ -245,7 +245,7 @@ mod tests {
         }
     }
 
-    /// From Kafka's SslPrincipalMapperTest.
+    /// The cases are from Kafka's SslPrincipalMapperTest.
     #[test]
     fn apply_follows_kafkas_mapper_tests() {
         let duke = "CN=Duke,OU=ServiceUsers,O=Org,C=US";
@@ -271,7 +271,7 @@ mod tests {
         assert_eq!(apply(&["RULE:CN=(.*)/\\$$1/"], "CN=app").as_deref(), Some("$app"));
     }
 
-    /// From Kafka's SslPrincipalMapperTest: a reference to a missing group is plain text.
+    /// A reference to a missing group is plain text, as in Kafka's SslPrincipalMapperTest.
     #[test]
     fn apply_keeps_references_to_missing_groups() {
         assert_eq!(apply(&["RULE:^CN=([^,]+).*$/$1@$4/U"], "CN=duke,OU=x").as_deref(), Some("DUKE@$4"));

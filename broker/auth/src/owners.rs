@@ -17,7 +17,8 @@ impl Access {
         self.image.namespaces.iter().filter(|namespace| self.owns(namespace))
     }
 
-    /// For rights that outlast the session, and so perhaps the membership in a group.
+    /// The same access without the ownerships that come from groups.
+    /// A right that outlasts the session may outlast the membership, too.
     pub fn without_ownership_through_groups(&self) -> Self {
         Self { owns_through_groups: false, ..self.clone() }
     }
@@ -27,7 +28,7 @@ impl Access {
         self.image.namespaces.of_acl(acl).is_some_and(|namespace| self.owns(namespace))
     }
 
-    /// Without an audit entry.
+    /// Whether the session may do the operation on the cluster. A denial is not audited.
     pub fn allows_on_cluster(&self, operation: Operation) -> bool {
         self.allows_unaudited(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
@@ -37,7 +38,7 @@ impl Access {
         self.own_namespaces().next().is_some() || self.allows(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
-    /// The first resource decides which namespace it is.
+    /// Whether the session owns the namespace of the first resource, and no ACL denies the operation on any of the resources.
     pub(super) fn allows_as_owner(&self, operation: Operation, resources: &[(ResourceType, &str)]) -> bool {
         let namespace = resources.first().and_then(|(resource, name)| self.image.namespaces.of(*resource, name));
         namespace.is_some_and(|namespace| self.owns(namespace))

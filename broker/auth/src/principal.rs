@@ -19,7 +19,7 @@ pub const GROUP_TYPE: &str = "Group:";
 pub struct Principal {
     text: Arc<str>,
     proof: Option<Arc<Proof>>,
-    /// Sorted.
+    /// The groups of the principal, sorted.
     groups: Option<Arc<[Box<str>]>>,
 }
 
@@ -28,8 +28,8 @@ impl Principal {
         Self { text: format!("User:{name}").into(), proof: None, groups: None }
     }
 
-    /// From a name that an external system chose, such as a token's issuer. Refuses names with a special meaning in
-    /// ACLs, and names that cannot be printed in logs.
+    /// Creates a user from a name that an external system chose, such as a token's issuer.
+    /// Refuses names with a special meaning in ACLs, and names that cannot be printed in logs.
     pub fn from_external(name: &str) -> Result<Self, &'static str> {
         if name.is_empty() || name.len() > MAX_NAME {
             return Err("the principal's name is empty or too long");
@@ -43,7 +43,7 @@ impl Principal {
         }
     }
 
-    /// From text with the type, as in configs and ACLs (`User:name`). Text without a type is a user name.
+    /// Parses a name with its type, as in configs and ACLs (`User:name`). Text without a type is a user name.
     pub fn parse(text: &str) -> Self {
         match text.split_once(':') {
             Some((kind, name)) if kind == "User" && !name.is_empty() => Self::user(name),
@@ -59,7 +59,7 @@ impl Principal {
         Self { proof: Some(Arc::new(proof)), ..self }
     }
 
-    /// `groups` with their type: `Group:name`. Those that no ACL can name as a group are left out.
+    /// Sets the groups, which are given with their type: `Group:name`. Those that no ACL can name as a group are left out.
     pub fn with_groups(self, groups: impl IntoIterator<Item = String>) -> Self {
         let is_valid = |group: &String| {
             group.starts_with(GROUP_TYPE) && group.len() <= MAX_NAME && !group.contains(char::is_control)
@@ -68,7 +68,7 @@ impl Principal {
         Self { groups: (!groups.is_empty()).then(|| groups.into_iter().collect()), ..self }
     }
 
-    /// With their type, sorted.
+    /// The sorted names of the groups, each with its type: `Group:name`.
     pub fn groups(&self) -> &[Box<str>] {
         self.groups.as_deref().unwrap_or_default()
     }
@@ -78,17 +78,17 @@ impl Principal {
         self.proof.as_deref()
     }
 
-    /// With the type, as in ACLs: `User:name`.
+    /// The name with its type, as in ACLs: `User:name`.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// [`Self::as_str`] without a copy.
+    /// The text of [`Self::as_str`], shared instead of copied.
     pub fn shared(&self) -> Arc<str> {
         self.text.clone()
     }
 
-    /// Without the type.
+    /// The name without its type.
     pub fn name(&self) -> &str {
         self.text.split_once(':').map_or(&*self.text, |(_, name)| name)
     }

@@ -15,7 +15,7 @@ pub type RevocationCheck = Arc<dyn Fn() -> bool + Send + Sync>;
 pub enum Proof {
     /// The user's credentials that the password was checked against.
     Password(Arc<UserCredentials>),
-    /// `ends_ms` is since 1970.
+    /// A token that expires at `ends_ms` (since 1970).
     Token {
         ends_ms: i64,
     },
@@ -26,7 +26,7 @@ pub enum Proof {
 }
 
 impl Proof {
-    /// From a client certificate in DER that TLS has verified.
+    /// Creates the proof of a client certificate in DER that TLS has verified.
     pub fn of_certificate(certificate: &[u8], is_revoked: Option<RevocationCheck>) -> Option<Self> {
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
         Some(Self::Certificate { ends_ms: parsed.validity().not_after.timestamp().saturating_mul(1000), is_revoked })
@@ -49,7 +49,7 @@ impl Proof {
     }
 }
 
-/// Without the keys of a password.
+/// The keys of a password are never printed.
 impl fmt::Debug for Proof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

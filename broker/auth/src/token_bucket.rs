@@ -55,7 +55,7 @@ impl TokenBucket {
 
     /// Takes one token without going into debt, or returns the time until there is one (ms).
     pub(super) fn take_one(&mut self, rate: BucketRate, now_ms: i64) -> Result<(), f64> {
-        // Otherwise a bucket with less than one token per burst would never give any.
+        // The bucket has to hold at least one token, or it would never give any.
         let rate = BucketRate { burst_seconds: rate.burst_seconds.max(1.0 / rate.per_second), ..rate };
         self.refill(rate, now_ms);
         if self.tokens >= 1.0 {

@@ -12,9 +12,9 @@ use crate::ZoneSubnet;
 pub enum Acknowledgement {
     /// The bucket has the records.
     Bucket,
-    /// The bucket has the records, or the memory of three brokers.
+    /// The records are in the bucket, or in the memory of three brokers.
     Journal,
-    /// As `Journal`, but shards use only the bucket while that is cheaper and holds no producer back.
+    /// This is like `Journal`, but shards use only the bucket while that is cheaper and holds no producer back.
     Auto,
 }
 
@@ -26,13 +26,13 @@ pub struct ClusterSettings {
     pub url: Option<String>,
     /// Address of the listener for other brokers.
     pub bind: SocketAddr,
-    /// `host:port` at which other brokers connect, or [`AUTO`]; by default the address in `bind`.
+    /// `host:port` at which other brokers connect, or [`AUTO`](crate::AUTO); by default the address in `bind`.
     pub advertised: Option<String>,
     /// Addresses for the first connection of clients, such as a load balancer's, each as `host:port`.
     pub bootstrap_servers: Vec<String>,
     /// Requested id of this broker; by default the lowest free one.
     pub node_id: Option<i32>,
-    /// Availability zone, or [`AUTO`]. Clients see it as the rack.
+    /// Availability zone, or [`AUTO`](crate::AUTO). Clients see it as the rack.
     pub zone: String,
     /// The zones of clients by their addresses, for the metrics.
     pub zone_subnets: Vec<ZoneSubnet>,

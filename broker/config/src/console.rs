@@ -44,7 +44,7 @@ impl Config {
 }
 
 impl ConsoleSettings {
-    /// `None` if it is not set or not valid.
+    /// The parsed public URL. `None` if it is not set or not valid.
     pub fn public_url(&self) -> Option<Url> {
         let url = Url::parse(self.public_url.as_deref()?).ok()?;
         let is_loopback = match url.host()? {

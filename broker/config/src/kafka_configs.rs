@@ -28,7 +28,7 @@ macro_rules! setting {
     }};
 }
 
-/// Name, type, function that reads the value from the config, documentation.
+/// Each entry has a name, a type, the function that reads the value from the config, and its documentation.
 const FIXED: &[(&str, ConfigType, ReadSetting, &str)] = &[
     (
         "advertised.listeners",

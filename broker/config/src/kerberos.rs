@@ -32,7 +32,7 @@ fn kerberos_listeners(config: &Config) -> impl Iterator<Item = &ListenerSettings
     listeners.filter(|listener| listener.protocol.sasl() && listener.mechanisms.contains(&SaslMechanism::Gssapi))
 }
 
-/// Keys with the sentences that say what is wrong with them.
+/// The keys of invalid settings, each with a sentence that says what is wrong with it.
 pub(super) fn problems(config: &Config) -> Vec<(&'static str, String)> {
     let settings = &config.kerberos;
     let mut problems = Vec::new();

@@ -50,8 +50,8 @@ pub const AUTO: &str = "auto";
 pub struct Config {
     /// Data folder with partitions, certificates and credentials.
     pub data: PathBuf,
-    /// Where a journal member keeps its records across restarts. Not in `cluster`, because earlier releases refuse unknown
-    /// variables of a section.
+    /// Where a journal member keeps its records across restarts.
+    /// It is not in `cluster`, because earlier releases refuse unknown variables of a section.
     pub journal_folder: Option<PathBuf>,
     /// Id of a single broker in Metadata.
     pub node_id: i32,
@@ -75,7 +75,7 @@ pub struct Config {
     pub default_partitions: i32,
     /// Time for which a deleted topic can be restored (milliseconds). 0 deletes its data at once.
     pub topic_deletion_grace_ms: u64,
-    /// Whether `min.insync.replicas` is described as 1. By default as decided when the cluster was created.
+    /// Whether `min.insync.replicas` is described as 1. The default is what was decided when the cluster was created.
     pub mask_min_insync_replicas: Option<bool>,
     /// Principals that need no ACLs, such as `User:admin`.
     pub super_users: Vec<String>,
@@ -169,7 +169,7 @@ pub struct ListenerSettings {
     pub protocol: SecurityProtocol,
     pub mechanisms: Vec<SaslMechanism>,
     pub client_certificates: ClientCertificates,
-    /// PEM file with the authorities that sign client certificates. Never the cluster's own authority.
+    /// PEM file with the authorities that sign client certificates. It must not contain the cluster's own authority.
     pub client_ca_file: Option<PathBuf>,
     /// File with the revocation lists of these authorities.
     pub client_crl_file: Option<PathBuf>,
@@ -188,7 +188,7 @@ pub struct ListenerSettings {
 pub struct HttpSettings {
     pub enabled: bool,
     pub bind: SocketAddr,
-    /// HTTPS with the broker's certificate. Required on other addresses than loopback.
+    /// Whether the listener serves HTTPS with the broker's certificate. It has to on other addresses than loopback.
     pub tls: bool,
     /// File with the bearer token for `/metrics`. By default a cluster uses the one in its bucket, on other addresses
     /// than loopback.

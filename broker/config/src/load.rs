@@ -17,7 +17,7 @@ pub(super) const ENV_PREFIX: &str = "LOCKGATE_";
 const COMMAND_LINE_CLUSTER: &str = "LOCKGATE_CLUSTER";
 /// The only section whose keys contain dots and are not fields of a struct.
 const TOPIC_DEFAULTS: &str = "topic_defaults";
-/// In [`all_settings`], stands for the sections whose names the user chooses.
+/// In [`all_settings`], this name stands for the sections whose names the user chooses.
 pub(super) const ANY_NAME: &str = "NAME";
 
 /// All errors in the settings, one sentence each.
@@ -41,7 +41,7 @@ impl From<String> for ConfigError {
 /// Where each setting comes from, for error messages.
 pub(super) struct SettingOrigins {
     file: Option<PathBuf>,
-    /// Variables by key.
+    /// The name of the variable that has set each key.
     variables: BTreeMap<String, String>,
 }
 
@@ -222,7 +222,7 @@ fn apply_environment(
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
         .filter(|(name, _)| name.starts_with(ENV_PREFIX))
         .collect();
-    // Sorted, so that listener 0 exists before listener 1.
+    // The variables are sorted, so that listener 0 exists before listener 1.
     variables.sort();
     for (name, value) in variables {
         let path: Vec<String> = name[ENV_PREFIX.len()..].split("__").map(str::to_ascii_lowercase).collect();
@@ -300,7 +300,7 @@ fn parse_value(known: &Value, text: &str) -> Result<Value, &'static str> {
         Value::Boolean(_) => text.trim().parse().map(Value::Boolean).map_err(|_| "must be true or false"),
         Value::Array(list) if !list.first().is_some_and(Value::is_table) => {
             if text.starts_with("[\"") || text == "[]" {
-                // For items with commas.
+                // The JSON form is for lists whose items contain commas.
                 text.parse().map_err(|_| "must be items with commas between them, or a list as in JSON")
             } else {
                 Ok(Value::Array(items(text)))

@@ -43,14 +43,14 @@ pub struct MirrorCredential {
     pub ca_file: Option<PathBuf>,
     pub certificate_file: Option<PathBuf>,
     pub key_file: Option<PathBuf>,
-    /// `None`: no SASL.
+    /// `None` if the source needs no SASL.
     pub mechanism: Option<MirrorMechanism>,
     pub username: Option<String>,
     pub password_file: Option<PathBuf>,
     pub token_endpoint: Option<String>,
     pub token_endpoint_ca_file: Option<PathBuf>,
     pub scope: Option<String>,
-    /// Each as `name=value`.
+    /// The SASL extensions, each written as `name=value`.
     pub extensions: Vec<String>,
     pub token_file: Option<PathBuf>,
     pub token_command: Option<String>,
@@ -176,7 +176,7 @@ impl MirrorCredential {
         .map(|(key, file)| (format!("mirror_credentials.{name}.{key}"), file.clone()))
     }
 
-    /// Full keys of the credential `name`, each with the rest of a sentence about it.
+    /// The full keys of the invalid settings of the credential `name`, each with the rest of a sentence about it.
     pub(super) fn problems(&self, name: &str) -> Vec<(String, String)> {
         let section = format!("mirror_credentials.{name}");
         let mut problems = Vec::new();

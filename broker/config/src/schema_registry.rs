@@ -42,7 +42,7 @@ impl Default for SchemaRegistrySettings {
 }
 
 impl SchemaRegistrySettings {
-    /// `None` if the registry is off.
+    /// The settings of the registry's listener. `None` if the registry is off.
     pub fn listener(&self) -> Option<ListenerSettings> {
         let own = self.clone();
         self.enabled.then(|| ListenerSettings {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use lockgate_common::limits::HOST_NAME;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// `10.0.1.0/24`, or a single address.
+/// A subnet such as `10.0.1.0/24`, or a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Subnet {
@@ -56,7 +56,7 @@ impl ZoneSubnet {
     }
 }
 
-/// The address, from the highest bit on.
+/// The bits of an address, aligned to the highest bit, so that prefixes of both IP versions compare in the same way.
 fn bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => u128::from(address.to_bits()) << 96,

@@ -26,7 +26,7 @@ pub(super) struct PageContext {
     pub(super) console: Arc<Console>,
     pub(super) services: Arc<Services>,
     pub(super) access: Access,
-    /// Connected to this broker as the user.
+    /// A client that is connected to this broker as the user.
     pub(super) admin: Admin,
     pub(super) request: PageRequest,
 }
@@ -42,7 +42,7 @@ impl PageContext {
         let broker = services.clone();
         let connect = move || {
             let (client, server) = tokio::io::duplex(BUFFER_BYTES);
-            // Brokers are listed by the listeners that they have.
+            // The connection counts as one of the first listener, because Metadata lists brokers by the listener of the connection.
             let listener =
                 broker.config.listeners.first().map_or_else(Arc::default, |listener| listener.name.as_str().into());
             let info = ConnectionInfo {

@@ -24,13 +24,13 @@ use super::{MAX_FORM_BYTES, PageError, PageRequest, PageResponse, ROOT, assets};
 
 const SESSION_LIFETIME: Duration = Duration::from_secs(8 * 3_600);
 const LINK_LIFETIME: Duration = Duration::from_secs(600);
-/// Sessions and unused links, each. The oldest ones end first.
+/// Maximum number of sessions, and of unused links. The oldest ones end first.
 const MAX_SECRETS: usize = 1_000;
 const MAX_SECRETS_PER_USER: usize = 20;
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 
 const SESSION_COOKIE: &str = "session";
-/// In a link, the id of the broker that has its secret. The guard leaves such links to the pages.
+/// The field of a link with the id of the broker that has its secret. The guard leaves such links to the pages.
 pub(super) const LINK_MAKER_FIELD: &str = "broker";
 
 const HEADERS: [(&str, &str); 7] = [
@@ -55,7 +55,7 @@ pub(super) fn random_secret() -> String {
     BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>())
 }
 
-/// Random texts that stand for a user for a while.
+/// Random secrets, each of which stands for a user until its lifetime ends.
 struct Secrets<U> {
     lifetime: Duration,
     entries: Mutex<VecDeque<(String, Instant, U)>>,
@@ -103,7 +103,7 @@ pub struct BrowserRequest {
 }
 
 impl BrowserRequest {
-    /// With the port, because all ports of a host share their cookies.
+    /// The name of a cookie includes the port, because all ports of a host share their cookies.
     fn cookie_name(&self, purpose: &str) -> String {
         format!("{}lockgate-{purpose}-{}", if self.address.is_secure { "__Secure-" } else { "" }, self.address.port)
     }
@@ -147,7 +147,7 @@ impl BrowserRequest {
         self.show(200, &View::new("Log in", &Repost { request: &self.page }))
     }
 
-    /// An empty value removes the cookie.
+    /// Sets a cookie in the response. An empty value removes the cookie.
     pub(super) fn with_cookie(
         &self,
         mut response: HttpResponse,
@@ -198,7 +198,7 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
         request.with_cookie(PageResponse::Redirect(location).into(), SESSION_COOKIE, &secret, path.as_str())
     }
 
-    /// Leads to the session's own path, from which the script learns that the session has ended.
+    /// Ends the session, and redirects to the session's own path, from which the script learns that the session has ended.
     fn log_out(&self, request: &BrowserRequest) -> HttpResponse {
         self.sessions.take(request.cookie(SESSION_COOKIE));
         let overview = request.response(PageResponse::Redirect(ROOT.to_owned()));

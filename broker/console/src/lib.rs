@@ -42,9 +42,10 @@ use tokio::sync::Semaphore;
 
 /// The path below which all pages are.
 pub const ROOT: &str = "/console";
-/// Size of a form (bytes). The offsets of some thousand partitions fit.
+/// Largest form (bytes). The offsets of some thousand partitions fit.
 const MAX_FORM_BYTES: usize = 1 << 20;
-/// Pages and scans of records at the same time. The console must leave processors and memory to clients.
+/// Maximum number of pages, and of scans of records, that run at the same time.
+/// The console must leave processors and memory to clients.
 const CONCURRENT_PAGES: usize = 8;
 const CONCURRENT_SCANS: usize = 4;
 
@@ -59,9 +60,9 @@ pub trait ConsoleSource: Send + Sync {
 }
 
 pub struct Console {
-    /// Set when the server has started.
+    /// The running server. It is set when the server has started.
     pub source: OnceLock<Weak<dyn ConsoleSource>>,
-    /// Set if the operations listener serves the console.
+    /// The console's part of the operations listener. It is set if that listener serves the console.
     pub listener: OnceLock<Arc<listener::ConsoleListener>>,
     schemas: Arc<Replica>,
     history: queries::History,
@@ -99,14 +100,14 @@ fn cluster_name(services: &Services) -> &str {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PageRequest {
     pub is_post: bool,
-    /// Below [`ROOT`], without slashes around it.
+    /// The page's path below [`ROOT`], without slashes around it.
     pub path: String,
     /// The query, or the form of a POST.
     pub fields: BTreeMap<String, String>,
 }
 
 impl PageRequest {
-    /// Empty if it is missing.
+    /// The value of a field, which is empty if the field is missing.
     fn field(&self, name: &str) -> &str {
         self.fields.get(name).map_or("", String::as_str)
     }
@@ -161,7 +162,7 @@ impl From<lockgate_client::Error> for PageError {
 #[derive(Serialize, Deserialize)]
 pub enum ProxyRequest {
     Page(PageRequest),
-    /// A redirect to a login link on the broker's operations listener.
+    /// Asks for a redirect to a login link on the broker's operations listener.
     LoginLink,
 }
 

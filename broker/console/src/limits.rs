@@ -16,16 +16,17 @@ pub(crate) const TREE_LINES: usize = 5_000;
 pub(crate) const TREE_DEPTH: usize = 32;
 pub(crate) const SHOWN_HEADERS: usize = 100;
 pub(crate) const SHOWN_HEADER_BYTES: usize = 8 << 10;
-/// Larger keys and values are not decoded (bytes).
+/// Keys and values that are larger than this are not decoded (bytes).
 pub(crate) const MAX_DECODED_BYTES: usize = 1 << 20;
 /// What a page shows and compares of a schema, after JSON is indented.
 pub(crate) const SHOWN_SCHEMA_BYTES: usize = 512 << 10;
 pub(crate) const SHOWN_SCHEMA_LINES: usize = 10_000;
 /// Time to search for the fewest differences between two schemas. After it, more lines count as changed.
 pub(crate) const DIFF_TIME: Duration = Duration::from_secs(1);
-/// Versions of a subject that a field offers.
+/// Maximum number of versions of a subject that a field offers.
 pub(crate) const LISTED_VERSIONS: usize = 1_000;
-/// Subjects of a list that are read at the same time. The registry decides on few requests at once, and clients need it too.
+/// Maximum number of subjects of a list that are read at the same time.
+/// The registry decides on few requests at once, and clients need it too.
 pub(crate) const CONCURRENT_SUBJECTS: usize = 2;
 /// Largest record for downloads (bytes). It is in memory several times on its way to the browser.
 pub(crate) const WHOLE_RECORD_BYTES: usize = 16 << 20;
@@ -35,8 +36,8 @@ pub(crate) const DOWNLOAD_TIME: Duration = Duration::from_secs(15);
 /// Largest record that is sent (bytes). In base64 it fits into a request between brokers.
 pub(crate) const SENT_RECORD_BYTES: usize = 4 << 20;
 
-/// A link that is kept through the login. With more, the cookie of a single sign-on or a proxy's
-/// buffer for headers could overflow (bytes).
+/// The longest link that is kept through the login (bytes).
+/// With more, the cookie of a single sign-on or a proxy's buffer for headers could overflow.
 pub(crate) const MAX_DESTINATION_BYTES: usize = 2_000;
 /// The head of a topic's pages waits this long for the sizes of its partitions.
 pub(crate) const TOPIC_HEAD_TIMEOUT: Duration = Duration::from_secs(2);

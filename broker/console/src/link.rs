@@ -44,7 +44,7 @@ impl LinkUser {
         Some(Self { name: principal.name().to_owned(), groups, credential })
     }
 
-    /// `current` is the user's password at this broker. `None` if it is not the one that the link was made with.
+    /// `current` is the user's password at this broker. Returns `None` if it is not the one that the link was made with.
     fn into_principal(self, current: Option<&Arc<UserCredentials>>) -> Option<Principal> {
         let proof = match self.credential {
             Credential::Password { salts: made } => {

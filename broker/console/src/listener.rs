@@ -21,19 +21,20 @@ use super::site::{Address, Site, client_address};
 use super::view::View;
 use super::{Console, PageError, ROOT, cluster_name, link, login, oauth, pages};
 
-/// Failed logins within [`FAILURE_WINDOW`]: for one name from one address, from one address, and of all.
+/// Maximum number of failed logins within [`FAILURE_WINDOW`]: for one name from one address, from one address, and in total.
 const MAX_FAILURES: [usize; 3] = [5, 30, 1_000];
 const FAILURE_WINDOW: Duration = Duration::from_secs(60);
 
 const NEEDS_CERTIFICATE: &str = "This broker needs a client certificate besides a token. Use `lockgate console`.";
 const UNKNOWN_SESSION: &str = "This broker does not know your session: it has ended, or it is at another broker.";
 
-/// A browser shows no client certificate, so the logins of a listener that requires one do not count.
+/// Whether a login at the console proves as much as one at this listener. A browser shows no client certificate, so it does not
+/// if the listener requires one, unless `console.login_without_certificate` is set.
 fn asks_no_more(config: &Config, listener: &ListenerSettings) -> bool {
     config.console.login_without_certificate || listener.client_certificates != ClientCertificates::Required
 }
 
-/// If clients can only use tokens, tickets or certificates, so can people.
+/// Whether people may log in with a password. They may not if clients can only use tokens, tickets or certificates.
 fn takes_passwords(config: &Config) -> bool {
     let has_sasl = config.listeners.iter().any(|listener| listener.protocol.sasl());
     let has_password = |listener: &ListenerSettings| {
@@ -62,7 +63,7 @@ pub(super) fn login_link(console: &Console, services: &Services, principal: &Pri
 }
 
 pub struct ConsoleListener {
-    /// Without a slash at its end.
+    /// The console's URL, without a slash at its end.
     pub url: String,
     pub(super) guard: BrowserGuard<Login>,
     /// Logins that have failed or are being checked, oldest first.
@@ -104,7 +105,7 @@ impl ConsoleListener {
                     Ok(self.guard.log_in(&request, login, &Destination::default()))
                 }
                 (true, "oauth-start", _) => oauth::start(&services.config.single_sign_on(), &request),
-                // The request from the issuer's site has no cookies.
+                // The request from the issuer's site has no cookies, so a page of the console repeats it.
                 (false, "oauth", _) => Ok(request.repost()),
                 (true, path @ ("login" | "oauth"), _) => {
                     let next = if path == "oauth" {
@@ -162,7 +163,7 @@ impl ConsoleListener {
         Ok(Login::new(principal, refresh_token))
     }
 
-    /// An attempt counts before its result is known, so that parallel ones are limited too.
+    /// Admits an attempt to log in. It counts before its result is known, so that parallel attempts are limited too.
     fn admit(&self, host: IpAddr, name: &str) -> Result<(Instant, IpAddr, String), PageError> {
         let attempt = (Instant::now(), host, name.chars().take(64).collect::<String>());
         let mut attempts = self.attempts.lock();

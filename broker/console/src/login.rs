@@ -14,12 +14,12 @@ use super::{PageError, oauth};
 #[derive(Clone)]
 pub(super) struct Login {
     user: Principal,
-    /// Locked during a refresh: an issuer may accept a refresh token only once.
+    /// What a single sign-on needs for new tokens. It is locked during a refresh: an issuer may accept a refresh token only once.
     renewal: Option<Arc<Mutex<Renewal>>>,
 }
 
 struct Renewal {
-    /// From the newest access token, with its groups.
+    /// The principal of the newest access token, with its groups.
     principal: Principal,
     /// `None` after the issuer has refused it.
     refresh_token: Option<String>,
@@ -41,7 +41,7 @@ impl Login {
         &self.user
     }
 
-    /// `None` if the login has ended. Fails while the issuer is not available.
+    /// The user's current principal, or `None` if the login has ended. Fails while the issuer is not available.
     pub(super) async fn principal(
         self,
         services: Arc<Services>,
@@ -50,7 +50,7 @@ impl Login {
         let Some(renewal) = self.renewal else {
             return Ok(check(&services, &self.user).is_ok().then_some(self.user));
         };
-        // Runs to its end, so that a new refresh token is kept even if the browser leaves.
+        // The task runs to its end, so that a new refresh token is kept even if the browser leaves.
         let renewed = tokio::spawn(async move {
             let mut renewal = renewal.lock().await;
             renewal.principal(&services, &peer).await

@@ -29,7 +29,7 @@ fn hash(text: &str) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text))
 }
 
-/// Ties the issuer's answer to the browser that asked.
+/// The parameter `state` for a verifier. It ties the issuer's answer to the browser that asked.
 fn state_of(verifier: &str) -> String {
     hash(&format!("state {verifier}"))
 }
@@ -58,7 +58,7 @@ struct Continue<'a> {
     link: &'a str,
 }
 
-/// A page with a link: the content security policy does not let a form lead to another site.
+/// Returns a page with a link to the issuer. The content security policy does not let a form lead to another site.
 pub(super) fn start(settings: &OauthBearerSettings, request: &BrowserRequest) -> Result<HttpResponse, PageError> {
     let (mut url, client) = endpoint(&settings.console_authorization_url, settings)?;
     if !settings.scopes.is_empty() && !url.query_pairs().any(|(name, _)| name == "scope") {
@@ -101,12 +101,12 @@ pub(super) async fn redeem_code(settings: &OauthBearerSettings, request: &Browse
     fetch_tokens(settings, &grant).await
 }
 
-/// RFC 6749, section 6.
+/// Exchanges a refresh token for new tokens (RFC 6749, section 6).
 pub(super) async fn refresh(settings: &OauthBearerSettings, token: &str) -> Result<Tokens, PageError> {
     fetch_tokens(settings, &[("grant_type", "refresh_token"), ("refresh_token", token)]).await
 }
 
-/// The error's status is 401 if the issuer refuses, and 503 if another attempt may succeed.
+/// Asks the issuer for tokens. The error's status is 401 if the issuer refuses, and 503 if another attempt may succeed.
 async fn fetch_tokens(settings: &OauthBearerSettings, grant: &[(&str, &str)]) -> Result<Tokens, PageError> {
     let (url, (name, client_id)) = endpoint(&settings.console_token_url, settings)?;
     let mut form = grant.to_vec();

@@ -31,7 +31,7 @@ pub(super) fn count(value: i64) -> String {
     }
 }
 
-/// In UTC. Producers can set any number as a timestamp.
+/// Formats a time in UTC. It may be out of range, because producers can set any number as a timestamp.
 pub(super) fn time(ms: i64) -> String {
     match OffsetDateTime::from_unix_timestamp(ms / 1_000) {
         Ok(at) if ms >= 0 => {

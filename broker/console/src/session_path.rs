@@ -16,7 +16,7 @@ const RANDOM_BYTES: usize = 12;
 pub(super) struct SessionPath(String);
 
 impl SessionPath {
-    /// Without a secret, the root itself. The path does not reveal the cookie's secret.
+    /// The path of the session with this secret, which the path does not reveal. Without a secret it is the root itself.
     pub(super) fn of(root: &str, secret: &str) -> Self {
         if secret.is_empty() {
             return Self(root.to_owned());
@@ -29,12 +29,12 @@ impl SessionPath {
         if self.0.is_empty() { "/" } else { &self.0 }
     }
 
-    /// Moves the links of a page below this path. Done after rendering, since the page may come from a broker of an earlier
-    /// release. Users' text cannot match, because its quotes are escaped.
+    /// Moves the links of a page below this path. This happens after rendering, since the page may come from a broker of an
+    /// earlier release. Users' text cannot match, because its quotes are escaped.
     pub(super) fn apply(&self, page: PageResponse) -> PageResponse {
         match page {
             PageResponse::Html { status, body } => {
-                // The root of a host is not the empty link.
+                // A link to the root of a host needs a slash, because an empty link would mean the current page.
                 let body = if self.0.is_empty() {
                     body.replace(&format!("\"{ROOT}\""), &format!("\"{ROOT}/\""))
                 } else {

@@ -25,7 +25,7 @@ pub(super) struct Address {
     /// The path above all pages, without a slash at its end.
     pub(super) root: String,
     pub(super) is_secure: bool,
-    /// 0 for the scheme's default.
+    /// The port, or 0 for the scheme's default.
     pub(super) port: u16,
 }
 
@@ -41,7 +41,8 @@ impl Address {
 }
 
 impl Site {
-    /// Refuses other hosts: another site can point its name at this machine, but cannot have an address as its name.
+    /// The address at which the browser has asked.
+    /// Other hosts are refused: another site can point its name at this machine, but cannot have an address as its name.
     pub(super) fn address(&self, headers: &HeaderMap) -> Result<Address, PageError> {
         let authority = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
         match self {

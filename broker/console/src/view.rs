@@ -74,7 +74,7 @@ impl View {
         Self { title, content, actions: Vec::new(), notes: Vec::new(), problem: None, is_live: false }
     }
 
-    /// The script keeps the elements with `data-live` up to date.
+    /// Makes the script keep the elements with `data-live` up to date.
     pub(crate) fn live(self) -> Self {
         Self { is_live: true, ..self }
     }
@@ -97,7 +97,7 @@ impl View {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Frame<'a> {
     pub(crate) cluster: &'a str,
-    /// Empty before the login.
+    /// The user's name, which is empty before the login.
     pub(crate) user: &'a str,
     /// The highlighted link of the navigation bar.
     pub(crate) section: &'a str,

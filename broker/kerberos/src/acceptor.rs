@@ -6,7 +6,7 @@ use crate::messages::{Authenticator, FLAG_INVALID, FLAG_TRANSITED_POLICY_CHECKED
 use crate::replay::ReplayCache;
 use crate::{Cause, Keytab, Malformed, Name, Refusal, SecurityContext};
 
-/// Checks tickets. One per broker, since it has the replay cache.
+/// Checks tickets. A broker has only one, since it has the replay cache.
 pub struct Acceptor {
     skew_ms: i64,
     replays: ReplayCache,

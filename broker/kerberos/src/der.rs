@@ -11,9 +11,9 @@ pub(crate) const OBJECT_IDENTIFIER: u8 = 0x06;
 pub(crate) const GENERALIZED_TIME: u8 = 0x18;
 pub(crate) const GENERAL_STRING: u8 = 0x1b;
 pub(crate) const SEQUENCE: u8 = 0x30;
-/// Plus the number of the type.
+/// The tag of an `APPLICATION` type is this plus the number of the type.
 pub(crate) const APPLICATION: u8 = 0x60;
-/// Plus the number of the field.
+/// The tag of a field is this plus the number of the field.
 const CONTEXT: u8 = 0xa0;
 
 const TRUNCATED: Malformed = Malformed("an ASN.1 value is truncated");
@@ -47,7 +47,7 @@ pub(crate) fn take<'a>(input: &mut &'a [u8], tag: u8) -> Result<&'a [u8], Malfor
 pub(crate) struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
-    /// From `[APPLICATION number] SEQUENCE`.
+    /// Reads the fields of a message of the type `[APPLICATION number] SEQUENCE`.
     pub(crate) fn of_message(mut input: &'a [u8], number: u8) -> Result<Self, Malformed> {
         take(&mut take(&mut input, APPLICATION + number)?, SEQUENCE).map(Self)
     }
@@ -85,7 +85,7 @@ impl<'a> Fields<'a> {
         self.content(number, SEQUENCE).map(Self)
     }
 
-    /// Some implementations write large unsigned numbers as negative ones, so both forms give the same 32 bits.
+    /// Reads an integer. Some implementations write large unsigned numbers as negative ones, so both forms give the same 32 bits.
     pub(crate) fn integer(self, number: u8) -> Result<u32, Malformed> {
         match self.content(number, INTEGER)? {
             digits @ [first, ..] if digits.len() <= 4 || (digits.len() == 5 && *first == 0) => {
@@ -111,7 +111,7 @@ impl<'a> Fields<'a> {
         std::iter::from_fn(|| (!rest.is_empty()).then(|| take_string(&mut rest))).collect()
     }
 
-    /// In milliseconds since 1970.
+    /// Reads a time, in milliseconds since 1970.
     pub(crate) fn time(self, number: u8) -> Result<i64, Malformed> {
         parse_time(self.content(number, GENERALIZED_TIME)?).ok_or(Malformed("a time is not YYYYMMDDHHMMSSZ"))
     }
@@ -145,7 +145,7 @@ pub(crate) fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn encode_integer(value: u32) -> Vec<u8> {
-    // One more bit, for the sign.
+    // The sign needs one more bit.
     let length = (32 - value.leading_zeros() as usize) / 8 + 1;
     encode(INTEGER, &u64::from(value).to_be_bytes()[8 - length..])
 }

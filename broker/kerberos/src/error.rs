@@ -76,7 +76,7 @@ fn direction(ahead_seconds: i64) -> &'static str {
 /// A refused login.
 #[derive(Debug)]
 pub struct Refusal {
-    /// Known once the ticket is decrypted.
+    /// The client's name, which is known once the ticket is decrypted.
     pub client: Option<Name>,
     pub cause: Box<Cause>,
 }

@@ -124,7 +124,7 @@ fn parse_entries(file: &[u8]) -> Result<Vec<Entry>, InvalidKeytab> {
         let size = i32::from_be_bytes(take(&mut rest).ok_or(InvalidKeytab::Damaged(offset))?);
         let record = rest.split_off(..size.unsigned_abs() as usize).ok_or(InvalidKeytab::Damaged(offset))?;
         match size {
-            // The hole that a removed entry leaves.
+            // This is the hole that a removed entry leaves.
             ..0 => {}
             0 => break,
             1.. => entries.push(parse_entry(record).ok_or(InvalidKeytab::Damaged(offset))?),

@@ -4,7 +4,7 @@ use crate::crypto::{EncryptionType, Key, Usage};
 use crate::der::{self, APPLICATION, Fields, OBJECT_IDENTIFIER, OCTET_STRING};
 use crate::{Cause, Malformed, Name};
 
-/// 1.2.840.113554.1.2.2
+/// The object identifier of Kerberos 5: 1.2.840.113554.1.2.2.
 const KERBEROS_OID: [u8; 9] = [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x12, 0x01, 0x02, 0x02];
 pub(crate) const PROTOCOL_VERSION: u32 = 5;
 pub(crate) const REQUEST_TOKEN: [u8; 2] = [1, 0];
@@ -32,7 +32,7 @@ pub fn is_initial_token(bytes: &[u8]) -> bool {
     bytes.first() == Some(&APPLICATION)
 }
 
-/// `EncryptedData`.
+/// The RFC's type `EncryptedData`.
 pub(crate) struct Encrypted<'a> {
     pub(crate) type_number: i32,
     pub(crate) version: Option<u32>,
@@ -49,7 +49,7 @@ impl<'a> Encrypted<'a> {
     }
 }
 
-/// `AP-REQ`.
+/// The RFC's message `AP-REQ`, with the ticket and the authenticator.
 pub(crate) struct Request<'a> {
     pub(crate) wants_reply: bool,
     pub(crate) service: Name,
@@ -81,7 +81,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// `EncTicketPart`. Its authorization data, such as Active Directory's groups, is not read.
+/// The decrypted part of a ticket, `EncTicketPart`. Its authorization data, such as Active Directory's groups, is not read.
 pub(crate) struct Ticket<'a> {
     pub(crate) flags: u32,
     key: Fields<'a>,
@@ -172,7 +172,7 @@ fn name(fields: Fields<'_>, realm: u8) -> Result<Name, Malformed> {
     Ok(Name { realm: fields.string(realm)?, components: fields.sequence(realm + 1)?.strings(1)? })
 }
 
-/// `EncryptionKey`.
+/// Reads the RFC's type `EncryptionKey`.
 fn key(fields: Fields<'_>, what: &'static str) -> Result<Key, Cause> {
     let number = fields.integer(0)?.cast_signed();
     let kind = EncryptionType::from_number(number).ok_or(Cause::UnsupportedType { what, number })?;

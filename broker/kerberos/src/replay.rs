@@ -32,7 +32,8 @@ impl ReplayCache {
         Self { clients: HashMap::new(), count: 0, max_count, max_per_client, swept_us: 0 }
     }
 
-    /// Authenticators from before `oldest_us` are refused for their time, and need no entry.
+    /// Remembers an authenticator, or refuses a replay.
+    /// Those from before `oldest_us` are refused for their time, and need no entry.
     pub(crate) fn insert(&mut self, client: &Name, time_us: i64, cipher: &[u8], oldest_us: i64) -> Result<(), Cause> {
         self.sweep(oldest_us);
         let hash = digest::digest(&digest::SHA256, cipher);

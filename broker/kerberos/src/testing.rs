@@ -8,7 +8,7 @@ use crate::der::{encode, encode_fields, encode_integer};
 use crate::messages::{self, GSS_CHECKSUM, GSS_FLAG_MUTUAL, GSS_FLAGS_OFFSET, PROTOCOL_VERSION};
 use crate::{EncryptionType, Name, SecurityContext, keytab};
 
-/// From `service/host@REALM`.
+/// Parses a name such as `service/host@REALM`.
 pub fn name(text: &str) -> Name {
     let (components, realm) = text.rsplit_once('@').expect("a name has a realm");
     Name { components: components.split('/').map(str::to_owned).collect(), realm: realm.to_owned() }
@@ -22,7 +22,7 @@ pub struct TestKey {
 }
 
 impl TestKey {
-    /// Types that are not supported encrypt like this one.
+    /// The type to encrypt with. A key whose type is not supported encrypts as `Aes128Sha1`.
     fn kind(self) -> EncryptionType {
         EncryptionType::from_number(self.type_number.into()).unwrap_or(EncryptionType::Aes128Sha1)
     }
@@ -82,7 +82,7 @@ pub struct Login {
 }
 
 impl Login {
-    /// Of `alice@EXAMPLE.COM` at `kafka/broker@EXAMPLE.COM`, with a ticket for an hour.
+    /// A login of `alice@EXAMPLE.COM` at `kafka/broker@EXAMPLE.COM`, with a ticket for an hour.
     pub fn at(now_ms: i64) -> Self {
         Self {
             client: name("alice@EXAMPLE.COM"),

@@ -142,7 +142,7 @@ fn keytab_keeps_all_versions_of_its_service_only() {
     let ssh = Login { service: name("host/other@EXAMPLE.COM"), ..login() };
     let weak = Login { service: name("kafka/weak@EXAMPLE.COM"), service_key: RC4, ..login() };
     let mut file = keytab(&[&login(), &newer, &ssh, &weak]);
-    // A hole at the start, and padding at the end.
+    // The file gets a hole at the start, and padding at the end.
     file.splice(2..2, (-3_i32).to_be_bytes().into_iter().chain([0; 3]));
     file.extend([0; 9]);
     let keys = Keytab::parse(&file, "kafka").expect("valid");

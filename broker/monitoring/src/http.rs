@@ -53,7 +53,7 @@ pub type ConsoleHandler =
 /// The paths below `/console`. The console has its own logins.
 pub struct ConsoleRoute {
     pub respond: ConsoleHandler,
-    /// It also gets all paths that the listener does not know, because a reverse proxy may pass its own.
+    /// Whether the console also gets all paths that the listener does not know, because a reverse proxy may pass its own.
     pub is_behind_proxy: bool,
 }
 
@@ -217,7 +217,7 @@ async fn serve_connection(
     let Some(tls) = tls else { return serve_http(stream, host, operations, stop).await };
     let time_limit = Duration::from_secs(limits::HTTP_HEADER_SECONDS);
     let accepting = async {
-        // Health checks of a load balancer have one if its clients' connections do. Its addresses are not trusted.
+        // Health checks of a load balancer have a PROXY header if its clients' connections do. The addresses in it are not trusted.
         read_proxy_header(&mut stream).await?;
         TlsAcceptor::from(tls()).accept(stream).await
     };

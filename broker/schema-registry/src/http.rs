@@ -20,18 +20,18 @@ use tokio::sync::Semaphore;
 use crate::SchemaRegistry;
 use crate::model::ApiError;
 
-/// The largest schema fits with all its quotes escaped.
+/// Largest body of a request. The largest schema fits with all its quotes escaped.
 pub(super) const MAX_BODY_BYTES: usize = 5 << 20;
-/// Bodies in memory, of all connections (bytes).
+/// The largest size of all bodies in memory, over all connections (bytes).
 const BODY_BYTES: usize = 64 << 20;
 static BODY_BUDGET: Semaphore = Semaphore::const_new(BODY_BYTES);
-/// For principals with few and small requests, so that the slow ones of another do not make them wait.
+/// Further memory for the bodies of principals with few and small requests, so that the slow ones of another do not make them wait.
 static BODY_RESERVE: Semaphore = Semaphore::const_new(SharedLimit(BODY_BYTES as u64).reserve() as usize);
 static HELD_BODIES: LazyLock<Arc<Holdings>> = LazyLock::new(Arc::default);
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longer than clients keep idle connections, so that they do not send a request into one that is being closed.
+/// This is longer than clients keep idle connections, so that they do not send a request into one that is being closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// A form on a web page cannot send these.
+/// The media types that a body may have. A form on a web page cannot send any of them.
 const ACCEPTED_TYPES: [&str; 4] =
     [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json", "application/octet-stream"];
 

@@ -218,7 +218,7 @@ impl Exchange<'_> {
         response.records.is_empty().then_some(response.body)
     }
 
-    /// Gives up the turn before large work.
+    /// Decides on the request with the replica's state. It gives up the turn before large work.
     async fn decide(&mut self, turn: &mut Turn<'_>) -> Result<(Response, Position), ApiError> {
         let workers = &self.registry.replica.workers;
         if let Some(decided) = workers.run_small(self.decision()).await? {
@@ -249,7 +249,7 @@ impl Exchange<'_> {
         }
     }
 
-    /// Appends the records at `position`. False if the request has to be decided again.
+    /// Appends the records at `position`. Returns false if the request has to be decided again.
     async fn store(&mut self, records: &[RegistryRecord], position: Position) -> Result<bool, ApiError> {
         let Some(topic) = position.topic else {
             if let Err(retry_reason) = log::create_topic(self.services).await {

@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
-/// Requests that are decided at the same time. Parsing must leave processors for records.
+/// Maximum number of requests that are decided at the same time. Parsing must leave processors for records.
 pub(crate) const CONCURRENT_DECISIONS: usize = 4;
-/// Besides those, requests that need much time or memory. Stored schemas are parsed without a limit on either.
+/// Maximum number of requests that need much time or memory and are decided beside those.
+/// Stored schemas are parsed without a limit on either.
 pub(crate) const CONCURRENT_LARGE_DECISIONS: usize = 1;
 /// How long a reader of records waits for a large schema.
 pub(crate) const RECORD_SCHEMA_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Versions in the whole registry. Each broker has all of them in memory.
+/// Maximum number of versions in the whole registry. Each broker has all of them in memory.
 pub(crate) const MAX_VERSIONS: usize = 1_000_000;
-/// Texts of all references of a new schema (bytes).
+/// The largest size of the texts of all references of a new schema (bytes).
 pub(crate) const MAX_REFERENCED_BYTES: usize = 16 << 20;
-/// New ids follow the highest one, so an import has to leave some.
+/// The highest id that an import may choose. New ids follow the highest one, so an import has to leave some.
 pub(crate) const MAX_IMPORTED_ID: i32 = 2_000_000_000;
 /// Ids that are left after the deletion of a topic in which an import had used up all of them.
 pub(crate) const SPARE_IDS: i32 = 1_000_000;

@@ -19,11 +19,11 @@ use uuid::Uuid;
 
 use crate::model::ApiError;
 
-/// Small, because each thread that reads keeps such a buffer for a while.
+/// The size of one read. It is small, because each thread that reads keeps such a buffer for a while.
 const READ_BYTES: usize = 128 << 10;
-/// The largest schema fits with all its quotes escaped, and a batch fits into a request between brokers.
+/// Largest batch. The largest schema fits with all its quotes escaped, and a batch fits into a request between brokers.
 const MAX_BATCH_BYTES: usize = 5 << 20;
-/// More than a batch needs for its header, and for each record besides key and value.
+/// This is more than a batch needs for its header, and than each record needs besides key and value.
 const RECORD_OVERHEAD_BYTES: usize = 64;
 /// While brokers compete, the one that appended gets its answer this much later, so that the next append is another one's.
 const YIELD_PAUSE: Duration = Duration::from_millis(20);

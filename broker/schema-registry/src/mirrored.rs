@@ -7,7 +7,7 @@ use lockgate_services::schemas::SCHEMAS_TOPIC;
 use crate::Position;
 use crate::model::ApiError;
 
-/// Refuses changes while the topic is mirrored. True if it ends where its mirror has ended: that counts as a take-over.
+/// Refuses changes while the topic is mirrored. Returns true if it ends where its mirror has ended: that counts as a take-over.
 pub(crate) fn check_writable(image: &CatalogImage, position: Position) -> Result<bool, ApiError> {
     let topic = position.topic.and_then(|id| image.topic_by_id(id));
     let Some(origin) = topic.and_then(|topic| topic.mirror.as_deref()) else { return Ok(false) };

@@ -16,11 +16,11 @@ use crate::{Replica, SubjectAccess};
 pub struct RecordSchemas {
     replica: Arc<Replica>,
     access: Access,
-    /// `None` for large schemas that could not be loaded.
+    /// The parsed schemas by id. The value is `None` for a large schema that could not be loaded.
     parsed: HashMap<SchemaId, Option<Schema>>,
-    /// All of `parsed` was paid from it.
+    /// The one budget that all schemas in `parsed` were parsed within.
     work: Work,
-    /// The last schema that is too large for that.
+    /// The last schema that was too large for that budget, with its permit.
     large: Option<(SchemaId, Schema, OwnedSemaphorePermit)>,
 }
 
@@ -43,7 +43,7 @@ impl RecordSchemas {
         self.replica.read(|state, _| state.subjects_of(id).any(|other| other == subject))
     }
 
-    /// False if the schema is too large even without the others.
+    /// Parses a schema as small work. Returns false if it is too large even without the others.
     fn load_small(&mut self, id: SchemaId, subject: &str) -> bool {
         loop {
             let access = SubjectAccess(&self.access);
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
     use crate::model::{RegistryRecord, RegistryState};
 
-    /// With JSON schemas of these sizes, whose ids count from 1.
+    /// A reader of a registry with JSON schemas of these sizes, whose ids count from 1.
     fn with_schemas(sizes: impl Iterator<Item = usize>) -> RecordSchemas {
         let mut state = RegistryState::default();
         for (id, bytes) in (1..).zip(sizes) {

@@ -79,7 +79,7 @@ impl Replica {
         self.is_loaded.load(Ordering::Acquire)
     }
 
-    /// Follows the topic. If the registry is off, only from the first use on.
+    /// Follows the topic. If the registry is off, it begins only at the first use.
     pub async fn follow(self: Arc<Self>, services: Arc<Services>) {
         if !services.config.schema_registry.enabled {
             self.first_use.notified().await;

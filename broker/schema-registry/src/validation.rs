@@ -15,7 +15,7 @@ use lockgate_services::schemas::{SchemaBatch, SchemaRefusals};
 use crate::Replica;
 use crate::model::RegistryState;
 
-/// The producer repeats its request if the registry takes longer.
+/// How long a validation waits for the replica. The producer repeats its request if the registry takes longer.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 enum Fault {

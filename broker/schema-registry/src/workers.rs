@@ -40,7 +40,7 @@ fn failure() -> ApiError {
 }
 
 impl Workers {
-    /// `None` if the job needs large work.
+    /// Runs a job as small work. Returns `None` if the job needs large work.
     pub(crate) async fn run_small<T: Send + 'static>(
         &self,
         job: impl FnOnce(&Work) -> T + Send + 'static,
@@ -55,7 +55,7 @@ impl Workers {
         done.await.map_err(|_| failure())
     }
 
-    /// The caller keeps the permit for as long as the result takes much memory.
+    /// Runs a job as large work. The caller keeps the permit for as long as the result takes much memory.
     pub(crate) async fn run_large<T: Send + 'static>(
         &self,
         user: &Principal,
@@ -66,7 +66,7 @@ impl Workers {
         let work = Arc::new(Work::large());
         let _cancel = CancelOnDrop(work.clone());
         let (sender, receiver) = oneshot::channel();
-        // Not a thread of the runtime, whose shutdown would wait for a library that cannot be interrupted.
+        // This is not a thread of the runtime, whose shutdown would wait for a library that cannot be interrupted.
         let thread = std::thread::Builder::new().name("schema-work".to_owned());
         thread.spawn(move || _ = sender.send((job(&work), permit))).map_err(|_| failure())?;
         receiver.await.map_err(|_| failure())

@@ -56,8 +56,8 @@ impl CatalogWait {
 mod tests {
     use super::*;
 
-    /// For a broker without a lease during `outage`: whether a connection at `arrival` is served, and when that is
-    /// decided. All times are seconds.
+    /// Connects at `arrival` to a broker that has no lease during `outage`.
+    /// Returns whether the connection is served, and when that is decided. All times are seconds.
     async fn connect(outage: std::ops::Range<u64>, arrival: u64) -> (bool, u64) {
         let began = Instant::now();
         let catalog =

@@ -19,13 +19,13 @@ use crate::{Components, Server};
 /// Prices of S3 Standard per thousand requests (US dollars, December 2026).
 const PRICES: [(RequestKind, f64); 4] =
     [(RequestKind::Put, 0.005), (RequestKind::Get, 0.0004), (RequestKind::List, 0.005), (RequestKind::Delete, 0.0)];
-/// Long enough for all periodic requests except garbage collection, which runs every few minutes.
+/// This is long enough for all periodic requests except garbage collection, which runs every few minutes.
 const MEASUREMENT_TIME: Duration = Duration::from_secs(30);
 /// The requests of the start are complete by then: users, internal topics, first manifests.
 const WARM_UP_TIME: Duration = Duration::from_secs(10);
 /// Limit for the cost of requests (US dollars per month and cluster).
 const MAX_MONTHLY_COST: f64 = 15.0;
-/// Longer than all leases, and than SlateDB retries a request.
+/// The outage is longer than all leases, and than SlateDB retries a request.
 const OUTAGE: Duration = Duration::from_secs(20);
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -98,7 +98,7 @@ impl ConnectionLimiter {
         for (limit, used, reason) in
             [(self.limit, counts.total, ConnectionLimit::Total), (self.per_address, here.0, ConnectionLimit::Address)]
         {
-            // The principal is not known yet, so the address stands for it. That of a load balancer stands for all.
+            // The principal is not known yet, so the address stands for it. A load balancer's address stands for all its clients.
             let limit = SharedLimit(limit as u64);
             if !limit.admits(used as u64, 1, || Some(if host.is_unspecified() { 0 } else { here.1 })) {
                 return Err(reason);
@@ -125,7 +125,7 @@ impl ConnectionLimiter {
 pub(super) struct ConnectionPermit {
     counts: Arc<Mutex<Counts>>,
     host: IpAddr,
-    /// In the reserve: the most connections that its principal may hold.
+    /// Maximum number of connections that its principal may hold, if the connection was admitted into the reserve.
     pub(super) most_held: Option<u64>,
     _descriptor: ConnectionDescriptor,
 }

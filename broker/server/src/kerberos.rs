@@ -6,7 +6,7 @@ use lockgate_auth::kerberos::{KerberosVerifier, read_keytab};
 use lockgate_common::clock::Clock;
 use lockgate_config::{Config, keytab_warnings};
 
-/// `None` without a keytab.
+/// Creates the verifier of tickets. Returns `None` without a keytab.
 pub(super) fn open(config: &Config, clock: &Arc<dyn Clock>) -> anyhow::Result<Option<KerberosVerifier>> {
     let settings = &config.kerberos;
     let Some(path) = &settings.keytab else { return Ok(None) };

@@ -54,7 +54,7 @@ use tokio_util::task::TaskTracker;
 pub struct Components {
     pub clock: Arc<dyn Clock>,
     pub file_system: Arc<dyn lockgate_store_disk::fs::FileSystem>,
-    /// By default the bucket in `cluster.url`.
+    /// The cluster's bucket. By default it is the one in `cluster.url`.
     pub bucket: Option<Bucket>,
 }
 

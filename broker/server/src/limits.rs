@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-/// How long a new connection waits for a lease on the catalog. Below the clients' timeouts for connecting.
+/// How long a new connection waits for a lease on the catalog. It is below the clients' timeouts for connecting.
 pub(crate) const CATALOG_WAIT: Duration = Duration::from_secs(6);
 /// After this time without a lease, connections are closed at once, so that clients leave a broker that is cut off.
 pub(crate) const CATALOG_OUTAGE: Duration = Duration::from_secs(12);
 
-/// A ClientHello that is read for its server name (bytes). The same as in the TLS handshake.
+/// The largest ClientHello that is read for its server name (bytes). The TLS handshake has the same limit.
 pub(crate) const CLIENT_HELLO_BYTES: usize = 64 << 10;
-/// For the connection to the broker that a client has named.
+/// The time limit for connecting to the broker that a client has named.
 pub(crate) const FORWARD_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// By how much the time in the header of a forwarded connection may differ. Twice the allowed difference of clocks.
+/// By how much the time in the header of a forwarded connection may differ. It is twice the allowed difference of clocks.
 pub(crate) const FORWARD_HEADER_AGE: Duration = Duration::from_secs(120);
-/// A stopping broker ends the connections that it forwards at random times within this one.
+/// A stopping broker ends each connection that it forwards at a random moment within this time.
 pub(crate) const FORWARD_DRAIN_TIME: Duration = Duration::from_secs(5);
 /// Empty pipes that are kept for the next bytes to forward.
 pub(crate) const IDLE_PIPES: usize = 16;

@@ -133,7 +133,7 @@ impl BoundListener {
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     }
 
-    /// `None` for plaintext protocols.
+    /// Sets up the listener's TLS. Returns `None` for plaintext protocols.
     pub(super) fn tls(
         &self,
         trust: &Arc<ClusterTrust>,
@@ -174,7 +174,7 @@ pub(super) struct ListenerTask {
     /// Limits for new connections per second, of the broker and of the listener.
     pub(super) rate_limiters: [Option<Arc<ConnectionRateLimiter>>; 2],
     pub(super) tls: Option<Arc<ListenerTls>>,
-    /// Only with one address for all brokers.
+    /// The listener has a forwarder only if all brokers share one address.
     pub(super) forwarder: Option<Forwarder>,
     pub(super) services: Arc<Services>,
     pub(super) limiter: ConnectionLimiter,

@@ -25,7 +25,7 @@ pub(crate) fn metrics_address(http: &HttpSettings, host: &str) -> Option<Address
     (http.enabled && port != 0 && (!ip.is_loopback() || is_same_machine)).then(|| text.into())
 }
 
-/// The addresses of all brokers as JSON. `own`: this broker's address, for a single broker.
+/// The addresses of all brokers as JSON. A single broker uses `own`, its own address.
 pub(crate) fn targets(membership: &Membership, http: &HttpSettings, own: Option<Address>) -> String {
     let scheme = if http.tls { "https" } else { "http" };
     let target = |id: i32, zone: &str, address: &Address| {

@@ -47,7 +47,7 @@ pub(super) struct ServerObserver {
     pub(super) store: Arc<dyn Store>,
     /// Requests to the cluster's bucket.
     pub(super) requests: Option<Arc<RequestStats>>,
-    /// By listener.
+    /// The TLS of each listener that has it, with the listener's name.
     pub(super) tls: Vec<(Arc<str>, Arc<ListenerTls>)>,
     pub(super) stage: watch::Sender<StartStage>,
     /// `None` for a single broker.

@@ -40,7 +40,7 @@ pub(super) struct BrokerStorage {
     pub(super) membership: Arc<Membership>,
     /// `None` for a single broker.
     pub(super) joined: Option<JoinedCluster>,
-    /// For `logs/`. Its requests are not counted, so they do not affect readiness.
+    /// The bucket for `logs/`. Its requests are not counted, so they do not affect readiness.
     pub(super) bucket: Option<Bucket>,
 }
 
@@ -100,7 +100,7 @@ impl BrokerStorage {
         Ok(Self { trust, store, catalog, logs, membership, joined: None, bucket: None })
     }
 
-    /// The catalog and partitions become available after this broker is registered.
+    /// Joins the cluster in the bucket. The catalog and partitions become available after this broker is registered.
     async fn join_cluster(
         bucket: Bucket,
         config: &Config,
@@ -125,7 +125,7 @@ impl BrokerStorage {
     }
 }
 
-/// `host`: where other brokers reach this one.
+/// The addresses that this broker registers. `host` is where other brokers reach this one.
 fn advertised_listeners(bound: &[BoundListener], host: &str, metrics: Option<Address>) -> AdvertisedListeners {
     let bootstrap = bootstrap_listeners(bound.iter());
     let shared = bound.iter().filter(|listener| listener.domain().is_some());

@@ -83,7 +83,8 @@ fn check(args: &CheckConfigArgs) -> CliResult {
     checked.map_err(|problem| CliError::Items(vec![problem]))
 }
 
-/// Returns warnings. A keytab that this user may not read is one, since the broker may have more permissions.
+/// Checks the keytab, and returns warnings.
+/// A keytab that this user may not read is only a warning, since the broker may have more permissions.
 fn check_keytab(config: &Config) -> Result<Vec<String>, KerberosError> {
     let Some(path) = &config.kerberos.keytab else { return Ok(Vec::new()) };
     match read_keytab(path, &config.kerberos.service_name) {
@@ -95,7 +96,7 @@ fn check_keytab(config: &Config) -> Result<Vec<String>, KerberosError> {
     }
 }
 
-/// What a broker checks before it joins its cluster.
+/// Checks the bucket as a broker does before it joins its cluster.
 async fn check_bucket(url: &str) -> Result<(), String> {
     let url = url.parse::<ClusterUrl>().map_err(|error| error.to_string())?;
     let is_folder = url.to_string().starts_with("file:");

@@ -78,7 +78,7 @@ pub(super) async fn run(args: ConsoleArgs, connection: &ConnectionArgs, output: 
     serve(listener, proxy).await
 }
 
-/// By way of a private file, because other users can see the arguments of a process.
+/// Opens the link by way of a private file, because other users can see the arguments of a process.
 fn open_browser(link: &str) -> std::io::Result<tempfile::NamedTempFile> {
     let page = tempfile::Builder::new().prefix("lockgate-console-").suffix(".html").tempfile()?;
     std::fs::write(&page, format!("<meta http-equiv=\"refresh\" content=\"0; url={link}\">"))?;

@@ -16,7 +16,7 @@ async fn open(url: &str) -> lockgate_client::Result<Bucket> {
     Ok(url.parse::<ClusterUrl>()?.open_as_client("public/ca.pem").await?)
 }
 
-/// A folder is created, a bucket has to exist.
+/// Opens the target of a copy or a restore. A folder is created, but a bucket has to exist.
 async fn open_target(url: &str) -> lockgate_client::Result<Bucket> {
     url.parse::<ClusterUrl>()?.make_folder()?;
     open(url).await

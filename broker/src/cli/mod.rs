@@ -58,7 +58,7 @@ enum ServeCommand {
     Serve(serve::ServeArgs),
 }
 
-/// Help and errors always come from the whole tree.
+/// Parses `serve` with the small tree, and everything else with the whole one. So help and errors always come from the whole tree.
 fn parse(args: &[OsString]) -> Result<Cli, clap::Error> {
     match ServeCli::try_parse_from(args) {
         Ok(ServeCli { global, command: ServeCommand::Serve(serve) }) => {

@@ -8,7 +8,7 @@ use lockgate_bucket::{ClusterUrl, StartFailure, store_error_reason};
 use lockgate_common::clock::{Clock, SystemClock};
 use lockgate_config::{self as config, unchecked_setting};
 
-/// A bucket that does not respond must not prevent a restart.
+/// The time limit for the report. A bucket that does not respond must not prevent a restart.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Parts of the names of variables with credentials.
 const SECRET_NAMES: [&str; 4] = ["SECRET", "PASSWORD", "TOKEN", "KEY"];
@@ -20,7 +20,7 @@ pub(super) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// Does nothing without a valid `cluster.url`. The other settings may be invalid.
+/// Stores the reason in the bucket. It does nothing without a valid `cluster.url`; the other settings may be invalid.
 pub(super) fn report(config_file: Option<&Path>, reason: &str, is_bad_setting: bool) {
     let setting = |key| unchecked_setting(config_file, std::env::vars_os(), key);
     let Some(url) = setting("cluster.url").and_then(|url| url.parse::<ClusterUrl>().ok()) else { return };
@@ -60,7 +60,7 @@ fn possible_secrets(env: impl IntoIterator<Item = (OsString, OsString)>, files: 
     values.filter(|value| value.len() >= MIN_SECRET_BYTES).collect()
 }
 
-/// The reason is shown in the output of pipelines, which more people read than a broker's log.
+/// Removes secrets from a reason. It is shown in the output of pipelines, which more people read than a broker's log.
 fn redact(reason: &str, secrets: &[String]) -> String {
     let mut text = secrets.iter().fold(reason.to_owned(), |text, secret| text.replace(secret, HIDDEN));
     if let Some(pem) = text.find("-----BEGIN") {

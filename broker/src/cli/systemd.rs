@@ -8,7 +8,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 /// Interval between checks for another status.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
-/// Longer, so that an idle broker seldom wakes.
+/// The interval of a ready broker is longer, so that an idle broker seldom wakes.
 const READY_STATUS_INTERVAL: Duration = Duration::from_secs(4);
 
 fn send(states: &[NotifyState<'_>]) {
@@ -21,7 +21,7 @@ pub(super) fn notify_ready() {
     send(&[NotifyState::Ready]);
 }
 
-/// Has to be followed by [`notify_ready`].
+/// Tells systemd that a reload has begun. [`notify_ready`] has to follow.
 pub(super) fn notify_reloading() {
     let now = NotifyState::monotonic_usec_now();
     send(&std::iter::once(NotifyState::Reloading).chain(now.ok()).collect::<Vec<_>>());

@@ -19,7 +19,7 @@ pub(super) struct AzureInstance {
 struct VirtualMachine {
     name: String,
     location: String,
-    /// Empty in regions without zones.
+    /// The availability zone, which is empty in regions without zones.
     #[serde(default)]
     zone: String,
 }

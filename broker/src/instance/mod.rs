@@ -27,8 +27,7 @@ const NOTICE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(240);
 /// Delay before a failed report to the cloud is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
-/// Addresses for documentation (RFC 5737, RFC 3849): the default route leads to them. With the address to bind for
-/// each.
+/// For each IP version, an address to bind and an address for documentation (RFC 5737, RFC 3849), to which the default route leads.
 const ROUTE_PROBES: [(&str, &str); 2] = [("0.0.0.0:0", "192.0.2.1:9"), ("[::]:0", "[2001:db8::1]:9")];
 
 /// A virtual machine in a cloud.

@@ -163,7 +163,7 @@ async fn google_instance_returns_last_part_of_zone_path() {
     assert!(google.termination_reason().await.expect("an answer").is_some());
 }
 
-/// Is terminated after a few checks, and refuses the first report.
+/// An instance that is terminated after a few checks, and refuses the first report.
 #[derive(Default)]
 struct TerminatingInstance {
     checks: AtomicUsize,

@@ -8,15 +8,15 @@ use log::{Level, LevelFilter, Log, Metadata, Record, SetLoggerError};
 
 use super::limits::{LIBRARY_LOG_INTERVAL, LIBRARY_LOG_PLACES, LIBRARY_MESSAGE_CHARACTERS};
 
-/// What SlateDB logs when another broker opens a shard, which the broker reports itself. The last one never has a cause; if that is
-/// no takeover, the next message names it.
+/// What SlateDB logs when another broker opens a shard, which the broker reports itself.
+/// The last text never comes with a cause; if the cause is not a takeover, SlateDB's next message names it.
 const TAKEOVER_TEXTS: [&str; 4] =
     ["error=Fenced", "Closed(Fenced)", "detected newer DB client", "failed to flush WAL [wal_id="];
 
 /// Limits messages by their file and line.
 struct LibraryLog(LogLimiter<(Option<&'static str>, Option<u32>, bool)>);
 
-/// Can be called only once.
+/// Starts to forward the libraries' messages. It can be called only once.
 pub(super) fn forward() -> Result<(), SetLoggerError> {
     static LOG: LazyLock<LibraryLog> =
         LazyLock::new(|| LibraryLog(LogLimiter::new(LIBRARY_LOG_INTERVAL, LIBRARY_LOG_PLACES)));
@@ -32,7 +32,7 @@ impl Log for LibraryLog {
 
     fn log(&self, record: &Record<'_>) {
         let text = record.args().to_string();
-        // Apart from the others, so that a takeover does not suppress a real error from the same place.
+        // Takeovers are limited apart from other messages, so that they do not suppress a real error from the same place.
         let is_takeover = TAKEOVER_TEXTS.iter().any(|part| text.contains(part));
         let place = (record.file_static(), record.line(), is_takeover);
         let Some(suppressed) = self.0.admit(place, Instant::now()) else { return };

@@ -49,7 +49,7 @@ pub fn start(settings: &LogSettings, buffer: Option<Arc<LogBuffer>>) -> Result<L
     Ok(level)
 }
 
-/// `keeps_audit`: audit entries pass at any level, unless the filter names their target.
+/// Builds the filter for a level. With `keeps_audit`, audit entries pass at any level, unless the filter names their target.
 fn filter(level: &str, keeps_audit: bool) -> Result<EnvFilter, LoggingError> {
     let mut directives = targets::directives(level);
     if keeps_audit && !level.contains(AUDIT_TARGET) {
@@ -129,7 +129,7 @@ mod tests {
         written_after(format, level, level)
     }
 
-    /// Like [`written`], if the level was changed after the start.
+    /// The log that [`written`] returns, but with a level that was changed after the start.
     fn written_after(format: LogFormat, first: &str, level: &str) -> String {
         let written = WrittenLog::default();
         let writer = written.clone();

@@ -66,7 +66,7 @@ const MOVED: &[&[(&str, &str)]] = &[
 pub(super) fn directives(filter: &str) -> Vec<String> {
     let mut directives: Vec<_> = filter.split(',').map(str::to_owned).collect();
     for moved in MOVED {
-        // Of two directives that get the same path the last one counts, which has to be the more specific.
+        // If two directives get the same path, the last one counts, so it has to be the more specific one.
         directives.sort_by_key(|directive| directive.matches("::").count());
         directives = directives.iter().flat_map(|directive| rewrite(directive, moved)).collect();
     }

@@ -15,7 +15,7 @@ pub(crate) fn entries() -> Vec<String> {
 
 fn describe(command: &Command, path: &str, found: &mut Vec<String>) {
     found.push(path.to_owned());
-    // Those without a flag are told by their place.
+    // Arguments without a flag are identified by their position.
     for (index, arg) in command.get_positionals().enumerate() {
         found.push(format!("{path} argument-{index}"));
         found.extend(facts(arg).into_iter().map(|fact| format!("{path} argument-{index} {fact}")));
@@ -29,7 +29,7 @@ fn describe(command: &Command, path: &str, found: &mut Vec<String>) {
             }
         }
     }
-    // Counted, because an option may get another name beside its old one.
+    // The required ones are only counted, because an option may get another name beside its old one.
     let required = command.get_arguments().filter(|arg| arg.is_required_set()).count();
     found.extend((1..=required).map(|count| format!("{path} requires {count} arguments or options")));
     if command.get_groups().any(|group| group.is_required_set()) {

@@ -25,7 +25,7 @@ pub(crate) fn entries() -> Vec<String> {
             describe(&section, cells[0], cells[1], &mut found);
         }
     }
-    // Its default is `cluster.acknowledge`.
+    // `acknowledge` is left out, because its default is `cluster.acknowledge`.
     for config in TOPIC_CONFIGS.iter().filter(|config| config.name != acknowledge::NAME) {
         let name = format!("topic_defaults.{}", config.name);
         found.push(format!("{name} defaults to {:?}", config.default));

@@ -117,7 +117,7 @@ fn limits_page_lists_every_limit() {
 #[test]
 fn troubleshooting_page_quotes_existing_messages() {
     let sources: String = [".rs", ".sh", "release.tf"].into_iter().flat_map(product_files).map(read).collect();
-    // As the compiler reads string literals.
+    // Continued lines are joined, as the compiler does in string literals.
     let sources = Regex::new(r"\\\n\s*").expect("a valid pattern").replace_all(&sources, "").replace("\\\"", "\"");
     let page = read("docs/troubleshooting.md");
     let (own, _) = page.split_once("## Errors of Kafka clients").expect("a section for other programs' messages");

@@ -35,7 +35,7 @@ const CLUSTER_ID_LENGTH: usize = 22;
 
 pub(super) struct ClusterAuthority {
     issuer: Issuer<'static, KeyPair>,
-    /// The authority's certificate, followed by its issuers up to the root. Alone if it is self-signed.
+    /// The authority's certificate, followed by its issuers up to the root. A self-signed one has no issuers.
     path: Vec<CertificateDer<'static>>,
 }
 
@@ -45,8 +45,8 @@ pub struct IssuedCertificate {
     pub key: PrivateKeyDer<'static>,
     /// Certificates between this one and the root, which clients have to get with it.
     pub intermediates: Vec<CertificateDer<'static>>,
-    /// From the certificate's start to its renewal (milliseconds since 1970). A certificate that was created while the
-    /// clock was ahead also has to be replaced, since it is not valid yet.
+    /// The time from the certificate's start to its renewal (milliseconds since 1970).
+    /// A certificate that was created while the clock was ahead also has to be replaced, since it is not valid yet.
     pub use_ms: Range<i64>,
     /// The authority's certificate. The broker also renews its certificate when the authority changes.
     pub signer: CertificateDer<'static>,

@@ -28,7 +28,7 @@ impl AuthorityFile {
         format!("{CHANGED}{}\n{}{next}", self.changed_ms, self.signing)
     }
 
-    /// `place`: the file's path or URL, for errors.
+    /// The authority that signs. `place` is the file's path or URL, for errors.
     pub(super) fn signing(&self, place: &str) -> Result<ClusterAuthority, TrustError> {
         parse(&self.signing, place)
     }

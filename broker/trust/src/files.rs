@@ -77,7 +77,8 @@ impl TrustFolder {
         Ok(())
     }
 
-    /// Packages create the data folder for the service's user. Otherwise the error says how to create it.
+    /// The error for a folder that cannot be created.
+    /// Packages create the data folder for the service's user; without them, the error says how to create it.
     fn folder_error(&self, path: &Path, error: &io::Error) -> TrustError {
         let path = path.display();
         let root = self.root.display();

@@ -125,7 +125,7 @@ fn is_false(value: &bool) -> bool {
     !value
 }
 
-/// Access to the trust files. One per broker.
+/// Access to the trust files. A broker has one.
 pub struct ClusterTrust {
     layout: TrustStorage,
     clock: Arc<dyn Clock>,
@@ -136,7 +136,7 @@ pub struct ClusterTrust {
     is_first_start: AtomicBool,
     /// First users whose credential was [`AdminCredential::pending`] at the start.
     pending: Vec<&'static str>,
-    /// Locked while an authority or a password is replaced.
+    /// This lock is held while an authority or a password is replaced.
     rotating: tokio::sync::Mutex<()>,
 }
 
@@ -146,7 +146,7 @@ pub async fn open_in_folder(data: &Path, names: &[String], clock: Arc<dyn Clock>
     open_layout(TrustStorage::folder(data), names, clock).await
 }
 
-/// Like [`open_in_folder`], in the cluster's bucket.
+/// Reads the trust files in the cluster's bucket, and creates missing ones, as [`open_in_folder`] does in a folder.
 pub async fn open_in_bucket(
     bucket: &Bucket,
     names: &[String],
@@ -316,8 +316,8 @@ impl ClusterTrust {
         &self.cluster_id
     }
 
-    /// Whether this is the first start, or continues an interrupted one. In a bucket: whether this process has created
-    /// any of the files.
+    /// Whether this is the first start, or continues an interrupted one.
+    /// In a bucket, it says whether this process has created any file.
     pub fn is_first_start(&self) -> bool {
         self.is_first_start.load(Ordering::Relaxed)
     }
@@ -371,8 +371,8 @@ impl ClusterTrust {
         }
     }
 
-    /// The authorities in the current bundle: two during a rotation. Not their issuers: brokers must not trust other
-    /// certificates of the PKI that signed an authority.
+    /// The authorities in the current bundle, which are two during a rotation.
+    /// Their issuers are left out: brokers must not trust other certificates of the PKI that signed an authority.
     pub async fn trusted_authorities(&self) -> Result<Vec<CertificateDer<'static>>, TrustError> {
         let mut trusted = self.trusted_certificates().await?;
         trusted.retain(is_cluster_authority);
@@ -466,7 +466,7 @@ fn parse_json<T: serde::de::DeserializeOwned>(layout: &TrustStorage, name: &str,
     parse_json_at(&layout.place(name), text)
 }
 
-/// The error contains the position but not the text, which may be a password.
+/// Parses a trust file. The error contains the position but not the text, which may be a password.
 fn parse_json_at<T: serde::de::DeserializeOwned>(place: &str, text: &str) -> Result<T, TrustError> {
     serde_json::from_str(text).map_err(|error| {
         let reason = format!("invalid content at line {} column {}", error.line(), error.column());

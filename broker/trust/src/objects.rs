@@ -52,8 +52,8 @@ impl TrustBucket {
         Ok(Some((content, version)))
     }
 
-    /// After an error the object may still have been written, and a conflict may be with an earlier attempt of the same
-    /// request. So the result is what the bucket has afterwards.
+    /// Creates the object if it is missing, and returns what the bucket has afterwards. It is read back because it may have
+    /// been written despite an error, and a conflict may be with an earlier attempt of the same request.
     pub(super) async fn create(&self, name: &str, content: String) -> Result<String, TrustError> {
         let put = self.put(name, &content, PutMode::Create).await;
         match (self.read(name).await?, put) {

@@ -33,7 +33,8 @@ struct AuthorityRotation {
     stage: AuthorityStage,
     changed_ms: i64,
     signing: ClusterAuthority,
-    /// Exists before the rotation begins if a certificate was requested for it, or if the first step was interrupted.
+    /// The next authority.
+    /// It exists before the rotation begins if a certificate was requested for it, or if the first step was interrupted.
     next: Option<ClusterAuthority>,
 }
 
@@ -111,8 +112,8 @@ impl ClusterTrust {
         Ok(next.request(&self.cluster_id)?)
     }
 
-    /// Begins the rotation with the certificate that another PKI has made for the request. `text`: the certificate as
-    /// PEM, followed by its issuers up to the root. Changes nothing unless brokers and clients can use it.
+    /// Begins the rotation with the certificate that another PKI has made for the request. `text` has the certificate as PEM,
+    /// followed by its issuers up to the root. Nothing changes unless brokers and clients can use it.
     pub async fn begin_with_certificate(&self, text: &str) -> Result<AuthorityProgress, TrustError> {
         let _guard = self.rotating.lock().await;
         let mut certificates = pem::certificates(text).map_err(|error| refusal(&error.to_string()))?;

@@ -20,7 +20,8 @@ const HOW_TO_SIGN: &str = "sign the request as a subordinate authority with path
      keyUsage=critical,keyCertSign,cRLSign in -extfile; AWS Private CA: the template SubordinateCACertificate_PathLen0/V1; Vault: \
      max_path_length=0";
 
-/// `certificates`: the one for the request, followed by its issuers up to the root. `names`: of this broker, for a trial.
+/// `certificates` has the one for the request, followed by its issuers up to the root.
+/// `names` are this broker's, for which a certificate is created as a test.
 pub(super) fn check(
     requested: &ClusterAuthority,
     certificates: &[CertificateDer<'static>],

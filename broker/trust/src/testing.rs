@@ -20,7 +20,7 @@ impl Default for CompanyPki {
 }
 
 impl CompanyPki {
-    /// With a change to the intermediate certificate.
+    /// Creates the PKI, with a change to the intermediate certificate.
     pub fn with(change: impl FnOnce(&mut CertificateParams)) -> Self {
         let root_key = KeyPair::generate().expect("a key");
         let key = KeyPair::generate().expect("a key");
@@ -45,7 +45,7 @@ impl CompanyPki {
         pem::certificate_text(&[self.sign(request, |_| {}), self.intermediate.clone(), self.root.clone()])
     }
 
-    /// A certificate with its key for anything else.
+    /// Creates a key, and a certificate for it with any parameters.
     pub fn issue(&self, params: &CertificateParams) -> (CertificateDer<'static>, KeyPair) {
         let key = KeyPair::generate().expect("a key");
         (params.signed_by(&key, &self.issuer).expect("signed").der().clone(), key)

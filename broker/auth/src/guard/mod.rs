@@ -20,7 +20,7 @@ fn require(is_allowed: bool, refusal: ResponseError) -> Result<(), Authorization
     if is_allowed { Ok(()) } else { Err(AuthorizationError(refusal)) }
 }
 
-/// For requests that need an operation on the cluster resource.
+/// Checks a request that needs an operation on the cluster resource.
 fn require_on_cluster(access: &Access, operation: Operation) -> Result<(), AuthorizationError> {
     require(access.allows(operation, ResourceType::Cluster, CLUSTER_NAME), ResponseError::ClusterAuthorizationFailed)
 }

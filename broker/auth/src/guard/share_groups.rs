@@ -89,7 +89,7 @@ mod tests {
     use super::*;
     use crate::{Principal, Session};
 
-    /// May read the group and the topic "mine".
+    /// An access that may read the group and the topic "mine".
     fn access() -> Access {
         let mut image = CatalogImage::default();
         for resource_type in [ResourceType::Group, ResourceType::Topic] {

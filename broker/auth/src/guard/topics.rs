@@ -18,7 +18,8 @@ impl AuthorizeRequest for MetadataRequest {
 
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
         let Some(topics) = &mut self.topics else { return Ok(Vec::new()) };
-        // Java's client sends an id with an empty name. Decided here, so that the handler finds the topic that was checked.
+        // Java's client sends an id with an empty name.
+        // The name is removed here, so that the handler finds the topic that was checked.
         for topic in topics.iter_mut().filter(|topic| !topic.topic_id.is_nil()) {
             topic.name.take_if(|name| name.is_empty());
         }

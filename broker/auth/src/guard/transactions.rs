@@ -67,7 +67,7 @@ impl AuthorizeRequest for TxnOffsetCommitRequest {
 impl AuthorizeRequest for WriteTxnMarkersRequest {
     type Denied = ();
 
-    /// For brokers, and for administrators who abort a hanging transaction (KIP-664).
+    /// This request is for brokers, and for administrators who abort a hanging transaction (KIP-664).
     fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
         require_on_cluster(access, Operation::ClusterAction).or_else(|_| require_on_cluster(access, Operation::Alter))
     }

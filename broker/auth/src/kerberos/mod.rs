@@ -47,7 +47,7 @@ pub(crate) struct TicketError {
     pub(crate) reason: String,
 }
 
-/// Checks tickets. One per broker.
+/// Checks tickets. A broker has one.
 pub struct KerberosVerifier(Arc<Mutex<VerifierState>>);
 
 struct VerifierState {
@@ -59,7 +59,7 @@ struct VerifierState {
     acceptor: Acceptor,
     /// The last usable content of the file.
     keytab: Keytab,
-    /// What is wrong with the file, once it is in the log.
+    /// The problem with the file that was logged last.
     problem: Option<String>,
 }
 

@@ -13,7 +13,7 @@ pub struct KerberosSettings {
     pub service_name: String,
     /// The realm of the rule `DEFAULT`; by default that of the broker's key.
     pub default_realm: Option<String>,
-    /// In the format of Kafka's `sasl.kerberos.principal.to.local.rules`.
+    /// The rules that map a Kerberos name to a principal, in the format of Kafka's `sasl.kerberos.principal.to.local.rules`.
     pub principal_to_local_rules: Vec<String>,
     /// The entries of `super_users` that a ticket may log in as.
     pub allowed_super_users: Vec<String>,

@@ -12,7 +12,7 @@ const SWEEP_MS: i64 = 10_000;
 /// Bucket of all clients that come when the map is full. No digest is zero in practice.
 const SHARED_BUCKET: QuotaId = 0;
 
-/// Clients choose names of any length, so the key is a digest of the names.
+/// The bucket of each quota. Clients choose names of any length, so the key is a digest of the names.
 #[derive(Debug, Default)]
 pub(super) struct QuotaBuckets {
     by_quota: HashMap<QuotaId, TokenBucket>,

@@ -16,7 +16,7 @@ pub struct ConnectionRateLimiter {
 }
 
 impl ConnectionRateLimiter {
-    /// `rate` in connections per second; `None` for 0, which means no limit.
+    /// `rate` is in connections per second. Returns `None` for 0, which means no limit.
     pub fn new(rate: u32, clock: Arc<dyn Clock>) -> Option<Arc<Self>> {
         if rate == 0 {
             return None;
@@ -26,7 +26,7 @@ impl ConnectionRateLimiter {
         Some(Arc::new(Self { clock, rate, bucket }))
     }
 
-    /// Waits until another connection may be accepted. Cancel safe.
+    /// Waits until another connection may be accepted. It is cancel safe.
     pub async fn wait(&self) {
         while let Err(wait_ms) = self.take() {
             sleep(Duration::from_millis(wait_ms.ceil() as u64)).await;

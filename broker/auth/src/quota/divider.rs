@@ -34,7 +34,7 @@ pub struct QuotaUsage {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct QuotaShare {
     pub quota: QuotaId,
-    /// From 0 to 1.
+    /// The fraction of the whole rate, from 0 to 1.
     pub fraction: f32,
 }
 

@@ -34,7 +34,7 @@ use rules::{QuotaOwner, QuotaRules, key_bit};
 use shares::LocalShares;
 
 const BURST_SECONDS: f64 = 1.0;
-/// For changes of topics: Kafka's `controller.quota.window.num` × `controller.quota.window.size.seconds`.
+/// The burst of the quota for changes of topics: Kafka's `controller.quota.window.num` × `controller.quota.window.size.seconds`.
 const MUTATION_BURST_SECONDS: f64 = 11.0;
 
 /// The names that decide which quota applies to a request.
@@ -63,7 +63,7 @@ struct ThrottleCounters {
     milliseconds: AtomicU64,
 }
 
-/// All client quotas, as this broker enforces them. One per broker.
+/// All client quotas, as this broker enforces them. A broker has one.
 pub struct ClientQuotas {
     clock: Arc<dyn Clock>,
     /// One bit for each key that is set for any client.
@@ -129,7 +129,7 @@ impl ClientQuotas {
         Some(rate * self.shares.fraction(owner.quota_id(key), self.clock.now_ms()))
     }
 
-    /// Number of brokers that share the rates.
+    /// Sets the number of brokers that share the rates.
     pub fn set_broker_count(&self, count: u32) {
         self.shares.set_broker_count(count);
     }
@@ -216,7 +216,7 @@ impl ClientQuotas {
         TopicMutationQuota { quotas: self, client, strict, throttle_ms: 0 }
     }
 
-    /// Waits since the start, by key.
+    /// How often and how long clients were throttled since the start, for each key.
     pub fn throttle_totals(&self) -> impl Iterator<Item = (QuotaKey, ThrottleTotal)> {
         QuotaKey::ALL.into_iter().map(|key| {
             let total = &self.totals[key as usize];
@@ -225,7 +225,7 @@ impl ClientQuotas {
         })
     }
 
-    /// Users, client ids and addresses whose usage is counted now.
+    /// The number of users, client ids and addresses whose usage is counted now.
     pub fn bucket_count(&self) -> usize {
         self.buckets.lock().len()
     }
@@ -259,7 +259,7 @@ impl TopicMutationQuota<'_> {
         true
     }
 
-    /// Returns what was taken for a change that failed.
+    /// Gives back what was taken for a change that failed.
     pub fn refund(&mut self, partitions: i32) {
         if self.quotas.is_set(Self::KEY) {
             self.quotas.take(Self::KEY, self.client, -f64::from(partitions));

@@ -18,7 +18,7 @@ pub(super) enum QuotaOwner<'a> {
 }
 
 impl QuotaOwner<'_> {
-    /// The same number on every broker. SHA-256 keeps clients from choosing a name with another client's number.
+    /// The quota's id, which is the same on every broker. SHA-256 keeps clients from choosing a name with another client's id.
     pub(super) fn quota_id(&self, key: QuotaKey) -> QuotaId {
         let number = |kind: u8, first: &[u8], second: &[u8]| {
             let mut digest = Context::new(&SHA256);
@@ -41,7 +41,7 @@ impl QuotaOwner<'_> {
 /// Values by entity name; `None` is the default of the entity type.
 type ValuesByName<T> = HashMap<Option<String>, T>;
 
-/// The catalog's quotas, indexed for look-ups. Immutable.
+/// The catalog's quotas, indexed for look-ups. They never change.
 #[derive(Debug, Default)]
 pub(super) struct QuotaRules {
     user_client: ValuesByName<ValuesByName<QuotaValues>>,
@@ -122,7 +122,7 @@ mod tests {
 
     const KEY: QuotaKey = QuotaKey::ProducerByteRate;
 
-    /// Absent, the default entity, or a name.
+    /// The user or client id of an entity: absent, the default entity, or a name.
     type EntityPart = Option<Option<&'static str>>;
 
     /// Entities from the most to the least specific, as Kafka's documentation lists them.

@@ -20,9 +20,9 @@ const USAGE_DECAY: f64 = 0.5;
 
 #[derive(Default)]
 struct LocalUsage {
-    /// Since the last report, in seconds of the whole rate.
+    /// The usage since the last report, in seconds of the whole rate.
     used: f64,
-    /// Fraction of the whole rate in earlier reports.
+    /// The usage in earlier reports, as a fraction of the whole rate.
     average: f64,
     throttled_until_ms: i64,
     share: f64,

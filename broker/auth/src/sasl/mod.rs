@@ -28,7 +28,7 @@ use scram::ScramExchange;
 pub const DEFAULT_ITERATIONS: u32 = 4096;
 /// Largest message of an exchange (bytes). Messages with names and nonces of usual lengths are far smaller.
 const MAX_MESSAGE: usize = 16 * 1024;
-/// The same for GSSAPI. Active Directory's tickets list the user's groups, and reach 48,000 bytes.
+/// Largest message of a GSSAPI exchange (bytes). Active Directory's tickets list the user's groups, and reach 48,000 bytes.
 const MAX_GSSAPI_MESSAGE: usize = FRAME_BEFORE_AUTHENTICATION;
 
 /// A mechanism that a listener may offer, with its name in the config file.
@@ -56,13 +56,13 @@ impl SaslMechanism {
     }
 }
 
-/// Credentials and secrets that all authentications use. One per broker.
+/// Credentials and secrets that all authentications use. A broker has one.
 pub struct SaslAuthenticator {
     catalog: Arc<Catalog>,
     plain: PlainVerifier,
-    /// For OAUTHBEARER; `None` if no issuer is configured.
+    /// Verifies the tokens of OAUTHBEARER. `None` if no issuer is configured.
     tokens: Option<Arc<TokenVerifier>>,
-    /// For GSSAPI; `None` without a keytab.
+    /// Verifies the tickets of GSSAPI. `None` without a keytab.
     kerberos: Option<KerberosVerifier>,
     /// Salts of unknown users are derived from it: they stay the same while the broker runs, like those of real users.
     secret: [u8; 32],
@@ -85,13 +85,13 @@ pub enum SaslStep {
 /// Why an exchange failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SaslFailure {
-    /// `SaslAuthenticationFailed` or `IllegalSaslState`.
+    /// The error code is `SaslAuthenticationFailed` or `IllegalSaslState`.
     pub error: ResponseError,
-    /// For the client. Does not reveal which users exist.
+    /// The message for the client. It does not reveal which users exist.
     pub message: String,
     /// The user name that the client claimed, for the audit log.
     pub claimed: Option<String>,
-    /// For the audit log. `None` if the entry is already written.
+    /// The reason for the audit log. `None` if the entry is already written.
     pub reason: Option<Cow<'static, str>>,
 }
 
@@ -152,7 +152,7 @@ enum SaslState {
     Gssapi(Box<GssapiExchange>),
     /// Waits for the client to acknowledge the error.
     Rejected(SaslFailure),
-    /// Succeeded or failed.
+    /// The exchange has succeeded or failed.
     Finished,
 }
 
@@ -266,7 +266,7 @@ impl SaslSession {
                 let Some(kerberos) = &self.shared.kerberos else {
                     return SaslStep::Failed(SaslFailure::out_of_order("no keytab is configured"));
                 };
-                // Boxed, since the future of each connection would have space for it.
+                // The future is boxed, because the future of each connection would otherwise have space for it.
                 let (step, next) = Box::pin(GssapiExchange::start(kerberos, message)).await;
                 self.state = SaslState::gssapi(next);
                 step

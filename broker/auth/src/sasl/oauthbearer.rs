@@ -19,7 +19,7 @@ const SEPARATOR: char = '\u{1}';
 pub struct BearerClientResponse<'a> {
     pub authzid: Option<String>,
     pub token: &'a str,
-    /// Keys and values.
+    /// The key and the value of each extension.
     pub extensions: Vec<(&'a str, &'a str)>,
 }
 

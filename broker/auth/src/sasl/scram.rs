@@ -24,9 +24,9 @@ const SERVER_NONCE: usize = 24;
 /// A client-first-message, without the parts that are not used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientFirstMessage<'a> {
-    /// Up to and including the second comma. The final message has to repeat it.
+    /// The start of the message, up to and including the second comma. The final message has to repeat it.
     pub gs2_header: &'a str,
-    /// The rest, which is part of the signed text.
+    /// The message after the header. It is part of the signed text.
     pub bare: &'a str,
     pub user: String,
     pub nonce: &'a str,
@@ -177,7 +177,7 @@ impl ScramExchange {
         message: &[u8],
     ) -> Result<(Self, Bytes), ScramError> {
         let first = parse_client_first(message).map_err(ScramError::Malformed)?;
-        // Computed for real users too, so that the response time is the same.
+        // The fake credential is computed for real users too, so that the response time is the same.
         let fake = fake_credential(self.mechanism, &first.user, secret);
         let credential = users.get(&first.user).and_then(|user| user.get(&self.mechanism)).cloned().unwrap_or(fake);
         let nonce = format!("{}{}", first.nonce, self.server_nonce);

@@ -30,7 +30,7 @@ pub(super) fn strings(value: Option<&Value>) -> impl Iterator<Item = &str> {
     items(value).iter().filter_map(Value::as_str)
 }
 
-/// The rest of a sentence about `required_claims`.
+/// Why `required_claims` is invalid. Each text continues a sentence that begins with the setting's name.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum InvalidRequiredClaims {
     #[error(
@@ -67,7 +67,7 @@ impl RequiredClaims {
         self.0.get(name).map_or(&[], Vec::as_slice)
     }
 
-    /// The name of a claim that is missing or has another value. Of a list, one item has to match.
+    /// The name of a required claim that is missing or has another value. If a claim is a list, one of its items has to match.
     pub fn unmet(&self, claims: &Map<String, Value>) -> Option<&str> {
         let is_met = |name: &str, patterns: &[String]| {
             let mut values = items(find(claims, name)).iter().filter_map(scalar_text);
@@ -77,7 +77,7 @@ impl RequiredClaims {
     }
 }
 
-/// Issuers differ in whether they write ids and flags as strings.
+/// A string, number or flag as text, because issuers differ in whether they write ids and flags as strings.
 fn scalar_text(value: &Value) -> Option<Cow<'_, str>> {
     match value {
         Value::String(text) => Some(text.into()),

@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::fetch::{is_url, url_problem};
 
-/// The document's text is not repeated, since another server has written it.
+/// Why a discovery document cannot be used. No message quotes the document, since another server has written it.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum DiscoveryError {
     #[error("it is not a JSON object with issuer and jwks_uri; set jwks if the issuer has no discovery")]

@@ -57,7 +57,7 @@ impl fmt::Display for KeySetSource {
     }
 }
 
-/// The query may contain a secret.
+/// The URL for messages. Its query is left out, because it may contain a secret.
 fn without_query(url: &Url) -> String {
     url.as_str().split_once('?').map_or_else(|| url.to_string(), |(start, _)| format!("{start}?…"))
 }
@@ -96,7 +96,7 @@ pub fn issuer_client(url: &Url, authorities: Option<&Path>) -> Result<Client, Ke
 }
 
 impl KeySetSource {
-    /// `authorities`: PEM file with the authorities for the endpoint's certificate; by default the system's.
+    /// `authorities` is a PEM file with the authorities for the endpoint's certificate. By default those of the system are used.
     pub fn open(place: &str, authorities: Option<&Path>) -> Result<Self, KeySetError> {
         if !is_url(place) {
             return Ok(Self::File(PathBuf::from(place)));
@@ -116,8 +116,8 @@ impl KeySetSource {
         matches!(self, Self::File(_))
     }
 
-    /// The token in `token_file` goes only to a URL of the configuration: the author of a discovery document could
-    /// name any other one.
+    /// Reads the key set. The token in `token_file` goes only to a URL of the configuration, because the author of a discovery
+    /// document could name any other one.
     pub async fn read(&self, token_file: Option<&Path>) -> Result<KeySet, KeySetError> {
         let token = match token_file {
             Some(path) => Some(String::from_utf8_lossy(&read_file(path).await?).trim().to_owned()),

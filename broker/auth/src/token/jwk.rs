@@ -40,7 +40,7 @@ pub enum SignatureAlgorithm {
 }
 
 impl SignatureAlgorithm {
-    /// From the name in a token's header, which is case-sensitive.
+    /// Parses the name in a token's header, which is case-sensitive.
     pub fn parse(name: &str) -> Option<Self> {
         Some(match name {
             "RS256" => Self::Rs256,

@@ -37,7 +37,7 @@ pub struct IssuerKeys {
 }
 
 impl IssuerKeys {
-    /// A file has to exist. An endpoint may become available later.
+    /// Reads the keys for the first time. Fails if they are in a file that cannot be read; an endpoint may become available later.
     pub async fn open(
         source: KeySetSource,
         token_file: Option<PathBuf>,
@@ -77,7 +77,7 @@ impl IssuerKeys {
         self.cached.load().as_ref().map(|cached| cached.read_ms)
     }
 
-    /// After a failed read: for how long the cached keys stay valid (milliseconds).
+    /// For how long the cached keys stay valid (milliseconds), if the last read has failed.
     pub fn time_left_ms(&self) -> Option<i64> {
         let left = |read_ms: i64| read_ms.saturating_add(self.keep_ms).saturating_sub(self.clock.now_ms()).max(0);
         self.has_read_failed.load(Ordering::Relaxed).then(|| self.read_ms().map_or(0, left))

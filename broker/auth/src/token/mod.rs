@@ -63,9 +63,9 @@ pub struct TokenIdentity {
 pub struct TokenError {
     /// The principal's name, if the signature was valid.
     pub claimed: Option<String>,
-    /// For the audit log.
+    /// The reason for the audit log.
     pub reason: Cow<'static, str>,
-    /// If only scopes are missing: all that are needed, separated by spaces.
+    /// All scopes that a token needs, separated by spaces. Set only if the token lacks nothing but scopes.
     pub needed_scopes: Option<String>,
 }
 
@@ -158,7 +158,7 @@ impl TokenRules {
             .any(|audience| self.audiences.iter().any(|wanted| wanted == audience))
     }
 
-    /// `[oauthbearer]` takes all names of claims literally.
+    /// Finds a claim. Only issuers of `[[issuers]]` may name it by a JSON pointer; `[oauthbearer]` takes all names literally.
     fn claim<'a>(&self, claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
         if self.policy.is_some() { claims::find(claims, name) } else { claims.get(name) }
     }

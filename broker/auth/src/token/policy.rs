@@ -17,7 +17,7 @@ pub(super) struct IssuerPolicy {
     mapping: MappingRules,
     groups_claim: Option<String>,
     refused_super_users: Vec<Principal>,
-    /// The mapping rules of an issuer without a prefix could produce names that begin with these.
+    /// The prefixes of the other issuers. The mapping rules of an issuer without a prefix could produce names that begin with them.
     other_prefixes: Vec<String>,
 }
 

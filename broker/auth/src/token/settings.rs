@@ -66,14 +66,14 @@ pub struct IssuerSettings {
     pub bearer_token_file: Option<PathBuf>,
     pub audiences: Vec<String>,
     pub audience_claim: String,
-    /// See [`RequiredClaims`](super::RequiredClaims).
+    /// The claims that a token needs, see [`RequiredClaims`](super::RequiredClaims).
     pub required_claims: Vec<String>,
-    /// Precedes the names of this issuer's users and groups.
+    /// The text that precedes the names of this issuer's users and groups.
     pub prefix: String,
     /// Whether other issuers may have the same prefix.
     pub shared_prefix: bool,
     pub principal_claim: String,
-    /// Applied to the principal's claim, before the prefix is added.
+    /// These rules are applied to the principal's claim, before the prefix is added.
     pub principal_mapping_rules: Vec<String>,
     pub groups_claim: Option<String>,
     /// The entries of `super_users` that tokens of this issuer may have.

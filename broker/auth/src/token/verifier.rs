@@ -56,7 +56,7 @@ impl Issuer {
     }
 }
 
-/// Verifies tokens. One per broker.
+/// Verifies tokens. A broker has one.
 pub struct TokenVerifier {
     /// `[oauthbearer]`, if it is set, comes first.
     issuers: Vec<Issuer>,
@@ -64,8 +64,7 @@ pub struct TokenVerifier {
 }
 
 impl TokenVerifier {
-    /// `None` if no issuer is configured. Fails if a file with keys cannot be read. An endpoint may become available
-    /// later.
+    /// Returns `None` if no issuer is configured. Fails if a file with keys cannot be read. An endpoint may become available later.
     pub async fn open(
         oauthbearer: &OauthBearerSettings,
         sections: &[IssuerSettings],
@@ -119,7 +118,8 @@ impl TokenVerifier {
         issuer.rules.check(&token.verified_claims(&keys)?, self.clock.now_ms())
     }
 
-    /// The first section with the token's issuer and audience. Otherwise one that can tell why the token is refused.
+    /// Selects the first section with the token's issuer and audience.
+    /// Without one, it selects a section that can tell why the token is refused.
     fn select(&self, token: &UnverifiedToken<'_>) -> Option<&Issuer> {
         let claims = token.unverified_claims().unwrap_or_default();
         let mut named = self.issuers.iter().filter(|issuer| issuer.rules.has_issuer(&claims));

@@ -99,7 +99,7 @@ pub(super) const ISSUER: &[Setting] = &[
     setting("console_token_url", AS_ABOVE),
 ];
 
-/// `common` has all of its own.
+/// An issuer in which every optional setting has a value. They are taken from `common`, which must have all of its own.
 pub(super) fn issuer_with_all_settings(common: &OauthBearerSettings) -> IssuerSettings {
     let OauthBearerSettings { jwks, ca_file, console_client_id, console_authorization_url, console_token_url, .. } =
         common.clone();
@@ -122,7 +122,7 @@ impl Config {
         issuer.map_or_else(|| self.oauthbearer.clone(), IssuerSettings::common)
     }
 
-    /// A sentence if `[oauthbearer]` lets everyone log in.
+    /// A warning if `[oauthbearer]` lets everyone log in.
     pub fn token_warning(&self) -> Option<String> {
         let settings = &self.oauthbearer;
         let issuer = settings.issuer.as_deref().filter(|issuer| PUBLIC_ISSUERS.contains(issuer))?;

@@ -2,7 +2,7 @@
 
 const STYLE: &str = concat!(
     include_str!("console.css"),
-    // One file for each group of pages.
+    // There is one file for each group of pages.
     include_str!("charts.css"),
     include_str!("records.css"),
     include_str!("schemas.css"),
@@ -12,11 +12,11 @@ const SCRIPT: &str = concat!(
     include_str!("console.js"),
     include_str!("charts.js"),
     include_str!("records.js"),
-    // Last, because browsers may refuse access to localStorage.
+    // This script comes last, because browsers may refuse access to localStorage.
     include_str!("session.js"),
 );
 
-/// The media type and the content.
+/// The media type and the content of the asset at this path.
 pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
     match path {
         "console.css" => Some(("text/css; charset=utf-8", STYLE)),

@@ -124,7 +124,7 @@ fn target(context: &PageContext) -> Result<(OffsetTarget, Option<String>), PageE
     Ok((target, None))
 }
 
-/// As an option of the command, and in words.
+/// Describes the target twice: as an option of the command, and in words.
 fn describe_target(target: OffsetTarget) -> (String, String) {
     match target {
         OffsetTarget::Earliest => ("--to-earliest".to_owned(), "to earliest".to_owned()),

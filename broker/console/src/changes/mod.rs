@@ -26,7 +26,7 @@ const TYPED_NAME: &str = "typed_name";
 struct ChangeKind {
     name: &'static str,
     title: &'static str,
-    /// Name, label, and choices separated by spaces.
+    /// Each field of the form has a name, a label, and its choices separated by spaces.
     fields: &'static [(&'static str, &'static str, &'static str)],
     plan: for<'a> fn(&'a PageContext) -> BoxFuture<'a, Result<Plan<'a>, PageError>>,
 }
@@ -40,18 +40,18 @@ struct Plan<'a> {
     details: Details,
     /// The page that shows the result.
     next: String,
-    /// Only a POST awaits it.
+    /// The future that makes the change. Only a POST awaits it.
     apply: Apply<'a>,
 }
 
 enum Apply<'a> {
-    /// The summary says what was done.
+    /// The change succeeds or fails as a whole, and the plan's summary says what was done.
     Whole(BoxFuture<'a, Result<(), PageError>>),
     /// Each partition succeeds or fails by itself.
     ByPartition(BoxFuture<'a, Result<MovedOffsets, PageError>>),
 }
 
-/// What only some previews have.
+/// The parts of a preview that only some changes have.
 #[derive(Default)]
 struct Details {
     /// The change cannot be undone.

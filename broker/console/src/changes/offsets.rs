@@ -10,14 +10,15 @@ use crate::PageError;
 use crate::context::PageContext;
 
 const PREVIEW_FIELD: &str = "offsets";
-/// The offsets of one audit entry (bytes). The log cuts longer entries, which also have the names of topic and group.
+/// The longest list of offsets in one audit entry (bytes).
+/// The log cuts longer entries, which also have the names of topic and group.
 const AUDITED_OFFSETS_BYTES: usize = 400;
 
 pub(super) fn partitions_of(topic: &Topic) -> Vec<TopicPartition> {
     (0..topic.partitions).map(|partition| TopicPartition { topic: topic.name.to_string(), partition }).collect()
 }
 
-/// The ends of partitions move, and the user confirms the offsets of the preview.
+/// The hidden field with the previewed offsets. The POST uses these, because the ends of partitions move after the preview.
 pub(super) fn preview_field(moves: &[OffsetMove]) -> (&'static str, String) {
     let offsets = moves.iter().map(|moved| json!([moved.partition.topic, moved.partition.partition, moved.after]));
     (PREVIEW_FIELD, offsets.collect::<Value>().to_string())
@@ -39,7 +40,7 @@ pub(super) struct MovedOffsets {
 }
 
 impl MovedOffsets {
-    /// One for each topic, or several if it has many partitions.
+    /// The texts for the audit log: one for each topic, or several if it has many partitions.
     pub(super) fn audit_entries(&self) -> Vec<String> {
         let mut lists: Vec<(&str, String)> = Vec::new();
         for (at, result) in &self.results {
@@ -61,7 +62,7 @@ impl MovedOffsets {
             .collect()
     }
 
-    /// An error if a partition has failed.
+    /// Returns an error if a partition has failed.
     pub(super) fn into_result(self) -> Result<(), PageError> {
         let total = self.results.len();
         let done = self.results.values().flatten().count();

@@ -151,7 +151,7 @@ struct AccessRow<'a> {
     reasons: Vec<String>,
 }
 
-/// The authorizer decides for each principal and host that the topic's ACLs name.
+/// The page that shows who may do what on a topic. The authorizer decides for each principal and host that the topic's ACLs name.
 pub(super) async fn of_topic(context: &PageContext) -> Page {
     let topic = context.topic(Operation::Describe)?;
     require(&context.access, Operation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;

@@ -66,14 +66,14 @@ pub(super) async fn authorities(context: &PageContext) -> Page {
     Ok(Reply::file(CA_FILE, context.published().await?.1))
 }
 
-/// The one whose address is the first bootstrap address.
+/// The listener whose address is the first bootstrap address.
 fn published_listener(listeners: &[ListenerSettings]) -> Option<&ListenerSettings> {
     let secured = listeners.iter().filter(|listener| listener.protocol == SecurityProtocol::SaslSsl);
     let secured = secured.min_by_key(|listener| listener.domain().is_some());
     secured.or(listeners.first()).filter(|listener| listener.protocol.sasl())
 }
 
-/// The strongest first.
+/// The listener's mechanisms that use a password, the strongest first.
 fn password_mechanisms(listener: &ListenerSettings) -> Vec<SaslMechanism> {
     let is_offered = |mechanism: &SaslMechanism| {
         listener.mechanisms.iter().any(|offered| mechanism_name(*offered) == mechanism.name())

@@ -67,7 +67,7 @@ pub(super) async fn list(context: &PageContext) -> Page {
 #[template(path = "consumers.html")]
 struct Consumers<'a> {
     head: TopicHead,
-    /// With the lag as text.
+    /// Each consumer comes with its lag as text.
     consumers: Vec<(&'a Consumer, String)>,
     paging: Paging,
 }
@@ -108,7 +108,7 @@ struct LagRow<'a> {
     partition: i32,
     committed: i64,
     end_and_lag: Option<(i64, String)>,
-    /// To the next record of the group, if there is one and the user may read it.
+    /// The link to the group's next record, if there is one and the user may read it.
     record_link: Option<String>,
     move_link: String,
 }
@@ -198,7 +198,7 @@ fn lag_row<'a>(context: &PageContext, group: &str, lag: &'a Lag) -> LagRow<'a> {
     let fields = [("kind", "reset-offsets"), ("group", group), ("topic", topic), ("partition", index.as_str())];
     // Most often a record that the consumer fails on is to be skipped.
     let move_link = link("change", fields.into_iter().chain([("to", "shift"), ("at", "1")]));
-    // The list from that offset on, because the offset itself may be a transaction's marker, or deleted.
+    // The link leads to the list from that offset on, because the offset itself may be a transaction's marker, or deleted.
     let committed = lag.committed;
     let at = lag.committed.to_string();
     let record_link = (Some(committed) < lag.end && context.may_on_topic(Operation::Read, topic))
@@ -227,7 +227,7 @@ pub(super) async fn details(context: &PageContext) -> Page {
     notes.extend((unknown > 0).then(|| missing_partitions(unknown)));
     let total = lags.iter().filter_map(|lag| lag.lag).sum::<i64>();
     let is_complete = is_listed && unknown == 0;
-    // A part of the lag would look like a drop.
+    // The chart gets the current lag only if it is complete, because a part of the lag would look like a drop.
     let now = is_complete.then(|| (context.services.clock.now_ms(), total));
     let points: BTreeMap<_, _> =
         histories.into_iter().flat_map(|(_, points)| points).chain(now).map(|(at, lag)| (at, lag as f64)).collect();

@@ -9,10 +9,10 @@ use crate::render::{count, duration};
 use crate::view::{Paging, Search, View};
 
 const UNKNOWN: &str = "–";
-/// As in `lockgate.rules.yml`.
+/// The lag at which the alert fires, as in `lockgate.rules.yml`.
 const MAX_LAG_SECONDS: u64 = 300;
 
-/// Sends no request in a cluster without mirrors.
+/// The status of all mirrors. It sends no request in a cluster without mirrors.
 pub(super) async fn all(context: &PageContext) -> lockgate_client::Result<Vec<MirrorStatus>> {
     if context.access.image().mirrors.is_empty() { Ok(Vec::new()) } else { context.admin.list_mirrors().await }
 }

@@ -26,7 +26,7 @@ use super::{Console, PageError, PageRequest, PageResponse, changes, cluster_name
 #[cfg(fuzzing)]
 pub(super) use records::paging::fuzz_cursor;
 
-/// Below the timeout of `lockgate console`.
+/// The time limit of a page. It is below the timeout of `lockgate console`.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub(super) type Page = Result<Reply, PageError>;
@@ -47,7 +47,8 @@ impl Route {
         Self { path, is_post: false, navigation, handler }
     }
 
-    /// Only these may change something, because only a POST is known to come from the console's own forms.
+    /// A route for a POST.
+    /// Only such routes may change something, because only a POST is known to come from the console's own forms.
     const fn post(path: &'static str, navigation: Navigation, handler: Handler) -> Self {
         Self { path, is_post: true, navigation, handler }
     }
@@ -62,7 +63,7 @@ enum Navigation {
     Hidden,
 }
 
-/// In the order of the navigation bar.
+/// All pages, in the order of the navigation bar.
 const PAGES: &[Route] = &[
     Route::get("", Navigation::Link("Overview"), |context| overview::overview(context).boxed()),
     Route::get("topics", Navigation::Link("Topics"), |context| topics::list(context).boxed()),
@@ -106,7 +107,7 @@ pub(super) fn navigation(section: &str) -> Vec<NavigationLink> {
     links.collect()
 }
 
-/// A page without a route for POST is also shown for a POST.
+/// Finds the route of a request. A page without a route for POST is also shown for a POST.
 fn route_of(path: &str, is_post: bool) -> Option<&'static Route> {
     let find = |is_post| PAGES.iter().find(|route| route.path == path && route.is_post == is_post);
     find(is_post).or_else(|| find(false))
@@ -141,7 +142,7 @@ pub(super) async fn respond(
         }
         let context = PageContext::new(console.clone(), console.source()?.services(), session, request);
         if route.is_post {
-            // Runs to its end, so that a change is audited even if the browser leaves.
+            // The task runs to its end, so that a change is audited even if the browser leaves.
             tokio::spawn(async move { (route.handler)(&context).await }).await.map_err(PageError::unavailable)?
         } else {
             (route.handler)(&context).await

@@ -15,7 +15,7 @@ const SHOWN_HOLDERS: usize = 3;
 #[template(path = "namespaces.html")]
 struct Namespaces<'a> {
     search: Search,
-    /// Each with its cells.
+    /// Each namespace comes with the cells of its row.
     namespaces: Vec<(&'a str, String, Vec<String>)>,
     paging: Paging,
     principals: Vec<(&'a str, [String; 2])>,

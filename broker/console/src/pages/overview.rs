@@ -13,7 +13,7 @@ use crate::queries::{BROKER_GONE, BrokerLoad, Query, SAMPLE_MS, Sample, runbook}
 use crate::render::{bytes, count, duration};
 use crate::view::View;
 
-/// The newest moves. `lockgate cluster status --json` has more.
+/// How many of the newest moves are shown. `lockgate cluster status --json` has more.
 const SHOWN_MOVES: usize = 20;
 const SPANS: [(u8, &str); 3] = [(15, "15 minutes"), (60, "1 hour"), (180, "3 hours")];
 
@@ -152,7 +152,7 @@ fn alerts<'a>(loads: &'a [(i32, BrokerLoad)], statuses: &[MirrorStatus]) -> Vec<
             places.entry(&alert.name).or_default().extend(match (&alert.group, &alert.broker) {
                 (Some(group), _) => Some(format!("group {group}")),
                 (None, Some((other, address))) => Some(format!("broker {other} at {address}")),
-                // The broker that reports it is not the lost one.
+                // The broker that reports a lost broker is not the lost one, so it is not named.
                 (None, None) => (alert.name != BROKER_GONE).then(|| format!("broker {id}")),
             });
         }

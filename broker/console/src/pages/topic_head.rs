@@ -58,7 +58,7 @@ impl TopicHead {
     }
 }
 
-/// The sum of the leaders that answer in time.
+/// The topic's size, summed over the leaders that answer in time.
 async fn size(context: &PageContext, topic: &Topic) -> TopicSize {
     let leaders: BTreeSet<i32> =
         (0..topic.partitions).filter_map(|index| Some(context.services.cluster.leader_of(topic, index)?.id)).collect();
@@ -83,7 +83,7 @@ fn retention(policy: &str, time_ms: Option<u64>, size: Option<u64>) -> String {
     }
 }
 
-/// In the largest unit that gives it exactly.
+/// Formats a time in the largest unit that gives it exactly.
 fn period(ms: u64) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")];
     let (size, unit) = units.into_iter().find(|(size, _)| ms >= *size && ms.is_multiple_of(*size)).unwrap_or((1, "ms"));

@@ -21,9 +21,9 @@ const RECORDS_DISCARDED_FOR: Duration = Duration::from_secs(900);
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Alert {
     pub(crate) name: String,
-    /// The group that it is about, if not the broker.
+    /// The group that the alert is about. `None` if it is not about a group.
     pub(crate) group: Option<String>,
-    /// Id and address of the other broker that it is about. Brokers of earlier releases do not say.
+    /// Id and address of the other broker that the alert is about. Brokers of earlier releases do not send them.
     #[serde(default)]
     pub(crate) broker: Option<(i32, String)>,
 }
@@ -38,7 +38,7 @@ impl Alert {
     }
 }
 
-/// The thresholds are those of `lockgate.rules.yml`.
+/// Each alert with whether it fires. The thresholds are those of `lockgate.rules.yml`.
 fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool); 23] {
     let mean = |minutes: usize, of: fn(&Sample) -> f64| {
         let count = minutes * 60_000 / SAMPLE_MS as usize;
@@ -115,7 +115,7 @@ pub(super) fn of_shares(
     firing.into_iter().map(|(name, group)| Alert::of_group(name, group)).collect()
 }
 
-/// Paragraphs, each with text and code in turns. Links become the names of their pages.
+/// The paragraphs of an alert's runbook, each with text and code in turns. Links become the names of their pages.
 pub(crate) fn runbook(alert: &str) -> Vec<Vec<String>> {
     let section =
         RUNBOOKS.split("\n## ").find_map(|section| section.strip_prefix(alert)?.strip_prefix('\n')).unwrap_or_default();

@@ -13,7 +13,7 @@ pub(crate) struct Consumer {
     pub(crate) state: String,
     pub(crate) kind: String,
     pub(crate) members: usize,
-    /// In this topic.
+    /// The group's lag in this topic.
     pub(crate) lag: i64,
 }
 

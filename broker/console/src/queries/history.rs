@@ -17,19 +17,19 @@ const SAMPLES: usize = 1_080;
 /// The lag is sampled once a minute, because that reads all committed offsets.
 const SAMPLES_PER_LAG: usize = 6;
 const LAG_SAMPLES: usize = SAMPLES / SAMPLES_PER_LAG;
-/// Groups with a history. If there are more, those with the largest lag.
+/// Maximum number of groups with a history. If there are more, those with the largest lag are kept.
 const MAX_GROUPS: usize = 256;
 const _: () = assert!(SAMPLES * size_of::<Sample>() + MAX_GROUPS * LAG_SAMPLES * size_of::<(i64, i64)>() < 1 << 20);
 
-/// Rates are per second, since the sample before.
+/// The broker's load at one time. Rates are per second, since the sample before.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Sample {
-    /// A multiple of [`SAMPLE_MS`], so that the samples of brokers can be added.
+    /// The time is a multiple of [`SAMPLE_MS`], so that the samples of brokers can be added.
     pub(crate) at_ms: i64,
     pub(crate) received: f64,
     pub(crate) sent: f64,
     pub(crate) produce_requests: f64,
-    /// Time that these requests took.
+    /// The time that the produce requests took.
     pub(crate) produce_ms: f64,
     pub(crate) connections: f64,
     /// Failed requests, refused batches and connections, denials, and failed authentications.
@@ -38,7 +38,7 @@ pub(crate) struct Sample {
     pub(super) authentication_failures: f64,
     pub(super) refused_connections: f64,
     pub(super) timed_out_transactions: f64,
-    /// Consoles of earlier releases refuse a sample without it.
+    /// This field stays because consoles of earlier releases refuse a sample without it.
     lost_brokers: f64,
 }
 

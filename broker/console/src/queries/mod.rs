@@ -82,7 +82,7 @@ pub(super) enum Query {
         topic: String,
     },
     Records(Scan),
-    /// The same, which releases without [`records::ScanOptions`] refuse.
+    /// A scan with [`records::ScanOptions`]. It is a query of its own, so that releases without the options refuse it.
     RecordsWithOptions(Scan),
     Record(Lookup),
     Produce(Produce),
@@ -111,7 +111,7 @@ pub(super) fn require(
     if access.allows(operation, resource, name) { Ok(()) } else { Err(refusal()) }
 }
 
-/// A user without the right does not learn whether the topic exists.
+/// Finds a topic on which the user may do the operation. A user without the right does not learn whether the topic exists.
 pub(super) fn topic(access: &Access, operation: Operation, name: &str) -> Result<Arc<Topic>, PageError> {
     require(access, operation, ResourceType::Topic, name)?;
     access.image().topic(name).cloned().ok_or_else(|| PageError::new(404, format!("There is no topic {name}.")))

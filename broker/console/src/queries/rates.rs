@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
-/// Rates are kept for the first time, and an older reading than the second is of no use.
+/// Rates are reused for `MIN_INTERVAL`, and a reading that is older than `MAX_INTERVAL` is of no use.
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// The first page waits this long for a second reading.
@@ -20,7 +20,7 @@ const FIRST_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TopicLoad {
     pub(crate) bytes: f64,
-    /// Bytes per second.
+    /// The rates are in bytes per second.
     pub(crate) produced: f64,
     pub(crate) fetched: f64,
 }
@@ -42,7 +42,7 @@ impl Reading {
 pub(crate) struct TopicRates(Mutex<Option<[Reading; 2]>>);
 
 impl TopicRates {
-    /// Without topics that have neither bytes nor traffic here.
+    /// The load of each topic. Topics that have neither bytes nor traffic on this broker are left out.
     pub(super) async fn load(
         &self,
         services: &Services,

@@ -9,11 +9,11 @@ use super::may_see_load;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct TopicSize {
-    /// Those that are counted.
+    /// The number of partitions that are counted.
     pub(crate) partitions: i32,
-    /// From the first offsets to the ends.
+    /// The number of offsets between the starts and the ends of these partitions.
     pub(crate) offsets: i64,
-    /// 0 for a user who may not see it.
+    /// The stored bytes, or 0 for a user who may not see them.
     pub(crate) bytes: u64,
 }
 

@@ -105,7 +105,7 @@ impl fmt::Debug for Key {
 }
 
 impl Key {
-    /// `None` if the length is not the type's.
+    /// Returns `None` if the key does not have the length of its type.
     pub(crate) fn new(kind: EncryptionType, bytes: &[u8]) -> Option<Self> {
         (bytes.len() == kind.key_bytes()).then(|| Self { kind, bytes: bytes.to_vec() })
     }
@@ -125,7 +125,7 @@ impl Key {
         [cipher, tag].concat()
     }
 
-    /// `None` if the message is of another key or was changed.
+    /// Returns `None` if the message was encrypted with another key, or was changed.
     pub(crate) fn decrypt(&self, usage: Usage, message: &[u8]) -> Option<Vec<u8>> {
         let length = message.len().checked_sub(self.kind.checksum_bytes()).filter(|length| *length >= BLOCK)?;
         let (cipher, tag) = message.split_at(length);
@@ -152,7 +152,7 @@ impl Key {
         self.kind.hmac(&self.bytes, &[&1_u32.to_be_bytes(), &label, &[0], &bits], length)
     }
 
-    /// RFC 3961's DK.
+    /// Derives a key from this one with the function DK of RFC 3961.
     fn derive_with_aes(&self, label: &[u8]) -> Vec<u8> {
         let aes = Aes::new(&self.bytes);
         let first = aes.encrypt_block(fold(label));

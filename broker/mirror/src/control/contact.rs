@@ -25,7 +25,7 @@ pub(super) fn is_due(image: &CatalogImage, mirror: &Mirror, now_ms: i64) -> bool
     silent_ms(image, mirror, now_ms) >= INTERVAL_MS
 }
 
-/// The exact start of a pause, unless the source had been silent before.
+/// The record that stores the start of a pause as the last contact. `None` if the source had been silent before.
 pub(super) fn at_pause(image: &CatalogImage, mirror: &Mirror, now_ms: i64) -> Option<CatalogRecord> {
     let has_contact = mirror.is_running() && silent_ms(image, mirror, now_ms) <= TOLERANCE_MS;
     has_contact.then_some(CatalogRecord::MirrorContact { id: mirror.id, at_ms: now_ms })

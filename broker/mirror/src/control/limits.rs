@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
-/// Mirrors of a cluster. Each has a task on the controller, and connections from every broker.
+/// Maximum number of mirrors of a cluster. Each has a task on the controller, and connections from every broker.
 pub(super) const MIRRORS: usize = 100;
 /// Length of a mirror's name, which is a label of metrics and can become part of a topic's name.
 pub(super) const NAME_BYTES: usize = 64;
-/// A mirror's settings and secrets as JSON, because the catalog is in memory. A bundle of public authorities fits.
+/// The largest JSON of a mirror's settings and secrets, because the catalog is in memory. A bundle of public authorities fits.
 pub(super) const SPEC_BYTES: usize = 512 << 10;
 
 /// How long a request checks a source. Clients wait for 30 s.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the deletion of a mirror waits for its topics to become writable. They also do afterwards.
+/// How long the deletion of a mirror waits for its topics to become writable. They also become writable after that time.
 pub(super) const DELETE_WAIT: Duration = Duration::from_secs(10);
 /// How long a leader waits for the bucket before it answers without an end. Other brokers wait for 5 s.
 pub(super) const SEALED_END_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Pause between two looks at the source's topics and groups.
 pub(super) const ROUND_INTERVAL: Duration = Duration::from_secs(5);
-/// With many topics, the pause between two looks at them is this for each, so that idle ones cost little.
+/// With many topics, the pause between two looks at them is this time for each topic, so that idle ones cost little.
 pub(super) const ROUND_INTERVAL_PER_TOPIC: Duration = Duration::from_millis(3);
 /// Pause between two comparisons of a promotion with the source.
 pub(super) const PROMOTE_INTERVAL: Duration = Duration::from_millis(500);

@@ -47,14 +47,14 @@ use crate::fetch::Fetchers;
 /// The mirrors of a broker. It answers requests from [`Self::start`] until the broker stops.
 #[derive(Default)]
 pub struct Mirrors {
-    /// Weak, because the services refer to this.
+    /// The reference is weak, because the services refer to this struct.
     control: OnceLock<Weak<Control>>,
 }
 
 struct Control {
     services: Arc<Services>,
     fetchers: Arc<Fetchers>,
-    /// By the id of the mirror. Only the controller has any.
+    /// The last report about each mirror, by its id. Only the controller has any.
     reports: Mutex<HashMap<Uuid, MirrorReport>>,
 }
 

@@ -34,7 +34,8 @@ enum Query {
         id: Uuid,
         name: String,
     },
-    /// Of a catalog with at least this version. An older one may have sealed the topics for another purpose.
+    /// Asks for the ends of these topics' partitions. Only a broker whose catalog has at least `version` gives any, because an
+    /// older catalog may have sealed the topics for another purpose.
     Ends {
         topics: Vec<Uuid>,
         sealed: bool,
@@ -61,7 +62,8 @@ pub(super) struct MirrorProgress {
     pub(super) report: Option<MirrorReport>,
 }
 
-/// Topic, partition and end.
+/// The topic id, the index and the end offset of a partition.
+/// It stays a tuple, because brokers send it to each other as a JSON array.
 type PartitionEnd = (Uuid, i32, i64);
 
 pub(super) async fn answer(control: &Control, query: &[u8]) -> Result<Bytes, String> {
@@ -112,7 +114,7 @@ pub(crate) async fn copied_groups(services: &Services) -> Vec<GroupTopics> {
     others.into_iter().flatten().chain(services.groups.copied_groups()).collect()
 }
 
-/// What stays is found again.
+/// Removes these copied offsets at all coordinators. Failures are ignored, because a later round finds what is left.
 pub(crate) async fn remove_copied_offsets(services: &Services, mirror_created_ms: i64, groups: Vec<GroupTopics>) {
     let query = Query::RemoveCopiedOffsets { mirror_created_ms, groups: groups.clone() };
     tokio::join!(
@@ -130,7 +132,7 @@ async fn remove_own(coordinator: &Arc<GroupCoordinator>, mirror_created_ms: i64,
     join_all(removals).await.into_iter().flatten().count()
 }
 
-/// Partitions whose leader does not answer are missing.
+/// Collects a mirror's progress from all brokers. Partitions whose leader does not answer are missing.
 pub(super) async fn progress(control: &Control, mirror: &Mirror) -> MirrorProgress {
     let query = Query::Progress { id: mirror.id, name: mirror.name.clone() };
     let others = ask_others::<MirrorProgress>(&control.services.cluster, query).await;
@@ -146,7 +148,7 @@ async fn own_progress(control: &Control, id: Uuid, name: &str) -> MirrorProgress
     MirrorProgress { partitions: control.fetchers.progress(name, &leases), report }
 }
 
-/// The high watermarks of all partitions whose leader answers. With `sealed`, only ends that are final and stored.
+/// The high watermarks of all partitions whose leader answers. With `sealed`, it returns only ends that are final and stored.
 pub(crate) async fn local_ends(
     cluster: &ClusterServices,
     topics: &[Arc<Topic>],

@@ -15,7 +15,7 @@ use super::limits;
 use crate::follow::{self, FollowError};
 use crate::source::Source;
 
-/// Of all topics of a mirror, or only of those that are not writable yet.
+/// The problems of a mirror that the catalog has. Without `with_writable`, those of topics that are writable already are left out.
 pub(crate) fn stored(image: &CatalogImage, mirror: &Mirror, with_writable: bool, now_ms: i64) -> Vec<MirrorProblem> {
     let topics =
         image.topics_of_mirror(mirror.id).filter(|(topic, _)| with_writable || topic.active_mirror().is_some());
@@ -75,8 +75,8 @@ pub(crate) fn diverged_message(old: &str, copy: &str) -> String {
     format!("{old} has diverged: clients that use this name get the old records, and the source's are in {copy}")
 }
 
-/// Adds the problems of the topics themselves to those of the source and the groups. `only`: the topics that are promoted,
-/// unless the whole mirror is.
+/// Adds the problems of the topics themselves to those of the source and the groups.
+/// `only` has the topics that are promoted, unless the whole mirror is.
 pub(super) async fn of_promotion(
     services: &Services,
     mirror: &Mirror,

@@ -21,7 +21,7 @@ use super::{Control, contact, limits, peers, problems, refusal, status, try_stor
 use crate::source::printable;
 use crate::{fetch, follow};
 
-/// Problems that the refusal of a promotion names.
+/// Maximum number of problems that the refusal of a promotion names.
 const NAMED_PROBLEMS: usize = 5;
 
 pub(super) async fn respond(
@@ -142,7 +142,7 @@ impl Caller<'_> {
         status::visible(status::of_mirror(image, mirror, progress, self.control.services.clock.now_ms()), self.access)
     }
 
-    /// A request that changes nothing has no audit entry.
+    /// Stores the records of a request, and audits it. A request that changes nothing has no audit entry.
     async fn store(
         &self,
         operation: &str,
@@ -286,7 +286,7 @@ impl Caller<'_> {
         Ok(())
     }
 
-    /// The status has the topics that the mirror is about to create.
+    /// Creates a mirror. The returned status has the topics that the mirror is about to create.
     async fn create(&self, mut mirror: Mirror, dry_run: bool) -> Result<MirrorStatus, ControlError> {
         let services = &self.control.services;
         validate::new_name(&self.image(), &mirror.name)?;
@@ -369,7 +369,7 @@ impl Caller<'_> {
         self.change("update mirror", name, &source_detail(spec), update).await
     }
 
-    /// Waits for a limited time until the topics are writable.
+    /// Deletes a mirror, and waits for a limited time until its topics are writable.
     async fn delete(&self, name: &str) -> Result<(), ControlError> {
         let mirror = find(&self.image(), name)?.clone();
         self.change("delete mirror", name, "", |_, mirror| transitions::delete(mirror)).await?;

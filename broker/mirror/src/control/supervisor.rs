@@ -80,11 +80,11 @@ struct MirrorTask<'a> {
     follower: Follower,
     promotion: Promotion,
     next_round: Instant,
-    /// Earlier rounds only copy the groups' offsets.
+    /// When the topics are looked at next. Rounds before that time only copy the groups' offsets.
     topics_due: Instant,
     slow_round_due: Instant,
     access: AccessFollower,
-    /// Of the last rounds that have looked at them.
+    /// What the last rounds that looked at the topics, and at ACLs, quotas and users, have found.
     topic_findings: Findings,
     access_findings: Findings,
 }
@@ -172,7 +172,7 @@ impl<'a> MirrorTask<'a> {
         self.store_findings(offsets.findings).await
     }
 
-    /// A failover needs them when the source is gone, and perhaps this controller too.
+    /// Stores the findings in the catalog, because a failover needs them when the source is gone, and perhaps this controller too.
     async fn store_findings(&self, groups: Findings) -> Result<(), String> {
         let mut findings = self.topic_findings.clone();
         findings.extend(groups);

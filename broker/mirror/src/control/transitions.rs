@@ -56,7 +56,7 @@ fn check_not_ending(mirror: &Mirror, action: &str) -> Result<(), ControlError> {
     Ok(())
 }
 
-/// Also cancels promotions.
+/// Pauses a mirror, which also cancels its promotions.
 pub(super) fn pause(image: &CatalogImage, mirror: &Mirror) -> Decision {
     check_not_ending(mirror, "pause")?;
     Ok(mirror.cancel_records(image, MirrorState::Paused))
@@ -67,7 +67,7 @@ pub(super) fn resume(mirror: &Mirror) -> Decision {
     Ok(if mirror.is_running() { Vec::new() } else { state_record(mirror, MirrorState::Mirroring) })
 }
 
-/// Those of the named topics that still refuse producers, each once.
+/// The named topics that still refuse producers, each once.
 fn named_topics<'a>(
     image: &'a CatalogImage,
     mirror: &Mirror,
@@ -90,7 +90,7 @@ fn named_topics<'a>(
     Ok(topics)
 }
 
-/// Without names, the whole mirror. [`follow_mirrors`] then changes its topics.
+/// Promotes the named topics. Without names it promotes the whole mirror, and [`follow_mirrors`] then changes its topics.
 pub(super) fn promote(image: &CatalogImage, mirror: &Mirror, names: &[String]) -> Decision {
     let topics = match names {
         [] => active_topics(image, mirror).collect(),
@@ -118,7 +118,7 @@ pub(super) fn promote(image: &CatalogImage, mirror: &Mirror, names: &[String]) -
     Ok(mirroring.map(|(topic, _)| topic_record(topic, TopicMirrorState::Promoting)).collect())
 }
 
-/// Without names, the whole mirror. [`follow_mirrors`] then changes its topics.
+/// Fails the named topics over. Without names it fails the whole mirror over, and [`follow_mirrors`] then changes its topics.
 pub(super) fn fail_over(image: &CatalogImage, mirror: &Mirror, names: &[String]) -> Decision {
     let mut topics = named_topics(image, mirror, names)?;
     if is_ending(mirror.state) {
@@ -134,7 +134,7 @@ pub(super) fn fail_over(image: &CatalogImage, mirror: &Mirror, names: &[String])
     Ok(sealed.chain((changed != *mirror).then(|| changed.into_record())).collect())
 }
 
-/// [`follow_mirrors`] then fails its topics over.
+/// Deletes a mirror. [`follow_mirrors`] then fails its topics over.
 pub(super) fn delete(mirror: &Mirror) -> Decision {
     if mirror.spec.deletion_protection {
         let reason =

@@ -53,7 +53,7 @@ pub(super) fn spec(spec: &MirrorSpec, secrets: &MirrorSecrets) -> Result<(), Con
     follow::validate_spec(spec).map_err(invalid)
 }
 
-/// Opens no connection yet. A mirror that is being created accepts any cluster.
+/// The source of a mirror. No connection is opened yet. A mirror that is being created accepts any cluster.
 pub(super) fn source(config: &Config, mirror: &Mirror) -> Result<Source, ControlError> {
     let cluster_id = Some(mirror.source_cluster_id.as_str()).filter(|id| !id.is_empty());
     Source::new(&mirror.spec.source, &mirror.secrets, &config.mirror_credentials, cluster_id).map_err(invalid)

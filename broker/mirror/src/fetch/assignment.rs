@@ -21,7 +21,7 @@ use super::status::PartitionStatus;
 pub(super) struct Assignment {
     pub(super) mirror: Arc<Mirror>,
     pub(super) usage: Arc<MirrorUsage>,
-    /// Also those that are not being fetched, until their topics are writable.
+    /// The partitions that this broker leads. Those that are not being fetched stay here until their topics are writable.
     pub(super) partitions: HashMap<PartitionId, LedPartition>,
     /// `None` while there is nothing to fetch.
     router: Option<(Arc<MirrorContext>, AbortOnDropHandle<()>)>,
@@ -34,7 +34,7 @@ pub(super) struct LedPartition {
 }
 
 impl LedPartition {
-    /// Ends the fetching. `is_sealed`: what was verified stays true, because nothing is appended.
+    /// Ends the fetching. If the topic `is_sealed`, what was verified stays true, because nothing is appended.
     fn release(&self, is_sealed: bool) {
         let mut status = self.status.lock();
         status.lose_contact();
@@ -91,7 +91,7 @@ impl Assignment {
                     partition.release(matches!(origin.state, TopicMirrorState::Sealed { .. }));
                     partition.shard = shard;
                 }
-                // A new status, because the task that has the old one may not have noticed its release.
+                // The partition gets a new status, because the task that has the old one may not have noticed its release.
                 let resumed = Some(partition.status.lock()).filter(|status| is_fetched && status.released);
                 if let Some(status) = resumed.map(|status| status.resumed()) {
                     partition.status = Arc::new(Mutex::new(status));

@@ -57,7 +57,7 @@ impl SourceBatch<'_> {
 /// fetch offset. An error is the last item.
 pub struct SourceBatches<'a> {
     rest: &'a [u8],
-    /// From the fetch offset to the last stable offset.
+    /// The offsets from the fetch offset to the last stable offset.
     wanted: Range<Offset>,
     previous_end: Offset,
     /// First offset and producer of the aborted transactions that have not begun yet, the next one last.
@@ -66,7 +66,7 @@ pub struct SourceBatches<'a> {
 }
 
 impl<'a> SourceBatches<'a> {
-    /// `aborted`: producer and first offset of each aborted transaction that the response lists.
+    /// `aborted` has the producer and the first offset of each aborted transaction that the response lists.
     pub fn new(records: &'a [u8], aborted: impl IntoIterator<Item = (i64, Offset)>, wanted: Range<Offset>) -> Self {
         let mut upcoming: Vec<_> = aborted.into_iter().map(|(producer, first)| (first, producer)).collect();
         upcoming.sort_unstable_by(|a, b| b.cmp(a));

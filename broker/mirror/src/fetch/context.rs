@@ -57,7 +57,7 @@ impl Default for FetchTiming {
     }
 }
 
-/// What all mirrors use of the broker.
+/// The parts of the broker that all mirrors use.
 pub(super) struct BrokerContext {
     pub(super) cluster: ClusterServices,
     pub(super) clock: Arc<dyn Clock>,
@@ -66,7 +66,7 @@ pub(super) struct BrokerContext {
     pub(super) stop_topic: StopTopic,
 }
 
-/// What outlives the tasks of a mirror.
+/// The budget and the counters of a mirror, which outlive its tasks.
 pub(super) struct MirrorUsage {
     pub(super) budget: FetchBudget,
     pub(super) fetched_bytes: AtomicU64,
@@ -93,10 +93,10 @@ pub(super) struct MirrorContext {
     pub(super) broker: Arc<BrokerContext>,
     pub(super) id: Uuid,
     pub(super) name: String,
-    /// As it was when the tasks began. They end with a change of what they use.
+    /// The mirror as it was when the tasks began. They end when a part of it that they use changes.
     pub(super) mirror: Arc<Mirror>,
     pub(super) usage: Arc<MirrorUsage>,
-    /// To the task that finds the leaders. It is bounded by the number of partitions.
+    /// Sends partitions to the task that finds their leaders. The queue is bounded by the number of partitions.
     pub(super) waiting: UnboundedSender<Replica>,
 }
 

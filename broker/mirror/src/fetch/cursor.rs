@@ -35,7 +35,7 @@ pub(super) struct Cursor {
     pub(super) last_record: Option<LastRecord>,
     /// The timestamp of the last local record.
     pub(super) newest_ms: Option<i64>,
-    /// Only with a stop.
+    /// The transaction markers that were fetched so far. They are collected only if the mirror has a stop.
     pub(super) markers: Markers,
     pub(super) source: SourceBounds,
     pub(super) has_response: bool,
@@ -89,7 +89,7 @@ impl Cursor {
         FetchPosition { topic_id: self.replica.source_id, leader_epoch: self.leader_epoch, offset: self.fetch_offset() }
     }
 
-    /// Ahead of the position while a marker is looked for.
+    /// The offset of the next fetch. It is ahead of the position while a marker is looked for.
     pub(super) fn fetch_offset(&self) -> Offset {
         if self.markers.awaited.is_some() { self.markers.known_until } else { self.position }
     }
@@ -173,7 +173,7 @@ impl Cursor {
         self.skip_to(self.position, appended)
     }
 
-    /// False for a batch of a transaction that commits after the stop. `None` if its marker has to be fetched first.
+    /// Returns false for a batch of a transaction that commits after the stop, and `None` if its marker has to be fetched first.
     async fn is_in_time(
         &mut self,
         mirror: &MirrorContext,
@@ -196,8 +196,8 @@ impl Cursor {
         Ok(is_in_time)
     }
 
-    /// Comes before offsets that the source has compacted away. They may have had a tombstone for an earlier record of the copy
-    /// if that is older than `delete.retention.ms`.
+    /// Called before the cursor passes offsets that the source has compacted away. If the copy's last record is older than
+    /// `delete.retention.ms`, they may have had a tombstone that the copy needs, and the topic's history notes that.
     pub(super) async fn pass_hole(&self, mirror: &MirrorContext) -> Result<(), Failure> {
         let (topic, Some(newest_ms)) = (&self.replica.topic, self.newest_ms) else { return Ok(()) };
         let Some(config) = mirror.log_config(topic.id).filter(|config| config.cleanup.compact) else { return Ok(()) };
@@ -233,7 +233,7 @@ impl Cursor {
 
     fn compare(&self, mirror: &MirrorContext, batch: &SourceBatch<'_>) -> Result<(), Failure> {
         let Some(last) = self.last_record.filter(|_| !self.is_verified()) else { return Ok(()) };
-        // The copy may have left it out.
+        // With a stop, the copy may have left this transaction's batch out, so it is not compared.
         if mirror.mirror.stop_at_ms().is_some()
             && batch.header.attributes.transactional()
             && batch.header.base_offset > last.offset

@@ -59,7 +59,7 @@ const OWNER_INTERVAL: Duration = Duration::from_millis(250);
 /// The fetches of all mirrors on this broker.
 pub struct Fetchers {
     broker: Arc<BrokerContext>,
-    /// By the names of the mirrors that are not final.
+    /// The assignment of each mirror that is not final, by the mirror's name.
     assignments: Mutex<BTreeMap<String, Assignment>>,
 }
 

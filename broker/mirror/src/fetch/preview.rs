@@ -17,7 +17,7 @@ use super::session::{FetchKey, FetchPosition, sessionless_request};
 use super::stop::{Stop, each_record};
 use crate::source::{OffsetQuery, Source, SourceError, SourceMetadata};
 
-/// Each has a connection, and a response in memory.
+/// Maximum number of partitions that are read at the same time. Each has a connection, and a response in memory.
 const JOBS: usize = 4;
 const SHOWN_WARNINGS: usize = 20;
 

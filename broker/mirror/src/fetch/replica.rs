@@ -21,7 +21,8 @@ use super::session::FetchKey;
 use super::status::PartitionStatus;
 use crate::source::{Backoff, SourceError};
 
-/// One task has it at a time: the mirror's while it waits, then that of its leader at the source.
+/// A mirrored partition on this broker.
+/// One task has it at a time: the mirror's while it waits, then the fetcher of its leader at the source.
 pub(super) struct Replica {
     pub(super) topic: Arc<Topic>,
     pub(super) key: FetchKey,
@@ -61,7 +62,7 @@ pub(super) enum Failure {
     TooManyBrokers(usize),
     #[error("another topic of this mirror copies the same partition; fail one of them over")]
     Duplicate,
-    /// Permanent: copying more would mix two histories.
+    /// The logs have diverged. This is permanent, because copying more would mix two histories.
     #[error("{0}")]
     Diverged(String),
 }

@@ -28,7 +28,7 @@ pub struct PartitionProgress {
     pub end: Offset,
     /// The source's high watermark when it was last seen, or the offset at which `stop_at_ms` ends the partition.
     pub source_end: Option<Offset>,
-    /// Since it last had all that the source had, or since this broker began to lead it.
+    /// The time since the partition last had all that the source had, or since this broker began to lead it.
     pub lag_seconds: u64,
     /// The local end was compared with the log of the source's present leader.
     pub verified: bool,
@@ -103,7 +103,7 @@ pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> Observ
         }
     }
     let usage = &assignment.usage;
-    // Only the controller has them, so that they are counted once.
+    // Only the controller reports the problems, so that they are counted once.
     let problems =
         cluster.catalog.leads().then(|| stored_problems(&image, &assignment.mirror, false, broker.clock.now_ms()));
     let problems = problems.iter().flat_map(|problems| {

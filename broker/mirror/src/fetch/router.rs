@@ -17,14 +17,15 @@ use super::replica::{Failure, Replica};
 use super::start::open_cursors;
 use crate::source::{Source, SourceError, SourceMetadata};
 
-/// Partitions that begin together. The first ones are copied while the local logs of the others are still being read.
+/// Maximum number of partitions that begin together.
+/// The first ones are copied while the local logs of the others are still being read.
 const PARTITIONS_PER_START: usize = 1_000;
 
 pub(super) struct Router {
     context: Arc<MirrorContext>,
     mirror: Arc<Mirror>,
     source: Option<Source>,
-    /// By the address of their source broker.
+    /// The inbox of each fetcher, by the address of its source broker.
     fetchers: HashMap<String, UnboundedSender<FetcherMessage>>,
     tasks: JoinSet<()>,
 }
@@ -103,7 +104,8 @@ impl Router {
         }
     }
 
-    /// The partitions come back until the catalog has released them, so a change that fails is repeated.
+    /// Stops the topics of diverged partitions.
+    /// These come back until the catalog has released them, so a change that fails is repeated.
     async fn stop_topics(&self, diverged: Vec<Replica>) {
         let reasons: HashMap<_, _> =
             diverged.iter().filter_map(|replica| Some((replica.topic.id, replica.divergence.clone()?))).collect();
@@ -128,7 +130,7 @@ impl Router {
         }
     }
 
-    /// Also ends the fetchers of brokers that are gone. They hand back their partitions.
+    /// Reads the source's metadata, and ends the fetchers of brokers that are gone. Those hand back their partitions.
     async fn metadata(&mut self, topics: BTreeSet<&str>) -> Result<(Source, Arc<SourceMetadata>), SourceError> {
         let Mirror { spec, secrets, source_cluster_id, .. } = &*self.mirror;
         let source = match &self.source {

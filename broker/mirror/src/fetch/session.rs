@@ -28,7 +28,7 @@ pub(super) struct FetchKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FetchPosition {
     pub(super) topic_id: Option<Uuid>,
-    /// With it, the source refuses the fetch after any change of the leader.
+    /// If a fetch names the leader epoch, the source refuses it after any change of the leader.
     pub(super) leader_epoch: Option<i32>,
     pub(super) offset: Offset,
 }
@@ -77,7 +77,7 @@ impl FetchSession {
         }
     }
 
-    /// The next request ends this session and begins another one.
+    /// Makes the next request end this session and begin another one.
     fn restart(&mut self) {
         self.epoch = FIRST_EPOCH;
         self.forgotten.clear();
@@ -101,7 +101,7 @@ impl FetchSession {
         (request.with_session_id(self.id).with_session_epoch(self.epoch), self.by_topic_id)
     }
 
-    /// Takes a response without an error. False if it lacks partitions that it has to report.
+    /// Takes a response without an error. Returns false if it lacks partitions that it has to report.
     pub(super) fn accept(&mut self, response: &FetchResponse) -> bool {
         let reported: usize = response.responses.iter().map(|topic| topic.partitions.len()).sum();
         let is_complete = self.epoch != FIRST_EPOCH || reported >= self.positions.len();

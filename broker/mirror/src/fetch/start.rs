@@ -15,7 +15,7 @@ use super::replica::{Failure, Replica};
 use super::stop::Markers;
 use crate::source::{EpochEnd, EpochQuery, ListedOffset, OffsetQuery, Source, SourceError, SourceMetadata};
 
-/// Local partitions that are read or flushed at the same time. Each holds one batch in memory.
+/// Maximum number of local partitions that are read or flushed at the same time. Each holds one batch in memory.
 const LOCAL_JOBS: usize = 32;
 
 /// The leader's answers for one partition.
@@ -27,7 +27,7 @@ struct LeaderLog {
     epoch_end: Result<Option<EpochEnd>, SourceError>,
 }
 
-/// Partitions that fail are handed back to the mirror.
+/// Opens a cursor for each partition. Partitions that fail are handed back to the mirror.
 pub(super) async fn open_cursors(
     mirror: &Arc<MirrorContext>,
     source: &Source,

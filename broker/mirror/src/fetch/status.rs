@@ -33,7 +33,7 @@ pub(super) struct PartitionStatus {
     pub(super) error: Option<String>,
     /// The partition is not to be fetched with this status any more.
     pub(super) released: bool,
-    /// The lag counts from a time at which the partition had all, and not from the start of this broker's work on it.
+    /// Whether the lag counts from a time at which the partition had all records, and not from when this broker began to lead it.
     pub(super) has_caught_up: bool,
     caught_up: CaughtUp,
     /// An earlier end of the source with its time. A busy partition never reaches the present one.
@@ -41,7 +41,7 @@ pub(super) struct PartitionStatus {
 }
 
 impl PartitionStatus {
-    /// Of a partition that is not being fetched yet.
+    /// The status of a partition that is not being fetched yet.
     pub(super) fn new(now: Instant) -> Self {
         Self {
             source_end: None,
@@ -56,7 +56,7 @@ impl PartitionStatus {
         }
     }
 
-    /// For fetching the partition again, with the lag so far.
+    /// A status for fetching the partition again, which keeps the lag so far.
     pub(super) fn resumed(&self) -> Self {
         Self { verified: false, stop_offset: None, error: None, released: false, ..self.clone() }
     }
@@ -78,7 +78,7 @@ impl PartitionStatus {
         self.earlier_end.get_or_insert((source_end, now));
     }
 
-    /// Later responses of the source broker say nothing about this partition.
+    /// Notes that later responses of the source broker say nothing about this partition.
     pub(super) fn lose_contact(&mut self) {
         if let CaughtUp::AtLastContact(contact) = &self.caught_up {
             let at = *contact.lock();

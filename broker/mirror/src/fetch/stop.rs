@@ -15,7 +15,7 @@ use super::batches::{BatchKind, SourceBatch};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stop {
     pub(super) at_ms: i64,
-    /// Replaces the first later record as the end.
+    /// An offset at which the partition ends, in place of its first record after `at_ms`.
     pub(super) offset: Option<Offset>,
 }
 
@@ -53,7 +53,7 @@ pub(super) fn each_record(batch: &SourceBatch<'_>, mut visit: impl FnMut(Offset,
 /// The markers of a partition, as far as they were fetched.
 #[derive(Default)]
 pub(super) struct Markers {
-    /// By producer: its last marker up to the stop, and whether it has a later one.
+    /// The offset of each producer's last marker up to the stop, and whether the producer has a later one.
     producers: HashMap<i64, (Offset, bool)>,
     /// All markers below this offset are known.
     pub(super) known_until: Offset,
@@ -78,7 +78,7 @@ impl Markers {
         match self.producers.get(&producer) {
             Some((last, _)) if *last > offset => Some(true),
             Some((_, true)) => Some(false),
-            // A service that does not show its markers.
+            // Some services do not show their markers. A transaction without one up to the high watermark counts as in time.
             _ => (self.known_until >= high_watermark).then_some(true),
         }
     }

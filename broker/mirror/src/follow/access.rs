@@ -161,7 +161,7 @@ impl SourceAccess {
         changes.into_iter().take(ACCESS_AT_ONCE).map(|(item, stays)| (item.clone(), stays)).collect()
     }
 
-    /// The inner error names a limit.
+    /// Makes the copies equal to the source, in as many changes of the catalog as that takes. The inner error names a limit.
     async fn apply(&self, services: &Services, mirror: &Mirror) -> Result<Result<(), String>, FollowError> {
         let session = mirror_session(&mirror.name);
         while !self.changes(&services.cluster.catalog.image(), mirror).is_empty() {

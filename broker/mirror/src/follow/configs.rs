@@ -12,12 +12,13 @@ use crate::source::{SourceConfig, printable};
 pub(super) type Configs = BTreeMap<String, String>;
 pub(super) type SourceConfigs = BTreeMap<String, SourceConfig>;
 
-/// They describe the brokers of the source.
+/// These configs are not copied, because they describe the brokers of the source.
 const NOT_COPIED: [&str; 3] =
     [acknowledge::NAME, "follower.replication.throttled.replicas", "leader.replication.throttled.replicas"];
-/// Set on the topic even if they are defaults on both sides, so that a change of this cluster's defaults deletes nothing.
+/// These configs are set on the topic even if they are defaults on both sides, so that a change of this
+/// cluster's defaults deletes nothing.
 const ALWAYS_SET: [&str; 3] = [CLEANUP_POLICY, "retention.bytes", "retention.ms"];
-/// Applications depend on them, so a default of the source is copied if it differs from this cluster's.
+/// Applications depend on these configs, so a default of the source is copied if it differs from this cluster's.
 const SET_IF_DIFFERENT: [&str; 8] = [
     "compression.type",
     "delete.retention.ms",
@@ -28,7 +29,7 @@ const SET_IF_DIFFERENT: [&str; 8] = [
     "message.timestamp.type",
     "min.compaction.lag.ms",
 ];
-/// A mistake in one of them deletes records. Their changes are followed only with `follow_retention`.
+/// A mistake in one of these configs deletes records. Their changes are followed only with `follow_retention`.
 const RETENTION: [&str; 5] =
     [CLEANUP_POLICY, "max.compaction.lag.ms", "min.compaction.lag.ms", "retention.bytes", "retention.ms"];
 
@@ -58,7 +59,7 @@ impl ConfigRules<'_> {
                     warnings.push(format!("topic '{name}': config {} is not copied: {reason}", config.name));
                     continue;
                 }
-                // The source does not say, so this cluster's default could delete what the source keeps.
+                // The source does not report the value, so this cluster's default could delete what the source keeps.
                 None if RETENTION.contains(&config.name) => continue,
                 None => None,
             };
@@ -84,7 +85,7 @@ impl ConfigRules<'_> {
     }
 }
 
-/// `None` if this cluster's default will do.
+/// The value to set on the local topic. `None` if this cluster's default will do.
 fn value_to_set(config: &ConfigDefinition, found: &SourceConfig, default: &str) -> Result<Option<String>, String> {
     let is_needed = found.is_set_on_topic
         || ALWAYS_SET.contains(&config.name)

@@ -22,7 +22,7 @@ use super::{FollowError, adoption};
 use crate::control::diverged_message;
 use crate::source::{Source, SourceError, SourceMetadata, SourceTopic, code_name};
 
-/// Why a topic is skipped that is a copy of this cluster's. Nothing of it is missing here.
+/// The reason for skipping a topic that is a copy of one of this cluster's. Nothing of it is missing here.
 const MIRRORED_FROM_HERE: &str = "the source still mirrors this topic from this cluster; promote or fail it over there first, or rename it to a free name";
 
 /// What a mirror would do with each topic that it does not have yet. Changes nothing.
@@ -47,7 +47,7 @@ pub(crate) async fn inspect_topics(
     Ok(findings)
 }
 
-/// Of topics that the mirror does not have.
+/// The problems and warnings that follow from the statuses of topics that the mirror does not have.
 pub(crate) fn topic_findings(topics: &[MirrorTopicStatus]) -> Findings {
     let mut found = Findings::default();
     for MirrorTopicStatus { name, state, reason, diverged, .. } in topics {
@@ -219,7 +219,7 @@ impl<'a> Discovery<'a> {
             if known.len() + found.len() + refused.len() >= MAX_TOPICS {
                 let reason =
                     format!("topic limit reached: a mirror has at most {MAX_TOPICS} topics; use several mirrors");
-                // It stands for all later ones, so that a promotion is refused.
+                // This topic stands for all later ones, so that a promotion is refused.
                 refused.push(skipped(status, format!("{reason} for this topic and those after it")));
                 self.warnings.push(reason);
                 break;
@@ -242,6 +242,7 @@ impl<'a> Discovery<'a> {
         (found, refused)
     }
 
+    /// Whether the topic is a copy that this cluster has made of its own.
     /// With this cluster as the source, a wildcard also matches the copies, and then the copies of those.
     fn is_own_copy(&self, image: &CatalogImage, source_name: &str) -> bool {
         let own_id = &*self.services.cluster.id;

@@ -1,10 +1,10 @@
 //! Limits of what a mirror follows. Most of them bound what a source can make the brokers keep.
 
-/// Entries of each of `topics`, `exclude_topics`, `groups` and `rename`. Every broker keeps the spec in memory.
+/// Maximum number of entries in each of `topics`, `exclude_topics`, `groups` and `rename`. Every broker keeps the spec in memory.
 pub(super) const MAX_PATTERNS: usize = 1_000;
-/// Topics of one mirror, skipped ones included.
+/// Maximum number of topics of one mirror, skipped ones included.
 pub(super) const MAX_TOPICS: usize = 20_000;
-/// Groups whose offsets one mirror copies. Each takes a request to the source in each round.
+/// Maximum number of groups whose offsets one mirror copies. Each takes a request to the source in each round.
 pub(super) const MAX_GROUPS: usize = 20_000;
 /// Length of a config value that is copied (bytes). Valid ones are numbers, words and class names.
 pub(super) const MAX_CONFIG_VALUE_BYTES: usize = 256;

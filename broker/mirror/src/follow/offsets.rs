@@ -31,7 +31,7 @@ pub(crate) struct OffsetsRound {
     /// Groups whose offsets are still copied.
     pub(crate) groups: u64,
     pub(crate) warnings: Vec<String>,
-    /// What a later round will not mend.
+    /// The problems that a later round will not solve.
     pub(crate) findings: Findings,
     /// The topics in which each group has offsets at the source.
     pub(crate) seen: HashMap<String, BTreeSet<Uuid>>,
@@ -98,7 +98,7 @@ async fn run(
     let transient = None;
     let mut copy = OffsetCopy { services, mirror, source, purpose, topics, batch, bytes: 0, round, transient };
     let mut groups = selected_groups(&mirror.spec.groups, source).await?;
-    // Those that were listed, or turn out to have offsets.
+    // A group exists if the source has listed it, or if it turns out to have offsets.
     let mut existing =
         BTreeSet::from_iter(groups.iter().filter(|(_, kind)| kind.is_some()).map(|(group, _)| group.clone()));
     if groups.len() > MAX_GROUPS {
@@ -168,7 +168,7 @@ pub(super) struct ReadOffsets {
     is_share: bool,
 }
 
-/// A group of unknown kind may be a share group if it has no committed offsets.
+/// Reads the offsets of a group. A group of unknown kind may be a share group if it has no committed offsets.
 pub(super) async fn read_group(
     source: &Source,
     group: &str,
@@ -189,7 +189,7 @@ struct OffsetCopy<'a> {
     mirror: &'a Mirror,
     source: &'a Source,
     purpose: Purpose,
-    /// By their names at the source.
+    /// The topics whose offsets are copied, by their names at the source.
     topics: HashMap<String, Arc<Topic>>,
     /// Offsets that are read and not yet stored, and their size.
     batch: Vec<GroupOffsets>,
@@ -208,7 +208,7 @@ impl OffsetCopy<'_> {
                     Some(code) => {
                         self.report(&group, &error.to_string(), code == ResponseError::GroupAuthorizationFailed)
                     }
-                    // Each further group could take a timeout.
+                    // The round ends if the source does not answer, because each further group could take a timeout.
                     None => return Err(error),
                 }
                 return Ok(());

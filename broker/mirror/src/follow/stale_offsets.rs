@@ -14,7 +14,7 @@ use super::topics::{recreation, source_name};
 use crate::control::{copied_groups, remove_copied_offsets};
 use crate::source::Source;
 
-/// `seen`: the topics in which each group had offsets in the last round.
+/// Removes the copied offsets that are gone at the source. `seen` has the topics in which each group had offsets in the last round.
 pub(crate) async fn remove_stale_offsets(
     services: &Services,
     mirror: &Mirror,

@@ -16,7 +16,7 @@ use super::limits::OFFSET_REQUEST_BYTES;
 use crate::control;
 use crate::source::code_name;
 
-/// The JSON of an offset without its metadata (bytes, at most).
+/// The largest JSON of an offset without its metadata (bytes).
 const OFFSET_BYTES: usize = 128;
 /// Brokers of all releases recognize these two errors by their texts, so the texts must not change.
 const LIMIT_REACHED: &str = "limit of groups or offsets reached; delete unused groups here, or select fewer in groups";
@@ -93,7 +93,7 @@ pub(super) async fn store_offsets(
     mut groups: Vec<GroupOffsets>,
 ) -> BTreeMap<String, Stored> {
     let mut results = BTreeMap::new();
-    // Before any request, because a broker of an earlier release would store start offsets as committed ones.
+    // This is checked before any request, because a broker of an earlier release would store start offsets as committed ones.
     if !only_compares
         && groups.iter().any(|group| group.is_share && !group.offsets.is_empty())
         && let Err(error) = services.cluster.require_feature(Feature::ShareGroups).await
@@ -116,7 +116,7 @@ pub(super) async fn store_offsets(
         .map(|(peer, groups)| send(services, peer, mirror_created_ms, only_compares, groups))
         .collect();
     for (group, stored) in join_all(sent).await.into_iter().flatten() {
-        // A large group has several results, of which an error stays.
+        // A large group has several results. If one is an error, that one is kept.
         if !matches!(results.get(&group), Some(Err(_))) {
             results.insert(group, stored);
         }

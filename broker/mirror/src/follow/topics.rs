@@ -73,7 +73,7 @@ impl Follower {
         source: &Source,
         thorough: bool,
     ) -> Result<TopicsRound, FollowError> {
-        // Before the source is asked: a topic must not stay sealed because the source is down.
+        // This comes before the source is asked: a topic must not stay sealed because the source is down.
         adoption::finish(services, mirror).await?;
         let metadata = read_metadata(&services.cluster.catalog, mirror, source).await?;
         let mut round = TopicsRound::default();
@@ -189,7 +189,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Topics take turns, so that a round costs the same however many there are.
+    /// The topics whose configs this round compares. They take turns, so that a round costs the same however many there are.
     fn next_to_compare(&mut self, topics: &[Arc<Topic>], present: &HashSet<Uuid>, all: bool) -> Vec<Arc<Topic>> {
         let (before, after) =
             topics.split_at(topics.partition_point(|topic| Some(&topic.name) <= self.compared.as_ref()));

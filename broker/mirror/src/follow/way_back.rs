@@ -21,7 +21,7 @@ pub(super) fn copies_of(cluster_id: &str, origins: Vec<MirrorStatus>) -> HashMap
 pub(super) struct ExistingTopic<'a> {
     pub(super) topic: &'a Topic,
     pub(super) config: LogConfig,
-    /// `None` while a leader does not answer.
+    /// The end of each partition. `None` while a leader does not answer.
     pub(super) ends: Option<Vec<i64>>,
 }
 

@@ -13,10 +13,10 @@ use super::{Api, Result, Source, SourceError};
 
 const DESCRIBE_ACLS: Api = Api::new("DescribeAcls", 1, 3);
 const DESCRIBE_QUOTAS: Api = Api::new("DescribeClientQuotas", 0, 1);
-/// In each field of a filter.
+/// The code that matches everything, in each field of a filter.
 const ANY: i8 = 1;
 
-/// With their fingerprint.
+/// The fingerprint of the source's users, and their credentials by name.
 pub type SourceUsers = (u64, BTreeMap<String, UserCredentials>);
 
 impl Source {
@@ -60,7 +60,7 @@ impl Source {
         Ok(entries.collect())
     }
 
-    /// `None` if they still have the `known` fingerprint.
+    /// Reads the source's users. Returns `None` if they still have the `known` fingerprint.
     pub async fn users(&self, known: Option<u64>) -> Result<Option<SourceUsers>> {
         let unusable = |reason: &str| SourceError::Settings(reason.to_owned());
         if !self.shared.dialer.settings.has_tls() {

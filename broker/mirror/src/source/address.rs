@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// Metadata services outside of the link-local range: Azure's, Alibaba Cloud's and Oracle Cloud's.
 const METADATA_V4: [Ipv4Addr; 3] =
     [Ipv4Addr::new(168, 63, 129, 16), Ipv4Addr::new(100, 100, 100, 200), Ipv4Addr::new(192, 0, 0, 192)];
-/// The first 32 bits of those of AWS, Google Cloud and Oracle Cloud.
+/// The first 32 bits of the IPv6 addresses of the metadata services of AWS, Google Cloud and Oracle Cloud.
 const METADATA_V6: [[u16; 2]; 3] = [[0xfd00, 0xec2], [0xfd20, 0xce], [0xfd00, 0xc1]];
 
 pub(super) fn is_allowed(address: IpAddr) -> bool {

@@ -12,7 +12,8 @@ const TOPIC_RESOURCE: i8 = 2;
 /// Kafka's `DYNAMIC_TOPIC_CONFIG`.
 const SET_ON_TOPIC: i8 = 1;
 const TOPICS_PER_REQUEST: usize = 100;
-/// Names and values of one topic's configs (bytes). Kafka's have about 1 KiB, and callers keep those of all topics.
+/// The largest size of the names and values of one topic's configs (bytes).
+/// Kafka's have about 1 KiB, and callers keep those of all topics.
 const MAX_CONFIG_BYTES: usize = 64 << 10;
 const MAX_CONFIGS: usize = 500;
 
@@ -20,7 +21,7 @@ const MAX_CONFIGS: usize = 500;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceConfig {
     pub value: String,
-    /// False for a default of the source's brokers.
+    /// Whether the topic sets the value. Otherwise it is a default of the source's brokers.
     pub is_set_on_topic: bool,
 }
 

@@ -43,11 +43,11 @@ const FETCH_WITH_EPOCH: i16 = 12;
 pub(super) struct Dialer {
     pub(super) settings: SourceSettings,
     cluster_id: OnceLock<String>,
-    /// A login may keep a thread busy with hashing, for as long as the source asks for.
+    /// Limits concurrent logins. Each may keep a thread busy with hashing, for as long as the source asks for.
     logins: Semaphore,
-    /// For what responses to Fetch have beyond the size that was asked for.
+    /// Limits the bytes that responses to Fetch have beyond the size that was asked for.
     excess: Arc<Semaphore>,
-    /// From the last metadata. They stand in for bootstrap servers that are down.
+    /// The brokers of the last metadata. They stand in for bootstrap servers that are down.
     pub(super) known_brokers: Mutex<Vec<String>>,
 }
 
@@ -69,7 +69,7 @@ impl Dialer {
         [bootstrap, others].concat()
     }
 
-    /// An address may lead to another cluster at any time, whose offsets mean something else.
+    /// Connects, and checks the cluster id: an address may lead to another cluster at any time, whose offsets mean something else.
     async fn connect(&self, connector: &Connector, server: &str) -> Result<Connection> {
         let _permit = self.logins.acquire().await;
         let connection = connector.connect(server).await?;
@@ -92,10 +92,10 @@ impl Dialer {
     }
 }
 
-/// Connects on first use. After a failure, the next request waits for a back-off first.
+/// A connection that is opened on first use. After a failure, the next request waits for a back-off first.
 pub struct SourceConnection {
     dialer: Arc<Dialer>,
-    /// `None`: any broker.
+    /// The `host:port` to connect to, or `None` for any broker.
     server: Option<String>,
     state: tokio::sync::Mutex<ConnectionState>,
 }
@@ -121,7 +121,7 @@ impl SourceConnection {
         Self { dialer, server, state: tokio::sync::Mutex::default() }
     }
 
-    /// `host:port`.
+    /// The broker's address as `host:port`.
     pub fn server(&self) -> &str {
         self.server.as_deref().unwrap_or("the source")
     }

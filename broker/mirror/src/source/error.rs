@@ -8,7 +8,7 @@ use super::limits::SOURCE_ERROR_CHARS;
 
 pub type Result<T, E = SourceError> = std::result::Result<T, E>;
 
-/// Each text is one printable line without secrets.
+/// Why a request to a source has failed. Each text is one printable line without secrets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SourceError {
     #[error("{0}")]

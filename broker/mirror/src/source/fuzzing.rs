@@ -10,7 +10,7 @@ use lockgate_client::connection::{DecodeLimits, decode_within};
 
 use super::{SourceMetadata, configs, groups, mirrors};
 
-/// Small, so that short input reaches them.
+/// The limits are small, so that short input reaches them.
 const LIMITS: DecodeLimits = DecodeLimits { elements: 16, fields: 1_000 };
 
 /// Reads `body` as a response of each kind, in the version that `selector` picks.

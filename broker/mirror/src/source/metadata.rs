@@ -15,14 +15,14 @@ use super::{Api, Result, Source, SourceError};
 
 /// Version 4 is the first that can ask for a topic without creating it.
 pub(super) const METADATA: Api = Api::new("Metadata", 4, 12);
-/// Kafka's ids have 22 characters; some services send a host name.
+/// The longest cluster id. Kafka's ids have 22 characters; some services send a host name.
 const MAX_CLUSTER_ID: usize = 255;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceMetadata {
     /// Empty if the source has none.
     pub cluster_id: String,
-    /// `host:port` by id.
+    /// The `host:port` of each broker, by its id.
     pub brokers: BTreeMap<i32, String>,
     pub topics: BTreeMap<String, SourceTopic>,
 }
@@ -32,13 +32,13 @@ pub struct SourceTopic {
     pub id: Option<Uuid>,
     pub is_internal: bool,
     pub error: Option<ResponseError>,
-    /// By index. Empty with an error, and only then.
+    /// The partitions, by their index. The list is empty if the topic has an error, and only then.
     pub partitions: Vec<SourcePartition>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SourcePartition {
-    /// One of [`SourceMetadata::brokers`].
+    /// The leader's id, which is one of [`SourceMetadata::brokers`].
     pub leader: Option<i32>,
     pub leader_epoch: Option<i32>,
 }
@@ -54,7 +54,7 @@ impl SourceMetadata {
         self.topics.get(topic)?.partitions.get(usize::try_from(partition).ok()?)
     }
 
-    /// With `asked`, it has exactly these topics.
+    /// Checks and converts a response. With `asked`, the result has exactly these topics.
     pub(super) fn from_response(server: &str, response: MetadataResponse, asked: Option<&[String]>) -> Result<Self> {
         let malformed = |reason: String| SourceError::malformed(server, &reason);
         let cluster_id = cluster_id_of(server, &response)?;
@@ -122,7 +122,7 @@ pub(super) fn metadata_request(topics: Option<&[String]>) -> MetadataRequest {
         .with_allow_auto_topic_creation(false)
 }
 
-/// The catalog stores it, and the status shows it.
+/// The cluster id of a response. It is checked because the catalog stores it, and the status shows it.
 pub(super) fn cluster_id_of(server: &str, response: &MetadataResponse) -> Result<String> {
     let id = response.cluster_id.as_deref().unwrap_or_default();
     if id.len() > MAX_CLUSTER_ID || !id.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ') {

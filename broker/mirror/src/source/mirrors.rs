@@ -37,7 +37,7 @@ pub(super) fn statuses_of(server: &str, json: &[u8]) -> Result<Vec<MirrorStatus>
         .map_err(|error| SourceError::malformed(server, &format!("the status of its mirrors: {error}")))
 }
 
-/// Two bytes of JSON may become a struct of some hundred.
+/// Refuses JSON that is too large: two bytes of it may become a struct of some hundred.
 pub(super) fn check_size(server: &str, json: &[u8], what: &str) -> Result<()> {
     let count = |wanted: &[u8]| json.iter().filter(|byte| wanted.contains(byte)).count();
     if json.len() > SOURCE_LIST_BYTES || count(b"{[") > SOURCE_ARRAY_ELEMENTS || count(b",") > SOURCE_RESPONSE_FIELDS {

@@ -55,9 +55,9 @@ pub struct Source {
 struct SourceShared {
     dialer: Arc<Dialer>,
     any_broker: SourceConnection,
-    /// By `host:port`.
+    /// The shared connection to each broker, by its `host:port`.
     brokers: Mutex<HashMap<String, Arc<SourceConnection>>>,
-    /// `host:port` by group.
+    /// The `host:port` of each group's coordinator.
     coordinators: Mutex<HashMap<String, String>>,
 }
 

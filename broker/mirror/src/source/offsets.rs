@@ -51,7 +51,7 @@ pub struct EpochEnd {
 /// What each leader is asked, and what has been answered.
 struct LeaderQuestions<'a, T> {
     api: Api,
-    /// By `host:port`, topic and partition: the current leader epoch, and the places in the caller's list.
+    /// The question about each partition, by the `host:port` of its leader, its topic and its index.
     questions: BTreeMap<&'a str, BTreeMap<&'a str, BTreeMap<i32, Question>>>,
     answers: HashMap<usize, Result<T>>,
     count: usize,

@@ -30,7 +30,7 @@ pub(super) struct SourceSettings {
     current: Mutex<ResolvedSettings>,
 }
 
-/// With the contents of a named credential's files.
+/// The settings of a source with the contents of a named credential's files, and the connector that was made from them.
 struct ResolvedSettings {
     source: MirrorSource,
     secrets: MirrorSecrets,
@@ -53,7 +53,8 @@ impl SourceSettings {
                 current: ResolvedSettings::new(source.clone(), secrets.clone(), None)?.into(),
             });
         };
-        // Otherwise a request could have the credential's secret sent to an address of its choice.
+        // A named credential allows no other settings.
+        // Otherwise a request could have its secret sent to an address of the request's choice.
         let only_name = MirrorSource { credential: Some(name.clone()), ..MirrorSource::default() };
         require(
             *source == only_name && *secrets == MirrorSecrets::default(),

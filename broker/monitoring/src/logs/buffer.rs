@@ -84,7 +84,7 @@ pub(crate) struct Batch {
 #[derive(Clone, Copy, Default)]
 struct DroppedEntries {
     total: u64,
-    /// Those that no entry has counted yet.
+    /// The number of dropped entries that no entry has reported yet.
     unreported: u64,
     last_ms: i64,
 }
@@ -95,7 +95,7 @@ struct BufferState {
     next_number: u64,
     minute: i64,
     in_minute: BytesByKind,
-    /// Includes the batches that the uploader has taken.
+    /// The bytes that wait for their upload, including the batches that the uploader has taken.
     pending: BytesByKind,
     dropped: [DroppedEntries; KINDS],
     uploads: u64,
@@ -103,7 +103,7 @@ struct BufferState {
     failed_uploads: u64,
 }
 
-/// One per process.
+/// The entries that wait for their upload. A process has one buffer.
 pub struct LogBuffer {
     clock: Arc<dyn Clock>,
     bytes_per_minute: usize,

@@ -7,7 +7,8 @@ use object_store::ObjectStoreExt;
 use crate::logs::AUDIT_TARGET;
 use crate::logs::object::{LogSource, ObjectName, encode_line};
 
-/// The principal is the local user. Only the cloud's own audit log proves who had the bucket's credentials.
+/// Writes the audit entry of a change, with the local user as its principal.
+/// Only the cloud's own audit log proves who had the bucket's credentials.
 pub async fn audit_direct_change(
     bucket: Bucket,
     time_ms: i64,

@@ -51,7 +51,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LogLayer {
     }
 }
 
-/// The fields of an event or a span, cut to the limits of an entry. A list, since each connection has a span.
+/// The fields of an event or a span, cut to the limits of an entry. They are a list, since each connection has a span.
 #[derive(Default)]
 pub(crate) struct EntryFields {
     values: Vec<(&'static str, LogValue)>,

@@ -16,11 +16,11 @@ pub(crate) const LOG_VALUE_BYTES: usize = 4 << 10;
 pub(crate) const LOG_OBJECT_BYTES: usize = 256 << 10;
 /// Stored size of the entries in one page of a query (bytes).
 pub(crate) const LOG_PAGE_BYTES: usize = 512 << 10;
-/// Objects that begin after the start of a page and are read for it, so that a rare match does not time out.
+/// Maximum number of objects that begin after the start of a page and are read for it, so that a rare match does not time out.
 pub(crate) const LOG_PAGE_OBJECTS: usize = 128;
-/// Hours that are listed for a page, for the same reason.
+/// Maximum number of hours that are listed for a page, so that a rare match does not time out.
 pub(crate) const LOG_PAGE_HOURS: usize = 24;
-/// Queries that a broker answers at once. Further ones wait.
+/// Maximum number of queries that a broker answers at once. Further ones wait.
 pub(crate) const LOG_QUERIES: usize = 2;
 /// Time for one page, below the clients' timeout of 30 s.
 pub(crate) const LOG_PAGE_TIMEOUT: Duration = Duration::from_secs(25);

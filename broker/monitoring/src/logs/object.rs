@@ -35,7 +35,7 @@ pub struct ObjectName {
 }
 
 impl ObjectName {
-    /// `None` for a file that no broker has written.
+    /// Parses the name of an object. Returns `None` for a file that no broker has written.
     pub fn parse(file: &str) -> Option<Self> {
         let mut parts = file.strip_suffix(".jsonl")?.split('-');
         let name = Self {

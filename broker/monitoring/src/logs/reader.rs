@@ -40,7 +40,7 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    /// `is_enabled`: whether this broker uploads its own log.
+    /// `is_enabled` says whether this broker uploads its own log.
     pub fn new(bucket: Bucket, is_enabled: bool) -> Self {
         Self { bucket, is_enabled, queries: Semaphore::new(LOG_QUERIES) }
     }
@@ -132,7 +132,7 @@ impl LogReader {
 struct PageEntries {
     entries: BTreeMap<LogPosition, (LogEntry, usize)>,
     bytes: usize,
-    /// Exclusive. `None` while all remaining entries fit.
+    /// The position before which the page ends. `None` while all remaining entries fit.
     end: Option<LogPosition>,
 }
 

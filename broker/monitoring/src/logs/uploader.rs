@@ -161,7 +161,7 @@ impl<O: AsyncFn() -> Result<Bucket, UrlError>> UploadTask<O> {
         }
     }
 
-    /// Uploads everything, up to the first failure. Of a series of failures only the start and the end are logged.
+    /// Uploads everything, up to the first failure. In a series of failures, only the start and the end are logged.
     pub(crate) async fn upload(&mut self) {
         // After a failure new entries stay in the buffer, where they fill few objects.
         let mut result = self.upload_queue().await;
@@ -170,7 +170,7 @@ impl<O: AsyncFn() -> Result<Bucket, UrlError>> UploadTask<O> {
                 tracing::info!("log upload works again");
             }
             let mut batches = self.context.buffer.take();
-            // A stop may leave time for only some of them.
+            // Audit entries go first, because a stop may leave time for only some batches.
             batches.sort_by_key(|batch| batch.stream != LogStream::Audit);
             self.queue = batches.into();
             result = self.upload_queue().await;

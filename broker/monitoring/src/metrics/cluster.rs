@@ -40,12 +40,12 @@ pub struct ObservedCluster {
     pub restore_points: ObservedRestorePoints,
 }
 
-/// All 0 unless this broker is the controller.
+/// The state of restore points. All values are 0 unless this broker is the controller.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ObservedRestorePoints {
     pub count: usize,
     pub age_seconds: u64,
-    /// 0 without a schedule.
+    /// The time between two scheduled restore points, or 0 without a schedule.
     pub interval_seconds: u64,
 }
 

@@ -50,7 +50,7 @@ impl MetricsFormat {
 struct MediaRange<'a> {
     media: &'a str,
     version: Option<&'a str>,
-    /// In thousandths.
+    /// The range's quality, in thousandths.
     quality: u16,
 }
 

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 /// Admits one message for each key in an interval, and counts the others.
 pub struct LogLimiter<K> {
     interval: Duration,
-    /// Keys with a message in one interval. Messages of further keys are omitted.
+    /// Maximum number of keys with a message in one interval. Messages of further keys are omitted.
     max_keys: usize,
     state: Mutex<LimiterState<K>>,
 }
@@ -26,7 +26,8 @@ impl<K: Eq + Hash> LogLimiter<K> {
         Self { interval, max_keys, state: Mutex::new(LimiterState { keys: HashMap::new(), next_expiry: None }) }
     }
 
-    /// `None` if the message is to be omitted. Otherwise the number of omitted ones since the last with this key.
+    /// Returns `None` if the message is to be omitted, and otherwise the number of messages omitted
+    /// since the last one with this key.
     pub fn admit(&self, key: K, now: Instant) -> Option<u64> {
         let mut state = self.state.lock();
         if let Some((admitted, omitted)) = state.keys.get_mut(&key) {

@@ -18,7 +18,7 @@ pub struct ObservedLogs {
     pub failed_uploads: u64,
     pub uploaded_bytes: u64,
     pub pending_bytes: usize,
-    /// Entries by kind.
+    /// The number of dropped entries, by kind.
     pub dropped: Vec<(&'static str, u64)>,
 }
 

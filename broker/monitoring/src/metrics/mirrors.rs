@@ -17,9 +17,9 @@ use super::observed::gauge;
 pub struct ObservedMirror {
     pub name: String,
     pub topics: Vec<ObservedMirrorTopic>,
-    /// By state.
+    /// The number of partitions in each state.
     pub partitions: Vec<(&'static str, u64)>,
-    /// By reason. Only the controller has them.
+    /// The number of problems for each reason. Only the controller reports them.
     pub problems: Vec<(&'static str, u64)>,
     pub fetched_bytes: u64,
     pub errors: u64,

@@ -133,7 +133,7 @@ impl ListenerTraffic {
     }
 }
 
-/// All metrics of a broker. One per broker.
+/// All metrics of a broker.
 pub struct Metrics {
     registry: Registry,
     requests: Family<RequestLabels, Counter>,
@@ -173,7 +173,7 @@ fn duration_histogram() -> Histogram {
 }
 
 impl Metrics {
-    /// `started_ms`: start of the process, milliseconds since 1970.
+    /// `started_ms` is the start of the process, in milliseconds since 1970.
     pub fn new(started_ms: i64) -> Self {
         let mut metrics = Self {
             registry: Registry::default(),
@@ -308,7 +308,7 @@ impl Metrics {
         self.zone_traffic.get_or_init(|| self.zone_bytes.of(zone));
     }
 
-    /// `None` for a broker without a zone.
+    /// The counters of bytes by zone. `None` for a broker without a zone.
     pub fn zone_traffic(&self) -> Option<&ZoneTraffic> {
         self.zone_traffic.get()
     }

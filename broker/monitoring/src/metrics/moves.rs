@@ -23,7 +23,7 @@ struct ReasonLabels {
 /// Totals since the start, except for `in_progress`.
 #[derive(Clone, Debug, Default)]
 pub struct ObservedMoves {
-    /// By cause.
+    /// The number of finished moves, by their cause.
     pub finished: Vec<(&'static str, u64)>,
     pub in_progress: usize,
     /// Moves that the balancer has started, by reason.

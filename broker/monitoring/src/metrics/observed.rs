@@ -96,7 +96,7 @@ pub struct ObservedState {
     pub single_groups: Vec<ObservedGroup>,
     /// Series of groups that are omitted because there are too many.
     pub group_series_omitted: usize,
-    /// Members and offsets of all groups (bytes).
+    /// The memory of the members and offsets of all groups (bytes).
     pub group_memory: usize,
     /// Free and total bytes of the data volume.
     pub volume: (u64, u64),
@@ -119,14 +119,14 @@ pub struct ObservedState {
     pub authentication_failures: u64,
     pub denied_operations: u64,
     pub catalog_version: u64,
-    /// Subjects and versions in the schema registry.
+    /// The numbers of subjects and of versions in the schema registry.
     pub schemas: (usize, usize),
     pub cluster: ObservedCluster,
     pub records: ObservedRecords,
     /// Topics that would be faster or cheaper with other settings, with the name of the advice.
     pub advice: Vec<(String, &'static str)>,
     pub auto_choices: Vec<AutoChoice>,
-    /// Empty for a single broker.
+    /// The requests to the bucket, by kind. The list is empty for a single broker.
     pub bucket_requests: Vec<ObservedRequests>,
     /// Start and end of the certificate authority's validity, seconds since 1970.
     pub authority_validity: (i64, i64),

@@ -5,7 +5,7 @@ use std::fs;
 /// Unit of the times in `/proc/self/stat`. Linux uses 100 ticks per second there on all architectures.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Values are zero if `/proc` is not available.
+/// What this process uses of the machine. Values are zero if `/proc` is not available.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProcessUsage {
     pub cpu_seconds: f64,
@@ -14,7 +14,7 @@ pub struct ProcessUsage {
 }
 
 impl ProcessUsage {
-    /// Much cheaper than [`Self::read`].
+    /// The processor time of this process. Reading it is much cheaper than [`Self::read`].
     pub fn cpu_time() -> std::time::Duration {
         rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().unwrap_or_default()
     }

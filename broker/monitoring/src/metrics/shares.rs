@@ -19,7 +19,7 @@ use super::observed::gauge;
 /// Series of one pair of group and topic.
 const SERIES_PER_PAIR: usize = 11;
 
-/// Numbers of records.
+/// The numbers of a share group's records, by what has happened to them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShareCounts {
     pub accepted: u64,
@@ -110,7 +110,7 @@ impl SharesCollector {
         totals.dead_letters += counts.dead_letters;
     }
 
-    /// Also returns the number of pairs in use that have no room.
+    /// Returns the pairs of group and topic that have series, and the number of pairs in use that have no room.
     fn observe(&self, now: Instant) -> (Vec<ObservedShare>, usize) {
         let mut live = BTreeMap::<(String, String), OpenRecords>::new();
         if let Some(source) = self.0.source.get() {

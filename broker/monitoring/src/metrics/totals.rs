@@ -7,7 +7,7 @@ use prometheus_client::metrics::family::Family;
 
 use super::{ListenerLabels, Metrics, TopicLabels};
 
-/// What cannot be read back from the families of metrics.
+/// The counters whose sums cannot be read back from the families of metrics.
 #[derive(Default)]
 pub(super) struct RequestCounters {
     pub(super) produce_requests: Counter,
@@ -15,7 +15,7 @@ pub(super) struct RequestCounters {
     pub(super) failures: Counter,
 }
 
-/// Since the broker's start, except for `connections`.
+/// Totals since the broker's start, except for `connections`.
 pub struct TrafficTotals {
     pub received: u64,
     pub sent: u64,

@@ -23,7 +23,7 @@ struct ZoneLabels {
     direction: &'static str,
     broker_zone: Arc<str>,
     client_zone: Arc<str>,
-    /// Follows from the two zones, but PromQL cannot compare labels.
+    /// The locality follows from the two zones. It is a label of its own because PromQL cannot compare labels.
     locality: &'static str,
 }
 

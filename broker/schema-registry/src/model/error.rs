@@ -36,7 +36,7 @@ impl ApiError {
         Self::new(42209, format!("The schema is too large: {reason}"))
     }
 
-    /// Clients repeat the request.
+    /// An error of the store, after which clients repeat the request.
     pub fn store(reason: impl Display) -> Self {
         Self::new(50001, format!("The schemas topic is not available: {reason}"))
     }

@@ -81,7 +81,7 @@ pub enum Mode {
     #[default]
     ReadWrite,
     ReadOnly,
-    /// Also for subjects with a mode of their own.
+    /// The registry is read-only, also for subjects with a mode of their own.
     #[serde(rename = "READONLY_OVERRIDE")]
     ReadOnlyOverride,
     /// Registrations name their id, and are not checked for compatibility.
@@ -133,7 +133,7 @@ impl From<StoredVersion> for SubjectVersion {
 }
 
 impl RegistryRecord {
-    /// `None` for records without an effect here, such as those of unknown types.
+    /// Decodes a record. Returns `None` for records without an effect here, such as those of unknown types.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, serde_json::Error> {
         let StoredKey { keytype, subject, version } = serde_json::from_slice(key)?;
         let subject = subject.unwrap_or_default();
@@ -158,7 +158,7 @@ impl RegistryRecord {
         })
     }
 
-    /// Key and value.
+    /// Encodes the record as its key and its value.
     pub fn encode(&self) -> (String, Option<String>) {
         let (keytype, subject, mut value) = match self {
             Self::Owner(mark) => return (r#"{"keytype":"NOOP","magic":0}"#.to_owned(), Some(json!(mark).to_string())),

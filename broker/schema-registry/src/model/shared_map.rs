@@ -8,7 +8,7 @@ const CHUNK_ENTRIES: usize = 128;
 
 #[derive(Clone, Debug)]
 pub(crate) struct SharedMap<K, V> {
-    /// Sorted by key. None is empty.
+    /// The chunks are sorted by key, and no chunk is empty.
     chunks: Vec<Arc<Vec<(K, V)>>>,
     len: usize,
 }

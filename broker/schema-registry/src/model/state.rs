@@ -14,15 +14,15 @@ use crate::model::{ApiError, Work, subject, work};
 /// A subject and one of its versions.
 type VersionKey = (Arc<str>, i32);
 
-/// A copy is cheap, and shares nearly all its memory with the original.
+/// The state of the whole registry. A copy is cheap, and shares nearly all its memory with the original.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RegistryState {
-    /// No subject is without versions.
+    /// The versions of each subject. No subject is without versions.
     subjects: SharedMap<Arc<str>, Arc<BTreeMap<i32, SubjectVersion>>>,
-    /// Other registries count ids in each context, so one id may have several schemas.
+    /// The versions that have each id. Other registries count ids in each context, so one id may have several schemas.
     ids: SharedMap<(i32, VersionKey), ()>,
     guids: SharedMap<([u8; 16], i32), ()>,
-    /// A version, and one that refers to it.
+    /// Each key is a version, and another version that refers to it.
     references: SharedMap<(VersionKey, VersionKey), ()>,
     pub(crate) configs: SharedMap<String, SubjectConfig>,
     pub(crate) modes: SharedMap<String, Mode>,
@@ -197,7 +197,7 @@ impl RegistryState {
         pairs.filter_map(|(_, (subject, version))| self.entry(subject, *version))
     }
 
-    /// Each version that is referred to, and one that refers to it: their subjects.
+    /// The subjects of each reference: that of the version which is referred to, and that of the version which refers to it.
     pub(crate) fn reference_subjects(&self) -> impl Iterator<Item = (&str, &str)> {
         self.references.keys().map(|((referenced, _), (referrer, _))| (&**referenced, &**referrer))
     }
@@ -218,7 +218,7 @@ impl RegistryState {
         modes.min_by_key(|mode| *mode != Mode::ReadOnlyOverride).unwrap_or_default()
     }
 
-    /// The schemas of references and of their references. Of two with the same name, the nearer one counts.
+    /// The schemas of references and of their references. If two have the same name, the nearer one counts.
     pub(crate) fn referenced(
         &self,
         subject: &str,

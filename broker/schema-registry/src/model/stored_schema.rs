@@ -18,7 +18,7 @@ pub(crate) fn annotations(metadata: Option<Value>, rule_set: Option<Value>) -> A
 #[derive(Debug)]
 pub(crate) struct StoredSchema {
     pub(crate) kind: SchemaType,
-    /// With LZ4: texts are most of a registry's memory, and are rarely read.
+    /// The text, compressed with LZ4: texts are most of a registry's memory, and are rarely read.
     compressed: Box<[u8]>,
     pub(crate) references: Box<[SchemaReference]>,
     pub(crate) annotations: Annotations,
@@ -38,7 +38,7 @@ impl StoredSchema {
             if annotations.is_empty() { String::new() } else { Value::from(annotations.clone()).to_string() };
         Self {
             kind,
-            // A copy, because shrinking would keep the larger allocation.
+            // The bytes are copied, because shrinking would keep the larger allocation.
             compressed: lz4_flex::compress_prepend_size(text.as_bytes()).as_slice().into(),
             guid: guid_of(text, &references, &annotated),
             references: references.into(),

@@ -3,9 +3,9 @@
 use crate::model::ApiError;
 
 pub(crate) const DEFAULT_CONTEXT: &str = ".";
-/// As a prefix in searches.
+/// In a search, this prefix of a subject stands for all contexts.
 pub(crate) const ALL_CONTEXTS: &str = ":*:";
-/// The same as for the resource names of ACLs (bytes).
+/// The longest name of a subject (bytes), the same as for the resource names of ACLs.
 const MAX_NAME_BYTES: usize = 1_024;
 
 /// The context, and the name in it.

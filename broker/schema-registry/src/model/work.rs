@@ -41,7 +41,7 @@ impl Work {
         self.is_exceeded.load(Ordering::Relaxed)
     }
 
-    /// Whether the result means nothing, for either reason.
+    /// Whether the work was cancelled or has exceeded its budget. Its result means nothing then.
     pub fn has_ended(&self) -> bool {
         self.is_exceeded() || self.budget.without_limits().spend(0).is_err()
     }

@@ -22,7 +22,7 @@ impl Signature {
     }
 }
 
-/// The client's address, and the signature that still has to be verified. `is_trusted`: whether `peer` is a load balancer.
+/// The client's address, and the signature that still has to be verified. `is_trusted` says whether `peer` is a load balancer.
 pub(crate) fn client_of(
     header: Option<&[u8]>,
     peer: IpAddr,
@@ -40,7 +40,7 @@ pub(crate) fn client_of(
     let client = match (header.command, header.addresses) {
         (Command::Proxy, Addresses::IPv4(addresses)) => addresses.source_address.into(),
         (Command::Proxy, Addresses::IPv6(addresses)) => addresses.source_address.to_canonical(),
-        // The load balancer's own connection, such as a health check.
+        // This is the load balancer's own connection, such as a health check.
         _ => peer,
     };
     Ok((client, signature))

@@ -36,7 +36,7 @@ fn direct_name(listener: &str) -> String {
     format!("{listener}:direct")
 }
 
-/// Of one listener.
+/// Forwards the connections of one listener to the brokers that their TLS server names select.
 pub(super) struct Forwarder {
     listener: Arc<str>,
     domain: String,
@@ -59,14 +59,14 @@ impl Forwarder {
         Self { listener, domain, key: SigningKey::new(key), services, pipes: Pipes::default(), bytes }
     }
 
-    /// Of a connection from a client or a load balancer.
+    /// Reads the ClientHello of a connection from a client or a load balancer, and finds the broker that its server name selects.
     pub(super) async fn route(&self, stream: &mut TcpStream) -> io::Result<Route> {
         let (hello, name) = read_hello(stream).await?;
         let named = name.map(|name| broker_of(&name, &self.domain)).transpose()?.flatten();
         Ok(Route { hello, target: named.filter(|id| *id != self.services.cluster.membership.id()) })
     }
 
-    /// Of a connection that claims to come from another broker.
+    /// Reads the ClientHello of a connection that claims to come from another broker, and verifies that broker's signature.
     pub(super) async fn verify(&self, stream: &mut TcpStream, client: IpAddr, signed: Signature) -> io::Result<Route> {
         let mut hello = Vec::new();
         stream.take(signed.hello_bytes().min(CLIENT_HELLO_BYTES) as u64).read_to_end(&mut hello).await?;
@@ -76,7 +76,7 @@ impl Forwarder {
         Ok(Route { hello, target: None })
     }
 
-    /// Returns when one side has closed the connection, or some time after `stop`.
+    /// Forwards a connection to its broker. Returns when one side has closed the connection, or some time after `stop`.
     pub(super) async fn forward(
         &self,
         client: TcpStream,
@@ -121,7 +121,7 @@ impl Forwarder {
     }
 }
 
-/// Also returns its server name. The TLS handshake reports what is not a ClientHello.
+/// Reads a ClientHello, and returns its bytes and its server name. Other input is left for the TLS handshake to report.
 async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Vec<u8>, Option<String>)> {
     let mut acceptor = Acceptor::default();
     let mut hello = Vec::new();
@@ -142,7 +142,7 @@ async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Vec<u8
     }
 }
 
-/// `None` for all other names, such as the domain itself. `name` is in lower case.
+/// The id in a name `b<id>.<domain>`, which has to be in lower case. `None` for all other names, such as the domain itself.
 fn broker_of(name: &str, domain: &str) -> io::Result<Option<BrokerId>> {
     let label = name.trim_end_matches('.').strip_suffix(domain).and_then(|rest| rest.strip_suffix('.'));
     let digits = label.and_then(|label| label.strip_prefix('b'));

@@ -23,7 +23,7 @@ struct Pipe {
     _descriptors: [ConnectionDescriptor; 2],
 }
 
-/// Empty pipes.
+/// Empty pipes that are kept for the next bytes to forward.
 #[derive(Default)]
 pub(super) struct Pipes(Mutex<Vec<Pipe>>);
 
@@ -68,7 +68,7 @@ impl Pipes {
         let idle = self.0.lock().pop();
         idle.map(Ok).unwrap_or_else(|| {
             let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
-            // Beyond the user's limit for pipes, it stays smaller.
+            // If the user's limit for pipes is reached, this fails and the pipe stays smaller.
             _ = fcntl_setpipe_size(&writer, PIECE_BYTES);
             Ok(Pipe { reader, writer, _descriptors: [(); 2].map(|()| ConnectionDescriptor::acquire()) })
         })

@@ -18,7 +18,7 @@ use super::{ShareError, readable_topic};
 use crate::limits::SHARE_STATE_TIMEOUT;
 use crate::state::{AcknowledgeType, Acknowledgement};
 
-/// Of a partition that a request names twice, the last ones count, as in Kafka.
+/// The acknowledgements of a request, by partition. If it names a partition twice, the last ones count, as in Kafka.
 pub type Acknowledgements<'a> = IndexMap<PartitionId, Vec<Acknowledgement<'a>>>;
 
 /// A partition whose state has changed. `None` for one that was named without acknowledgements.
@@ -76,7 +76,7 @@ fn apply_to_partition(
             ShareError::new(ResponseError::InvalidRecordState, error)
         }
     })?;
-    // Also without a change: the request may repeat one that was not confirmed.
+    // A confirmation is needed even without a change: the request may repeat one that was not confirmed.
     let confirmation = live.confirmation().ok_or(ResponseError::NotLeaderOrFollower)?;
     Ok(Some((live, confirmation)))
 }
@@ -132,7 +132,7 @@ fn confirm(
     live: &LivePartition,
     is_stored: Result<bool, Elapsed>,
 ) -> Result<(), ShareError> {
-    // Checked after the write: another broker may have loaded the state before it.
+    // This is checked after the write: another broker may have loaded the state before it.
     live.log.check(broker, leases)?;
     match is_stored {
         Ok(true) => Ok(()),

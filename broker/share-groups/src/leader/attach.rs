@@ -88,7 +88,7 @@ async fn attach_once(
     outdated
 }
 
-/// Returns the errors.
+/// Loads the states of these partitions from the coordinator. Returns the partitions that have failed, with their errors.
 async fn load(
     broker: &dyn Broker,
     leases: &ConfirmedLeases,

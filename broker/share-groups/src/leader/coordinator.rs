@@ -21,7 +21,7 @@ pub struct ShareStateLoad {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadedShareState {
-    /// For the writes of this load. Epochs have no order.
+    /// The epoch that the writes after this load have to name. Epochs have no order.
     pub state_epoch: u64,
     /// `None` if the leader has to choose the start offset by `share.auto.offset.reset`.
     pub snapshot: Option<Snapshot>,
@@ -32,9 +32,9 @@ pub struct ShareStateWrite {
     pub topic: Uuid,
     pub partition: i32,
     pub state_epoch: u64,
-    /// From 1 after each load.
+    /// The sequence number of the write. It counts from 1 after each load.
     pub sequence: u64,
-    /// `None` only checks the state epoch.
+    /// The state to store. With `None`, the write only checks the state epoch.
     pub snapshot: Option<Snapshot>,
 }
 

@@ -31,12 +31,12 @@ pub struct FetchLimits {
     pub max_bytes: usize,
     pub min_bytes: usize,
     pub deadline: Instant,
-    /// Applies instead while records are being loaded.
+    /// This deadline applies instead of `deadline` while records are being loaded.
     pub load_deadline: Instant,
 }
 
-/// Each partition that it takes from the session's queue either waits for records, is unattached, or is in one of its lists.
-/// These go back to the queue when it is dropped.
+/// One ShareFetch in progress. Each partition that it takes from the session's queue either waits for records, is unattached,
+/// or is in one of its lists. These go back to the queue when it is dropped.
 pub struct ShareFetch<'a> {
     broker: &'a Arc<dyn Broker>,
     is_throttled: &'a (dyn Fn() -> bool + Sync),
@@ -200,7 +200,8 @@ impl<'a> ShareFetch<'a> {
         cold.iter().any(ColdPartition::is_waiting)
     }
 
-    /// Also true if a partition has an error or records in the bucket, which a visit handles.
+    /// Whether the ready partitions have `min_bytes` of records.
+    /// It is also true if one has an error or records in the bucket, which a visit handles.
     async fn has_min_bytes(&self, rules: &GroupRules) -> bool {
         let queue = &self.session.queue;
         let mut missing = self.limits.min_bytes;
@@ -244,7 +245,7 @@ impl<'a> ShareFetch<'a> {
                 .partition
                 .list_batches(offsets, self.limits.max_bytes, is_first, rules.isolation, &queue.notify)
                 .await;
-            // Checked after the read: another broker may have taken over while this one was suspended.
+            // This is checked after the read: another broker may have taken over while this one was suspended.
             log.check(self.broker.as_ref(), self.leases)?;
             let list = match read {
                 // Retention has moved the log's start.

@@ -61,11 +61,11 @@ impl GroupRules {
 pub struct LiveGroup {
     pub(super) name: Arc<str>,
     pub(super) metrics: Arc<Metrics>,
-    /// Held while states are loaded, because each load of a partition fences the one before it.
+    /// This lock is held while states are loaded, because each load of a partition fences the one before it.
     pub(super) loading: tokio::sync::Mutex<()>,
     /// Wakes the group's task.
     pub(super) notify: Notify,
-    /// Rises only while the table of groups is locked.
+    /// The number of the group's sessions. It rises only while the table of groups is locked.
     sessions: AtomicUsize,
     partitions: Mutex<HashMap<PartitionId, Arc<LivePartition>>>,
     rules: Mutex<GroupRules>,
@@ -76,7 +76,7 @@ pub struct LiveGroup {
 struct Agenda {
     /// Partitions with something to store, with dead letters to write, or without users.
     due: VecDeque<Arc<LivePartition>>,
-    /// No lock or delay ends earlier.
+    /// When the group's task has to look for ended locks and delays. None of them ends earlier.
     timeout: Option<Instant>,
 }
 
@@ -123,7 +123,7 @@ impl LiveGroup {
         is_unused
     }
 
-    /// As of the last [`Self::refresh_rules`].
+    /// The group's configs as of the last [`Self::refresh_rules`].
     pub fn rules(&self) -> GroupRules {
         *self.rules.lock()
     }
@@ -148,7 +148,7 @@ impl LiveGroup {
         self.partitions.lock().values().cloned().collect()
     }
 
-    /// Subscribes to the live state of a partition. If there is none, to an empty one that has to be loaded.
+    /// Subscribes to the live state of a partition. If there is none, it creates an empty one that has to be loaded.
     pub(super) fn subscribe(
         self: &Arc<Self>,
         broker: &Arc<dyn Broker>,

@@ -21,7 +21,7 @@ use crate::limits::{
     SHARE_WRITES_IN_FLIGHT,
 };
 
-/// About what a partition adds to a write besides its snapshot.
+/// Roughly what a partition adds to a write besides its snapshot (bytes).
 const WRITE_OVERHEAD_BYTES: usize = 100;
 
 /// The partitions of a write with their sequence numbers, and the coordinator's answer.

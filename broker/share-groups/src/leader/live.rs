@@ -27,9 +27,9 @@ pub(super) struct LivePartition {
 
 struct Inner {
     phase: Phase,
-    /// The one that has waited longest comes first.
+    /// The sessions that use the partition. The one that has waited longest comes first.
     subscribers: Vec<Subscriber>,
-    /// It is on the group's agenda.
+    /// Whether the partition is on the group's agenda.
     is_due: bool,
 }
 
@@ -43,7 +43,7 @@ enum Phase {
 struct Loaded {
     state: SharePartition,
     state_epoch: u64,
-    /// Sequence numbers: of the last change, the last change or check, the last write that began, and the last that succeeded.
+    /// The sequence numbers of the last change, the last change or check, the last write that began, and the last that succeeded.
     changed: u64,
     wanted: u64,
     sent: u64,
@@ -54,7 +54,7 @@ struct Loaded {
 
 struct Subscriber {
     queue: Arc<ReadyQueue>,
-    /// Its last visit found no records.
+    /// Whether the session's last visit found no records.
     is_waiting: bool,
 }
 
@@ -78,7 +78,7 @@ impl Drop for Subscription {
 pub(super) struct Confirmation(Option<oneshot::Receiver<()>>);
 
 impl Confirmation {
-    /// False if the partition was closed before.
+    /// Waits for the coordinator. Returns false if the partition was closed before.
     pub(super) async fn wait(self) -> bool {
         match self.0 {
             Some(receiver) => receiver.await.is_ok(),
@@ -91,7 +91,7 @@ impl Confirmation {
 pub(super) enum Supply {
     /// The offsets to read.
     Records(Range<Offset>),
-    /// The session is woken when there are some.
+    /// There are no records now. The session is woken when there are some.
     Nothing,
     Closed,
 }
@@ -163,7 +163,7 @@ impl LivePartition {
         matches!(self.inner.lock().phase, Phase::Closed)
     }
 
-    /// `is_stored` is false for the first state of a partition.
+    /// Sets the loaded state. `is_stored` is false for the first state of a partition, which the coordinator does not have yet.
     pub(super) fn load(self: &Arc<Self>, snapshot: &Snapshot, log: Range<Offset>, state_epoch: u64, is_stored: bool) {
         let state = SharePartition::new(snapshot, log, Instant::now().into_std());
         let changed = u64::from(!is_stored);
@@ -196,7 +196,7 @@ impl LivePartition {
         }
     }
 
-    /// For all changes and checks so far. `None` without a state.
+    /// A confirmation of all changes and checks so far. `None` without a state.
     pub(super) fn confirmation(&self) -> Option<Confirmation> {
         let Phase::Loaded(loaded) = &mut self.inner.lock().phase else { return None };
         Some(loaded.confirmation())
@@ -231,7 +231,7 @@ impl LivePartition {
     pub(super) fn supply(self: &Arc<Self>, queue: &Arc<ReadyQueue>, max_records: u64, rules: &GroupRules) -> Supply {
         let mut inner = self.inner.lock();
         let Phase::Loaded(loaded) = &mut inner.phase else { return Supply::Closed };
-        // Read under the lock, so that records which arrive later find the waiter.
+        // The bounds are read under the lock, so that records which arrive later find the waiter.
         let bounds = self.log.partition.bounds();
         loaded.state.advance_log_start(bounds.log_start);
         loaded.note_change();
@@ -253,7 +253,7 @@ impl LivePartition {
         offsets.map_or(Supply::Nothing, Supply::Records)
     }
 
-    /// Has a session woken by the next change, although there are records.
+    /// Makes the next change wake a session, although there are records for it already.
     pub(super) fn wait_for_more(&self, queue: &Arc<ReadyQueue>) {
         self.inner.lock().add_waiter(queue);
     }
@@ -315,7 +315,7 @@ impl LivePartition {
         }
     }
 
-    /// For the group's task: starts to write dead letters, and returns what to send to the coordinator.
+    /// Starts to write dead letters, and returns what to send to the coordinator. The group's task calls it.
     pub(super) fn take_work(self: &Arc<Self>, broker: &Arc<dyn Broker>) -> Option<ShareStateWrite> {
         let mut inner = self.inner.lock();
         inner.is_due = false;

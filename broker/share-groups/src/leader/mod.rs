@@ -4,7 +4,7 @@
 //!    first subscriber [loads](attach) it from the group's coordinator.
 //! 2. The fetch visits the partitions that are [ready], reads their logs and [acquires](fetch) records. Without any it waits,
 //!    until a [watched log](watched_log) grows or records are released.
-//! 3. An [acknowledgement](acknowledge) changes the live state at once. The [group's task](group_task) stores the changed
+//! 3. An [acknowledgement](mod@acknowledge) changes the live state at once. The [group's task](group_task) stores the changed
 //!    states with the coordinator, and then the acknowledgement is confirmed, if this broker still leads the partition.
 //!
 //! Locks are taken in this order, and none is held across I/O: the table of sessions, a session, the table of groups, a group's

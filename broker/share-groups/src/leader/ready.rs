@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 #[derive(Default)]
 pub(super) struct ReadyQueue {
     state: Mutex<State>,
-    /// Also notified when records were loaded from the bucket.
+    /// Wakes the session's fetch. It is also notified when records were loaded from the bucket.
     pub(super) notify: Arc<Notify>,
 }
 
@@ -24,7 +24,7 @@ struct State {
 }
 
 impl ReadyQueue {
-    /// Returns whether this has woken a parked fetch.
+    /// Adds a partition that may have records. Returns whether this has woken a parked fetch.
     pub(super) fn push(&self, id: PartitionId) -> bool {
         let mut state = self.state.lock();
         state.ready.insert(id);
@@ -40,21 +40,21 @@ impl ReadyQueue {
         std::mem::take(&mut self.state.lock().ready)
     }
 
-    /// Returns false if partitions are ready.
+    /// Parks the session's fetch. Returns false instead if partitions are ready.
     pub(super) fn park(&self) -> bool {
         let mut state = self.state.lock();
         state.is_parked = state.ready.is_empty();
         state.is_parked
     }
 
-    /// Returns the partition that has woken the fetch.
+    /// Ends the wait of the session's fetch. Returns the partition that has woken it.
     pub(super) fn unpark(&self) -> Option<PartitionId> {
         let mut state = self.state.lock();
         state.is_parked = false;
         state.woken_for.take()
     }
 
-    /// Returns partitions at the end of a fetch. Those that were served come last, so that all get their turn.
+    /// Puts partitions back at the end of a fetch. Those that were served come last, so that all get their turn.
     pub(super) fn restore(&self, mut unserved: IndexSet<PartitionId>, served: &IndexSet<PartitionId>) {
         let mut state = self.state.lock();
         unserved.extend(state.ready.iter().copied());

@@ -55,7 +55,7 @@ pub(super) struct SessionTable {
 }
 
 impl SessionTable {
-    /// The member keeps its records.
+    /// Removes a session from the table. Its member keeps the records that it holds.
     fn remove(&mut self, key: &SessionKey) -> Option<Arc<ShareSession>> {
         let session = self.sessions.remove(key)?;
         *session.state.lock() = SessionState::default();
@@ -104,10 +104,10 @@ pub struct ShareSession {
 #[derive(Default)]
 pub(super) struct SessionState {
     next_epoch: i32,
-    /// The session itself, and its partitions.
+    /// What counts the session itself, and its partitions, against the limits.
     holdings: Option<[Holding; 2]>,
     pub(super) has_delivered: bool,
-    /// Of the catalog by which all partitions were last visited.
+    /// The version of the catalog with which all partitions were last visited.
     pub(super) catalog_version: u64,
     pub(super) slots: HashMap<PartitionId, Slot>,
     /// Partitions that are new or have had an error. They deliver once their state is loaded or checked.
@@ -117,9 +117,9 @@ pub(super) struct SessionState {
 #[derive(Default)]
 pub(super) struct Slot {
     pub(super) subscription: Option<Subscription>,
-    /// Its topic has existed.
+    /// Whether the partition was attached before, which proves that its topic has existed.
     pub(super) was_attached: bool,
-    /// The last response about it had an error.
+    /// Whether the last response about the partition had an error.
     pub(super) has_error: bool,
 }
 
@@ -128,7 +128,7 @@ impl ShareSession {
     pub fn close(self: &Arc<Self>, broker: &dyn Broker) {
         let mut table = broker.leader().sessions.lock();
         if table.sessions.get(&self.key).is_some_and(|current| Arc::ptr_eq(current, self)) {
-            // Under the lock, so that no record of the member's next session is released.
+            // This happens under the lock, so that no record of the member's next session is released.
             self.release_records(broker);
             table.remove(&self.key);
         }
@@ -193,7 +193,7 @@ impl ShareLeader {
         Ok((session, added))
     }
 
-    /// Of the sessions, and of their partitions.
+    /// How many sessions each principal holds, and how many partitions in them.
     pub fn session_holdings(&self) -> [Arc<Holdings>; 2] {
         let table = self.sessions.lock();
         [table.held_sessions.clone(), table.held_partitions.clone()]

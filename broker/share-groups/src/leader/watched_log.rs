@@ -16,7 +16,7 @@ use crate::limits::SHARE_LOG_CHECK_INTERVAL;
 
 /// A partition in one leader epoch.
 pub(super) struct WatchedLog {
-    /// As it was when the partition was looked up: it names the shard whose lease counts.
+    /// The topic as it was when the partition was looked up. It names the shard whose lease counts.
     pub(super) topic: Arc<Topic>,
     pub(super) partition: Arc<Partition>,
     pub(super) leader_epoch: i32,
@@ -93,7 +93,8 @@ impl WatchedLog {
         self.for_each_reader(|live| live.close());
     }
 
-    /// Afterwards no reader is added.
+    /// Removes the log from the table of logs if `applies` holds for its readers, and returns whether it holds.
+    /// No reader is added afterwards.
     fn unregister_if(self: &Arc<Self>, broker: &dyn Broker, applies: impl Fn(&[Weak<LivePartition>]) -> bool) -> bool {
         let id = self.partition.id();
         let mut logs = broker.leader().logs.lock();

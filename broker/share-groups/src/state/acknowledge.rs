@@ -9,7 +9,7 @@ use crate::state::partition::{DeliveryConfig, SharePartition, give_up, release};
 use crate::state::snapshot::DeadLetterCause;
 use crate::state::window::{Delivery, State, len};
 
-/// The values are those of the protocol.
+/// What a member reports about a record. The values are those of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum AcknowledgeType {
@@ -65,7 +65,7 @@ impl AcknowledgeError {
 impl SharePartition {
     /// Applies all acknowledgements or none. Offsets below the start offset are ignored, as in Kafka.
     ///
-    /// Success may be confirmed once the [`version`](Self::version) after this call is stored, even if the call did not change it.
+    /// Success may be confirmed once the state after this call is stored, even if the call did not change it.
     pub fn acknowledge(
         &mut self,
         member: &str,

@@ -30,16 +30,16 @@ pub struct AcquireRequest<'a> {
 pub struct Batch {
     pub base_offset: i64,
     pub last_offset: i64,
-    /// False for batches that no consumer sees: control batches, empty ones, and aborted ones with `read_committed`.
+    /// This is false for batches that no consumer sees: control batches, empty ones, and aborted ones with `read_committed`.
     pub deliverable: bool,
 }
 
 /// What a read of the log has found. Offsets in `offsets` that are in no batch have no record.
 #[derive(Clone, Debug)]
 pub struct LogRead<'a> {
-    /// From the offset that was asked for to the one at which the next read would begin.
+    /// The offsets from the one that was asked for to the one at which the next read would begin.
     pub offsets: Range<i64>,
-    /// In ascending order. The first may begin before `offsets`.
+    /// The batches in ascending order. The first may begin before `offsets`.
     pub batches: &'a [Batch],
 }
 
@@ -47,7 +47,7 @@ pub struct LogRead<'a> {
 pub struct AcquiredRange {
     pub first_offset: i64,
     pub last_offset: i64,
-    /// 1 for the first delivery.
+    /// The number of this delivery, which is 1 for the first.
     pub delivery_count: i16,
 }
 
@@ -202,7 +202,7 @@ impl Selection<'_> {
         }
     }
 
-    /// Takes as much of `part` as the limits allow. `in_batch`: records of the same batch have been taken.
+    /// Takes as much of `part` as the limits allow. `in_batch` says that records of the same batch have been taken.
     fn deliver(&mut self, part: Range<i64>, delivery: &Delivery, is_new: bool, in_batch: bool) -> ControlFlow<()> {
         let step = Step::Deliver { earlier: delivery.count, first: delivery.first.clone() };
         let piece = piece_size(delivery, self.config);

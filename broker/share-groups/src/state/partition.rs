@@ -11,13 +11,13 @@ use crate::state::window::{Delivery, FirstDelivery, Span, State, Window, len};
 /// The group's configs. They are passed to each call, so a change applies at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeliveryConfig {
-    /// `share.record.lock.duration.ms`
+    /// How long a member holds a record: `share.record.lock.duration.ms`.
     pub lock_duration: Duration,
-    /// `share.delivery.count.limit`
+    /// How often a record is delivered at most: `share.delivery.count.limit`.
     pub delivery_limit: i16,
     /// `share.partition.max.record.locks`: how far beyond the start offset records are delivered.
     pub max_record_locks: i32,
-    /// `share.renew.acknowledge.enable`
+    /// Whether members may renew their locks: `share.renew.acknowledge.enable`.
     pub renewal: bool,
     pub backoff: RedeliveryBackoff,
     /// Whether the group has a dead letter topic.
@@ -62,7 +62,7 @@ pub struct DeadLetterRange {
 pub struct SharePartition {
     pub(crate) window: Window,
     pub(crate) is_changed: bool,
-    /// Boxed, because idle partitions have none.
+    /// The counters are boxed, because idle partitions have none.
     pub(crate) counters: Option<Box<Counters>>,
 }
 
@@ -185,7 +185,7 @@ impl SharePartition {
         self.finish_waiting(offsets);
     }
 
-    /// Like [`archive`](Self::archive), for records that get no dead letters after all.
+    /// Finishes records as [`archive`](Self::archive) does, but for those that get no dead letters after all.
     pub fn discard(&mut self, offsets: Range<i64>) {
         let finished = self.finish_waiting(offsets);
         self.counters.get_or_insert_default().discarded += finished;

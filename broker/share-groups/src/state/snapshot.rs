@@ -110,7 +110,7 @@ impl Snapshot {
         &self.ranges
     }
 
-    /// Offsets in `log` that are not finished.
+    /// The number of offsets in `log` that are not finished.
     pub fn lag(&self, log: Range<i64>) -> i64 {
         let start = self.start_offset.max(log.start);
         let within = |offsets: &Range<i64>| offsets.end.min(log.end).saturating_sub(offsets.start.max(start)).max(0);
@@ -118,7 +118,7 @@ impl Snapshot {
         within(&log) - finished.map(|range| within(&range.offsets)).sum::<i64>()
     }
 
-    /// Records that wait for their dead letters.
+    /// The number of records that wait for their dead letters.
     pub fn awaiting_dead_letter(&self) -> i64 {
         let waiting = self.ranges.iter().filter(|range| matches!(range.state, StoredState::AwaitingDeadLetter(_)));
         waiting.map(|range| range.offsets.end - range.offsets.start).sum()

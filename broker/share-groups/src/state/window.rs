@@ -18,7 +18,7 @@ pub(crate) enum State {
         since: Instant,
     },
     AwaitingDeadLetter(DeadLetterCause),
-    /// Accepted or archived, or there is no record to deliver.
+    /// The record was accepted or archived, or there is no record to deliver.
     Finished,
 }
 
@@ -107,8 +107,8 @@ impl Window {
         }
     }
 
-    /// Calls `apply` for each part of a span that a change covers. The changes are in ascending order and do not overlap;
-    /// what they cover outside the window is ignored. One pass, since a request can have a change for each offset.
+    /// Calls `apply` for each part of a span that a change covers. The changes are in ascending order and do not overlap; what
+    /// they cover outside the window is ignored. It takes one pass, since a request can have a change for each offset.
     pub(crate) fn change<T>(&mut self, changes: &[(Range<i64>, T)], mut apply: impl FnMut(&mut Span, &T)) {
         let mut changes = changes.iter().peekable();
         let capacity = self.spans.len() + 2;

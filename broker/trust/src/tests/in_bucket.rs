@@ -10,7 +10,7 @@ use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
 
 use super::*;
 
-/// In the order in which a first start creates them.
+/// The trust files, in the order in which a first start creates them.
 const OBJECTS: [&str; 5] =
     ["public/cluster.json", "private/ca.pem", "public/ca.pem", "admin/admin.json", "admin/terraform.json"];
 

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use super::files::TrustFolder;
 use super::*;
 
-/// In 2026, when the certificates are valid.
+/// A time in 2026, when the certificates are valid.
 const NOW_MS: i64 = 1_790_000_000_000;
 
 fn clock() -> Arc<dyn Clock> {

@@ -75,7 +75,7 @@ pub(super) struct ClientCertificateVerifier {
     required: bool,
     revocations: Arc<Revocations>,
     algorithms: WebPkiSupportedAlgorithms,
-    /// The warning about clients with an authority's certificate was logged.
+    /// Whether the warning about clients with an authority's certificate was logged.
     warned: AtomicBool,
 }
 

@@ -352,11 +352,11 @@ async fn client_certificate_of_version_1_is_accepted_from_listed_authority() {
     for part in ["OU=apps,CN=orders", "version 1", "CN=users", "clients.pem", "openssl req"] {
         assert!(refusal.contains(part), "{part} in {refusal}");
     }
-    // Another key than the certificate's.
+    // The client has another key than that of its certificate.
     let other = PrivateKeyDer::from(KeyPair::generate().expect("a key"));
     let refusal = principal_of(&fixture, &listed, &(identity.0.clone(), other)).await.expect_err("another key");
     assert!(refusal.contains("OU=apps,CN=orders") && refusal.contains("openssl genpkey"), "{refusal}");
-    // Another key's signature under the same authority's name.
+    // The certificate names the same authority, but its signature is not that authority's.
     let mut forged = certificates[1].to_vec();
     *forged.last_mut().expect("a signature") ^= 1;
     let forged = (vec![CertificateDer::from(forged)], identity.1);

@@ -36,7 +36,7 @@ pub(super) struct RecordDetail {
     parts: Vec<PartView>,
     headers: Vec<[Shown; 2]>,
     header_count: usize,
-    /// Labels and links.
+    /// The label and the URL of each link.
     links: Vec<(&'static str, String)>,
 }
 
@@ -61,7 +61,7 @@ struct PartView {
     is_cut: bool,
 }
 
-/// Three columns, so that a selection has only digits or only text.
+/// The hex view has three columns, so that a selection has only digits or only text.
 struct Hex {
     positions: String,
     digits: String,
@@ -99,7 +99,7 @@ impl PartView {
             name: side.name(),
             format: part.decoded.as_ref().map_or(content.format(), |(_, schema)| schema.as_str()).to_owned(),
             size: part.stored.map_or_else(String::new, |stored| render::bytes(stored.len() as f64)),
-            // Also beside text and decoded data, which a number may happen to look like.
+            // The number is also shown beside text and decoded data, because a number may happen to look like those.
             number: part.stored.and_then(|stored| Content::Binary(stored).number()),
             problem: part.problem.clone(),
             tree,
@@ -109,7 +109,7 @@ impl PartView {
         }
     }
 
-    /// The views that it has; the first one is shown.
+    /// The names of the views that this key or value has. The first one is shown.
     fn views(&self) -> Vec<&'static str> {
         let views = [("tree", !self.tree.is_empty()), ("raw", self.raw.is_some()), ("hex", self.hex.is_some())];
         views.into_iter().filter_map(|(name, exists)| exists.then_some(name)).collect()
@@ -156,7 +156,7 @@ impl Source {
         record_link(path, self.topic.name.as_str(), self.partition, self.offset)
     }
 
-    /// The inner error says why the whole record is not available.
+    /// Asks the leader for the whole record. The inner error says why the whole record is not available.
     async fn find(&self, context: &PageContext) -> Result<Result<StoredRecord, String>, PageError> {
         let lookup = Lookup { topic: self.topic.name.to_string(), partition: self.partition, offset: self.offset };
         let query = Query::Record(lookup);
@@ -177,7 +177,7 @@ impl Source {
             .map_err(|reason| PageError::invalid(format!("{reason} Read it with lockgate consume.")))
     }
 
-    /// Without links.
+    /// Decodes a record for its page. The caller adds the links.
     pub(super) async fn show(&self, context: &PageContext, stored: StoredRecord) -> Result<RecordDetail, PageError> {
         let topic = self.topic.name.to_string();
         let id = format!("{}-{}", self.partition, self.offset);

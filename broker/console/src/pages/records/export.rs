@@ -24,13 +24,13 @@ struct Advice {
 
 #[derive(Default)]
 struct Export {
-    /// With their partitions and offsets.
+    /// Each line comes with the partition and the offset of its record.
     lines: Vec<(i32, i64, String)>,
     bytes: usize,
     uncommitted: usize,
 }
 
-/// A file cannot say what it lacks, so a page does that first.
+/// Downloads the results. If they are incomplete, a page says so first, because the file itself cannot.
 pub(in crate::pages) async fn download(context: &PageContext) -> Page {
     let topic = context.topic(Operation::Read)?;
     let request = &context.request;
@@ -61,7 +61,7 @@ pub(in crate::pages) async fn download(context: &PageContext) -> Page {
             .action_if(true, anyway)
             .into());
     }
-    // Oldest first, also for a search backwards: the last record of a key has to stay the last one.
+    // The oldest record comes first, also for a search backwards: the last record of a key has to stay the last one.
     export.lines.sort_unstable();
     Ok(Reply::file(name, export.lines.into_iter().map(|(.., line)| line).collect::<String>()))
 }

@@ -30,9 +30,9 @@ use paging::{Pager, PartitionCursor};
 
 /// A longer cursor is sent as a form, because servers and proxies limit URLs (bytes).
 const MAX_LINK_BYTES: usize = 2_000;
-/// With more partitions, the share of each would be too small to be worth a request.
+/// A page's limits are divided into at most this many shares. With more, each would be too small to be worth a request.
 const MAX_SHARES: usize = 64;
-/// A typed number from here on is milliseconds since 1970, and no offset. It is in 2001.
+/// A typed number from here on is a time in milliseconds since 1970, and not an offset. This time is in 2001.
 const FIRST_TYPED_TIME_MS: i64 = 1_000_000_000_000;
 
 #[derive(Template)]
@@ -53,7 +53,7 @@ struct RecordList {
     /// The page has ended at its limits, or a tail is behind: the script asks for the next one at once.
     continues: bool,
     status: String,
-    /// Offsets passed, and in total.
+    /// The number of offsets that were passed, and their total.
     progress: Option<(u64, u64)>,
     next_pages: Vec<NextPage>,
 }
@@ -158,7 +158,7 @@ pub(super) async fn records(context: &PageContext) -> Page {
     Ok(view.action_if(context.may_on_topic(Operation::Write, name), produce).into())
 }
 
-/// An offset or time that is typed counts in both directions, and its record is the first one.
+/// Where the search starts. A typed offset or time applies in both directions, and its record is the first one.
 fn start(request: &PageRequest, now_ms: i64) -> Result<ScanStart, PageError> {
     let order = request.field("start");
     let at = request.field("at").trim();
@@ -208,7 +208,7 @@ fn pager(request: &PageRequest, topic: &Topic, now_ms: i64) -> Result<Pager, Pag
         .filter(|all| all.iter().all(|cursor| cursor.partition < topic.partitions && known.insert(cursor.partition)))
         .ok_or_else(|| PageError::invalid("The link is damaged."))?;
     if is_tail {
-        // These were added to the topic during the tail.
+        // These partitions were added to the topic during the tail.
         let added = wanted.filter(|index| !known.contains(index));
         partitions.extend(added.map(|index| PartitionCursor::new(index, Some(0))));
     }

@@ -36,7 +36,7 @@ pub(super) struct PartitionCursor {
     time: Option<i64>,
     /// Where this page began to read.
     first: Option<i64>,
-    /// Found, and not shown yet.
+    /// The records that were found and are not shown yet.
     records: VecDeque<ShownRecord>,
     state: State,
     has_old_leader: bool,
@@ -66,7 +66,7 @@ impl PartitionCursor {
         self.records.front().map(|record| record.timestamp).or(self.time)
     }
 
-    /// The lowest comes next. A partition without a time may have any record.
+    /// The partition with the lowest rank comes next. One whose time is unknown comes first, because it may have any record.
     fn rank(&self, is_backwards: bool) -> (Option<i128>, bool) {
         (self.next_time().map(|time| i128::from(time) * if is_backwards { -1 } else { 1 }), self.records.is_empty())
     }
@@ -165,7 +165,8 @@ impl Pager {
         (records, is_stopped)
     }
 
-    /// Empty at the end. Without `waits`, the next page does not stop for the partitions that have failed.
+    /// The cursor of the next page, which is empty at the end.
+    /// Without `waits`, that page does not stop for partitions that have failed.
     pub(super) fn cursor(&self, waits: bool) -> String {
         let is_left =
             |cursor: &&PartitionCursor| self.is_tail || cursor.state != State::Finished || !cursor.records.is_empty();

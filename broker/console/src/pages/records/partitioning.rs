@@ -14,7 +14,8 @@ use crate::queries::records::{Scan, ScanStart, ShownRecord};
 const SAMPLED_PARTITIONS: i32 = 16;
 const SAMPLED_RECORDS: usize = 10;
 
-/// What the form names; else the `former` partition of a record that returns to its topic; else that of the key.
+/// Chooses the partition that the form names.
+/// Without one, it is the `former` partition of a record that returns to its topic, or else the partition of the key.
 pub(super) async fn choose_partition(
     context: &PageContext,
     topic: &Topic,
@@ -37,7 +38,7 @@ pub(super) async fn choose_partition(
     Ok(partitioner.partition(key, topic.partitions))
 }
 
-/// The one that explains more of the newest keys. Without evidence, that of Java.
+/// The partitioner that explains more of the newest keys. Without evidence, it is that of Java.
 async fn detect_partitioner(context: &PageContext, topic: &Topic) -> Partitioner {
     let newest = |partition| {
         let all = Scan::new(topic, partition, ScanStart::Before(i64::MAX));

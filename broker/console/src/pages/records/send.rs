@@ -21,7 +21,7 @@ use crate::render::link;
 use crate::view::{Action, Reply, View};
 use crate::{PageError, PageRequest};
 
-/// How the headers begin in which share groups, Kafka Connect and Spring say where a dead letter comes from.
+/// The prefixes of the headers in which share groups, Kafka Connect and Spring say where a dead letter comes from.
 const ORIGIN_PREFIXES: [&str; 3] = ["__dlq.errors.", "__connect.errors.", "kafka_dlt-original-"];
 
 #[derive(Template)]
@@ -225,7 +225,7 @@ impl Original {
     }
 }
 
-/// The audit log gets every record that may be stored, without its content.
+/// Sends a record to its partition's leader. The audit log gets every record that may be stored, without its content.
 async fn send(
     context: &PageContext,
     topic: &Topic,

@@ -14,10 +14,10 @@ use crate::{PageError, PageRequest};
 #[derive(Template)]
 #[template(path = "schema_check.html")]
 struct CheckPage {
-    /// Present if the subject exists.
+    /// The subject's tabs, if the subject exists.
     head: Option<SubjectHead>,
     form: Form,
-    /// Names, each with whether it is selected.
+    /// The names of the schema types, each with whether it is selected.
     kinds: Vec<(&'static str, bool)>,
     levels: Vec<(&'static str, bool)>,
     verdict: Option<Verdict>,
@@ -38,7 +38,7 @@ enum Verdict {
     /// The version with an equivalent schema, and a warning if it is not the latest one.
     Known(i32, Option<String>),
     FirstVersion,
-    /// At this level.
+    /// The schema is compatible at the level with this name.
     Compatible(&'static str),
     Incompatible(Vec<String>),
 }
@@ -51,7 +51,7 @@ impl Form {
         Self { subject, kind, schema, references, level }
     }
 
-    /// A stored schema, for the user to change.
+    /// Fills the form with a stored schema, for the user to change.
     fn fill(&mut self, schema: &SchemaDefinition) {
         let (text, is_cut) = readable_text(schema);
         self.kind = schema.schema_type.name().to_owned();
@@ -102,7 +102,7 @@ pub(in crate::pages) async fn check(context: &PageContext) -> Page {
                 }
                 verdict = Some(found);
             }
-            // Shown with the form, so that the typed schema is not lost.
+            // The error is shown with the form, so that the typed schema is not lost.
             Err(error) => problem = Some(error.message),
         }
     } else if let Some(latest) = latest {

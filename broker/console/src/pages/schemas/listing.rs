@@ -12,14 +12,14 @@ use crate::PageError;
 use crate::limits::{DIFF_TIME, SHOWN_SCHEMA_BYTES, SHOWN_SCHEMA_LINES};
 use crate::queries::records::{Content, shortened};
 
-/// Unchanged lines around a change. They reach the name of a field from its other attributes.
+/// How many unchanged lines are shown around a change. They are enough to reach the name of a field from its other attributes.
 const CONTEXT_LINES: usize = 6;
 
 #[derive(Template)]
 #[template(path = "schema_listing.html")]
 pub(super) struct Listing {
     is_comparison: bool,
-    /// Differences outside the texts.
+    /// The differences between two schemas that are not in their texts.
     changes: Vec<String>,
     lines: Vec<Line>,
     is_cut: bool,
@@ -32,13 +32,13 @@ enum Mark {
     Same,
     Removed,
     Added,
-    /// In place of unchanged lines.
+    /// The line stands for unchanged lines that are left out.
     Omitted,
 }
 
 struct Line {
     mark: Mark,
-    /// The numbers in both texts; empty in a text that lacks the line.
+    /// The line's numbers in both texts. A number is empty if that text lacks the line.
     old: String,
     new: String,
     /// The start of a line of JSON, up to the end of its member's name.
@@ -111,10 +111,10 @@ fn other_changes(old: &SchemaDefinition, new: &SchemaDefinition) -> Vec<String> 
     changes
 }
 
-/// Empty if there are no differences.
+/// The lines that differ, with some around them. Empty if there are no differences.
 fn changed_lines(old: &str, new: &str) -> Vec<Line> {
     let [old, new] = [old, new].map(|text| text.lines().collect::<Vec<_>>());
-    // A new last member of an object does not change the one before it.
+    // Lines are compared without their commas, so that a new last member of an object does not change the one before it.
     let [old_keys, new_keys] =
         [&old, &new].map(|lines| lines.iter().map(|line| line.trim_end_matches(',')).collect::<Vec<_>>());
     let operations =

@@ -36,7 +36,8 @@ struct Subjects {
 
 struct SubjectRow {
     name: String,
-    /// A subject may have been deleted since it was listed, or be an alias of one that the user may not read.
+    /// The latest version, or why it cannot be read: the subject may have been deleted since it was listed, or be an alias of
+    /// one that the user may not read.
     latest: Result<Facts, String>,
 }
 
@@ -44,7 +45,7 @@ struct Facts {
     kind: &'static str,
     version: i32,
     id: i32,
-    /// Unknown to a user who may read the version only as the reference of another schema.
+    /// The compatibility level. It is unknown to a user who may read the version only as the reference of another schema.
     level: Option<&'static str>,
 }
 
@@ -66,7 +67,7 @@ impl HtmlSafe for SubjectHead {}
 struct VersionField {
     label: &'static str,
     name: &'static str,
-    /// Newest first, each with whether it is selected.
+    /// The versions, newest first, each with whether it is selected.
     options: Vec<(i32, bool)>,
 }
 
@@ -134,7 +135,8 @@ fn page_without_registry(context: &PageContext) -> Option<Reply> {
     (!context.services.config.schema_registry.enabled).then(|| View::new("Schemas", &RegistryOff).into())
 }
 
-/// Decides only what a page asks for, so that the audit log has no denials that the user has not caused.
+/// Whether the user may describe the subject.
+/// It only decides what a page asks for, so that the audit log has no denials that the user has not caused.
 fn may_describe(context: &PageContext, subject: &str) -> bool {
     SubjectAccess(&context.access).allows(RegistryAction::Read, subject)
 }
@@ -221,7 +223,7 @@ pub(super) async fn version(context: &PageContext) -> Page {
     Ok(View::new(&page.subject, &page).notes(notes).action_if(true, Action::new("Download", download)).into())
 }
 
-/// The text as it is stored.
+/// Downloads the text of a schema as it is stored.
 pub(super) async fn download(context: &PageContext) -> Page {
     let RegisteredSchema { id, definition, .. } = requested_version(context).await?;
     Ok(Reply::file(format!("schema-{id}.{}", definition.schema_type.extension()), definition.schema))

@@ -10,7 +10,7 @@ use crate::limits::MAX_DECODED_BYTES;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Decoder {
-    /// With its schema, unless it is more likely a number.
+    /// Data is decoded with its schema, unless it is more likely a number.
     #[default]
     Auto,
     Schema,
@@ -49,14 +49,14 @@ impl Decoder {
         }
     }
 
-    /// What can be done without a schema.
+    /// Decodes a key or value as far as that needs no schema.
     pub(super) fn apply(self, side: Side, stored: Option<&[u8]>) -> Part<'_> {
         let part = Part { is_hex: self == Self::Hex, ..Part::plain(stored) };
         let Some(bytes) = stored else { return part };
         let json = match self {
             Self::Integer => numbers::integer(bytes).map(|number| number.to_string()),
             Self::Float => numbers::float(bytes),
-            // As a JSON string, whose escapes make control characters visible.
+            // The text is shown as a JSON string, whose escapes make control characters visible.
             Self::Text if bytes.len() <= MAX_DECODED_BYTES && matches!(part.content(), Content::Binary(_)) => {
                 Some(json!(String::from_utf8_lossy(bytes)).to_string())
             }

@@ -9,7 +9,8 @@ use super::text::Content;
 
 /// A long text is searched in parts of this size (bytes).
 const WINDOW_BYTES: usize = 64 << 10;
-/// Fewer pairs of hex digits are only searched in binary data: `42` would find every text with a `B`.
+/// A pattern with fewer pairs of hex digits than this is searched as bytes only in binary data: `42`
+/// would find every text with a `B`.
 const MIN_HEX_BYTES_IN_TEXT: usize = 4;
 
 pub(super) struct Filter<'a> {
@@ -20,13 +21,13 @@ pub(super) struct Filter<'a> {
 struct Pattern<'a> {
     typed: &'a str,
     compact: String,
-    /// If it is pairs of hex digits.
+    /// The bytes that the pattern stands for, if it consists of pairs of hex digits.
     bytes: Option<Vec<u8>>,
     ignores_case: bool,
 }
 
 impl<'a> Filter<'a> {
-    /// The whole key, and a part of key, value or headers. Empty ones match all.
+    /// `key` has to match the whole key, and `text` a part of key, value or headers. An empty one matches all records.
     pub(super) fn new(key: &'a str, text: &'a str, ignores_case: bool) -> Self {
         Self { key: Pattern::new(key, ignores_case), text: Pattern::new(text, ignores_case) }
     }
@@ -82,7 +83,7 @@ impl<'a> Pattern<'a> {
 
     fn is_in(&self, part: &Part<'_>) -> bool {
         let is_stored = |wanted: &[u8]| part.stored.is_some_and(|stored| memmem::find(stored, wanted).is_some());
-        // The encoding of a schema has bytes that only look like text.
+        // Decoded data is searched as JSON, because the encoding of a schema has bytes that only look like text.
         if part.decoded.as_ref().map_or_else(|| is_stored(self.typed.as_bytes()), |(json, _)| json.contains(self.typed))
         {
             return true;
@@ -157,7 +158,7 @@ impl Compact {
     }
 }
 
-/// By way of upper case, so that `ß` equals `SS`, and both forms of the small sigma are one.
+/// Folds the case by way of upper case, so that `ß` equals `SS`, and both forms of the small sigma are one.
 fn fold_case(letter: char) -> impl Iterator<Item = char> {
     letter.to_uppercase().flat_map(char::to_lowercase)
 }

@@ -82,7 +82,7 @@ pub(crate) enum LineKind {
 #[derive(Debug)]
 pub(crate) struct TreeLine {
     pub(crate) kind: LineKind,
-    /// With its quotes; empty outside of objects.
+    /// The member's name with its quotes. It is empty outside of objects.
     pub(crate) key: String,
     pub(crate) text: String,
     pub(crate) has_comma: bool,

@@ -6,7 +6,8 @@ use serde_json::json;
 
 use super::reader::StoredRecord;
 
-/// With its line break. `None` if it has more than `max_bytes`, which many small headers reach long before the record does.
+/// The line with its line break.
+/// `None` if it has more than `max_bytes`, which many small headers reach long before the record does.
 pub(super) fn json_line(topic: &str, partition: i32, stored: &StoredRecord, max_bytes: usize) -> Option<String> {
     let StoredRecord { offset, timestamp, record, .. } = stored;
     let record = Some(record).filter(|record| record.as_bytes().len() <= max_bytes)?.view();

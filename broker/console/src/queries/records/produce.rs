@@ -15,9 +15,9 @@ use lockgate_log::owned_record::OwnedRecord;
 use lockgate_services::Services;
 use serde::{Deserialize, Serialize};
 
-/// It has the names of topics, and the reason of a refusal.
+/// This version of Produce has the names of topics, and the reason of a refusal.
 const VERSION: i16 = 9;
-/// Below the time for which another broker waits for the answer.
+/// The request's timeout is below the time for which another broker waits for the answer.
 const TIMEOUT_MS: i32 = 4_000;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ impl Produce {
             advertised: Default::default(),
             leases: ConfirmedLeases::NONE,
         };
-        // There is no connection to mute, so the next record is refused instead.
+        // There is no connection to mute for a quota, so the next record is refused instead.
         let quotas = &services.clients.quotas;
         let wait_ms = quotas.debt_ms(QuotaKey::ProducerByteRate, context.client());
         if wait_ms > 0 {

@@ -33,7 +33,7 @@ pub(crate) struct StoredRecord {
 }
 
 impl StoredRecord {
-    /// Of key, value and headers.
+    /// The size of key, value and headers together (bytes).
     pub(crate) fn size(&self) -> usize {
         let view = self.record.view();
         let headers = view.each_header().flat_map(|(name, value)| [Some(name), value]);
@@ -55,7 +55,7 @@ pub(super) struct RecordReader {
     partition: Arc<Partition>,
     /// The offsets that no step has covered yet.
     pub(super) left: Range<i64>,
-    /// Fetched and decompressed.
+    /// The bytes that were fetched and decompressed so far.
     pub(super) bytes_read: usize,
     is_backwards: bool,
     skips_aborted: bool,
@@ -114,7 +114,7 @@ impl RecordReader {
             let from = if self.is_backwards { end.saturating_sub(self.window).max(start) } else { start };
             let fetched = self.partition.fetch(from, FETCH_BYTES, true, IsolationLevel::ReadUncommitted).await?;
             let reached = if fetched.slice.is_empty() { end } else { fetched.slice.next_offset };
-            // Logs are read forwards. So going back, the window adapts to the offsets that one fetch covers.
+            // Logs are read forwards, so a backwards read adapts its window to the offsets that one fetch covers.
             if self.is_backwards && reached < end {
                 self.window = (self.window / 2).max(1);
                 continue;
@@ -128,7 +128,8 @@ impl RecordReader {
     }
 
     fn queue_batches(&mut self, bytes: &Bytes, offsets: Range<i64>, last_stable: i64) -> Result<(), LogError> {
-        // Before the aborted ones, so that a transaction that is aborted meanwhile does not look committed.
+        // Open transactions are read before the aborted ones, so that a transaction that is aborted
+        // meanwhile does not look committed.
         let producers = if offsets.end > last_stable { self.partition.active_producers()? } else { Vec::new() };
         let open = producers.iter().map(|producer| (producer.producer_id, producer.transaction_start));
         let open: Vec<_> = open.filter(|(_, first)| *first >= 0).collect();

@@ -34,11 +34,12 @@ const EXPORT_BYTES: usize = 2 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum ScanStart {
-    /// Backwards from this offset, without it.
+    /// The scan goes backwards from this offset, without including it.
     Before(i64),
     From(i64),
     Time(i64),
-    /// Backwards from the first record at or after this time, without it. Earlier releases refuse it.
+    /// The scan goes backwards from the first record at or after this time, without including it.
+    /// Earlier releases refuse this start.
     BeforeTime(i64),
 }
 
@@ -53,28 +54,29 @@ pub(crate) struct Scan {
     pub(crate) topic: String,
     pub(crate) partition: i32,
     pub(crate) start: ScanStart,
-    /// The whole key, and a part of key, value or headers. Empty ones match all.
+    /// `key` has to match the whole key, and `text` a part of key, value or headers. An empty one matches all records.
     pub(crate) key: String,
     pub(crate) text: String,
     pub(crate) read_committed: bool,
     /// The number of scans that share the page's limits.
     pub(crate) shares: u16,
-    /// Fewer records than a page has.
+    /// Maximum number of records to return, if that is fewer than a page has.
     #[serde(default)]
     pub(crate) limit: Option<usize>,
-    /// Only the start of key and value, and no headers.
+    /// Whether to return only the start of key and value, and no headers.
     #[serde(default)]
     pub(crate) as_lines: bool,
     #[serde(default)]
     pub(crate) options: ScanOptions,
 }
 
-/// What would make the result wrong if an earlier release ignored it. So such a scan is another [`Query`](queries::Query).
+/// The options that would make the result wrong if an earlier release ignored them.
+/// A scan with any of them is therefore another [`Query`](queries::Query).
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ScanOptions {
     pub(crate) ignores_case: bool,
     pub(crate) decoders: Decoders,
-    /// For a download: more records than a page has, each with its `json_line`.
+    /// Whether the scan is for a download. It then returns more records than a page has, each with its `json_line`.
     pub(crate) is_export: bool,
 }
 
@@ -91,24 +93,24 @@ pub(crate) struct ShownRecord {
     pub(crate) size: Option<usize>,
     #[serde(default)]
     pub(crate) transaction: Option<Uncommitted>,
-    /// One for each of [`Partitioner::ALL`].
+    /// The key's hash for each of [`Partitioner::ALL`].
     #[serde(default)]
     pub(crate) key_hashes: Option<[u32; 2]>,
-    /// `None` also if it is too long for a download.
+    /// The record's line in a download. `None` in other scans, and if the line is too long for a download.
     #[serde(default)]
     pub(crate) json_line: Option<String>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct ScanResult {
-    /// In the order of the scan.
+    /// The matching records, in the order of the scan.
     pub(crate) records: VecDeque<ShownRecord>,
     /// Where the next scan starts. `None` at the end.
     pub(crate) next: Option<i64>,
-    /// From the start of this scan to the partition's end in its direction.
+    /// The offsets from the start of this scan to the partition's end in its direction.
     #[serde(default)]
     pub(crate) offsets: Option<Range<i64>>,
-    /// Of the last record that was examined.
+    /// The timestamp of the last record that was examined.
     #[serde(default)]
     pub(crate) last_timestamp: Option<i64>,
     #[serde(default)]
@@ -116,7 +118,7 @@ pub(crate) struct ScanResult {
 }
 
 impl Scan {
-    /// For the lines of all records.
+    /// A scan without a filter, which returns each record as a line.
     pub(crate) fn new(topic: &Topic, partition: i32, start: ScanStart) -> Self {
         let topic = topic.name.to_string();
         let (key, text, options) = Default::default();

@@ -42,7 +42,7 @@ pub(crate) struct Part<'a> {
     pub(crate) decoded: Option<(String, String)>,
     /// Why it is not decoded, although its schema is known or a decoder is chosen.
     pub(crate) problem: Option<String>,
-    /// Also if it is text.
+    /// Whether the bytes are shown in hex even if they are text.
     pub(super) is_hex: bool,
 }
 
@@ -66,7 +66,7 @@ impl<'a> Part<'a> {
 }
 
 pub(crate) struct Schemas {
-    /// Present until the replica has caught up.
+    /// What is needed to bring the replica up to date. `None` once it has caught up.
     catch_up: Option<(Arc<Replica>, Arc<Services>)>,
     parsed: RecordSchemas,
 }

@@ -18,11 +18,11 @@ pub(crate) enum Content<'a> {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Shown {
-    /// `null`, `text`, `JSON`, `hex`, or the schema.
+    /// How the data is shown: `null`, `text`, `JSON`, `hex`, or the name of its schema.
     pub(crate) format: String,
     pub(crate) text: String,
     pub(crate) is_cut: bool,
-    /// See [`Content::number`]. Earlier releases leave it out.
+    /// The number that the data may stand for, see [`Content::number`]. Earlier releases leave it out.
     #[serde(default)]
     pub(crate) number: Option<i64>,
 }
@@ -74,7 +74,7 @@ impl<'a> Content<'a> {
         }
     }
 
-    /// `limit` is for the shown text (bytes).
+    /// Shows the content in one line, with at most `limit` bytes of text.
     pub(crate) fn line(self, limit: usize) -> Shown {
         self.shown(shortened(self.pieces(), limit))
     }

@@ -29,7 +29,7 @@ use crate::source::{OffsetQuery, Source, SourceMetadata, code_name};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Waiting {
     pub(super) topics: BTreeMap<Uuid, String>,
-    /// For the topics without a reason of their own.
+    /// What the topics without a reason of their own wait for.
     pub(super) others: Option<String>,
 }
 
@@ -136,7 +136,7 @@ impl Step<'_> {
         store(services, promote).await.map(drop).map_err(Waiting::on)
     }
 
-    /// The promotion of a whole mirror needs all its topics.
+    /// Waits while the whole mirror is promoted and one of its topics is not being promoted yet.
     fn check_other_topics(&self, image: &CatalogImage) -> Result<(), Waiting> {
         if self.mirror.state != MirrorState::Promoting {
             return Ok(());
@@ -163,7 +163,7 @@ impl Step<'_> {
         Ok(ids.filter_map(|id| Some((id, progress.get(&id)?.end))).collect())
     }
 
-    /// Of all partitions that have not reached `stop_at_ms`.
+    /// Asks the source for the ends of all partitions that have not reached `stop_at_ms`.
     async fn source_ends(
         &self,
         topics: &[Arc<Topic>],
@@ -241,7 +241,7 @@ impl Step<'_> {
         });
         Waiting::on_topics(unanswered.collect())?;
         let progress = self.progress().await;
-        // The groups of a source that runs on have no last offsets.
+        // After a stop the source runs on, so its groups have no last offsets to copy.
         let ids: Vec<_> = topics.iter().map(|topic| topic.id).collect();
         let copied = if have_reached_stop(&topics, &progress) {
             Ok(Findings::default())
@@ -251,7 +251,8 @@ impl Step<'_> {
                 .map(|it| it.findings)
                 .map_err(|error| Waiting::on(format!("waits for the groups' last offsets: {error}")))
         };
-        // After the offsets, so that none of them belongs to a transaction whose records are missing here.
+        // The ends are compared after the offsets were copied, so that no offset belongs to a
+        // transaction whose records are missing here.
         let differs = |(id, at): (&PartitionId, &SourceEnd)| {
             ends.get(id).is_none_or(|end| (at.last_stable, at.high_watermark) != (*end, *end))
         };

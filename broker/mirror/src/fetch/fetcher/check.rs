@@ -17,11 +17,11 @@ use crate::fetch::session::FetchKey;
 use crate::fetch::start::leader_epoch;
 use crate::source::{OffsetQuery, SourceMetadata};
 
-/// Checks for which a partition has got nothing, although its source has more offsets, until it is probed.
+/// A partition is probed after this many checks without progress, if its source has more offsets.
 const STALLED_CHECKS: u32 = 2;
-/// Partitions that one check probes. Each probe delays the others by some round trips.
+/// Maximum number of partitions that one check probes. Each probe delays the others by some round trips.
 const PROBES: usize = 8;
-/// Partitions whose log starts move at the same time.
+/// Maximum number of partitions whose log starts move at the same time.
 const DELETION_JOBS: usize = 16;
 
 impl Fetcher {
@@ -37,7 +37,7 @@ impl Fetcher {
                 ended.push(key.clone());
                 continue;
             }
-            // Until then, the source's bounds are older than the last fetch.
+            // Before the first response, the source's bounds are older than the last fetch.
             if cursor.has_response {
                 cursor.stop_if_complete(&self.mirror, self.requested_ms);
                 stopped.extend(cursor.stop_offset.map(|_| key.clone()));
@@ -98,7 +98,8 @@ impl Fetcher {
         }
     }
 
-    /// Kafka's compaction may remove the last batches of a log. Then no batch ever shows that their offsets are empty.
+    /// Asks the source whether stalled partitions end in offsets without records.
+    /// Kafka's compaction may remove the last batches of a log, and then no batch ever shows that their offsets are empty.
     async fn probe(&mut self, stalled: Vec<FetchKey>) {
         let mut probes = 0;
         for key in stalled {

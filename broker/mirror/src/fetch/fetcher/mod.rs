@@ -33,7 +33,7 @@ const EMPTY_FETCH_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) enum FetcherMessage {
     Add(Vec<Cursor>),
-    /// Partitions with another leader in it are handed back.
+    /// New metadata of the source. Partitions that have another leader in it are handed back.
     Metadata(Arc<SourceMetadata>),
 }
 
@@ -51,7 +51,7 @@ pub(super) struct Fetcher {
     /// A permit for each byte that may be appended before earlier ones are durable.
     undurable: Arc<Semaphore>,
     flushes: JoinSet<()>,
-    /// Moves log starts; at most one task.
+    /// The task that moves log starts. There is at most one.
     deletions: JoinSet<()>,
 }
 
@@ -141,7 +141,8 @@ impl Fetcher {
     /// Fetches once, and returns the earliest time of the next fetch.
     async fn fetch(&mut self) -> Instant {
         self.try_fetch().await.unwrap_or_else(|error| {
-            // Also after a lost session: the source may have restarted with other records, so all are compared again.
+            // All partitions fail, also after a lost session: the source may have restarted with other
+            // records, so all are compared again.
             let failure = Failure::Source(error);
             let keys = self.cursors.keys().cloned().collect::<Vec<_>>();
             for key in &keys {
@@ -242,7 +243,7 @@ impl Fetcher {
         status.observe(cursor.position, source_end, &self.contact, Instant::now());
         status.verified = is_verified;
         status.stop_offset = cursor.stop_offset;
-        // Otherwise a batch that always fails would look repaired by each comparison before it.
+        // Only progress clears the error. Otherwise a batch that always fails would look repaired by each comparison before it.
         if is_verified && (cursor.position > cursor.first_end || cursor.position >= cursor.source.last_stable) {
             status.error = None;
             replica.failing_since = None;

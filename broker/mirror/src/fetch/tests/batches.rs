@@ -5,7 +5,7 @@ use rand::rngs::StdRng;
 use super::*;
 use crate::fetch::{BatchError, BatchKind, SourceBatches};
 
-/// Producer and first offset.
+/// The producer and the first offset of an aborted transaction.
 type AbortedTransaction = (i64, i64);
 
 /// The offsets of committed batches.
@@ -92,7 +92,7 @@ fn batches_that_would_skip_or_repeat_offsets_are_refused() {
     assert_eq!(read(&[batch(4, "old"), batch(5, "a"), batch(6, "unstable")], 6), Ok(vec![4, 5]));
     assert_eq!(read(&[batch(6, "a"), batch(5, "b")], 9), Err(BatchError::Offsets));
     assert_eq!(read(&[batch(i64::MAX, "far")], 9), Err(BatchError::Unstable));
-    // Its last offset, which would be skipped with it.
+    // The damage is in the marker's last offset, up to which records would be skipped with it.
     let mut damaged = marker(5, 1, true).to_vec();
     damaged[26] = 2;
     assert_eq!(read(&[damaged.into()], 9), Err(BatchError::Crc));

@@ -36,7 +36,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// With the mirror "m" of these topics and all groups.
+    /// A fixture with the mirror "m" of these topics and all groups.
     async fn new(topics: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let catalog = Catalog::load(Box::new(MemoryCatalogLog::default())).await.expect("a catalog");
@@ -64,7 +64,7 @@ impl Fixture {
         changed.await.expect("stored");
     }
 
-    /// Also stores the test's changes of the mirror.
+    /// Stores the test's changes of the mirror, and runs a round.
     async fn round(&mut self) -> TopicsRound {
         self.store(self.mirror.clone().into_record()).await;
         self.follower.follow_topics(&self.services, &self.mirror, &self.source, false).await.expect("a round")

@@ -21,7 +21,7 @@ type Offsets = [i64; 3];
 #[derive(Clone, Default)]
 pub struct MockSession {
     next_epoch: i32,
-    /// With what the client was told last.
+    /// The session's partitions, each with the offsets that the client was told last.
     partitions: BTreeMap<PartitionKey, (FetchPartition, Option<Offsets>)>,
 }
 

@@ -28,13 +28,13 @@ pub struct MockState {
     pub cluster_id: String,
     /// The brokers' ports, by id.
     pub ports: Vec<u16>,
-    /// Of all groups.
+    /// The broker that coordinates all groups.
     pub coordinator: i32,
     pub topics: BTreeMap<String, MockTopic>,
     pub groups: BTreeMap<String, Vec<GroupOffset>>,
-    /// `None`: not a Lockgate cluster.
+    /// The source's own mirrors. `None` if it is not a Lockgate cluster.
     pub mirrors: Option<Vec<MirrorStatus>>,
-    /// Below a request's oldest version, it is not supported.
+    /// The highest version of each request. With one below its oldest version, the request is not supported.
     pub max_versions: HashMap<ApiKey, i16>,
     /// Fetch sessions by id.
     pub sessions: HashMap<i32, MockSession>,
@@ -61,10 +61,10 @@ pub struct MockPartition {
     pub leader_epoch: i32,
     pub log_start: i64,
     pub high_watermark: i64,
-    /// `None`: the high watermark.
+    /// The last stable offset. `None` stands for the high watermark.
     pub last_stable: Option<i64>,
     pub batches: Vec<Bytes>,
-    /// Producer id, first offset and offset of the marker.
+    /// The aborted transactions, each with its producer id, its first offset and the offset of its marker.
     pub aborted: Vec<(i64, i64, i64)>,
 }
 
@@ -118,7 +118,7 @@ impl Reply {
 
 type Interceptor = Arc<dyn Fn(&MockRequest) -> Option<Reply> + Send + Sync>;
 
-/// Serves until the test's runtime ends.
+/// A mock of a source cluster. It serves until the test's runtime ends.
 #[derive(Clone)]
 pub struct MockSource {
     shared: Arc<MockShared>,
@@ -150,7 +150,7 @@ impl MockSource {
         mock
     }
 
-    /// With the first broker as the bootstrap server.
+    /// The settings of a source, with the first broker as the bootstrap server.
     pub fn settings(&self) -> MirrorSource {
         let server = format!("127.0.0.1:{}", self.shared.state.lock().ports[0]);
         MirrorSource { bootstrap_servers: vec![server], ..MirrorSource::default() }

@@ -12,7 +12,7 @@ use crate::source::{
 
 const KAFKA_2_8: &[(ApiKey, i16)] =
     &[(ApiKey::Fetch, 12), (ApiKey::Metadata, 11), (ApiKey::ListOffsets, 6), (ApiKey::FindCoordinator, 3)];
-/// The oldest that mirrors speak, for services.
+/// The oldest versions that mirrors speak, which some services need.
 const OLDEST: &[(ApiKey, i16)] = &[
     (ApiKey::Fetch, 5),
     (ApiKey::Metadata, 4),

@@ -1,4 +1,4 @@
-//! From `tracing`'s events to pages, on a bucket in memory.
+//! Tests of the whole way from `tracing`'s events to pages, on a bucket in memory.
 
 mod format;
 mod queries;

@@ -101,7 +101,7 @@ impl Handler<'_> {
     }
 }
 
-/// `code` is that for a repeated soft deletion. The next one is for a permanent deletion that comes first.
+/// Refuses a repeated soft deletion with `code`, and a permanent deletion before a soft one with the next code.
 fn check_order(what: &str, code: u32, is_deleted: bool, permanent: bool) -> Result<(), ApiError> {
     match (is_deleted, permanent) {
         (true, false) => {

@@ -24,9 +24,9 @@ pub use request::Request;
 #[derive(Debug, Default)]
 pub struct Response {
     pub body: String,
-    /// Have to be stored before the body is sent.
+    /// The records of a change, which have to be stored before the body is sent.
     pub records: Vec<RegistryRecord>,
-    /// For [`Context::checked`], if another change is stored first.
+    /// The checked schema. It becomes [`Context::checked`] if another change is stored first and the request is decided again.
     pub checked: Option<Arc<CheckedSchema>>,
 }
 
@@ -51,7 +51,7 @@ pub struct Context<'a> {
     /// The highest id that is known outside the topic, which may be that of a deleted one.
     pub max_id: i32,
     pub work: &'a Work,
-    /// From an earlier response to the same request.
+    /// The schema that an earlier response to the same request has checked.
     pub checked: Option<&'a CheckedSchema>,
 }
 
@@ -67,7 +67,7 @@ struct Handler<'a> {
 }
 
 impl RegistryState {
-    /// May take a while: schemas are parsed and compared.
+    /// Answers a request. This may take a while, because schemas are parsed and compared.
     pub fn answer(&self, request: &Request, context: &Context<'_>) -> Answer {
         let Context { permissions, cluster_id, max_id, work, checked } = *context;
         let max_id = self.max_id().max(max_id.min(i32::MAX - SPARE_IDS));

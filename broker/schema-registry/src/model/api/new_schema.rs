@@ -28,7 +28,7 @@ struct SchemaBody {
 /// The schema of a request.
 #[derive(Clone, Debug)]
 pub(super) struct NewSchema {
-    /// With the text as it was sent, until it is parsed.
+    /// The schema has the text as it was sent, until it is parsed.
     pub(super) stored: Arc<StoredSchema>,
     /// Without metadata and rules of its own, a schema gets those of the latest version, and matches versions with any.
     has_annotations: bool,
@@ -43,7 +43,7 @@ pub(super) enum Search<'a> {
 }
 
 impl NewSchema {
-    /// Without the id and the version that the request names.
+    /// The same schema without the id and the version that the request names.
     pub(super) fn at_any_place(self) -> Self {
         Self { id: None, version: None, ..self }
     }
@@ -135,7 +135,7 @@ impl Handler<'_> {
         Ok((NewSchema { stored: Arc::new(stored), ..*new }, parsed))
     }
 
-    /// `new` has been parsed.
+    /// Whether a stored version is equivalent to `new`, which must have been parsed.
     pub(super) fn is_equivalent(&self, entry: Entry<'_>, new: &NewSchema) -> bool {
         let known = &entry.value.schema;
         let has_text = || {

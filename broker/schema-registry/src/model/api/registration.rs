@@ -176,7 +176,8 @@ impl Handler<'_> {
         Ok(SubjectVersion { id, deleted: false, schema: schema.clone() })
     }
 
-    /// The problems with the newest version that has some, among those that `level` or else the subject's selects from `versions`.
+    /// Compares a new schema with those of `versions` that the level selects, and returns its problems with the newest one that
+    /// has any. Without `level`, the subject's level applies.
     fn incompatibilities<'a>(
         &self,
         subject: &str,
@@ -203,7 +204,7 @@ impl Handler<'_> {
         Ok(Vec::new())
     }
 
-    /// With one version, or else as a registration would.
+    /// Tests a schema against one version. Without `version`, it tests it as a registration would.
     pub(super) fn test_compatibility(&self, subject: &str, version: Option<&str>) -> Answer {
         self.require(Action::Read, subject)?;
         let versions: Vec<_> = match version.map(parse_version).transpose()? {
@@ -215,7 +216,7 @@ impl Handler<'_> {
         };
         let (new, parsed) = self.parse_new(subject, &self.new_schema(subject)?)?;
         self.validate(subject, &new, &parsed)?;
-        // Lockgate's own parameter, for plans that change a schema and its level together.
+        // This parameter is Lockgate's own, for plans that change a schema and its level together.
         let level = self
             .request
             .parameter("compatibility")

@@ -13,14 +13,14 @@ pub struct Request {
     method: String,
     target: String,
     segments: Vec<String>,
-    /// From a path that begins with `/contexts/NAME`.
+    /// The context that the path names, if it begins with `/contexts/NAME`.
     pub(super) context: Option<String>,
     query: Vec<(String, String)>,
     body: Vec<u8>,
 }
 
 impl Request {
-    /// `target`: path and query as in the request line.
+    /// `target` has path and query as in the request line.
     pub fn new(method: &str, target: &str, body: Vec<u8>) -> Result<Self, ApiError> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let segments = path.split('/').filter(|segment| !segment.is_empty());
@@ -105,7 +105,7 @@ impl Request {
         Ok(json_list(self.select(items.into_iter())?))
     }
 
-    /// Unknown fields are ignored.
+    /// Parses the body. Unknown fields are ignored.
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
         let body = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.body);
         serde_json::from_slice(body).map_err(|error| {

@@ -7,7 +7,7 @@ use super::{Action, Answer, Handler, Response, wrong_method};
 use crate::model::record::{Mode, SubjectConfig};
 use crate::model::{ApiError, RegistryRecord, subject};
 
-/// Ignoring these could leave fields unencrypted without a notice.
+/// These settings are refused, because ignoring them could leave fields unencrypted without a notice.
 const UNSUPPORTED: [&str; 4] = ["defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"];
 
 impl Handler<'_> {

@@ -6,7 +6,7 @@ use super::{Action, Answer, Handler};
 use crate::model::state::Entry;
 use crate::model::{ApiError, subject};
 
-/// `None` is the latest version.
+/// Parses a version in a path. `None` stands for the latest version.
 pub(super) fn parse_version(text: &str) -> Result<Option<i32>, ApiError> {
     match text.trim().parse() {
         Ok(version @ 1..) => Ok(Some(version)),

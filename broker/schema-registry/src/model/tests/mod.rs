@@ -25,7 +25,7 @@ struct Registry {
     state: RegistryState,
     topic: Vec<(String, Option<String>)>,
     allowed: &'static str,
-    /// As the catalog knows it.
+    /// The highest id, as the catalog knows it.
     max_id: i32,
 }
 
@@ -73,7 +73,7 @@ impl Registry {
         }
     }
 
-    /// Each step has a request line, perhaps a body, and the response. Of objects, only the given fields are compared.
+    /// Each step has a request line, perhaps a body, and the response. In objects, only the given fields are compared.
     fn expect(&mut self, steps: Value) {
         for step in steps.as_array().expect("steps") {
             let expected = step.as_array().and_then(|step| step.last()).expect("a step");

@@ -12,7 +12,7 @@ use crate::state::{DeadLetterCause, DeadLetterRange};
 
 pub(super) struct BatchSettings {
     pub group: String,
-    /// Where the records are from.
+    /// The topic and the partition that the records are from.
     pub topic: String,
     pub partition: i32,
     pub timestamp: i64,
@@ -22,12 +22,12 @@ pub(super) struct BatchSettings {
 pub(super) struct Letters {
     pub batch: Bytes,
     pub count: u64,
-    /// What is still due.
+    /// The dead letters that are still due after this batch.
     pub rest: VecDeque<DeadLetterRange>,
 }
 
-/// At least one letter, and only for offsets below `end`. A record that is not in `source`, cannot be read or does not fit
-/// into a batch gets a letter without a copy.
+/// Builds a batch with at least one letter, and only for offsets below `end`.
+/// A record that is not in `source`, cannot be read or does not fit into a batch gets a letter without a copy.
 pub(super) fn build(settings: &BatchSettings, mut due: VecDeque<DeadLetterRange>, source: &[u8], end: i64) -> Letters {
     let mut originals = originals(source).peekable();
     let mut body = Vec::new();

@@ -25,7 +25,7 @@ use crate::state::DeadLetterRange;
 
 /// Bounds the memory of the process for batches of dead letters.
 static WRITES: Semaphore = Semaphore::const_new(DEAD_LETTER_WRITES);
-/// By group and reason, because all partitions of a group fail together.
+/// Limits warnings by group and reason, because all partitions of a group fail together.
 static WARNINGS: LazyLock<LogLimiter<(String, String)>> =
     LazyLock::new(|| LogLimiter::new(DEAD_LETTER_WARNING_INTERVAL, DEAD_LETTER_WARNINGS));
 
@@ -98,7 +98,7 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     /// Waits until the coordinator has the state, so that no letter comes from one that was reset, deleted or taken over by
-    /// another leader. `check` asks it even if nothing has changed. False if the live state is closed.
+    /// another leader. `check` asks it even if nothing has changed. Returns false if the live state is closed.
     async fn is_state_stored(&self, check: bool) -> bool {
         let group = self.broker.leader().groups.lock().get(self.group).cloned();
         let Some(live) = group.and_then(|group| group.partition(self.partition.id())) else { return false };
