@@ -76,7 +76,9 @@ impl Authentication {
         match &info.sasl {
             Some(_) => Self { exchange: SaslExchange::start(info, services), ..unauthenticated },
             None => {
-                let principal = match certificate.and_then(|it| Proof::of_certificate(it, info.is_revoked.clone())) {
+                let proof =
+                    certificate.and_then(|certificate| Proof::of_certificate(certificate, info.is_revoked.clone()));
+                let principal = match proof {
                     Some(proof) => info.principal.clone().with_proof(proof),
                     None => info.principal.clone(),
                 };

@@ -53,7 +53,8 @@ impl<T: Transport> Connection<T> {
             return Some((started + self.frame_timeout(), "timed out reading a request"));
         }
         let idle = idle_deadline(self.last_activity, self.services.config.limits.idle_seconds)?;
-        self.pending.is_empty().then_some((idle, "idle timeout reached"))
+        // A connection that waits for a response is not idle.
+        if self.pending.is_empty() { Some((idle, "idle timeout reached")) } else { None }
     }
 
     /// The longer a frame is, the longer it may take. A client does not lose time while the broker waits for memory.

@@ -31,12 +31,11 @@ use lockgate_common::holdings::Holding;
 use lockgate_common::limits;
 use lockgate_handlers::ThrottledResponse;
 use lockgate_monitoring::metrics::ListenerTraffic;
+use lockgate_protocol::ProtocolError;
 use lockgate_protocol::api::Pipelining;
-use lockgate_protocol::{EncodedRequest, ProtocolError};
 use lockgate_services::Services;
 pub use memory_budget::MemoryBudget;
-use memory_budget::MemoryShare;
-use pipeline::{Appending, PendingResponse, appended, next_response};
+use pipeline::{Appending, HeldRequest, PendingResponse, appended, next_response};
 pub use socket::TcpSocket;
 use stalled_transaction::StalledTransaction;
 use thiserror::Error;
@@ -128,8 +127,7 @@ struct Connection<T> {
     /// Responses in the order of their requests, which are all of one pipelining class.
     pending: VecDeque<PendingResponse>,
     pipelining: Pipelining,
-    /// A request that waits until all earlier ones are answered.
-    held: Option<(EncodedRequest, Option<MemoryShare>)>,
+    held: Option<HeldRequest>,
     /// A produce request that waits for its append. No requests are read or started meanwhile, so that batches keep their
     /// order and back pressure reaches the client.
     appending: Option<Appending>,
@@ -203,8 +201,10 @@ impl<T: Transport> Connection<T> {
                 && self.appending.is_none()
                 && self.pending.len() < limits::PIPELINED_REQUESTS;
             if may_read {
+                // The socket does not have to wake this task for every part of a large frame.
                 self.transport.expect(self.frames.missing_bytes(max_frame_bytes));
             }
+            // Responses come first, so that a client that keeps sending cannot delay them.
             tokio::select! {
                 biased;
                 response = next_response(&mut self.pending) => self.finish_request(response).await?,
@@ -236,13 +236,16 @@ impl<T: Transport> Connection<T> {
 
     /// Makes the connection and its requests count for its principal, once that is known.
     fn count_for_principal(&mut self) -> Result<(), CloseReason> {
-        let Some((session, slot)) = self.authentication.session().zip(self.info.slot.as_mut()) else { return Ok(()) };
+        let Some(session) = self.authentication.session() else { return Ok(()) };
+        let Some(slot) = self.info.slot.as_mut() else { return Ok(()) };
         let principal = session.principal.as_str();
         self.frames.budget.principal = Some(self.services.clients.request_memory.take(Some(principal), 0));
         slot.holding.assign(principal);
-        match slot.most_held.take() {
-            Some(most) if slot.holding.held() > Some(most) => Err(CloseReason::Limit),
-            _ => Ok(()),
+        if let Some(most) = slot.most_held.take()
+            && slot.holding.held().is_some_and(|held| held > most)
+        {
+            return Err(CloseReason::Limit);
         }
+        Ok(())
     }
 }

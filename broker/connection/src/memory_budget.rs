@@ -96,10 +96,13 @@ impl AddressBudget {
             let address = Arc::clone(&self.address_share).acquire_many_owned(permits).await;
             (address, Arc::clone(&budget.pool).acquire_many_owned(permits).await)
         };
+        // Only a principal that holds little may use the spare memory, and it does not wait for it.
         let spare = async {
             let held = self.principal.as_ref()?.held()?;
-            let is_little = held + (more * UNIT) as u64 <= budget.limit.little();
-            is_little.then(|| Arc::clone(&budget.spare).try_acquire_many_owned(permits).ok())?
+            if held + (more * UNIT) as u64 > budget.limit.little() {
+                return None;
+            }
+            Arc::clone(&budget.spare).try_acquire_many_owned(permits).ok()
         };
         // The semaphores are never closed.
         tokio::select! {

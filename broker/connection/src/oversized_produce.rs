@@ -38,9 +38,12 @@ impl OversizedProduce {
     /// Parses the start of a frame. Returns `None` for other requests, for acks=0, and for several partitions, whose
     /// indexes are between the records.
     pub(super) fn parse(start: Bytes) -> Option<Self> {
-        let request = EncodedRequest::parse(start).ok().filter(|request| request.api.key == ApiKey::Produce)?;
+        let request = EncodedRequest::parse(start).ok()?;
+        if request.api.key != ApiKey::Produce {
+            return None;
+        }
         let mut fields = PartialRequest { rest: &request.body, flexible: request.version >= FLEXIBLE };
-        fields.read_string()?;
+        let _transactional_id = fields.read_string()?;
         let acks = fields.rest.try_get_i16().ok()?;
         let _timeout = fields.rest.try_get_i32().ok()?;
         let topics = fields.read_count()?;
@@ -52,7 +55,10 @@ impl OversizedProduce {
         };
         let partitions = fields.read_count()?;
         let partition = fields.rest.try_get_i32().ok()?;
-        (acks != 0 && topics == 1 && partitions == 1).then_some(Self { request, topic, partition })
+        if acks == 0 || topics != 1 || partitions != 1 {
+            return None;
+        }
+        Some(Self { request, topic, partition })
     }
 
     pub(super) fn response(&self, size: usize, limit: usize) -> Result<EncodedResponse, ProtocolError> {

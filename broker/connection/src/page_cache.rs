@@ -14,6 +14,7 @@ const PROBE_STEP: u64 = 128 << 10;
 /// Reads the range into the page cache, unless samples of it show that it is there already.
 pub(super) async fn load_into_page_cache(range: &FileRange) -> io::Result<()> {
     let end = range.position + range.len as u64;
+    // One byte of each step is checked, and the last byte of the range.
     let mut probes = (range.position..end).step_by(PROBE_STEP as usize).chain(end.checked_sub(1));
     if probes.all(|position| is_cached(range, position)) {
         return Ok(());

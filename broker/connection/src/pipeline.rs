@@ -29,8 +29,19 @@ use super::{CloseReason, Connection, Transport};
 /// Responses are sent together up to this size.
 const MAX_JOINED_BYTES: usize = 16 << 10;
 
-/// A produce request whose records are not appended yet, and its share of the memory budget.
-pub(super) type Appending = (oneshot::Receiver<()>, Option<MemoryShare>);
+/// A produce request whose records are not appended yet.
+pub(super) struct Appending {
+    /// Ready when the records are appended.
+    appended: oneshot::Receiver<()>,
+    /// The request's share of the memory budget, which is held until then.
+    _memory: Option<MemoryShare>,
+}
+
+/// A request that waits until all earlier ones are answered.
+pub(super) struct HeldRequest {
+    request: EncodedRequest,
+    memory: Option<MemoryShare>,
+}
 
 /// A response that is not sent yet.
 pub(super) struct PendingResponse {
@@ -55,13 +66,16 @@ impl<T: Transport> Connection<T> {
         if self.muted_until.is_some() || self.appending.is_some() {
             return Ok(false);
         }
-        if let Some((request, memory)) = self.held.take_if(|_| self.pending.is_empty()) {
+        if self.pending.is_empty()
+            && let Some(HeldRequest { request, memory }) = self.held.take()
+        {
             self.start_request(request, memory).await?;
             return Ok(true);
         }
         if self.held.is_some() || self.pending.len() >= limits::PIPELINED_REQUESTS {
             return Ok(false);
         }
+        // A produce request that was too large is answered when all its bytes are discarded.
         if !self.frames.is_discarding()
             && let Some(response) = self.oversized.take()
         {
@@ -69,11 +83,12 @@ impl<T: Transport> Connection<T> {
             return Ok(true);
         }
         let Some(frame) = self.next_frame()? else {
-            self.frame_started = if self.frames.has_partial_frame() {
-                self.frame_started.or_else(|| Some(Instant::now()))
-            } else {
-                None
-            };
+            if !self.frames.has_partial_frame() {
+                self.frame_started = None;
+            } else if self.frame_started.is_none() {
+                self.frame_started = Some(Instant::now());
+            }
+            // If an oversized frame was discarded at once, the next call answers it.
             return Ok(self.oversized.is_some() && !self.frames.is_discarding());
         };
         self.frame_started = None;
@@ -127,16 +142,20 @@ impl<T: Transport> Connection<T> {
         if self.may_start(&request, frame.memory.is_some()) {
             self.start_request(request, frame.memory).await
         } else {
-            self.held = Some((request, frame.memory));
+            self.held = Some(HeldRequest { request, memory: frame.memory });
             Ok(())
         }
     }
 
+    /// Whether a request may start now, beside those that are still pending.
     fn may_start(&self, request: &EncodedRequest, is_large: bool) -> bool {
+        if self.pending.is_empty() {
+            return true;
+        }
         let pipelining = request.api.pipelining;
         // A connection runs only one large request at a time, so that pipelining does not use more memory.
-        let blocked = self.pending.iter().any(|pending| is_large && pending.is_large);
-        self.pending.is_empty() || pipelining != Pipelining::Sequential && pipelining == self.pipelining && !blocked
+        let is_second_large = is_large && self.pending.iter().any(|pending| pending.is_large);
+        pipelining != Pipelining::Sequential && pipelining == self.pipelining && !is_second_large
     }
 
     /// Refuses everything but reauthentication when the session has expired.
@@ -181,7 +200,7 @@ impl<T: Transport> Connection<T> {
                 // The connection is muted before the response is ready, so that requests pipelined behind this one do not
                 // exceed the quota, too.
                 self.mute(throttle_ms);
-                self.appending = appended.map(|appended| (appended, memory));
+                self.appending = appended.map(|appended| Appending { appended, _memory: memory });
                 PendingResponse::new(api.key, response)
             }
             Handler::Authentication => {
@@ -208,6 +227,7 @@ impl<T: Transport> Connection<T> {
         self.last_activity = now;
         self.remove_first(response.is_ok(), now);
         let ThrottledResponse { mut response, mut throttle_ms } = response?;
+        // A response with a throttle time is the last of those that are joined.
         while throttle_ms == 0
             && response.len() < MAX_JOINED_BYTES
             && let Some(next) = self.pending.front_mut()
@@ -218,6 +238,7 @@ impl<T: Transport> Connection<T> {
             response.parts.extend(ready.response.parts);
             throttle_ms = ready.throttle_ms;
         }
+        // A produce request with acks=0 has an empty response.
         if !response.is_empty() {
             self.send(response, now).await?;
         }
@@ -245,7 +266,8 @@ impl<T: Transport> Connection<T> {
 
 /// Waits until the records of a waiting produce request are appended. Cancel safe.
 pub(super) async fn appended(appending: &mut Option<Appending>) {
-    if let Some((appended, _)) = appending {
+    if let Some(Appending { appended, .. }) = appending {
+        // The sender signals by being dropped, so the result is always an error.
         _ = appended.await;
     }
     *appending = None;
@@ -254,6 +276,7 @@ pub(super) async fn appended(appending: &mut Option<Appending>) {
 /// Polls all pending responses, and returns the first one when it is ready. It stays in the queue. Cancel safe.
 pub(super) async fn next_response(pending: &mut VecDeque<PendingResponse>) -> Result<ThrottledResponse, ProtocolError> {
     poll_fn(|context| {
+        // Later requests make progress only when they are polled, although their responses have to wait.
         for response in pending.iter_mut().filter(|response| response.ready.is_none()) {
             if let Poll::Ready(result) = response.future.as_mut().poll(context) {
                 response.ready = Some(result);

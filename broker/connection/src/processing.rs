@@ -85,6 +85,8 @@ impl ProduceTask {
     }
 }
 
+/// Starts a produce request, and charges it to the client's quotas. Unless it has to wait, its records are appended
+/// before this returns, so that batches keep the order of their requests.
 pub(super) fn start_produce(
     services: &Arc<Services>,
     context: &RequestContext,
@@ -94,6 +96,7 @@ pub(super) fn start_produce(
     let correlation_id = request.correlation_id;
     let size = request.body.len();
     let quotas = &services.clients.quotas;
+    // The time is measured only if there is a quota for it.
     let started = quotas.is_set(QuotaKey::RequestPercentage).then(Instant::now);
     let decoded = match request.decode::<ProduceRequest>() {
         Ok(decoded) => decoded,
@@ -101,15 +104,23 @@ pub(super) fn start_produce(
     };
     drop(request);
     let progress = produce(services, context, decoded);
+    // With acks=0, closing the connection is the only way to tell the client of an error.
     if matches!(&progress, ProduceProgress::Appended(pending) if pending.failed_without_response()) {
         return ProduceTask::failed(ProtocolError::Unacknowledged);
     }
     let bytes_throttle_ms = quotas.charge(QuotaKey::ProducerByteRate, context.client(), size as f64);
-    let time_throttle_ms = started.map_or(0, |started| {
-        quotas.charge(QuotaKey::RequestPercentage, context.client(), milliseconds(started.elapsed()))
-    });
+    let time_throttle_ms = match started {
+        Some(started) => quotas.charge(QuotaKey::RequestPercentage, context.client(), milliseconds(started.elapsed())),
+        None => 0,
+    };
     let throttle_ms = bytes_throttle_ms.max(time_throttle_ms);
-    let (notify, appended) = matches!(&progress, ProduceProgress::Waiting(_)).then(oneshot::channel).unzip();
+    let (notify, appended) = match &progress {
+        ProduceProgress::Appended(_) => (None, None),
+        ProduceProgress::Waiting(_) => {
+            let (notify, appended) = oneshot::channel();
+            (Some(notify), Some(appended))
+        }
+    };
     let response = Box::pin(async move {
         let mut pending = match progress {
             ProduceProgress::Appended(pending) => pending,
@@ -119,6 +130,7 @@ pub(super) fn start_produce(
         if pending.failed_without_response() {
             return Err(ProtocolError::Unacknowledged);
         }
+        // The records are appended, so the connection may start its next request.
         drop(notify);
         pending.set_throttle_time(throttle_ms);
         let response = match pending.response().await {

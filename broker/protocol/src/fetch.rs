@@ -145,7 +145,13 @@ impl FrameEncoder {
 
     fn put_aborted_transactions(&mut self, aborted: Option<&[(i64, Offset)]>) {
         let Some(aborted) = aborted else {
-            return if self.flexible { self.frame.put_u8(0) } else { self.frame.put_i32(-1) };
+            // A null array has the compact length 0, or the length -1.
+            if self.flexible {
+                self.frame.put_u8(0);
+            } else {
+                self.frame.put_i32(-1);
+            }
+            return;
         };
         self.put_array_len(aborted.len());
         for (producer_id, first_offset) in aborted {
@@ -157,6 +163,7 @@ impl FrameEncoder {
 
     /// Writes the tagged fields 0 (diverging epoch) and 1 (current leader).
     fn put_partition_tags(&mut self, diverging: Option<(i32, Offset)>, leader: Option<(i32, i32)>) {
+        // The number of fields comes first. Each has its tag, its size, its values, and a 0 for no tagged fields of its own.
         self.put_varint(u32::from(diverging.is_some()) + u32::from(leader.is_some()));
         if let Some((epoch, end_offset)) = diverging {
             self.put_varint(0);
