@@ -10,7 +10,7 @@ use lockgate_log::descriptors::are_exhausted;
 use lockgate_log::store::{Offset, StateEntry, StoreError};
 
 use super::fs::FileSystem;
-use super::partition::{CheckpointStatus, LocalPartition, write_error};
+use super::partition::{CheckpointStatus, IndexedPart, LocalPartition, write_error};
 use super::segment::{INDEX_EXTENSION, LOG_EXTENSION, TIME_INDEX_EXTENSION, file_path};
 use super::state::{LogPosition, PartitionState, read_checksummed, replace_file, write_checksummed};
 use super::{rejected, unknown};
@@ -189,7 +189,8 @@ impl LocalPartition {
             let base = view.active.base.to_be_bytes();
             let len = view.active.len.to_be_bytes();
             let count = (offsets.len() as u64).to_be_bytes();
-            ([&base[..], &len, &count, &offsets, &times].concat(), (view.active.base, view.active.len))
+            let indexed = IndexedPart { base: view.active.base, bytes: view.active.len };
+            ([&base[..], &len, &count, &offsets, &times].concat(), indexed)
         };
         write_checksummed(&*self.shared.fs, &self.folder().join(ACTIVE_INDEX_FILE), &body)?;
         self.stored.lock().indexed = indexed;

@@ -192,6 +192,7 @@ impl Flusher {
         let started = Instant::now();
         self.flush(shared, round);
         let took = started.elapsed();
+        // Only one round runs at a time, so no other thread changes the average meanwhile.
         let average = self.average_round_ns.load(Ordering::Relaxed);
         self.average_round_ns.store((average * 7 + took.as_nanos() as u64) / 8, Ordering::Relaxed);
         if let Some(observer) = self.observer.get() {
@@ -200,10 +201,12 @@ impl Flusher {
     }
 
     fn end_round(&self) {
-        let average = Some(self.average_round()).filter(|average| *average >= BRIEF_FLUSH);
+        // Waiting for more producers only helps if flushes are slow.
+        let average = self.average_round();
+        let slow_average = if average >= BRIEF_FLUSH { Some(average) } else { None };
         let mut queue = self.queue.lock();
         queue.flushing = false;
-        queue.batching.end_round(Instant::now(), average);
+        queue.batching.end_round(Instant::now(), slow_average);
         if queue.due.is_some() || queue.stopped {
             self.wake.notify_one();
         }
@@ -266,6 +269,7 @@ impl Flusher {
             work: partition.take_flush_work(),
         };
         let flushes = round.iter().map(work).filter(|flush| !flush.work.is_done()).collect();
+        // The write-ahead log takes the small appends. The files of the other partitions are flushed.
         let flushes = shared.wal.write(flushes);
         if flushes.len() < MIN_PARTITIONS_FOR_VOLUME_SYNC {
             return self.workers.run_all(flushes, |flush| self.flush_one(flush));
@@ -339,10 +343,15 @@ impl Flusher {
 }
 
 fn sync_files(partition: &LocalPartition, work: &FlushWork) -> io::Result<()> {
+    for file in &work.files {
+        file.sync_data()?;
+    }
     // The file with logged bytes is usually one of `files`, and is then synced only once.
-    let logged = work.logged.iter().map(|logged| &logged.file);
-    let logged = logged.filter(|logged| !work.files.iter().any(|file| Arc::ptr_eq(file, logged)));
-    work.files.iter().chain(logged).try_for_each(|file| file.sync_data())?;
+    if let Some(logged) = &work.logged
+        && !work.files.iter().any(|file| Arc::ptr_eq(file, &logged.file))
+    {
+        logged.file.sync_data()?;
+    }
     if !work.folder {
         return Ok(());
     }

@@ -44,8 +44,12 @@ impl FlushBatching {
     /// Decides how long the next round may wait. `average` is the duration of a round, or `None` if rounds are so short
     /// that waiting does not help.
     pub(super) fn end_round(&mut self, now: Instant, average: Option<Duration>) {
+        // The producers that were just served are expected back, beside those that wait already.
         self.expected = self.served + self.requested;
-        self.until = average.filter(|_| self.paused == 0).map(|average| now + average / WAIT_DIVISOR);
+        self.until = match average {
+            Some(average) if self.paused == 0 => Some(now + average / WAIT_DIVISOR),
+            _ => None,
+        };
     }
 }
 

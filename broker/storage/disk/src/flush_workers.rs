@@ -17,15 +17,15 @@ struct WorkQueue<T> {
 
 /// The tasks of the current round, and the threads that run them.
 pub(super) struct FlushWorkers<T> {
-    shift: Mutex<WorkQueue<T>>,
+    queue: Mutex<WorkQueue<T>>,
     wake: Condvar,
     ended: Condvar,
 }
 
 impl<T> Default for FlushWorkers<T> {
     fn default() -> Self {
-        let shift = WorkQueue { waiting: Vec::new(), working: 0, stopped: false };
-        Self { shift: Mutex::new(shift), wake: Condvar::new(), ended: Condvar::new() }
+        let queue = WorkQueue { waiting: Vec::new(), working: 0, stopped: false };
+        Self { queue: Mutex::new(queue), wake: Condvar::new(), ended: Condvar::new() }
     }
 }
 
@@ -33,7 +33,7 @@ impl<T> FlushWorkers<T> {
     /// Runs all tasks, with the help of the worker threads. Returns after the last one.
     pub(super) fn run_all(&self, tasks: Vec<T>, work: impl Fn(T)) {
         let help = tasks.len().saturating_sub(1).min(FLUSH_WORKERS);
-        self.shift.lock().waiting = tasks;
+        self.queue.lock().waiting = tasks;
         for _ in 0..help {
             self.wake.notify_one();
         }
@@ -41,27 +41,27 @@ impl<T> FlushWorkers<T> {
             work(task);
             self.finish_task();
         }
-        let mut shift = self.shift.lock();
-        while shift.working > 0 {
-            self.ended.wait(&mut shift);
+        let mut queue = self.queue.lock();
+        while queue.working > 0 {
+            self.ended.wait(&mut queue);
         }
     }
 
     /// Runs a worker thread.
     pub(super) fn run(&self, work: impl Fn(T)) {
         loop {
-            let mut shift = self.shift.lock();
+            let mut queue = self.queue.lock();
             let task = loop {
-                if shift.stopped {
+                if queue.stopped {
                     return;
                 }
-                match shift.waiting.pop() {
+                match queue.waiting.pop() {
                     Some(task) => break task,
-                    None => self.wake.wait(&mut shift),
+                    None => self.wake.wait(&mut queue),
                 }
             };
-            shift.working += 1;
-            drop(shift);
+            queue.working += 1;
+            drop(queue);
             work(task);
             self.finish_task();
         }
@@ -69,21 +69,21 @@ impl<T> FlushWorkers<T> {
 
     /// Ends the worker threads. The rest of a running round is done by its own thread.
     pub(super) fn stop(&self) {
-        self.shift.lock().stopped = true;
+        self.queue.lock().stopped = true;
         self.wake.notify_all();
     }
 
     fn take(&self) -> Option<T> {
-        let mut shift = self.shift.lock();
-        let task = shift.waiting.pop()?;
-        shift.working += 1;
+        let mut queue = self.queue.lock();
+        let task = queue.waiting.pop()?;
+        queue.working += 1;
         Some(task)
     }
 
     fn finish_task(&self) {
-        let mut shift = self.shift.lock();
-        shift.working -= 1;
-        if shift.working == 0 && shift.waiting.is_empty() {
+        let mut queue = self.queue.lock();
+        queue.working -= 1;
+        if queue.working == 0 && queue.waiting.is_empty() {
             self.ended.notify_one();
         }
     }

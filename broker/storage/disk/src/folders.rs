@@ -58,13 +58,21 @@ fn next_epoch(stored: i32, now_ms: i64) -> Option<i32> {
     Some(stored.checked_add(1)?.max(by_clock))
 }
 
+/// What a start has found in the data folder.
+pub(super) struct PreparedFolder {
+    /// Whether the last stop was clean.
+    pub(super) started_clean: bool,
+    /// The leader epoch of this start.
+    pub(super) leader_epoch: StoredEpoch,
+}
+
 /// Prepares the data folder after a clean or unclean stop.
 pub(super) fn prepare_data_folder(
     fs: &dyn FileSystem,
     volume: &dyn Volume,
     data: &Path,
     now_ms: i64,
-) -> Result<(bool, StoredEpoch), StoreError> {
+) -> Result<PreparedFolder, StoreError> {
     let failed = |error: io::Error| unknown(format_args!("the data folder {}: {error}", data.display()));
     let names = fs.read_dir(data).map_err(failed)?;
     let has = |name: &str| names.iter().any(|there| there == name);
@@ -117,7 +125,7 @@ pub(super) fn prepare_data_folder(
         Ok(())
     };
     change().map_err(failed)?;
-    Ok((clean, epoch))
+    Ok(PreparedFolder { started_clean: clean, leader_epoch: epoch })
 }
 
 pub(super) fn remove_folder(fs: &dyn FileSystem, folder: &Path) -> io::Result<()> {

@@ -72,7 +72,8 @@ use self::ballast::Ballast;
 use self::flush::Flusher;
 use self::flush_workers::FLUSH_WORKERS;
 use self::folders::{
-    StoredEpoch, create_partition_folder, is_unused, move_folder, open_partition, prepare_data_folder, remove_folder,
+    PreparedFolder, StoredEpoch, create_partition_folder, is_unused, move_folder, open_partition, prepare_data_folder,
+    remove_folder,
 };
 use self::fs::{FileSystem, Volume};
 use self::partition::LocalPartition;
@@ -216,7 +217,8 @@ impl LocalStore {
         })?;
         let ballast = Ballast::new(fs.clone(), volume.clone(), &path, reserve_bytes);
         ballast.make_room();
-        let (started_clean, leader_epoch) = prepare_data_folder(&*fs, &*volume, &path, clock.now_ms())?;
+        let PreparedFolder { started_clean, leader_epoch } =
+            prepare_data_folder(&*fs, &*volume, &path, clock.now_ms())?;
         ballast.fill();
         let wal = match durability {
             Durability::Fsync => Some(match wal {

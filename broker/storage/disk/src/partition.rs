@@ -62,13 +62,21 @@ pub(super) struct CheckpointStatus {
     /// Whether the last write of the `state` file is durable.
     pub(super) durable: bool,
     /// The part of the log that the `active-index` file covers.
-    pub(super) indexed: (Offset, u64),
+    pub(super) indexed: IndexedPart,
+}
+
+/// The first bytes of a segment, for which an index is stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct IndexedPart {
+    /// Base offset of the segment.
+    pub(super) base: Offset,
+    pub(super) bytes: u64,
 }
 
 impl CheckpointStatus {
     /// Bytes of the segment at `base` that the stored index covers. Only the rest has to be indexed again.
     pub(super) fn indexed(&self, base: Offset) -> u64 {
-        if self.indexed.0 == base { self.indexed.1 } else { 0 }
+        if self.indexed.base == base { self.indexed.bytes } else { 0 }
     }
 }
 
@@ -246,6 +254,7 @@ impl LocalPartition {
             durable.failed.get_or_insert(reason);
             first
         });
+        // This wakes `wait_synced`, which then finds the failure.
         self.synced.send_modify(|_| {});
     }
 
@@ -266,8 +275,10 @@ impl LocalPartition {
 
     pub(super) fn request_flush(&self, urgency: FlushUrgency) {
         let before = self.queued.fetch_max(urgency as u8, Ordering::AcqRel);
+        // The flusher hears only of the first request of a round, and of more urgent ones.
         if before < urgency as u8 {
-            self.shared.flusher.request(&self.to_arc(), before == FlushUrgency::None as u8, urgency);
+            let newly_queued = before == FlushUrgency::None as u8;
+            self.shared.flusher.request(&self.to_arc(), newly_queued, urgency);
         }
     }
 
@@ -376,6 +387,7 @@ impl LocalPartition {
             self.roll_locked(writer).map_err(|error| write_error("starting a new segment", &self.folder, &error))?;
         }
         if let Err(error) = writer.file.write_at(writer.len, batch.parts) {
+            // A part of the batch may have been written. The handle stays usable only if that part can be cut off.
             return Err(match writer.file.set_len(writer.len) {
                 Ok(()) => write_error("appending to the log", &self.folder, &error),
                 Err(again) => {
@@ -484,18 +496,19 @@ impl PartitionStore for LocalPartition {
     }
 
     fn read(&self, read: ReadRange) -> BoxFuture<'_, Result<BatchSlice, StoreError>> {
+        // The first attempt uses only the page cache, so that it does not block this async worker.
         match self.try_read(&read, true) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                let me = self.to_arc();
-                run_blocking(move || me.try_read(&read, false).map_err(read_error)).boxed()
+                let partition = self.to_arc();
+                run_blocking(move || partition.try_read(&read, false).map_err(read_error)).boxed()
             }
             result => ready(result.map_err(read_error)).boxed(),
         }
     }
 
     fn seek_time(&self, timestamp: i64) -> BoxFuture<'_, Result<Option<Offset>, StoreError>> {
-        let me = self.to_arc();
-        run_blocking(move || me.seek_blocking(timestamp).map_err(read_error)).boxed()
+        let partition = self.to_arc();
+        run_blocking(move || partition.seek_blocking(timestamp).map_err(read_error)).boxed()
     }
 
     fn replay_bytes(&self) -> u64 {
@@ -545,14 +558,14 @@ impl PartitionStore for LocalPartition {
     }
 
     fn trim(&self, log_start: Offset) -> BoxFuture<'_, Result<(), StoreError>> {
-        let me = self.to_arc();
+        let partition = self.to_arc();
         async move {
-            let end = me.view.read().end;
+            let end = partition.view.read().end;
             if log_start > end {
                 return Err(rejected(format_args!("the log start cannot move to {log_start}, beyond the end {end}")));
             }
-            me.wait_synced(log_start).await?;
-            run_blocking(move || me.shared.ballast.with_room(|| me.trim_blocking(log_start))).await
+            partition.wait_synced(log_start).await?;
+            run_blocking(move || partition.shared.ballast.with_room(|| partition.trim_blocking(log_start))).await
         }
         .boxed()
     }
@@ -562,19 +575,19 @@ impl PartitionStore for LocalPartition {
         offsets: std::ops::Range<Offset>,
         batches: Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
-        let me = self.to_arc();
+        let partition = self.to_arc();
         async move {
-            me.wait_synced(offsets.end).await?;
-            run_blocking(move || me.replace_blocking(offsets, batches)).await
+            partition.wait_synced(offsets.end).await?;
+            run_blocking(move || partition.replace_blocking(offsets, batches)).await
         }
         .boxed()
     }
 
     fn checkpoint(&self, end: Offset, entries: Vec<StateEntry>) -> BoxFuture<'_, Result<(), StoreError>> {
-        let me = self.to_arc();
+        let partition = self.to_arc();
         async move {
-            me.wait_synced(end).await?;
-            run_blocking(move || me.checkpoint_blocking(end, entries)).await
+            partition.wait_synced(end).await?;
+            run_blocking(move || partition.checkpoint_blocking(end, entries)).await
         }
         .boxed()
     }
@@ -584,18 +597,18 @@ impl PartitionStore for LocalPartition {
     }
 
     fn close(&self) -> BoxFuture<'_, Result<(), StoreError>> {
-        let me = self.to_arc();
+        let partition = self.to_arc();
         async move {
             let end = {
-                let mut writer = me.writer.lock();
+                let mut writer = partition.writer.lock();
                 writer.closing = true;
                 writer.end
             };
-            me.wait_synced(end).await?;
-            let closing = me.clone();
+            partition.wait_synced(end).await?;
+            let closing = partition.clone();
             let closed = run_blocking(move || closing.close_blocking()).await;
             if closed.is_err() {
-                me.writer.lock().closing = false;
+                partition.writer.lock().closing = false;
             }
             closed
         }

@@ -30,7 +30,8 @@ impl LocalPartition {
             if from >= view.end.min(read.until) {
                 return Ok(BatchSlice { pieces: Vec::new(), next_offset: read.from });
             }
-            let limit = |entry: OffsetEntry, base: Offset, start: u64| {
+            // The last index entry within the read's limits is a hint: the headers before it need not be read.
+            let is_within_limits = |entry: OffsetEntry, base: Offset, start: u64| {
                 u64::from(entry.position) <= start.saturating_add(read.max_bytes as u64)
                     && base + i64::from(entry.relative) <= read.until
             };
@@ -42,10 +43,12 @@ impl LocalPartition {
                 match active.read_recent(read, from) {
                     Some(found) => (file, found, end),
                     None => {
-                        let at = |entry: Option<OffsetEntry>| entry.map_or(0, |e| u64::from(e.position));
+                        let position_of =
+                            |entry: Option<OffsetEntry>| entry.map_or(0, |entry| u64::from(entry.position));
                         let base = active.base;
-                        let start = at(active.index.floor(|entry| base + i64::from(entry.relative) <= from));
-                        let hint = at(active.index.floor(|entry| limit(entry, base, start)));
+                        let start = position_of(active.index.floor(|entry| base + i64::from(entry.relative) <= from));
+                        let hint = position_of(active.index.floor(|entry| is_within_limits(entry, base, start)));
+                        // Appends must not wait while the file is read.
                         drop(view);
                         let found = locate(&SearchSpan { file: &*file, len, end, start, hint }, read, from, cached)?;
                         (file, found, end)
@@ -62,7 +65,7 @@ impl LocalPartition {
                 let len = segment.len;
                 let end = segment.end;
                 let start = open.floor(|entry| base + i64::from(entry.relative) <= from, cached)?;
-                let hint = open.floor(|entry| limit(entry, base, start), cached)?;
+                let hint = open.floor(|entry| is_within_limits(entry, base, start), cached)?;
                 let span = SearchSpan { file: &*open.file, len, end, start, hint };
                 (open.file.clone(), locate(&span, read, from, cached)?, end)
             };
@@ -71,6 +74,7 @@ impl LocalPartition {
                     return Ok(BatchSlice { pieces: vec![file.byte_source(position, len)?], next_offset });
                 }
                 SearchResult::Nothing => return Ok(BatchSlice { pieces: Vec::new(), next_offset: read.from }),
+                // This segment has no batch from `from` on, so the search continues in the next one.
                 SearchResult::Past => from = end.max(from + 1),
             }
         }

@@ -13,7 +13,7 @@ use super::batch::{BatchScanner, HeaderScanner};
 use super::checkpoint::{ACTIVE_INDEX_FILE, read_state, remove_segment};
 use super::fs::{DataFile, FileSystem, read_exact_at};
 use super::index::SegmentIndex;
-use super::partition::{ActiveSegment, CheckpointStatus, RecoveredLog};
+use super::partition::{ActiveSegment, CheckpointStatus, IndexedPart, RecoveredLog};
 use super::replace::{SWAP_FILE, finish_swap, remove_cleaned};
 use super::segment::{LOG_EXTENSION, LocalSegment, base_of, damage_error, extend_index, file_path};
 use super::state::{LogPosition, PartitionState, SegmentSwap, read_checksummed};
@@ -49,7 +49,7 @@ struct PartitionRecovery<'a> {
     /// Files were cut, removed or renamed.
     changed: bool,
     /// The part of the log that the `active-index` file covers.
-    indexed: (Offset, u64),
+    indexed: IndexedPart,
 }
 
 /// The complete batches of one segment.
@@ -68,7 +68,7 @@ pub(super) fn recover(
     trust: FileTrust,
 ) -> Result<(RecoveredLog, PartitionState), StoreError> {
     let state = complete_swap(fs, folder).and_then(|()| read_state(fs, folder))?;
-    let mut recovery = PartitionRecovery { fs, folder, trust, state, changed: false, indexed: (0, 0) };
+    let mut recovery = PartitionRecovery { fs, folder, trust, state, changed: false, indexed: IndexedPart::default() };
     let opened = recovery.run().map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
             StoreError::Corrupt(format!("{}: {error}", folder.display()).into())
@@ -181,7 +181,7 @@ impl PartitionRecovery<'_> {
             Some((index, covered)) => (index, covered),
             None => (SegmentIndex::new(mark.base), 0),
         };
-        self.indexed = (mark.base, position);
+        self.indexed = IndexedPart { base: mark.base, bytes: position };
         extend_index(&mut index, &*file, &mut position, mark.position)?;
         if self.trust == FileTrust::Clean && len == mark.position {
             return Ok(ScannedSegment { index, end: mark.offset, len, file });

@@ -32,7 +32,11 @@ pub(super) fn file_path(folder: &Path, base: Offset, extension: &str) -> PathBuf
 /// Base offset in a file name of [`file_path`]; `None` for another extension.
 pub(super) fn base_of(name: &str, extension: &str) -> Option<Offset> {
     let digits = name.strip_suffix(extension)?.strip_suffix('.')?;
-    (digits.len() == 20).then(|| digits.parse().ok()).flatten().filter(|base| *base >= 0)
+    if digits.len() != 20 {
+        return None;
+    }
+    let base: Offset = digits.parse().ok()?;
+    if base >= 0 { Some(base) } else { None }
 }
 
 pub(super) fn damage_error(what: impl std::fmt::Display) -> io::Error {
@@ -271,6 +275,7 @@ pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cach
     }
     let found =
         |to: u64, next_offset| Ok(SearchResult::Batches { position, len: (to - position) as usize, next_offset });
+    // If the whole rest of the segment fits, no more headers have to be read.
     if read.until >= span.end && span.len <= limit {
         return found(span.len, span.end);
     }
@@ -285,5 +290,8 @@ pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cach
         next_offset = header.last_offset + 1;
     }
     // The loop does not run if the hint or the first batch ends at the end of the segment.
-    found(to, next_offset.max(if to == span.len { span.end } else { next_offset }))
+    if to == span.len {
+        next_offset = next_offset.max(span.end);
+    }
+    found(to, next_offset)
 }

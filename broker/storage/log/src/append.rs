@@ -43,6 +43,18 @@ pub struct VerificationGuard {
     ended_transactions: u32,
 }
 
+/// What is known about the producer of a batch, apart from its state in the log.
+#[derive(Clone, Copy)]
+struct ProducerContext {
+    guard: Option<VerificationGuard>,
+    earlier: EarlierBatches,
+}
+
+impl ProducerContext {
+    /// The context of the broker's own records outside of a transaction.
+    const BROKER: Self = Self { guard: None, earlier: EarlierBatches::Completed };
+}
+
 impl Partition {
     /// Returns a guard, which the caller takes before it asks the transaction's coordinator. Returns `None` if the
     /// transaction is already open in this partition.
@@ -71,6 +83,7 @@ impl Partition {
         }
         let handle = self.handle()?;
         let now = self.clock.now_ms();
+        // Validation needs no lock. If it takes long, the other tasks of this worker move to another thread.
         let validated = if validate::is_slow_to_validate(&batch, &config) && can_block_in_place() {
             tokio::task::block_in_place(|| validate::validate(&batch, &config, now))
         } else {
@@ -78,27 +91,29 @@ impl Partition {
         }?;
         let flush = if acks == Acks::All { FlushTiming::Now } else { FlushTiming::Soon };
         let log_append_time = (config.timestamp_type == TimestampType::LogAppendTime).then_some(now);
-        self.append_batch(&handle, validated.header, &validated.records, flush, log_append_time, (guard, earlier))
+        let context = ProducerContext { guard, earlier };
+        self.append_batch(&handle, validated.header, &validated.records, flush, log_append_time, context)
     }
 
     /// Appends the broker's own records (offsets, catalog) as one uncompressed batch.
     pub fn append_records(&self, records: &[records::NewRecord]) -> Result<LogAppendInfo, LogError> {
         let handle = self.handle()?;
         let (header, body) = validate::build_broker_batch(records, &self.config.load())?;
-        self.append_batch(&handle, header, &body, FlushTiming::Now, None, (None, EarlierBatches::Completed))
+        self.append_batch(&handle, header, &body, FlushTiming::Now, None, ProducerContext::BROKER)
     }
 
     /// Appends like [`Self::append_records`], and compresses the records with zstd if that makes them smaller.
     pub fn append_compressed_records(&self, records: &[records::NewRecord]) -> Result<LogAppendInfo, LogError> {
         let handle = self.handle()?;
         let (mut header, mut body) = validate::build_broker_batch(records, &self.config.load())?;
-        let compressed = codec::compress_at(Codec::Zstd, Some(1), &body);
-        if let Some(compressed) = compressed.ok().filter(|compressed| compressed.len() < body.len()) {
+        if let Ok(compressed) = codec::compress_at(Codec::Zstd, Some(1), &body)
+            && compressed.len() < body.len()
+        {
             body = compressed;
             header.attributes = Attributes::new(Codec::Zstd, false);
             header.seal(&body);
         }
-        self.append_batch(&handle, header, &body, FlushTiming::Now, None, (None, EarlierBatches::Completed))
+        self.append_batch(&handle, header, &body, FlushTiming::Now, None, ProducerContext::BROKER)
     }
 
     /// Appends like [`Self::append_records`] if the log ends at `offset`. Returns `None` if it does not.
@@ -136,7 +151,8 @@ impl Partition {
         (header.producer_id, header.producer_epoch) = producer;
         header.attributes = header.attributes.with_transactional();
         header.seal(&body);
-        self.append_batch(&handle, header, &body, FlushTiming::Now, None, (guard, EarlierBatches::Completed))
+        let context = ProducerContext { guard, earlier: EarlierBatches::Completed };
+        self.append_batch(&handle, header, &body, FlushTiming::Now, None, context)
     }
 
     /// Appends the marker that ends a producer's transaction in this partition.
@@ -174,6 +190,7 @@ impl Partition {
         Ok(append_info(&handle, &header, FlushTiming::Now, None))
     }
 
+    /// Checks a batch against its producer's state and writes it, unless it is a duplicate.
     fn append_batch(
         &self,
         handle: &Arc<PartitionHandle>,
@@ -181,11 +198,14 @@ impl Partition {
         records: &[u8],
         flush: FlushTiming,
         log_append_time: Option<i64>,
-        (guard, earlier): (Option<VerificationGuard>, EarlierBatches),
+        ProducerContext { guard, earlier }: ProducerContext,
     ) -> Result<LogAppendInfo, LogError> {
         let now = self.clock.now_ms();
         let mut tail = handle.tail.lock();
-        let verified = guard.map_or(Ok(false), |guard| guard.allows(handle, &tail, &header))?;
+        let verified = match guard {
+            Some(guard) => guard.allows(handle, &tail, &header)?,
+            None => false,
+        };
         let sequence_check = tail.producers.check_batch(&header, tail.next_offset, verified, now);
         // A retry of a batch that was appended before the partition was sealed is still acknowledged.
         if !matches!(sequence_check, Ok(SequenceCheck::Duplicate { .. })) {
@@ -206,6 +226,7 @@ impl Partition {
             handle.transactions.lock().begin(header.producer_id, first);
             handle.has_unstable.store(true, Ordering::Release);
         }
+        // The entries are built on demand, because only some stores write them together with the batch.
         let delta = || update.as_ref().map(ProducerAppendInfo::entry).into_iter().collect();
         let written = self.write_batch(handle, &mut tail, &mut header, records, flush, &delta);
         if written.is_err()
@@ -281,6 +302,7 @@ impl Partition {
                     flush: PendingFlush(undurable.then(|| Arc::clone(&handle.bytes))),
                 })
             }
+            // The original may not be durable yet, so the client has to retry after the flush.
             SequenceCheck::OldDuplicate { below } if durable < below => {
                 handle.bytes.flush();
                 Err(LogError::NotLeader)

@@ -50,8 +50,9 @@ impl Partition {
         isolation: IsolationLevel,
         loaded: &Arc<Notify>,
     ) -> Result<BatchList, LogError> {
-        let (inner, cold) = self.fetch_with(offsets.clone(), max_bytes, at_least_one, isolation, Some(loaded)).await?;
-        let FetchDataInfo { slice, bounds, mut aborted } = inner;
+        let (fetched, cold) =
+            self.fetch_with(offsets.clone(), max_bytes, at_least_one, isolation, Some(loaded)).await?;
+        let FetchDataInfo { slice, bounds, mut aborted } = fetched;
         let len = slice.len();
         let end = bounds.visible_end(isolation);
         let mut list = BatchList { next_offset: slice.next_offset, cold, pieces: slice.pieces, batches: Vec::new() };
@@ -82,7 +83,7 @@ impl BatchList {
         let from = self.batches.partition_point(|batch| batch.last < first);
         let until = self.batches.partition_point(|batch| batch.first <= last);
         let chosen = self.batches.get(from..until).unwrap_or_default();
-        let Some((first, last)) = chosen.first().zip(chosen.last()) else { return BatchSlice::default() };
+        let (Some(first), Some(last)) = (chosen.first(), chosen.last()) else { return BatchSlice::default() };
         let mut pieces = Vec::new();
         let mut at = 0;
         for piece in &self.pieces {
@@ -148,6 +149,7 @@ async fn read_headers(pieces: &[ByteSource]) -> Result<Vec<BatchHeader>, StoreEr
         Ok(count) if count == buffer.len() => Ok(()),
         _ => Err(std::io::ErrorKind::WouldBlock.into()),
     };
+    // Headers in the page cache are read at once. Only if that fails, a blocking thread reads them again.
     if let Ok(headers) = scan(pieces, cached) {
         return Ok(headers);
     }

@@ -28,7 +28,8 @@ impl Partition {
         at_least_one: bool,
         isolation: IsolationLevel,
     ) -> Result<FetchDataInfo, LogError> {
-        Ok(self.fetch_with(from..Offset::MAX, max_bytes, at_least_one, isolation, None).await?.0)
+        let (fetched, _cold) = self.fetch_with(from..Offset::MAX, max_bytes, at_least_one, isolation, None).await?;
+        Ok(fetched)
     }
 
     /// Reads like [`fetch`](Self::fetch), but does not wait for a bucket: it returns what
@@ -65,6 +66,7 @@ impl Partition {
             (BatchSlice { pieces: Vec::new(), next_offset: from }, None)
         } else {
             let read = ReadRange { from, until, max_bytes, at_least_one };
+            // A store whose reads need no network has no buffered reads, and is read directly.
             let BufferedRead { slice, cold } = match loaded.and_then(|loaded| handle.bytes.read_buffered(read, loaded))
             {
                 Some(found) => self.check_read(&handle, from, found)?,
@@ -72,6 +74,7 @@ impl Partition {
             };
             (self.with_readable_lz4(&handle, read, slice).await?, cold)
         };
+        // The slice includes aborted records. The consumer drops them by this list.
         let aborted = match isolation {
             IsolationLevel::ReadCommitted if !slice.is_empty() => {
                 handle.transactions.lock().aborted_transactions_in(from, slice.next_offset.min(until))

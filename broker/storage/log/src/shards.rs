@@ -27,7 +27,7 @@ impl ShardLocation {
         shard.open(id, options, self.placement).await
     }
 
-    /// Fails if the leader epoch is below the stored one. Clients would ignore such a leader, and markers of its
+    /// Fails if a move has lowered the leader epoch. Clients would ignore such a leader, and markers of its
     /// coordinators would be fenced.
     pub(super) fn check_leader_epoch(&self, epoch: i32, stored: i32) -> Result<(), StoreError> {
         if self.placement.last_move == 0 || epoch >= stored {

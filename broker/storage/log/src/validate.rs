@@ -56,7 +56,9 @@ pub fn validate<'a>(batch: &'a [u8], config: &LogConfig, now_ms: i64) -> Result<
     let records = &batch[HEADER_LEN..];
     let max_timestamp = check_records(&header, records, config, now_ms)?;
     let mut validated = ValidatedBatch { header, records: Cow::Borrowed(records), log_append_time: NO_TIMESTAMP };
-    if let Some(codec) = stored_codec(config.compression).filter(|codec| header.attributes.codec() != Some(*codec)) {
+    if let Some(codec) = stored_codec(config.compression)
+        && header.attributes.codec() != Some(codec)
+    {
         recompress(&mut validated, batch, codec, config.compression_level)?;
         if validated.records.len() + HEADER_LEN > config.max_message_bytes {
             return Err(too_large(validated.records.len() + HEADER_LEN, config.max_message_bytes));
@@ -71,6 +73,7 @@ pub fn validate<'a>(batch: &'a [u8], config: &LogConfig, now_ms: i64) -> Result<
         // Some clients do not set the largest timestamp, but the time index needs it.
         TimestampType::CreateTime => validated.header.max_timestamp = max_timestamp,
     }
+    // A batch that has changed needs a new length and CRC.
     if validated.header != header {
         validated.header.seal(&validated.records);
     }
@@ -218,21 +221,24 @@ impl RecordRules {
         if self.requires_key && !has_key {
             return Some(RecordFault::NoKey);
         }
-        let valid =
-            self.timestamps.as_ref().filter(|valid| timestamp != NO_TIMESTAMP && !valid.contains(&timestamp))?;
+        let valid = self.timestamps.as_ref()?;
+        if timestamp == NO_TIMESTAMP || valid.contains(&timestamp) {
+            return None;
+        }
         Some(RecordFault::Timestamp { timestamp, oldest: *valid.start(), newest: *valid.end() })
     }
 }
 
+/// The codec in which the topic stores batches, or `None` if it keeps the producer's.
 fn stored_codec(compression: CompressionType) -> Option<Codec> {
-    Some(match compression {
-        CompressionType::Producer => return None,
-        CompressionType::Uncompressed => Codec::None,
-        CompressionType::Gzip => Codec::Gzip,
-        CompressionType::Snappy => Codec::Snappy,
-        CompressionType::Lz4 => Codec::Lz4,
-        CompressionType::Zstd => Codec::Zstd,
-    })
+    match compression {
+        CompressionType::Producer => None,
+        CompressionType::Uncompressed => Some(Codec::None),
+        CompressionType::Gzip => Some(Codec::Gzip),
+        CompressionType::Snappy => Some(Codec::Snappy),
+        CompressionType::Lz4 => Some(Codec::Lz4),
+        CompressionType::Zstd => Some(Codec::Zstd),
+    }
 }
 
 /// Compresses the records with another codec. Their own bytes do not change.
@@ -258,6 +264,7 @@ pub(super) fn build_broker_batch(
     if records.is_empty() {
         return Err(refusal(ResponseError::InvalidRecord, "a batch must have at least one record"));
     }
+    // Keys and values are checked first, so that a batch that is far too large is not built.
     let len: usize = records.iter().map(record_len).sum();
     if len > config.max_message_bytes {
         return Err(too_large(len, config.max_message_bytes));

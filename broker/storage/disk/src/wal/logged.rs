@@ -41,7 +41,10 @@ impl LocalPartition {
     /// written the bytes.
     fn logged(&self) -> Option<LoggedFile> {
         let writer = self.writer.lock();
-        writer.logged.clone().filter(|_| writer.failure.is_none())
+        if writer.failure.is_some() {
+            return None;
+        }
+        writer.logged.clone()
     }
 
     /// Notes that the files now have the bytes of `logged`, so that the write-ahead log no longer has to keep them.

@@ -178,7 +178,10 @@ impl WriteAheadLog {
 
     /// Creates all segments at the start, if the settings say so.
     pub(super) fn allocate_at_start(&self, shared: &StoreContext) -> io::Result<()> {
-        for number in 0..if self.settings.first_flush == 0 { MAX_SEGMENTS } else { 0 } {
+        if self.settings.first_flush != 0 {
+            return Ok(());
+        }
+        for number in 0..MAX_SEGMENTS {
             let file = self.allocate(shared, number)?;
             self.state.lock().segments.push(WalSegment { file, entries: None });
         }
@@ -275,6 +278,7 @@ impl WriteAheadLog {
             }
             return true;
         }
+        // The active segment is full. The log continues in one whose entries no partition needs any more.
         self.request_flush(state);
         let is_needed = |(first, last): (u64, u64)| {
             state.logged.values().any(|logged| logged.first <= last && logged.last >= first)
@@ -293,7 +297,8 @@ impl WriteAheadLog {
     }
 
     fn request_segment(&self, state: &mut WalState) {
-        if !state.allocation_failed && !std::mem::replace(&mut state.wants_segment, true) {
+        if !state.allocation_failed && !state.wants_segment {
+            state.wants_segment = true;
             self.wake.notify_one();
         }
     }
@@ -425,12 +430,10 @@ impl PartitionFlush {
         let work = &self.work;
         let is_plain = !work.folder && !work.rolled && !work.sync && work.from.base == work.mark.base;
         let len = work.mark.position.checked_sub(work.from.position)? as usize;
-        (is_plain && len > 0).then_some(ExtentPlace {
-            id: self.partition.id,
-            base: work.mark.base,
-            position: work.from.position,
-            len,
-        })
+        if !is_plain || len == 0 {
+            return None;
+        }
+        Some(ExtentPlace { id: self.partition.id, base: work.mark.base, position: work.from.position, len })
     }
 
     fn finish_logged(&self, sequence: u64) {

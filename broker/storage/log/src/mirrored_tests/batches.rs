@@ -22,12 +22,12 @@ fn cut_keeps_exactly_the_wanted_records() {
         for (from, until) in [(0, 99), (12, 99), (0, 15), (12, 13), (13, 15), (16, 99), (0, 5), (18, 99)] {
             let prepared = prepare(&batch, from..until, false).unwrap();
             let mut expected = records_of(&batch);
-            expected.retain(|record| (from..until).contains(&record.0));
+            expected.retain(|record| (from..until).contains(&record.offset));
             assert_eq!(records_of(&stored_bytes(&prepared)), expected, "{codec:?} in {from}..{until}");
             assert_eq!((prepared.end, prepared.stored.is_none()), (until.min(18), expected.is_empty()));
             if let Some((header, _)) = prepared.stored {
                 assert_eq!((header.base_offset, header.last_offset() + 1), (from.max(10), prepared.end));
-                assert_eq!(Some(header.max_timestamp), expected.iter().map(|record| record.1).max());
+                assert_eq!(Some(header.max_timestamp), expected.iter().map(|record| record.timestamp).max());
                 assert_eq!(header.attributes, kind(Attributes::new(codec, false)));
             }
         }
@@ -117,8 +117,11 @@ fn changed_bytes_are_refused_or_give_readable_records_within_the_wanted_offsets(
         let wanted = random.random_range(0..14)..[16, Offset::MAX][random.random_range(0..2)];
         let Ok(prepared) = prepare(&batch, wanted.clone(), true) else { continue };
         let found = records_of(&stored_bytes(&prepared));
-        assert!(found.is_sorted_by(|one, two| one.0 < two.0) && prepared.end <= wanted.end.min(MAX_MIRRORED_OFFSET));
-        assert!(found.iter().all(|record| (wanted.start..prepared.end).contains(&record.0)));
+        assert!(
+            found.is_sorted_by(|one, two| one.offset < two.offset)
+                && prepared.end <= wanted.end.min(MAX_MIRRORED_OFFSET)
+        );
+        assert!(found.iter().all(|record| (wanted.start..prepared.end).contains(&record.offset)));
         accepted += 1;
     }
     assert!((300..2_700).contains(&accepted), "{accepted}");

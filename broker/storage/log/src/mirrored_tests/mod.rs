@@ -22,7 +22,7 @@ fn sealed() -> Arc<LogConfig> {
 }
 
 async fn offsets(partition: &Partition) -> Vec<Offset> {
-    records_of(&consume(partition).await).iter().map(|record| record.0).collect()
+    records_of(&consume(partition).await).iter().map(|record| record.offset).collect()
 }
 
 fn plain(base_offset: Offset, deltas: &[i32]) -> Bytes {

@@ -17,8 +17,15 @@ pub const HEADERS: &[u8] = &[2, 2, b'h', 2, b'v'];
 
 pub const COMPACT: CleanupPolicy = CleanupPolicy { delete: false, compact: true };
 
-/// Offset, timestamp, key, value and headers.
-pub type WholeRecord = (Offset, i64, Vec<u8>, Option<Vec<u8>>, Vec<u8>);
+/// Everything of a record that a mirror has to keep.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WholeRecord {
+    pub offset: Offset,
+    pub timestamp: i64,
+    pub key: Vec<u8>,
+    pub value: Option<Vec<u8>>,
+    pub headers: Vec<u8>,
+}
 
 pub fn mirrored() -> LogConfig {
     LogConfig { mode: WriteMode::Mirrored { mirror: "old".into() }, retention_ms: -1, ..LogConfig::default() }
@@ -69,7 +76,7 @@ pub fn records_of(batches: &[u8]) -> Vec<WholeRecord> {
             let timestamp = header.timestamp(view.timestamp_delta);
             let key = view.key.unwrap_or_default().to_vec();
             let value = view.value.map(<[u8]>::to_vec);
-            all.push((offset, timestamp, key, value, view.headers.to_vec()));
+            all.push(WholeRecord { offset, timestamp, key, value, headers: view.headers.to_vec() });
         }
     }
     all
@@ -110,7 +117,7 @@ async fn mirror_some(partition: &Partition, random: &mut StdRng, expected: &mut 
             header.max_timestamp += late;
         });
         mirror(partition, &batch).unwrap();
-        expected.extend(records_of(&batch).into_iter().filter(|record| record.0 >= end));
+        expected.extend(records_of(&batch).into_iter().filter(|record| record.offset >= end));
     }
     let end = partition.bounds().log_end;
     let last = partition.advance_to(end, end + GAP_WIDTHS[random.random_range(0..GAP_WIDTHS.len())]);
@@ -118,16 +125,16 @@ async fn mirror_some(partition: &Partition, random: &mut StdRng, expected: &mut 
 }
 
 async fn assert_lookups(partition: &Partition, expected: &[WholeRecord]) {
-    let first_at = |time| expected.iter().find(|record| record.1 >= time).map(|record| record.0);
+    let first_at = |time| expected.iter().find(|record| record.timestamp >= time).map(|record| record.offset);
     for time in [0, NOW + 500, NOW + 950, NOW + 2_000] {
         assert_eq!(partition.offset_for_time(time).await.unwrap().map(|found| found.offset), first_at(time));
     }
-    let newest = expected.iter().map(|record| record.1).max().unwrap();
+    let newest = expected.iter().map(|record| record.timestamp).max().unwrap();
     assert_eq!(partition.offset_of_max_timestamp().await.unwrap().map(|found| found.offset), first_at(newest));
 }
 
 fn last_values(records: &[WholeRecord]) -> BTreeMap<&[u8], &WholeRecord> {
-    records.iter().map(|record| (&record.2[..], record)).collect()
+    records.iter().map(|record| (&record.key[..], record)).collect()
 }
 
 /// Mirrors random logs into a store, and checks them after restarts and compaction. `rng` makes a generator from a run's number.
