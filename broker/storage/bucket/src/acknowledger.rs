@@ -64,7 +64,9 @@ pub(super) async fn run_acknowledger(
             let status = status.borrow_and_update();
             let manifest = &status.current_manifest;
             let id = Some((manifest.id(), manifest.last_l0_seq()));
-            if std::mem::replace(&mut manifest_id, id) != id {
+            // A new manifest may have new L0 files, which free the memory of their memtables.
+            if manifest_id != id {
+                manifest_id = id;
                 shard.memory.release_memtable(manifest.last_l0_seq());
                 shard.count_l0_files(manifest);
             }
@@ -137,7 +139,9 @@ impl PendingWrites {
     /// Acknowledges the writes up to `sequence`, which journal members have. Batches that only the bucket acknowledges
     /// keep waiting.
     fn acknowledge(&mut self, sequence: u64, ends: &mut NewEnds) {
-        while let Some(write) = self.writes.get(self.held).filter(|write| write.sequence <= sequence) {
+        while let Some(write) = self.writes.get(self.held)
+            && write.sequence <= sequence
+        {
             if write.group.is_none() {
                 ends.add(&write.batches);
             }

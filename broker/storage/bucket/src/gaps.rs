@@ -19,6 +19,13 @@ use super::rows::Compacted;
 /// Bytes of one scan while a segment is counted.
 const COUNTED_BYTES: usize = 4 << 20;
 
+/// The batches of a scan, up to the first one that is missing or damaged.
+pub(super) struct LoadedBatches {
+    pub(super) batches: Vec<LoadedBatch>,
+    /// Whether no batch is missing or damaged.
+    pub(super) has_all: bool,
+}
+
 impl BucketPartitionHandle {
     /// Loads the batches of the rows, up to the first one that is missing or damaged. Fails if that is the very first one.
     ///
@@ -28,10 +35,12 @@ impl BucketPartitionHandle {
         from: Offset,
         rows: &[BatchRow],
         end: Option<Offset>,
-    ) -> Result<(Vec<LoadedBatch>, bool), StoreError> {
+    ) -> Result<LoadedBatches, StoreError> {
         let mut batches = load_batches(&self.shard, rows).await?;
         let has_all = batches.len() == rows.len();
-        for (index, gap) in find_gaps(from, &batches, end.filter(|_| has_all)) {
+        // Batches that could not be loaded must not count as a gap before `end`.
+        let end = if has_all { end } else { None };
+        for (index, gap) in find_gaps(from, &batches, end) {
             let Some(segment) = self.find_incomplete_segment(&gap).await? else { continue };
             if index == 0 {
                 let shard = segment.row.home.map_or(self.shard.moves.number, |home| home.shard);
@@ -40,10 +49,10 @@ impl BucketPartitionHandle {
                 )));
             }
             batches.truncate(index);
-            return Ok((batches, false));
+            return Ok(LoadedBatches { batches, has_all: false });
         }
         self.shard.health.read_succeeded(self.partition.number, from, &batches);
-        Ok((batches, has_all))
+        Ok(LoadedBatches { batches, has_all })
     }
 
     /// Finds a segment that has lost batches in a gap. It runs after the scan, because trims and replacements change the

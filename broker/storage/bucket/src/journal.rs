@@ -73,7 +73,10 @@ impl Shard {
     /// Writes the row with the journal members; `None` deletes it.
     pub fn name_journal_members(&self, members: Option<Bytes>) -> Result<(), StoreError> {
         let key = keys::journal_members();
-        let op = members.map_or_else(|| WriteOp::Delete(key.clone()), |members| WriteOp::Put(key.clone(), members));
+        let op = match members {
+            Some(members) => WriteOp::Put(key, members),
+            None => WriteOp::Delete(key),
+        };
         self.context.send(vec![op], WriteRoute::Journal, WriteCallback::MembersNamed)
     }
 
@@ -119,7 +122,9 @@ pub(super) async fn recover(
     }
     let mut ops = vec![WriteOp::Delete(keys::journal_members())];
     // The next owner learns the time of this write from the headers, where a deletion leaves none.
-    ops.extend(db.get(keys::shard()).await.map_err(read_error)?.map(|row| WriteOp::Put(keys::shard(), row)));
+    if let Some(row) = db.get(keys::shard()).await.map_err(read_error)? {
+        ops.push(WriteOp::Put(keys::shard(), row));
+    }
     let removed = db.write(batch(ops)).await.map_err(failed)?;
     db.flush_with_options(FlushOptions { flush_type: FlushType::Wal }).await.map_err(failed)?;
     removed.await_durable().await.map_err(failed)?;

@@ -186,7 +186,7 @@ impl ShardContext {
         let number = partition.number;
         let generation = partition.log.lock().invalidate_handle("the partition was deleted");
         self.wait_readable().await?;
-        let (state, _) = self.read_state(number, &[], usize::MAX).await?;
+        let state = self.read_state(number, &[], usize::MAX).await?.entries;
         let deleted = {
             let mut partitions = self.registry.write();
             let mut log = partition.log.lock();

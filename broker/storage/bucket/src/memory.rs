@@ -35,7 +35,13 @@ pub struct BrokerMemory {
 /// Durable batches that are still in memory, oldest first.
 #[derive(Default)]
 struct RecentBatches {
-    batches: VecDeque<(Weak<BucketPartition>, Offset, usize)>,
+    batches: VecDeque<RecentBatch>,
+    bytes: usize,
+}
+
+struct RecentBatch {
+    partition: Weak<BucketPartition>,
+    end: Offset,
     bytes: usize,
 }
 
@@ -74,10 +80,10 @@ impl BrokerMemory {
         let mut recent = self.recent.lock();
         for AppendedBatch { partition, end, bytes, .. } in batches {
             recent.bytes += bytes;
-            recent.batches.push_back((Arc::downgrade(&partition), end, bytes));
+            recent.batches.push_back(RecentBatch { partition: Arc::downgrade(&partition), end, bytes });
         }
         while recent.bytes > limit
-            && let Some((partition, end, bytes)) = recent.batches.pop_front()
+            && let Some(RecentBatch { partition, end, bytes }) = recent.batches.pop_front()
         {
             recent.bytes -= bytes;
             if let Some(partition) = partition.upgrade() {

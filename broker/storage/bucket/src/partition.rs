@@ -306,10 +306,15 @@ impl PartitionLog {
     pub(super) fn next_route(&mut self) -> WriteRoute {
         self.has_writes = true;
         let is_journaled = self.options.journaled && !self.bypasses_journal;
-        match (is_journaled, std::mem::replace(&mut self.is_left_out, !is_journaled)) {
-            (false, _) => WriteRoute::Bucket,
-            (true, true) => WriteRoute::Withheld,
-            (true, false) => WriteRoute::Journal,
+        let was_left_out = self.is_left_out;
+        self.is_left_out = !is_journaled;
+        if !is_journaled {
+            WriteRoute::Bucket
+        } else if was_left_out {
+            // This write depends on the last one, which the journal's members lack.
+            WriteRoute::Withheld
+        } else {
+            WriteRoute::Journal
         }
     }
 
@@ -348,7 +353,10 @@ impl PartitionLog {
             self.segments.push(BucketSegment::empty(batch.base_offset, prefix));
         }
         let segment = self.open_segment(prefix);
-        segment.row.prefix = if segment.row.bytes == 0 { prefix } else { segment.row.prefix };
+        // A segment gets its prefix with its first batch.
+        if segment.row.bytes == 0 {
+            segment.row.prefix = prefix;
+        }
         segment.row.end = batch.last_offset + 1;
         segment.row.bytes += bytes.len() as u64;
         segment.row.max_timestamp = segment.row.max_timestamp.max(batch.max_timestamp);
@@ -380,6 +388,7 @@ impl PartitionLog {
         let latest = self.segments.iter().rev().map(|segment| segment.row.prefix).find(|prefix| prefix.class == class);
         let time_span = class.time_span(now_ms).max(latest.map_or(0, |prefix| prefix.time_span));
         let mut prefix = SegmentPrefix { class, time_span };
+        // A prefix whose merge fails gets no new records: its L0 files would pile up and slow the producers.
         while merges.blocks(prefix) && prefix.time_span < u32::MAX {
             prefix.time_span += 1;
         }

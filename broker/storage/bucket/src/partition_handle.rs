@@ -96,6 +96,7 @@ async fn wait_for_durable_end(durable: &mut watch::Receiver<DurableEnd>, end: Of
 impl PartitionStore for BucketPartitionHandle {
     fn append(&self, batch: NewBatch<'_>, _flush: FlushTiming) -> Result<(), StoreError> {
         let [head, rest] = batch.parts;
+        // The batch is copied once here. The tail in memory and the write to SlateDB share this copy.
         let mut bytes = BytesMut::with_capacity(head.len() + rest.len());
         bytes.put_slice(head);
         bytes.put_slice(rest);

@@ -8,6 +8,7 @@ use lockgate_log::store::{BatchSlice, ByteSource, Offset, ReadRange, StoreError}
 use super::cold::scan::RowScan;
 use super::cold::scan_options;
 use super::context::ShardContext;
+use super::gaps::LoadedBatches;
 use super::keys::{self, PartitionNumber};
 use super::partition_handle::BucketPartitionHandle;
 use super::rows::StateRow;
@@ -15,6 +16,13 @@ use super::{corrupt, rejected, unknown};
 
 /// Least size of a scan (bytes). Below it, another round trip costs more than the bytes.
 const MIN_SCAN_BYTES: usize = 16 << 10;
+
+/// Consecutive entries of a partition's stored state.
+pub(super) struct StatePage {
+    pub(super) entries: Vec<(Bytes, StateRow)>,
+    /// Whether no entries follow.
+    pub(super) is_last: bool,
+}
 
 impl BucketPartitionHandle {
     /// A read that waits for the bucket. It is not read ahead, and does not wait for the memory of consumers.
@@ -30,6 +38,7 @@ impl BucketPartitionHandle {
             }
             (from, log.tail.start())
         };
+        // The batches before the tail come from the bucket. The lock is not held meanwhile.
         let stored = ReadRange { from, until: read.until.min(tail_start), ..read };
         let is_complete = self.with_read_timeout(from, self.read_stored(stored, tail_start, &mut slice)).await?;
         let log = self.partition.log.lock();
@@ -62,7 +71,9 @@ impl BucketPartitionHandle {
             let mut ends = log.segments_in(read.from..read.until).iter().map(|segment| segment.row.end);
             ends.rfind(|end| *end <= read.until)
         };
-        let (batches, has_all) = self.load_without_gaps(read.from, &scan.rows, end.filter(|_| !scan.is_full)).await?;
+        // A scan that is full has stopped before that end.
+        let reached_end = if scan.is_full { None } else { end };
+        let LoadedBatches { batches, has_all } = self.load_without_gaps(read.from, &scan.rows, reached_end).await?;
         let is_complete = !scan.is_full && has_all;
         for (last_offset, batch) in batches {
             slice.pieces.push(ByteSource::Memory(batch));
@@ -90,7 +101,7 @@ impl BucketPartitionHandle {
 
     /// The whole stored state, by the callers' keys.
     pub(super) async fn read_state(&self) -> Result<Vec<(Bytes, StateRow)>, StoreError> {
-        Ok(self.shard.read_state(self.partition.number, &[], usize::MAX).await?.0)
+        Ok(self.shard.read_state(self.partition.number, &[], usize::MAX).await?.entries)
     }
 }
 
@@ -101,20 +112,20 @@ impl ShardContext {
         number: PartitionNumber,
         from: &[u8],
         max_bytes: usize,
-    ) -> Result<(Vec<(Bytes, StateRow)>, bool), StoreError> {
+    ) -> Result<StatePage, StoreError> {
         let range = keys::state(number, from)..keys::state_range(number).end;
         let mut rows = self.db.scan_with_options(range, &scan_options(0)).await.map_err(read_error)?;
         let mut state = Vec::new();
         let mut bytes = 0;
         while let Some(row) = rows.next().await.map_err(read_error)? {
             if bytes >= max_bytes {
-                return Ok((state, false));
+                return Ok(StatePage { entries: state, is_last: false });
             }
             bytes += row.key.len() + row.value.len();
             let entry = StateRow::decode(&row.value).ok_or_else(|| corrupt("an entry of the state is damaged"))?;
             state.push((row.key.slice(keys::STATE_PREFIX_LEN..), entry));
         }
-        Ok((state, true))
+        Ok(StatePage { entries: state, is_last: true })
     }
 }
 

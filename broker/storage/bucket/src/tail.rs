@@ -35,10 +35,8 @@ impl LogTail {
 
     /// Removes the batches that end below an offset.
     pub(super) fn remove_below(&mut self, offset: Offset) {
-        while self.batches.front().is_some_and(|oldest| oldest.last_offset < offset) {
-            if let Some(oldest) = self.batches.pop_front() {
-                self.start = oldest.last_offset + 1;
-            }
+        while let Some(oldest) = self.batches.pop_front_if(|oldest| oldest.last_offset < offset) {
+            self.start = oldest.last_offset + 1;
         }
     }
 

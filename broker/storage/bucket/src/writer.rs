@@ -226,6 +226,7 @@ impl ShardWriter {
         }
     }
 
+    /// Adds a command to the group, and to the journal's next write if it is journaled.
     fn add(&mut self, WriteCommand { ops, route, callback }: WriteCommand) {
         let is_journaled = route != WriteRoute::Bucket && self.shard.journal().is_some();
         let first = self.group.ops.len();
@@ -243,9 +244,15 @@ impl ShardWriter {
         }
         let awaits_bucket = match callback {
             WriteCallback::Appended(batch) => {
-                self.group.candidates.extend(batch.may_use_objects.then_some(first));
+                if batch.may_use_objects {
+                    self.group.candidates.push(first);
+                }
                 self.group.batch_bytes += batch.bytes;
-                if is_journaled { &mut self.write.batches } else { &mut self.group.batches }.push(batch);
+                if is_journaled {
+                    self.write.batches.push(batch);
+                } else {
+                    self.group.batches.push(batch);
+                }
                 !is_journaled
             }
             WriteCallback::Durable(caller) => {
@@ -273,8 +280,9 @@ impl ShardWriter {
         let JournalWrite { ops, bytes, batches, names_members } = std::mem::take(&mut self.write);
         let backlog = self.shard.memory.add_journaled(batches.iter().map(|batch| batch.bytes).sum());
         let fits = bytes <= MAX_JOURNALED_BYTES && backlog <= self.shard.settings.max_journal_backlog_bytes;
-        let is_copied = !std::mem::take(&mut self.withholds) && fits;
-        self.number_write(is_copied.then_some(&ops), names_members);
+        let is_withheld = std::mem::take(&mut self.withholds);
+        let copy = if fits && !is_withheld { Some(ops.as_slice()) } else { None };
+        self.number_write(copy, names_members);
         if !batches.is_empty() {
             _ = self.pending.send(PendingWrite::journaled(self.last_sequence, batches));
         }
@@ -285,10 +293,14 @@ impl ShardWriter {
     fn number_write(&mut self, copy: Option<&[usize]>, names_members: bool) {
         self.last_sequence += 1;
         if let Some(journal) = self.shard.journal() {
-            let copy = copy.filter(|_| journal.has_followers()).map(|indexes| {
-                encode_write(self.shard.clock.now_ms(), indexes.iter().map(|index| &self.group.ops[*index]))
-            });
-            journal.written(self.last_sequence, copy, names_members);
+            let encoded = match copy {
+                Some(indexes) if journal.has_followers() => {
+                    let ops = indexes.iter().map(|index| &self.group.ops[*index]);
+                    Some(encode_write(self.shard.clock.now_ms(), ops))
+                }
+                _ => None,
+            };
+            journal.written(self.last_sequence, encoded, names_members);
         }
     }
 

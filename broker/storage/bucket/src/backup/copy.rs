@@ -14,7 +14,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use super::pinned::{PinnedShard, damage};
+use super::pinned::PinnedShard;
 use super::{BACKUP, PointStore, RestorePoint, delete, failed, put};
 use crate::check::retry;
 use crate::check::snapshot::list;
@@ -49,14 +49,17 @@ impl PointStore {
         let copying = async {
             for (&number, &manifest) in &point.manifests {
                 let mut shard = retry(|| PinnedShard::read(&source, number, manifest)).await?;
-                shard.missing.first().map_or(Ok(()), |path| Err(damage(path)))?;
+                shard.check_complete()?;
+                // A backup also needs the point's manifest. A restore does not copy it, but writes a new one.
                 let path = shard.manifest_path();
                 let head = source.store.head(&path).await.map_err(|error| failed("reading", &path, &error))?;
                 shard.objects.insert(path, head.size);
                 copy_objects(&shard, &target, copied).await?;
+                // The copy is read as a restore would read it.
                 let copy = retry(|| PinnedShard::read(&target, number, manifest)).await?;
-                copy.missing.first().map_or(Ok(()), |path| Err(damage(path)))?;
+                copy.check_complete()?;
             }
+            // The record comes last, so that the backup lists only complete points.
             self.write(point).await
         };
         self.with_lock("copy", "delete", copying).await
@@ -74,9 +77,10 @@ impl PointStore {
                 let data = self.data(&point);
                 for (&number, &manifest) in &point.manifests {
                     let shard = retry(|| PinnedShard::read(&data, number, manifest)).await?;
-                    for path in shard.objects.keys().chain([&shard.manifest_path()]) {
+                    for path in shard.objects.keys() {
                         unused.remove(path);
                     }
+                    unused.remove(&shard.manifest_path());
                 }
             }
             let count = unused.len();
@@ -99,6 +103,7 @@ impl PointStore {
         let locked = async {
             put(&self.bucket, &lock, "").await?;
             let locks = list(&*self.bucket.store, &folder).await?;
+            // Ages are measured by the bucket's clock: the own lock was written just now.
             let now = locks.get(&lock).ok_or_else(|| unknown(format_args!("{lock} is not listed")))?.last_modified;
             for (path, meta) in &locks {
                 if (now - meta.last_modified).to_std().is_ok_and(|age| age > 5 * LOCK_INTERVAL) {
@@ -115,6 +120,7 @@ impl PointStore {
                     retry(|| put(&self.bucket, &lock, "")).await?;
                 }
             };
+            // The renewal ends only with an error, which cancels the work.
             tokio::select! {
                 result = work => result,
                 result = renewing => result,
@@ -138,6 +144,7 @@ pub(super) async fn copy_objects(
     let present = retry(|| list(&*target.store, &folder)).await?;
     let mut missing = Vec::new();
     for (path, &size) in &shard.objects {
+        // The object keeps its path relative to the shard's folder.
         let to = path.prefix_match(&source.path).into_iter().flatten().fold(folder.clone(), Path::join);
         match present.get(&to) {
             None => missing.push((path, to, size)),
@@ -149,7 +156,10 @@ pub(super) async fn copy_objects(
     for (from, to, size) in missing {
         copies.push(async move {
             retry(|| copy_object(&source.bucket, from, target, &to)).await?;
-            copied.send_modify(|copied| (copied.objects, copied.bytes) = (copied.objects + 1, copied.bytes + size));
+            copied.send_modify(|copied| {
+                copied.objects += 1;
+                copied.bytes += size;
+            });
             Ok(())
         });
     }

@@ -62,10 +62,12 @@ impl Shard {
         let registry = self.context.registry.clone();
         registry.write().pending_checkpoints += 1;
         let point = point.to_owned();
+        // The writer sets the real value when it takes the request.
         let last_object = ObjectId::from_bits(0);
         let checkpoint = PendingCheckpoint { point, registry, stored: Some(sender), last_object };
         let (began, has_begun) = oneshot::channel();
         let (release, released) = oneshot::channel();
+        // If the writer has ended, the request is dropped and `has_begun` fails.
         _ = self.holds.send(HoldRequest { checkpoint, pause: Pause { began, released } });
         has_begun.await.map_err(|_| self.context.dropped_write_error())?;
         Ok(ShardHold { number, release, stored })
@@ -83,12 +85,14 @@ impl ShardHold {
                 .await
                 .map_err(|_| rejected(format_args!("shard {number} was not released within {HOLD_TIME:?}")))?;
             let stored = stored.await.map_err(|_| rejected(format_args!("shard {number} was closed")))?;
-            Ok((number, stored.map_err(|error| unknown(format_args!("checkpoint of shard {number}: {error}")))?))
+            let manifest = stored.map_err(|error| unknown(format_args!("checkpoint of shard {number}: {error}")))?;
+            Ok((number, manifest))
         }
     }
 }
 
 impl Pause {
+    /// Reports that the writer is held, and waits for the release. A release after [`HOLD_TIME`] is not confirmed.
     pub(crate) async fn wait(self) {
         _ = self.began.send(());
         if let Ok(Ok(confirm)) = timeout(HOLD_TIME, self.released).await {
@@ -111,8 +115,11 @@ impl PendingCheckpoint {
         tokio::spawn(async move {
             let stored = async { Ok(begun?.wait().await?.manifest_id) }.await;
             let sender = self.stored.take();
+            // The checkpoint is no longer pending when the caller gets its result.
             drop(self);
-            _ = sender.map(|sender| sender.send(stored));
+            if let Some(sender) = sender {
+                _ = sender.send(stored);
+            }
         });
     }
 }
@@ -139,7 +146,8 @@ pub(crate) async fn run_checkpoint_cleanup(shard: Arc<ShardContext>, stop: Cance
 pub(super) async fn remove_unrecorded(shard: &ShardContext) -> Result<(), StoreError> {
     let before_ms = shard.clock.expiry_now_ms() - UNRECORDED_CHECKPOINT_AGE.as_millis() as i64;
     let mut checkpoints = PointCheckpoint::all(&shard.db.manifest());
-    checkpoints.retain(|one| one.created_ms < before_ms);
+    // The record of a younger checkpoint may still be on its way.
+    checkpoints.retain(|checkpoint| checkpoint.created_ms < before_ms);
     if checkpoints.is_empty() {
         return Ok(());
     }
@@ -147,7 +155,7 @@ pub(super) async fn remove_unrecorded(shard: &ShardContext) -> Result<(), StoreE
     let ids = PointStore::of_cluster(bucket.clone()).ids().await?;
     let path = shard_path(bucket, shard.moves.number);
     let admin = Admin::builder(path.clone(), Arc::new(DatabaseStore::new(bucket, &path))).build();
-    for checkpoint in checkpoints.into_iter().filter(|one| !ids.contains(&one.point)) {
+    for checkpoint in checkpoints.into_iter().filter(|checkpoint| !ids.contains(&checkpoint.point)) {
         admin.delete_checkpoint(checkpoint.id).await.map_err(unknown)?;
     }
     Ok(())

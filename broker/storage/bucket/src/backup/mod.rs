@@ -123,9 +123,12 @@ impl PointStore {
 
     async fn get(&self, id: &str) -> Result<Option<RestorePoint>, StoreError> {
         let path = self.folder().join(id);
-        let point = get(&self.bucket, &path).await?.map(|json| serde_json::from_slice(&json));
+        let Some(json) = get(&self.bucket, &path).await? else { return Ok(None) };
         // The parser's message is dropped, because it could quote a secret.
-        point.transpose().map_err(|_| corrupt(format_args!("{path} is not a valid restore point; delete it")))
+        match serde_json::from_slice::<RestorePoint>(&json) {
+            Ok(point) => Ok(Some(point)),
+            Err(_) => Err(corrupt(format_args!("{path} is not a valid restore point; delete it"))),
+        }
     }
 
     /// Reads the point with this id, or the newest one if there is no id.
@@ -147,6 +150,7 @@ impl PointStore {
     async fn read_all(&self) -> Result<Vec<RestorePoint>, StoreError> {
         let reads = stream::iter(self.ids().await?).map(|id| async move { self.get(&id).await });
         let points: Vec<_> = reads.buffered(PARALLEL_READS).try_collect().await?;
+        // A point that was deleted since the listing is left out.
         Ok(points.into_iter().flatten().collect())
     }
 
@@ -156,22 +160,27 @@ impl PointStore {
         let points = self.read_all().await?;
         let mut statuses: Vec<_> = points.iter().map(RestorePoint::status).collect();
         if self.is_backup {
+            // The points of a backup do not expire.
             for status in &mut statuses {
                 status.expires_ms = None;
             }
             return Ok(statuses);
         }
-        let shards = points.iter().filter_map(|point| point.manifests.keys().max()).max();
-        for shard in shards.into_iter().flat_map(|last| 0..=*last).collect::<Vec<_>>() {
+        let last_shard = points.iter().filter_map(|point| point.manifests.keys().max()).max().copied();
+        let Some(last_shard) = last_shard else { return Ok(statuses) };
+        for shard in 0..=last_shard {
             let stored = match read_manifest(&self.bucket, shard).await {
                 // No garbage is collected in a shard that cannot be opened, and its points are needed most then.
                 Ok(None) | Err(StoreError::Corrupt(_)) => continue,
-                Ok(Some(manifest)) => Vec::from_iter(manifest.checkpoints().iter().map(|one| one.manifest_id)),
+                Ok(Some(manifest)) => {
+                    Vec::from_iter(manifest.checkpoints().iter().map(|checkpoint| checkpoint.manifest_id))
+                }
                 Err(error) => return Err(error),
             };
             for (point, status) in points.iter().zip(&mut statuses) {
-                let is_missing = point.manifests.get(&shard).is_some_and(|id| !stored.contains(id));
-                status.missing_shards.extend(is_missing.then_some(shard));
+                if point.manifests.get(&shard).is_some_and(|id| !stored.contains(id)) {
+                    status.missing_shards.push(shard);
+                }
             }
         }
         Ok(statuses)
@@ -184,7 +193,9 @@ impl PointStore {
     /// Deletes the record. In a cluster, the owners of the shards then free the objects.
     pub async fn delete(&self, id: &str) -> Result<(), StoreError> {
         let path = self.folder().join(id);
-        get(&self.bucket, &path).await?.ok_or_else(|| self.not_found(id))?;
+        if get(&self.bucket, &path).await?.is_none() {
+            return Err(self.not_found(id));
+        }
         delete(&self.bucket, &path).await
     }
 
@@ -192,8 +203,9 @@ impl PointStore {
     pub async fn trust_files(&self) -> Result<BTreeMap<String, String>, StoreError> {
         let mut files = BTreeMap::new();
         for name in TRUST_FILES {
-            let content = get(&self.bucket, &self.bucket.path(name)).await?;
-            files.extend(content.map(|text| (name.to_owned(), String::from_utf8_lossy(&text).into_owned())));
+            if let Some(content) = get(&self.bucket, &self.bucket.path(name)).await? {
+                files.insert(name.to_owned(), String::from_utf8_lossy(&content).into_owned());
+            }
         }
         Ok(files)
     }

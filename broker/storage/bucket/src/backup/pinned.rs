@@ -37,18 +37,18 @@ impl PointCheckpoint {
 
     /// The checkpoints of restore points in a manifest, oldest first. Those of SlateDB's compactor are left out.
     pub(super) fn all(manifest: &VersionedManifest) -> Vec<Self> {
-        let named = manifest.checkpoints().iter().filter_map(|one| {
-            let (point, last_object) = one.name.as_deref()?.strip_prefix(NAME_PREFIX)?.split_once(' ')?;
+        let named = manifest.checkpoints().iter().filter_map(|checkpoint| {
+            let (point, last_object) = checkpoint.name.as_deref()?.strip_prefix(NAME_PREFIX)?.split_once(' ')?;
             Some(Self {
-                id: one.id,
+                id: checkpoint.id,
                 point: point.to_owned(),
-                created_ms: one.create_time.timestamp_millis(),
-                manifest: one.manifest_id,
+                created_ms: checkpoint.create_time.timestamp_millis(),
+                manifest: checkpoint.manifest_id,
                 last_object: ObjectId::from_bits(last_object.parse().ok()?),
             })
         });
         let mut all: Vec<_> = named.collect();
-        all.sort_by_key(|one| one.manifest);
+        all.sort_by_key(|checkpoint| checkpoint.manifest);
         all
     }
 }
@@ -71,7 +71,9 @@ impl PinnedShard {
         let folder = snapshot.folder("records");
         let sizes = list_objects(bucket, &folder).await?;
         for &prefix in snapshot.files.keys() {
-            let [first, last] = [0, i64::MAX as u64].map(|bits| ObjectName { prefix, id: ObjectId::from_bits(bits) });
+            // The range has all possible ids, whose highest bit is 0.
+            let first = ObjectName { prefix, id: ObjectId::from_bits(0) };
+            let last = ObjectName { prefix, id: ObjectId::from_bits(i64::MAX as u64) };
             for name in object_rows(&snapshot, first..=last).await? {
                 match sizes.get(&name) {
                     Some(size) => _ = objects.insert(name.path(&folder), *size),
@@ -80,7 +82,18 @@ impl PinnedShard {
             }
         }
         let damaged = snapshot.damaged.lock().keys().next().cloned();
-        damaged.map_or(Ok(Self { snapshot, objects, missing }), |path| Err(damage(&path)))
+        if let Some(path) = damaged {
+            return Err(damage(&path));
+        }
+        Ok(Self { snapshot, objects, missing })
+    }
+
+    /// Fails if the bucket lacks one of the data objects.
+    pub(super) fn check_complete(&self) -> Result<(), StoreError> {
+        match self.missing.first() {
+            Some(path) => Err(damage(path)),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn manifest_path(&self) -> Path {
@@ -88,7 +101,7 @@ impl PinnedShard {
     }
 }
 
-pub(super) fn damage(path: &Path) -> StoreError {
+fn damage(path: &Path) -> StoreError {
     corrupt(format_args!(
         "{path} is missing or corrupt; restore an earlier version of it, or use another restore point"
     ))
@@ -98,6 +111,7 @@ pub(super) fn damage(path: &Path) -> StoreError {
 async fn object_rows(shard: &Snapshot, names: RangeInclusive<ObjectName>) -> Result<BTreeSet<ObjectName>, StoreError> {
     let prefix = names.start().prefix;
     let mut found = BTreeSet::new();
+    // The range excludes its end, so that is the last key with one more byte.
     let keys = keys::object(*names.start())..[&keys::object(*names.end())[..], &[0]].concat().into();
     let mut rows = Cursor::new(shard, prefix, keys.start.clone());
     while let Some((key, _)) = rows.next(&keys).await? {
@@ -105,8 +119,12 @@ async fn object_rows(shard: &Snapshot, names: RangeInclusive<ObjectName>) -> Res
             found.insert(name);
         }
     }
-    let damaged = shard.damaged.lock().iter().find(|(_, (_, of))| *of == Some(prefix)).map(|(path, _)| damage(path));
-    damaged.map_or(Ok(found), Err)
+    // The cursor skips damaged blocks, which may have had more rows.
+    let damaged = shard.damaged.lock();
+    if let Some((path, _)) = damaged.iter().find(|(_, (_, damaged_prefix))| *damaged_prefix == Some(prefix)) {
+        return Err(damage(path));
+    }
+    Ok(found)
 }
 
 /// Dead data objects, each with the manifest of the newest point that has its row.
@@ -130,6 +148,7 @@ impl PinnedObjects {
         shard.db.refresh_manifest().await.map_err(unknown)?;
         let points = PointCheckpoint::all(&shard.db.manifest());
         let manifests = BTreeSet::from_iter(points.iter().map(|point| point.manifest));
+        // Objects that an earlier call has found in a point stay pinned as long as that point exists.
         self.0.retain(|_, manifest| manifests.contains(manifest));
         dead.retain(|name| !self.0.contains_key(name));
         let mut snapshots = BTreeMap::new();
@@ -167,6 +186,7 @@ impl PinnedObjects {
                 rows = object_rows(snapshot, names[0]..=*last).await?;
             }
             self.0.extend(names.iter().filter(|name| rows.contains(name)).map(|name| (*name, manifest)));
+            // An object that this point has, or that is newer, may be in later points. The others were dead before it.
             let (later, earlier) = names.into_iter().partition(|name| name.id > last_object || rows.contains(name));
             searches.extend([(earlier, range.start..at), (later, at + 1..range.end)]);
         }

@@ -47,6 +47,7 @@ pub struct Restore {
 }
 
 impl Restore {
+    /// Copies the point's shard 0 into memory and opens it, so that the caller can change the catalog.
     pub async fn open(from: &PointStore, point: RestorePoint) -> Result<Self, StoreError> {
         let source = from.data(&point);
         let manifest = *point.manifests.get(&0).ok_or_else(|| corrupt("the restore point has no catalog"))?;
@@ -89,6 +90,7 @@ impl Restore {
         epoch_step: u64,
         copied: &watch::Sender<CopiedObjects>,
     ) -> Result<(), StoreError> {
+        // A checkpoint of the shard in memory captures the caller's changes.
         let (_, manifest) = self.catalog.hold_writes(&self.point.id).await?.release().await?;
         let catalog = PinnedShard::read(&self.memory, 0, manifest).await?;
         self.catalog.abort();
@@ -104,6 +106,7 @@ impl Restore {
         for (name, content) in self.point.trust_files.iter().filter(|(name, _)| TRUST_FILES.contains(&name.as_str())) {
             put(target, &target.path(name), content.clone()).await?;
         }
+        // The catalog comes last: its manifest makes the cluster usable.
         write_shard(&catalog, target, epoch_step, copied).await?;
         delete(target, &target.path(MARKER)).await
     }
@@ -128,11 +131,15 @@ async fn write_shard(
         ..Manifest::default()
     };
     let new = Snapshot::empty(target, shard.snapshot.number);
+    // One more file has the rows that differ from the original's.
     let mut files = FileWriter::new(&new, manifest.writer_epoch, manifest.last_write, time_ms);
     // The journal members belong to the original cluster, and would refuse their owner once they are asked.
     files.add(WriteOp::Delete(keys::journal_members())).await?;
     files.add(WriteOp::Put(keys::format(Feature::Backups), FORMAT_ROW)).await?;
-    manifest.trees.entry(SegmentPrefix::META.to_bytes()).or_default().l0.splice(..0, files.finish().await?);
+    let new_files = files.finish().await?;
+    // L0 files are listed newest first.
+    let headers = manifest.trees.entry(SegmentPrefix::META.to_bytes()).or_default();
+    headers.l0.splice(..0, new_files);
     let path = new.numbered("manifest", 1);
     put(target, &path, with_checksum(&path, manifest.encode(SegmentPrefixExtractor.name()).into())).await?;
     Ok(time_ms)

@@ -69,8 +69,8 @@ pub(crate) struct ShardHealth {
 }
 
 impl ShardHealth {
-    /// Handles the result of reading a partition's state. Its error lets the opening be repeated, so that restoring the
-    /// file is enough.
+    /// Notes the result of reading a partition's state. Damage becomes `Rejected`, so that the opening is repeated and
+    /// restoring the file is enough.
     pub(crate) fn state_read<T>(
         &self,
         partition: PartitionNumber,

@@ -26,7 +26,7 @@ use crate::limits::{FIRST_READ_AHEAD_BYTES, MAX_READ_AHEAD_BYTES, READ_AHEAD_AGE
 const MAX_GROWTH: f64 = 8.0;
 /// Chunks grow while a consumer needs less than this for one, and shrink otherwise: slow consumers should hold little memory.
 const CHUNK_TIME: Duration = Duration::from_secs(1);
-/// A chunk has room for this many batches in SlateDB: a scan also reads the block before its first row, which is a whole
+/// A chunk has room for at least this many inline batches: a scan also reads the block before its first row, which is a whole
 /// batch if batches are large.
 const MIN_INLINE_BATCHES: usize = 8;
 /// Sequential consumers of a partition that are recognized.
@@ -373,7 +373,9 @@ impl BucketPartitionHandle {
         rows: Vec<BatchRow>,
         memory: OwnedSemaphorePermit,
     ) -> Result<(LoadedChunk, Position), StoreError> {
-        let (loaded, _) = self.load_without_gaps(read.from, &rows, rows.is_empty().then_some(read.until)).await?;
+        // A scan finds no rows only if it has reached the end of the range.
+        let reached_end = if rows.is_empty() { Some(read.until) } else { None };
+        let loaded = self.load_without_gaps(read.from, &rows, reached_end).await?.batches;
         let mut batches = Vec::with_capacity(loaded.len());
         let mut len = 0;
         for (last_offset, batch) in &loaded {

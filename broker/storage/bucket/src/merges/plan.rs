@@ -177,7 +177,7 @@ impl MergePlanner {
             .then(|| Merge::new(files, oldest(&files.l0), true, is_cleanup.then_some(Cleanup::L0Merged)))
     }
 
-    /// Whether a file counts as small. Headers are overwritten, so they do not grow with the number of merges.
+    /// Whether a run counts as small. Headers are overwritten, so they do not grow with the number of merges.
     fn is_small(&self, files: &PrefixFiles, bytes: u64) -> bool {
         files.prefix.class == RetentionClass::META || bytes < SMALL_RUN * self.l0_bytes
     }

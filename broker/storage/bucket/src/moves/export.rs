@@ -42,7 +42,9 @@ impl ShardContext {
         };
         if page.segments.len() < max_bytes / SEGMENT_BYTES {
             let left = max_bytes - page.segments.len() * SEGMENT_BYTES;
-            (page.state, page.is_last) = self.read_state(partition.number, &request.state_from, left).await?;
+            let state = self.read_state(partition.number, &request.state_from, left).await?;
+            page.state = state.entries;
+            page.is_last = state.is_last;
         }
         // The rows may have been deleted during the scan.
         self.exportable(request).map(|_| page)

@@ -155,7 +155,7 @@ impl ShardContext {
     async fn shrink_loan(&self, partition: &BucketPartition, needed_from: Offset) -> Result<(), StoreError> {
         let number = partition.number;
         let is_imported = partition.log.lock().moves.seal.is_some_and(|seal| seal.is_imported);
-        let state = if is_imported { Vec::new() } else { self.read_state(number, &[], usize::MAX).await?.0 };
+        let state = if is_imported { Vec::new() } else { self.read_state(number, &[], usize::MAX).await?.entries };
         let (start, removed, stored) = {
             let partitions = self.registry.read();
             let mut log = partition.log.lock();

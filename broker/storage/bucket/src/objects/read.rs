@@ -136,6 +136,7 @@ fn find_damage(row: &BatchRow, batch: &[u8]) -> Option<&'static str> {
         None => Some("has an invalid header"),
         Some(header) if header.size != batch.len() as u64 => Some("has the wrong length"),
         Some(header) if header.last_offset != row.last_offset => Some("has the wrong offset"),
-        Some(_) => (!crc_matches(batch)).then_some("does not match its CRC"),
+        Some(_) if !crc_matches(batch) => Some("does not match its CRC"),
+        Some(_) => None,
     }
 }

@@ -42,6 +42,7 @@ pub(crate) fn move_into_objects(ops: &mut Vec<WriteOp>, candidates: &[usize], la
     let mut candidates: Vec<_> = candidates.iter().filter_map(candidate).collect();
     candidates.sort_unstable();
     let mut objects = Vec::new();
+    // Each segment prefix gets an object of its own. A run is the batches of one partition in it.
     for batches in candidates.chunk_by(|one, two| one.prefix == two.prefix) {
         let is_large =
             |run: &&[Candidate]| total_len(run) >= MIN_OBJECT_RUN_BYTES.max(run.len() * MIN_OBJECT_BATCH_BYTES);
@@ -88,17 +89,30 @@ mod tests {
     use super::*;
 
     /// A run as an object's row describes it.
-    type Run = (PartitionNumber, Offset, u32);
+    #[derive(Debug, PartialEq, Eq)]
+    struct Run {
+        partition: PartitionNumber,
+        last_offset: Offset,
+        kib: u32,
+    }
+
+    /// Batches of one partition that all have the same size.
+    #[derive(Clone, Copy)]
+    struct Batches {
+        time_span: u32,
+        partition: PartitionNumber,
+        count: i64,
+        kib: usize,
+    }
 
     /// Moves these batches into objects, and returns the time span and the runs of each object.
-    fn objects(runs: &[(u32, PartitionNumber, i64, usize)]) -> Vec<(u32, Vec<Run>)> {
+    fn objects(runs: &[Batches]) -> Vec<(u32, Vec<Run>)> {
         let mut ops = Vec::new();
-        for offset in 0..runs.iter().map(|run| run.2).max().unwrap_or(0) {
-            for (time_span, partition, _, kib) in runs.iter().filter(|run| offset < run.2) {
-                let prefix =
-                    SegmentPrefix { class: RetentionClass::from_byte(5).expect("a class"), time_span: *time_span };
+        for offset in 0..runs.iter().map(|run| run.count).max().unwrap_or(0) {
+            for &Batches { time_span, partition, kib, .. } in runs.iter().filter(|run| offset < run.count) {
+                let prefix = SegmentPrefix { class: RetentionClass::from_byte(5).expect("a class"), time_span };
                 let batch = vec![(ops.len() % 128) as u8; kib << 10];
-                ops.push(WriteOp::Put(keys::batch(prefix, *partition, offset), batch.into()));
+                ops.push(WriteOp::Put(keys::batch(prefix, partition, offset), batch.into()));
             }
         }
         let before = ops.clone();
@@ -118,10 +132,11 @@ mod tests {
             let WriteOp::Put(key, row) = row else { panic!("not a put") };
             assert_eq!(ShardKey::parse(key), Some(ShardKey::Object(object.name)));
             let runs = ObjectRow::decode(row).expect("a row").runs;
-            (
-                object.name.prefix.time_span,
-                runs.iter().map(|run| (run.partition, run.last_offset, run.bytes >> 10)).collect(),
-            )
+            let runs: Vec<_> = runs
+                .iter()
+                .map(|run| Run { partition: run.partition, last_offset: run.last_offset, kib: run.bytes >> 10 })
+                .collect();
+            (object.name.prefix.time_span, runs)
         };
         assert_eq!(ops.len(), before.len() + objects.len());
         objects.iter().zip(&ops[before.len()..]).map(describe).collect()
@@ -129,18 +144,31 @@ mod tests {
 
     #[test]
     fn only_large_runs_of_large_batches_go_into_objects() {
-        let large = (1, 9, 14, 64);
-        let smallest = (1, 3, 32, 4);
-        let short = (1, 4, 1, 127);
-        let small_batches = (1, 5, 500, 3);
-        assert_eq!(objects(&[large, smallest, short, small_batches]), [(1, vec![(3, 31, 128), (9, 13, 896)])]);
-        assert_eq!(objects(&[(1, 9, 7, 64), short, small_batches]), [], "448 KiB would not pay for their request");
-        assert_eq!(objects(&[(1, 9, 1, 880)]), [(1, vec![(9, 0, 880)])], "librdkafka's batch of 900 KB does");
+        let large = Batches { time_span: 1, partition: 9, count: 14, kib: 64 };
+        let smallest = Batches { time_span: 1, partition: 3, count: 32, kib: 4 };
+        let short = Batches { time_span: 1, partition: 4, count: 1, kib: 127 };
+        let small_batches = Batches { time_span: 1, partition: 5, count: 500, kib: 3 };
+        let runs =
+            vec![Run { partition: 3, last_offset: 31, kib: 128 }, Run { partition: 9, last_offset: 13, kib: 896 }];
+        assert_eq!(objects(&[large, smallest, short, small_batches]), [(1, runs)]);
+
+        let half = Batches { count: 7, ..large };
+        assert_eq!(objects(&[half, short, small_batches]), [], "448 KiB would not pay for their request");
+
+        let single = Batches { count: 1, kib: 880, ..large };
+        let runs = vec![Run { partition: 9, last_offset: 0, kib: 880 }];
+        assert_eq!(objects(&[single]), [(1, runs)], "librdkafka's batch of 900 KB does");
     }
 
     #[test]
     fn each_segment_prefix_has_its_own_object() {
-        let found = objects(&[(2, 1, 2, 512), (1, 2, 1, 1024), (3, 3, 1, 459)]);
-        assert_eq!(found, [(1, vec![(2, 0, 1024)]), (2, vec![(1, 1, 1024)])]);
+        let found = objects(&[
+            Batches { time_span: 2, partition: 1, count: 2, kib: 512 },
+            Batches { time_span: 1, partition: 2, count: 1, kib: 1024 },
+            Batches { time_span: 3, partition: 3, count: 1, kib: 459 },
+        ]);
+        let first = vec![Run { partition: 2, last_offset: 0, kib: 1024 }];
+        let second = vec![Run { partition: 1, last_offset: 1, kib: 1024 }];
+        assert_eq!(found, [(1, first), (2, second)]);
     }
 }

@@ -123,7 +123,7 @@ async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreErr
         manifest.trees.retain(|_, _| !is_lost);
         let encoded = manifest.encode(if is_lost { LOCKED_WITHOUT_FILES } else { LOCKED });
         let path = shard.numbered("manifest", shard.last_manifest + 1);
-        // `create` does not fit here: another repair would write the same bytes, and both would count as the writer.
+        // `create` does not fit here: another repair would write the same bytes, and both would succeed.
         match bucket.store.put_opts(&path, encoded.into(), PutMode::Create.into()).await {
             Err(Error::AlreadyExists { .. }) if !is_lost => shard.read_manifest().await?,
             created => break created.map(|_| manifest).map_err(unknown)?,

@@ -99,7 +99,7 @@ async fn files_and_data_objects_stay_on_loan_and_go_with_expiry_or_the_topic() {
     home.enable_format(Feature::DataObjects).await.expect("enabled");
     let batches = [batch(0, 1, 0, MIN_OBJECT_BYTES), record(1)];
     let mut partitions = Vec::new();
-    // Each batch has a segment prefix and a data object of its own.
+    // Each partition has a segment prefix and a data object of its own.
     for hours in [1, 6, 24] {
         let (id, handle) = cluster
             .create(PartitionOptions { retention_ms: hours * 3_600_000, segment_bytes: 1 << 30, ..small_segments() })
