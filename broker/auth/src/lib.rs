@@ -62,7 +62,7 @@ pub struct Access {
 }
 
 impl Session {
-    /// For changes that the broker makes for one of its parts, such as `Mirror:name`.
+    /// A session for the changes that the broker makes for one of its parts, such as `Mirror:name`.
     pub fn internal(name: &str, part: &str) -> Self {
         Self { principal: Principal::parse(name), host: Ipv4Addr::UNSPECIFIED.into(), listener: part.into() }
     }
@@ -145,18 +145,14 @@ pub trait AuthorizeRequest: Sized {
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError>;
 }
 
-/// A request without its denied items.
+/// A request that has passed its ACL checks. Other crates can take one apart, but cannot create one.
+#[non_exhaustive]
 pub struct AuthorizedRequest<R: AuthorizeRequest> {
-    request: R,
-    denied: R::Denied,
-    access: Access,
-}
-
-impl<R: AuthorizeRequest> AuthorizedRequest<R> {
-    /// The allowed items, the denied ones, and the access for further checks.
-    pub fn into_parts(self) -> (R, R::Denied, Access) {
-        (self.request, self.denied, self.access)
-    }
+    /// The request without its denied items.
+    pub request: R,
+    pub denied: R::Denied,
+    /// The client's permissions, for further checks.
+    pub access: Access,
 }
 
 /// The only constructor of [`AuthorizedRequest`]. A request that is refused as a whole is returned, since its response

@@ -2,7 +2,7 @@
 //!
 //! They know the versions of requests, but no sockets. The state that they work on is in [`lockgate_services`].
 
-/// For the [`RequestHandler`] of an API whose last version comes from [`lockgate_messages::Newest`].
+/// Defines the codec in the [`RequestHandler`] of an API whose last version comes from [`lockgate_messages::Newest`].
 macro_rules! newest_codec {
     () => {
         fn decode_request(request: &crate::EncodedRequest) -> Result<Self, crate::ProtocolError> {
@@ -34,7 +34,7 @@ use std::sync::Arc;
 use kafka_protocol::protocol::{Request, StrBytes};
 use lockgate_auth::quota::QuotaClient;
 use lockgate_auth::{AuthorizationError, AuthorizeRequest, AuthorizedRequest, ConnectionId, Session};
-use lockgate_cluster_state::view::{ConfirmedLeases, Node};
+use lockgate_cluster_state::view::{ConfirmedLeases, Membership, Node};
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};
 use lockgate_services::Services;
 
@@ -71,10 +71,10 @@ impl RequestContext {
     }
 
     /// Returns the addresses of these brokers for clients of this listener, each broker once.
-    fn nodes(&self, services: &Services, mut ids: Vec<i32>) -> Vec<Node> {
+    fn nodes(&self, membership: &Membership, mut ids: Vec<i32>) -> Vec<Node> {
         ids.sort_unstable();
         ids.dedup();
-        let node = |id| services.cluster.membership.node(id, &self.listener, &self.advertised);
+        let node = |id| membership.node(id, &self.listener, &self.advertised);
         ids.into_iter().filter_map(node).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! What request handlers need from the console, which is a layer above them.
+//! What the services need from the console, which is a layer above them.
 
 use std::sync::Arc;
 

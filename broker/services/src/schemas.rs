@@ -1,4 +1,4 @@
-//! What request handlers need from the schema registry, which is a layer above them, and the protection of its topic.
+//! What the services need from the schema registry, which is a layer above them, and the protection of its topic.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -83,7 +83,8 @@ fn is_protected(config: &Config, image: &CatalogImage, topic: &Topic) -> bool {
     config.schema_registry.enabled && image.schema_ids.topic == Some(topic.id)
 }
 
-/// Comes before the checks below. The catalog does not know yet of a topic that an earlier release has written.
+/// Lets the registry record its topic in the catalog, which does not know of one that an earlier release has written.
+/// This has to be called before the checks below.
 pub async fn update_protection(services: &Services, name: &str) -> Result<(), TopicError> {
     let image = services.cluster.catalog.image();
     let is_unknown = |topic: &Arc<Topic>| !is_protected(&services.config, &image, topic);
@@ -136,7 +137,7 @@ pub(crate) fn check_configs(
 pub struct SchemaBatch {
     pub topic: Arc<Topic>,
     pub index: i32,
-    /// For keys and for values.
+    /// The strategies for keys and for values, in this order.
     pub strategies: [Option<SubjectNameStrategy>; 2],
     pub bytes: Bytes,
 }

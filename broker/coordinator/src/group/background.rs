@@ -41,7 +41,7 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn on_loaded(self: &Arc<Self>, entry: &Arc<GroupEntry>) {
-        // Also schedules the timer for the members' new sessions.
+        // This also schedules the timer for the members' new sessions.
         self.with_group(entry, |group, now| self.remove_offsets_of_deleted_topics(entry, group, now));
     }
 
@@ -134,7 +134,7 @@ impl GroupCoordinator {
         self.with_group(entry, |group, now| {
             group.clamp_future_timestamps(now);
             self.remove_share_states_of_deleted_topics(entry, group, now);
-            // Also finds an offset whose commit was overtaken by the restore of its topic.
+            // This also finds an offset whose commit was overtaken by the restore of its topic.
             group.offsets_placed_at = None;
             let removed = self.place_offsets(entry, group, now).and_then(|()| {
                 let image = self.catalog.image();

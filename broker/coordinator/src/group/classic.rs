@@ -50,7 +50,7 @@ pub(super) struct ClassicGroup {
     pub(super) protocol_type: Option<Arc<str>>,
     pub(super) protocol: Option<Arc<str>>,
     pub(super) leader: Option<Arc<str>>,
-    /// In the order of joining.
+    /// The members are in the order in which they have joined.
     pub(super) members: IndexMap<Arc<str>, ClassicMember>,
     /// Member ids by instance id.
     pub(super) static_members: HashMap<Arc<str>, Arc<str>>,

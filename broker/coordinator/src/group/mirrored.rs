@@ -101,8 +101,8 @@ impl GroupCoordinator {
                 }
                 _ => {
                     let copies =
-                        group.offsets.iter().filter(|(_, _, value)| value.commit_timestamp == COPIED_TIMESTAMP);
-                    copies.filter_map(|(_, _, value)| value.topic_id).collect()
+                        group.offsets.iter().filter(|stored| stored.value.commit_timestamp == COPIED_TIMESTAMP);
+                    copies.filter_map(|stored| stored.value.topic_id).collect()
                 }
             });
             (!topics.is_empty()).then(|| (entry.id.to_string(), topics))
@@ -182,7 +182,7 @@ impl Group {
         };
         !self.offsets.pending.is_empty()
             || self.in_flight().any(has_own)
-            || self.offsets.iter().any(|(_, _, value)| is_own(value))
+            || self.offsets.iter().any(|stored| is_own(stored.value))
     }
 
     /// Whether an offset that would have expired stays: the retention time begins when its topic becomes writable.

@@ -47,7 +47,7 @@ pub use member::{
 };
 pub use mirrored::MirroredOffset;
 pub use modern::GroupError;
-pub use offsets::{GroupOffsets, TopicPartition};
+pub use offsets::{GroupOffsets, StoredOffset, TopicPartition};
 pub use queries::{GroupCounts, GroupDescription, GroupListing, GroupType, MemberDescription};
 pub use records::OffsetCommitValue;
 #[cfg(fuzzing)]
@@ -55,7 +55,7 @@ pub use records::fuzz as fuzz_records;
 pub use series::{CommittedOffset, GroupSeries};
 pub use share::{
     LoadedShareState, ShareGroupDescription, ShareGroupMemberDescription, ShareHeartbeatRequest, ShareOffset,
-    ShareStateLoad, ShareStateWrite,
+    ShareStateLoad, ShareStateWrite, StartOffset,
 };
 pub use state::GroupState;
 pub use streams::{StreamsHeartbeat, StreamsHeartbeatResult, StreamsStatus};

@@ -28,6 +28,13 @@ pub struct GroupOffsets {
     pub(super) pending: PendingTransactionalOffsets,
 }
 
+/// A committed offset with its partition.
+pub struct StoredOffset<'a> {
+    pub topic: &'a Arc<str>,
+    pub partition: i32,
+    pub value: &'a OffsetCommitValue,
+}
+
 impl GroupOffsets {
     pub fn get(&self, topic: &str, partition: i32) -> Option<&OffsetCommitValue> {
         self.topics.get(topic)?.get(&partition)
@@ -38,10 +45,10 @@ impl GroupOffsets {
         self.pending.contains(topic, partition)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, i32, &OffsetCommitValue)> {
-        self.topics
-            .iter()
-            .flat_map(|(topic, partitions)| partitions.iter().map(move |(partition, value)| (topic, *partition, value)))
+    pub fn iter(&self) -> impl Iterator<Item = StoredOffset<'_>> {
+        self.topics.iter().flat_map(|(topic, partitions)| {
+            partitions.iter().map(move |(&partition, value)| StoredOffset { topic, partition, value })
+        })
     }
 
     pub fn len(&self) -> usize {
@@ -101,8 +108,8 @@ impl GroupOffsets {
         &self,
         matches: impl Fn(&Arc<str>, &OffsetCommitValue) -> bool,
     ) -> Vec<TopicPartition> {
-        let found = self.iter().filter(|(topic, _, value)| matches(topic, value));
-        found.map(|(topic, partition, _)| (Arc::clone(topic), partition)).collect()
+        let found = self.iter().filter(|stored| matches(stored.topic, stored.value));
+        found.map(|stored| (Arc::clone(stored.topic), stored.partition)).collect()
     }
 }
 

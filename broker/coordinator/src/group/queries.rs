@@ -135,7 +135,7 @@ impl GroupCoordinator {
             };
             GroupListing { group: Arc::clone(&group.id), protocol_type, state: group.state(), kind }
         };
-        // Before the list, which also has the groups that are loaded in the meantime.
+        // The error is read first, because the list also has the groups that are loaded in the meantime.
         let error = self.runtime.partitions.listing_error();
         let mut groups: Vec<_> = self.runtime.partitions.entries().into_iter().map(listing).collect();
         groups.retain(|group| group.state != GroupState::Dead);

@@ -49,7 +49,7 @@ impl Group {
 
     fn has_misplaced_offsets(&self, image: &CatalogImage) -> bool {
         let is_misplaced = |topic: &str, value: &OffsetCommitValue| next_step(image, topic, value).is_some();
-        self.offsets.iter().any(|(topic, _, value)| is_misplaced(topic, value))
+        self.offsets.iter().any(|stored| is_misplaced(stored.topic, stored.value))
             || self.in_flight().any(|change| match change {
                 GroupChange::OffsetsCommitted(offsets) => {
                     offsets.iter().any(|(key, value)| is_misplaced(&key.0, value))
@@ -60,7 +60,7 @@ impl Group {
 
     /// The offsets as they will be when all changes in flight are durable.
     fn latest_offsets(&self) -> BTreeMap<TopicPartition, &OffsetCommitValue> {
-        let durable = self.offsets.iter().map(|(topic, partition, value)| ((Arc::clone(topic), partition), value));
+        let durable = self.offsets.iter().map(|stored| ((Arc::clone(stored.topic), stored.partition), stored.value));
         let mut latest: BTreeMap<_, _> = durable.collect();
         for change in self.in_flight() {
             match change {
@@ -85,7 +85,7 @@ impl Group {
             let Some((_, name)) = next_step(image, topic, value).filter(|(next, _)| *next == step) else { continue };
             let target = (name, *partition);
             let is_newer = match moves.copies.get(&target).or_else(|| latest.get(&target).copied()) {
-                // Of two commits in one millisecond, the parked one is the earlier.
+                // If two commits have the same millisecond, the parked one is the earlier.
                 Some(there) if there.topic_id == value.topic_id => match step {
                     Step::Park => there.commit_timestamp <= value.commit_timestamp && there != value,
                     Step::Unpark => there.commit_timestamp < value.commit_timestamp,

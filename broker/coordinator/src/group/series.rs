@@ -8,6 +8,7 @@ use lockgate_share_groups::state::Snapshot;
 use uuid::Uuid;
 
 use super::coordinator::{GroupCoordinator, GroupEntry};
+use super::offsets::StoredOffset;
 use super::state::{Group, GroupKind, GroupState};
 
 /// Series of a group without those of its offsets: state and members.
@@ -29,7 +30,7 @@ pub struct CommittedOffset {
     pub topic_id: Uuid,
     pub partition: i32,
     pub offset: i64,
-    /// Only of a share group, which may have finished records behind `offset`.
+    /// Only a share group has one, because it may have finished records behind `offset`.
     pub snapshot: Option<Snapshot>,
 }
 
@@ -82,8 +83,8 @@ fn with_rank(entry: Arc<GroupEntry>) -> Option<(bool, Arc<GroupEntry>)> {
 }
 
 fn group_series(group: &Group, image: &CatalogImage) -> GroupSeries {
-    let current = group.offsets.iter().filter(|(topic, _, value)| value.is_current(image, topic));
-    let offsets = current.filter_map(|(topic, partition, value)| {
+    let current = group.offsets.iter().filter(|stored| stored.value.is_current(image, stored.topic));
+    let offsets = current.filter_map(|StoredOffset { topic, partition, value }| {
         let topic_id = image.topic(topic)?.id;
         Some(CommittedOffset { topic: Arc::clone(topic), topic_id, partition, offset: value.offset, snapshot: None })
     });

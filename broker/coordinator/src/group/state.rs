@@ -98,7 +98,7 @@ impl GroupChange {
 ///
 /// Match on it without a wildcard, so that the compiler shows each place where a new kind needs a decision.
 pub(super) enum GroupKind {
-    /// Also a group that has only offsets.
+    /// A group that has only offsets is classic, too.
     Classic(Box<ClassicGroup>),
     Consumer(Box<ConsumerGroup>),
     /// Never changes its kind, and has no committed offsets.
@@ -166,7 +166,7 @@ impl Group {
         }
     }
 
-    /// For code that has already matched on [`Self::kind`] and has to borrow the consumer group again.
+    /// Borrows the consumer group again, for code that has already matched on [`Self::kind`].
     pub(super) fn as_consumer(&mut self) -> Option<&mut ConsumerGroup> {
         ConsumerProtocol::group(&mut self.kind)
     }

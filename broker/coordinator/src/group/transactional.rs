@@ -22,7 +22,7 @@ pub struct TransactionalOffsetCommit {
     pub member: MemberIdentity,
     /// Producer id and epoch.
     pub producer: (i64, i16),
-    /// From [`GroupCoordinator::begin_verification`].
+    /// The guard that [`GroupCoordinator::begin_verification`] has returned.
     pub guard: Option<VerificationGuard>,
     pub offsets: Vec<(TopicPartition, OffsetCommitValue)>,
 }

@@ -52,7 +52,7 @@ pub struct Admission {
     resource: ResourceType,
     pub limit: SharedLimit,
     pub holdings: Arc<Holdings>,
-    /// At the last count, with what this broker has admitted since.
+    /// The result of the last count, plus what this broker has admitted since.
     counts: Mutex<Counts>,
     logged_at: Mutex<Option<Instant>>,
 }
@@ -86,7 +86,7 @@ impl Admission {
         self.counts.lock().own.clone()
     }
 
-    /// In the whole cluster.
+    /// Returns the entries of a namespace in the whole cluster.
     pub fn count_of(&self, prefix: &str) -> u64 {
         let counts = self.counts.lock();
         counts.own.get(prefix).unwrap_or(&0) + counts.of_peers.get(prefix).unwrap_or(&0)
@@ -162,7 +162,7 @@ impl<T> CoordinatorRuntime<T> {
         }
     }
 
-    /// Comes before the entry is removed, so that the holder of the next one with its id is stored later.
+    /// This has to be called before the entry is removed, so that the holder of the next one with its id is stored later.
     pub(crate) fn forget_holder(&self, entry: &CoordinatorEntry<T>, holder: Option<&EntryHolder>, now_ms: i64) {
         if holder.is_some_and(|holder| holder.is_stored) {
             self.append_holder(entry, None, now_ms);
@@ -199,7 +199,7 @@ impl<T> CoordinatorRuntime<T> {
         counts.into_iter().map(|(prefix, count)| (prefix.to_owned(), count)).collect()
     }
 
-    /// Makes deleted entries count no more.
+    /// Counts again, because nothing subtracts an entry when it is deleted.
     pub fn recount(&self, image: &CatalogImage) {
         let own = self.count_by_namespace(image);
         self.admission.counts.lock().own = own;

@@ -13,7 +13,7 @@ use super::partition::{CoordinatorEntry, CoordinatorPartition, CoordinatorState}
 pub enum PartitionOwnership {
     /// All: this is a single broker.
     All,
-    /// Those between `load_partition` and `unload_partition`.
+    /// The coordinator has a partition from `load_partition` until `unload_partition`.
     Assigned,
 }
 

@@ -20,16 +20,18 @@ impl TransactionHandle {
 }
 
 impl TransactionCoordinator {
-    /// Returns this broker's transactions by id, and whether some are missing because partitions are not loaded.
-    pub async fn list(&self) -> (Vec<(Arc<str>, Transaction)>, bool) {
-        let incomplete = self.runtime.partitions.listing_error().is_some();
+    /// Returns this broker's transactions by id. Fails while some are missing, because their partitions are not loaded.
+    pub async fn list(&self) -> Result<Vec<(Arc<str>, Transaction)>, ResponseError> {
+        if self.runtime.partitions.listing_error().is_some() {
+            return Err(ResponseError::CoordinatorLoadInProgress);
+        }
         let mut found = Vec::new();
         for entry in self.runtime.partitions.entries() {
             if let Ok(transaction) = entry.durable_state().await {
                 found.push((Arc::clone(&entry.id), transaction));
             }
         }
-        (found, incomplete)
+        Ok(found)
     }
 
     pub async fn describe(&self, id: &str) -> Result<Transaction, ResponseError> {

@@ -41,7 +41,7 @@ impl RequestHandler for AlterPartitionReassignmentsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> AlterPartitionReassignmentsResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         let membership = &services.cluster.membership;
         let mut checked = Vec::new();
         for topic in &request.topics {

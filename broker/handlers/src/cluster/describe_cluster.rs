@@ -36,12 +36,12 @@ impl RequestHandler for DescribeClusterRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DescribeClusterResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         let response = DescribeClusterResponse::default()
             .with_cluster_id(StrBytes::from_string(services.cluster.id.to_string()))
             .with_endpoint_type(BROKERS);
         if let Some(field) = relay_field(&request) {
-            return with_result(response, relay(services, context, field).await);
+            return with_result(response, relay(&services.cluster, context, field).await);
         }
         if let Some(field) = request.unknown_tagged_fields.get(&REGISTRY_TAG) {
             return with_result(

@@ -23,7 +23,7 @@ impl RequestHandler for DescribeLogDirsRequest {
         _: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DescribeLogDirsResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         let topics = topic_sizes(access.image(), &services.cluster.logs.sizes(), request.topics.as_deref());
         let space = services.cluster.logs.space();
         let result = DescribeLogDirsResult::default()

@@ -26,7 +26,7 @@ impl RequestHandler for ElectLeadersRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> ElectLeadersResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         if let Some(answer) = execute_cluster_command(&*services.admin.control, &request).await {
             if let Some((operation, resource)) = audited_command(&request) {
                 let error = ResponseError::try_from_code(answer.error_code);

@@ -23,7 +23,7 @@ impl RequestHandler for ListPartitionReassignmentsRequest {
         _: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> ListPartitionReassignmentsResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         let image = access.image();
         let requested: Option<HashSet<_>> = request.topics.as_ref().map(|topics| {
             let names =

@@ -17,6 +17,7 @@ use lockgate_common::limits;
 use lockgate_protocol::EncodedRequest;
 use lockgate_protocol::api::{APIS, Relay};
 use lockgate_services::Services;
+use lockgate_services::cluster::ClusterServices;
 use lockgate_services::control::{ControlError, invalid};
 use lockgate_services::peers::{PeerApi, RelayedRequest};
 
@@ -32,7 +33,7 @@ pub(crate) fn relay_field(request: &DescribeClusterRequest) -> Option<Bytes> {
 
 /// Relays the request to the broker that the field names, which may be this one. Returns the body of its response.
 pub(crate) async fn relay(
-    services: &Services,
+    cluster: &ClusterServices,
     context: &RequestContext,
     mut field: Bytes,
 ) -> Result<Bytes, ControlError> {
@@ -47,14 +48,10 @@ pub(crate) async fn relay(
     if field.len() > limits::PEER_REQUEST_BYTES / 2 {
         return Err(invalid(format!("a request of {} bytes is too large to relay to another broker", field.len())));
     }
-    let Some((peers, address)) = services.cluster.peers.as_ref().zip(services.cluster.membership.address(broker))
-    else {
+    let Some((peers, address)) = cluster.peers.as_ref().zip(cluster.membership.address(broker)) else {
         // In a cluster, the broker may have left since the client read the metadata. Clients retry that error.
-        let code = if services.cluster.peers.is_some() {
-            ResponseError::BrokerNotAvailable
-        } else {
-            ResponseError::InvalidRequest
-        };
+        let code =
+            if cluster.peers.is_some() { ResponseError::BrokerNotAvailable } else { ResponseError::InvalidRequest };
         return Err(ControlError { code, reason: format!("cannot relay the request: broker {broker} not found") });
     };
     let request = RelayedRequest { session: Session::clone(&context.session), api_key, version, body: field };

@@ -20,7 +20,7 @@ impl RequestHandler for UpdateFeaturesRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> UpdateFeaturesResponse {
-        let updates = request.into_parts().0.feature_updates;
+        let updates = request.request.feature_updates;
         if let Some(message) = updates.iter().find_map(refusal) {
             return error_response(ResponseError::InvalidUpdateVersion).with_error_message(Some(message.into()));
         }

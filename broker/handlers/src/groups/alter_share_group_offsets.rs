@@ -7,7 +7,7 @@ use kafka_protocol::messages::alter_share_group_offsets_response::{
 };
 use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
-use lockgate_coordinator::group::GroupError;
+use lockgate_coordinator::group::{GroupError, StartOffset};
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
@@ -20,7 +20,7 @@ impl RequestHandler for AlterShareGroupOffsetsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> AlterShareGroupOffsetsResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let requester = requester(&access);
         let mut responses = Vec::new();
         let mut offsets = Vec::new();
@@ -34,7 +34,7 @@ impl RequestHandler for AlterShareGroupOffsetsRequest {
                 let index = partition.partition_index;
                 let checked = known.and_then(|known| {
                     if (0..known.partitions).contains(&index) {
-                        Ok((known.id, index, partition.start_offset))
+                        Ok(StartOffset { topic: known.id, partition: index, offset: partition.start_offset })
                     } else {
                         Err(ResponseError::UnknownTopicOrPartition)
                     }

@@ -29,7 +29,7 @@ impl RequestHandler for ConsumerGroupDescribeRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> ConsumerGroupDescribeResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let mut seen = HashSet::new();
         let named = request.group_ids.into_iter().filter(|group| seen.insert(group.clone()));
         let described_groups = named.map(|group| {
@@ -107,7 +107,7 @@ fn member(found: ConsumerGroupMemberDescription, image: &CatalogImage, version: 
         .with_member_type(if version >= MEMBER_TYPE { kind } else { -1 })
 }
 
-/// Without deleted topics, which have no name.
+/// Deleted topics are left out, because they have no name.
 fn assignment(partitions: TopicIdPartitions, image: &CatalogImage) -> Assignment {
     let named = partitions.into_iter().filter_map(|(id, partitions)| {
         let name = image.topic_names.get(&id)?;

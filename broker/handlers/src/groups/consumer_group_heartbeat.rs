@@ -21,7 +21,7 @@ impl RequestHandler for ConsumerGroupHeartbeatRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> ConsumerGroupHeartbeatResponse {
-        let (request, has_hidden_topics, access) = request.into_parts();
+        let AuthorizedRequest { request, denied: has_hidden_topics, access, .. } = request;
         let requester = requester(&access);
         if has_hidden_topics {
             return error_response(ResponseError::TopicAuthorizationFailed.into());

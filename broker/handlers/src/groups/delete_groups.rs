@@ -20,7 +20,7 @@ impl RequestHandler for DeleteGroupsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DeleteGroupsResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let requester = requester(&access);
         let refused = denied.into_iter().map(|group| group_result(group, Err(ResponseError::GroupAuthorizationFailed)));
         let mut results: Vec<_> = refused.collect();

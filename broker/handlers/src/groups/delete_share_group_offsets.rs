@@ -18,7 +18,7 @@ impl RequestHandler for DeleteShareGroupOffsetsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DeleteShareGroupOffsetsResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let requester = requester(&access);
         let id_of = |name: &TopicName| access.image().topic(name).map(|topic| topic.id);
         let ids: Vec<_> = request.topics.iter().filter_map(|topic| id_of(&topic.topic_name)).collect();

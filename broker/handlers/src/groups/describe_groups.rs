@@ -24,7 +24,7 @@ impl RequestHandler for DescribeGroupsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DescribeGroupsResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let mut seen = HashSet::new();
         let named = request.groups.into_iter().filter(|group| seen.insert(group.clone()));
         let described_groups = named.map(|group| {

@@ -33,7 +33,7 @@ impl RequestHandler for DescribeShareGroupOffsetsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DescribeShareGroupOffsetsResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let refused =
             denied.groups.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed));
         let mut groups: Vec<_> = refused.collect();

@@ -19,7 +19,7 @@ use crate::RequestContext;
 use crate::conversions::wire_topic;
 use crate::records::list_offsets::LATEST;
 
-/// Of ListOffsets. All releases have it.
+/// The version of ListOffsets that other brokers are asked with. All releases have it.
 const VERSION: i16 = 6;
 
 /// A partition whose leader is not available is missing.

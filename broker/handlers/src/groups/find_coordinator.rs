@@ -10,7 +10,7 @@ use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_cluster_state::view::Node;
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_services::Services;
-use lockgate_services::cluster::CoordinatorKey;
+use lockgate_services::cluster::{ClusterServices, CoordinatorKey};
 
 use crate::{RequestContext, RequestHandler};
 
@@ -26,7 +26,7 @@ impl RequestHandler for FindCoordinatorRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> FindCoordinatorResponse {
-        let (request, denied, _) = request.into_parts();
+        let AuthorizedRequest { request, denied, .. } = request;
         let found = |key: StrBytes| {
             let wanted = match request.key_type {
                 SHARE_KEY if context.version >= SHARE_KEYS => group_of_share_key(&key).map(CoordinatorKey::Group),
@@ -35,7 +35,7 @@ impl RequestHandler for FindCoordinatorRequest {
             let Some(wanted) = wanted else {
                 return coordinator_error(key, ResponseError::InvalidRequest);
             };
-            match coordinator_node(services, context, wanted) {
+            match coordinator_node(&services.cluster, context, wanted) {
                 Some(node) => Coordinator::default()
                     .with_node_id(BrokerId(node.id))
                     .with_host(node.host)
@@ -70,12 +70,12 @@ fn group_of_share_key(key: &str) -> Option<&str> {
 }
 
 fn coordinator_node(
-    services: &Services,
+    cluster: &ClusterServices,
     context: &RequestContext,
     coordinator_key: CoordinatorKey<'_>,
 ) -> Option<Node> {
-    let leader = services.cluster.coordinator_of(coordinator_key)?;
-    services.cluster.membership.node(leader.id, &context.listener, &context.advertised)
+    let leader = cluster.coordinator_of(coordinator_key)?;
+    cluster.membership.node(leader.id, &context.listener, &context.advertised)
 }
 
 fn coordinator_error(key: StrBytes, error: ResponseError) -> Coordinator {

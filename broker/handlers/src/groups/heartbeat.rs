@@ -14,7 +14,7 @@ impl RequestHandler for HeartbeatRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> HeartbeatResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         let requester = requester(&access);
         let member = identity(&request.group_id, request.generation_id, &request.member_id, &request.group_instance_id);
         let group = CoordinatorKey::Group(&request.group_id);

@@ -27,7 +27,7 @@ impl RequestHandler for JoinGroupRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> JoinGroupResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         let requester = requester(&access);
         let member = owned_str(&request.member_id);
         let group = request.group_id.clone();

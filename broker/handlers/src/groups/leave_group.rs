@@ -19,7 +19,7 @@ impl RequestHandler for LeaveGroupRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> LeaveGroupResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         let requester = requester(&access);
         let members: Vec<_> = if context.version < BATCHED {
             vec![(owned_str(&request.member_id), None)]

@@ -14,7 +14,7 @@ use crate::{RequestContext, RequestHandler};
 
 impl RequestHandler for ListGroupsRequest {
     async fn handle(services: &Services, _: &RequestContext, request: AuthorizedRequest<Self>) -> ListGroupsResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         let sees_all = access.allows_unaudited(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME);
         let taking_over = services
             .cluster

@@ -29,7 +29,7 @@ impl RequestHandler for OffsetCommitRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> OffsetCommitResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let requester = requester(&access);
         let now_ms = services.clock.now_ms();
         let expire_timestamp =

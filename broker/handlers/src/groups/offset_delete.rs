@@ -17,7 +17,7 @@ impl RequestHandler for OffsetDeleteRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> OffsetDeleteResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let requester = requester(&access);
         if request.group_id.is_empty() {
             return OffsetDeleteResponse::default().with_error_code(ResponseError::InvalidGroupId.code());

@@ -2,6 +2,7 @@
 //! transaction may change them (KIP-447).
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestTopic, OffsetFetchRequestTopics};
@@ -14,7 +15,7 @@ use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::acl::{Operation, ResourceType};
-use lockgate_coordinator::group::{GroupOffsets, OffsetCommitValue};
+use lockgate_coordinator::group::{GroupCoordinator, GroupOffsets, OffsetCommitValue, StoredOffset};
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
@@ -41,12 +42,12 @@ impl RequestHandler for OffsetFetchRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> OffsetFetchResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         if context.version < BATCHED {
             let requested = request.topics.map(|topics| topics.into_iter().map(topic_indexes).collect());
             let stable = request.require_stable;
             let group = CoordinatorKey::Group(&request.group_id);
-            let read_offsets = fetch_offsets(services, &access, &request.group_id, requested.clone(), stable);
+            let read_offsets = fetch_offsets(&services.groups, &access, &request.group_id, requested.clone(), stable);
             let mut answer = services.cluster.as_coordinator(group, &context.leases, read_offsets).await;
             if let (Err(error), true) = (&answer, context.version < GROUP_ERROR) {
                 answer = Ok(topic_errors(requested.unwrap_or_default(), *error));
@@ -80,7 +81,7 @@ impl RequestHandler for OffsetFetchRequest {
             let member = group.member_id.as_deref();
             let read_offsets = async {
                 services.groups.check_fetch(&group.group_id, member, group.member_epoch)?;
-                fetch_offsets(services, &access, &group.group_id, requested, stable).await
+                fetch_offsets(&services.groups, &access, &group.group_id, requested, stable).await
             };
             groups.push(
                 match services
@@ -119,7 +120,7 @@ impl RequestHandler for OffsetFetchRequest {
 }
 
 async fn fetch_offsets(
-    services: &Services,
+    coordinator: &Arc<GroupCoordinator>,
     access: &Access,
     group: &GroupId,
     requested: RequestedTopics,
@@ -143,7 +144,7 @@ async fn fetch_offsets(
             .collect(),
         None => all_offsets(offsets, image, access, stable),
     };
-    services.groups.read_offsets(group, read_offsets).await
+    coordinator.read_offsets(group, read_offsets).await
 }
 
 /// All committed offsets of topics that the client may describe.
@@ -155,7 +156,8 @@ fn all_offsets(
 ) -> Vec<OffsetFetchResponseTopics> {
     let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
     let mut last = None;
-    for (name, index, value) in offsets.iter().filter(|(name, _, value)| value.is_current(image, name)) {
+    let current = offsets.iter().filter(|stored| stored.value.is_current(image, stored.topic));
+    for StoredOffset { topic: name, partition: index, value } in current {
         // Offsets are sorted by topic, so each topic is authorized once.
         let visible = match last {
             Some((decided, visible)) if decided == name => visible,

@@ -23,7 +23,7 @@ impl RequestHandler for ShareGroupDescribeRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> ShareGroupDescribeResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let mut seen = HashSet::new();
         let named = request.group_ids.into_iter().filter(|group| seen.insert(group.clone()));
         let described_groups = named.map(|group| {
@@ -63,7 +63,7 @@ fn group_description(description: ShareGroupDescription, access: &Access) -> Res
         .with_members(members))
 }
 
-/// Without deleted topics, which have no name.
+/// Deleted topics are left out of the assignment, because they have no name.
 fn member(found: ShareGroupMemberDescription, image: &CatalogImage) -> Member {
     let assigned = found.assignment.into_iter().filter_map(|(id, partitions)| {
         let name = wire_topic(image.topic_names.get(&id)?.as_str());

@@ -18,7 +18,7 @@ impl RequestHandler for ShareGroupHeartbeatRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> ShareGroupHeartbeatResponse {
-        let (request, has_hidden_topics, access) = request.into_parts();
+        let AuthorizedRequest { request, denied: has_hidden_topics, access, .. } = request;
         let requester = requester(&access);
         if has_hidden_topics {
             return error_response(ResponseError::TopicAuthorizationFailed.into());

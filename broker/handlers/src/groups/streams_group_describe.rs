@@ -23,7 +23,7 @@ impl RequestHandler for StreamsGroupDescribeRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> StreamsGroupDescribeResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let describe = |id: &GroupId| -> Result<DescribedGroup, GroupError> {
             let describe = || services.groups.describe_streams_group(id);
             let mut group =

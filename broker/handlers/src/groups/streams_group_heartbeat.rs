@@ -26,7 +26,7 @@ impl RequestHandler for StreamsGroupHeartbeatRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> StreamsGroupHeartbeatResponse {
-        let (request, has_hidden_topics, access) = request.into_parts();
+        let AuthorizedRequest { request, denied: has_hidden_topics, access, .. } = request;
         let requester = requester(&access);
         if has_hidden_topics {
             return error_response(ResponseError::TopicAuthorizationFailed.into());

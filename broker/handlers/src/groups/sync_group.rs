@@ -20,7 +20,7 @@ impl RequestHandler for SyncGroupRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> SyncGroupResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         let requester = requester(&access);
         if context.version >= NAMES_PROTOCOL && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
             return error_response(ResponseError::InconsistentGroupProtocol);

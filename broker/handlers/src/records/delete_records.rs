@@ -17,7 +17,7 @@ impl RequestHandler for DeleteRecordsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DeleteRecordsResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let refuse = |topic: &DeleteRecordsTopic| topic_error(topic, ResponseError::TopicAuthorizationFailed);
         let mut responses: Vec<_> = denied.iter().map(refuse).collect();
         for topic in request.topics {

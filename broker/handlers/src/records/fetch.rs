@@ -22,10 +22,10 @@ use lockgate_log::store::{ColdRead, Offset};
 use lockgate_log::{IsolationLevel, LogBounds, LogError, Partition};
 use lockgate_monitoring::metrics::ClientZone;
 use lockgate_protocol::fetch::{FetchResponse, FetchedPartition, FetchedTopic, NodeEndpoint};
-use lockgate_services::Services;
 use lockgate_services::clients::fetch_sessions::{FetchKey, FetchPlan, FetchPosition, Subscriptions};
 use lockgate_services::clients::zones;
 use lockgate_services::usage::Direction;
+use lockgate_services::{ClientServices, Services};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -39,7 +39,7 @@ const LAST_FETCHED_EPOCH: i16 = 12;
 
 /// Answers a fetch request. `frame` is the memory of its frame, and is released before the request waits.
 pub async fn fetch<F>(services: &Services, context: &RequestContext, request: FetchRequest, frame: F) -> FetchResponse {
-    if let Some(response) = throttled_response(services, context, &request) {
+    if let Some(response) = throttled_response(&services.clients, context, &request) {
         return response;
     }
     let version = services.cluster.catalog.image().version;
@@ -54,12 +54,16 @@ pub async fn fetch<F>(services: &Services, context: &RequestContext, request: Fe
 }
 
 /// The empty response to a client that has used up its quota (KIP-219).
-fn throttled_response(services: &Services, context: &RequestContext, request: &FetchRequest) -> Option<FetchResponse> {
-    let throttle_time_ms = services.clients.quotas.debt_ms(QUOTA_KEY, context.client());
+fn throttled_response(
+    clients: &ClientServices,
+    context: &RequestContext,
+    request: &FetchRequest,
+) -> Option<FetchResponse> {
+    let throttle_time_ms = clients.quotas.debt_ms(QUOTA_KEY, context.client());
     if throttle_time_ms == 0 {
         return None;
     }
-    let session = services.clients.fetch_sessions.continue_throttled(request, &context.session.principal);
+    let session = clients.fetch_sessions.continue_throttled(request, &context.session.principal);
     let (session_id, error_code) = match session {
         Ok(session_id) => (session_id, 0),
         Err(error) => (0, error.code()),
@@ -90,6 +94,7 @@ impl AuthorizeRequest for FetchTargets<'_> {
                 None => Err(ResponseError::TopicAuthorizationFailed),
             }
         };
+        // The partitions of a topic usually follow each other, so its ACLs are checked once.
         let mut previous = None;
         for key in self.keys.keys() {
             let topic = match self.topics.last() {
@@ -114,7 +119,7 @@ struct FetchReader<'a> {
     max_bytes: usize,
     min_bytes: usize,
     deadline: Instant,
-    /// Applies instead while records are being loaded.
+    /// This deadline applies instead while records are being loaded from the bucket.
     load_deadline: Instant,
     /// Notified when a load has ended.
     loaded: Arc<Notify>,
@@ -133,9 +138,18 @@ struct ReadResult {
     cold: Vec<ColdPartition>,
 }
 
+/// Why a fetch has stopped waiting.
+enum WakeUp {
+    Changed(FetchKey),
+    /// Records have arrived from the bucket.
+    Loaded,
+    /// The time is up, there is nothing to wait for, or the broker stops.
+    End,
+}
+
 impl<'a> FetchReader<'a> {
     fn new(services: &'a Services, context: &'a RequestContext, request: &FetchRequest, plan: FetchPlan) -> Self {
-        // At most the bytes of one second, so that throttle times stay short. Kafka limits them to its quota windows.
+        // A response has at most the bytes of one second, so that throttle times stay short. Kafka limits them to its quota windows.
         let allowance =
             services.clients.quotas.rate(QUOTA_KEY, context.client()).map_or(usize::MAX, |rate| rate as usize);
         let wait = Duration::from_millis(request.max_wait_ms.clamp(0, limits::FETCH_WAIT_MS) as u64);
@@ -165,18 +179,26 @@ impl<'a> FetchReader<'a> {
         let mut result = self.read_partitions(ReadResult::default()).await;
         while !self.is_complete(&result) {
             self.subscribe(&result, &mut subscriptions);
-            let changed = tokio::select! {
-                changed = timeout_at(self.deadline(&result), subscriptions.next()) => changed.ok().flatten().map(Some),
-                () = self.loaded.notified() => Some(None),
-                () = self.services.stopping.cancelled() => None,
+            let wake_up = tokio::select! {
+                changed = timeout_at(self.deadline(&result), subscriptions.next()) => match changed {
+                    Ok(Some(key)) => WakeUp::Changed(key),
+                    Ok(None) | Err(_) => WakeUp::End,
+                },
+                () = self.loaded.notified() => WakeUp::Loaded,
+                () = self.services.stopping.cancelled() => WakeUp::End,
             };
-            let Some(changed) = changed else {
-                self.recheck_leases(&mut result);
-                break;
+            let changed = match wake_up {
+                WakeUp::Changed(key) => Some(key),
+                WakeUp::Loaded => None,
+                WakeUp::End => {
+                    self.recheck_leases(&mut result);
+                    break;
+                }
             };
             self.add_changed(changed, &mut subscriptions);
             result = self.read_partitions(result).await;
         }
+        // Before an empty response all partitions are read, because no subscription reports a new log start or a lost lease.
         if result.bytes == 0 && !self.plan.is_full {
             self.services.clients.fetch_sessions.add_all(&mut self.plan);
             result = self.read_partitions(result).await;
@@ -193,7 +215,7 @@ impl<'a> FetchReader<'a> {
         let keys = &self.plan.partitions[self.partitions.len()..];
         let targets = FetchTargets { keys, by_id: self.context.version >= TOPIC_IDS, topics: Vec::new() };
         let topics = match authorize(targets, self.services.access(&self.context.session)) {
-            Ok(targets) => targets.into_parts().0.topics,
+            Ok(targets) => targets.request.topics,
             Err((refusal, _)) => vec![Err(refusal.0); keys.len()],
         };
         for (topic, key) in topics.into_iter().zip(keys.keys()) {
@@ -220,8 +242,9 @@ impl<'a> FetchReader<'a> {
         for ((key, position), (partition, fetched)) in self.plan.partitions.iter_mut().zip(read) {
             if let Ok(partition) = partition
                 && fetched.error_code == 0
-                && !std::mem::replace(&mut position.is_subscribed, true)
+                && !position.is_subscribed
             {
+                position.is_subscribed = true;
                 let mut durable = partition.watch();
                 let key = key.clone();
                 let seen = fetched.high_watermark;
@@ -233,7 +256,9 @@ impl<'a> FetchReader<'a> {
         }
     }
 
+    /// Adds `first`, and all other partitions that have changed by now, to the plan.
     fn add_changed(&mut self, first: Option<FetchKey>, subscriptions: &mut Subscriptions) {
+        // Without `unconstrained`, Tokio would report ready subscriptions as pending once the task has used up its budget.
         let ready = std::iter::from_fn(|| tokio::task::unconstrained(subscriptions.next()).now_or_never()?);
         let changed: Vec<_> = first.into_iter().chain(ready).collect();
         if !changed.is_empty() {
@@ -266,7 +291,9 @@ impl<'a> FetchReader<'a> {
                         Ok((fetched, cold)) => {
                             let next_offset = fetched.records.next_offset;
                             let has_records = !fetched.records.is_empty();
-                            result.cold.extend(cold.map(|read| ColdPartition { at, next_offset, has_records, read }));
+                            if let Some(read) = cold {
+                                result.cold.push(ColdPartition { at, next_offset, has_records, read });
+                            }
                             fetched
                         }
                         Err(error) => self.partition_error(at, &error),
@@ -379,7 +406,7 @@ impl<'a> FetchReader<'a> {
         self.plan.partitions.get_index(at).expect("the partition is in the plan").0
     }
 
-    /// Checked after every read: another broker may have taken over while this one was suspended.
+    /// The lease is checked after every read, because another broker may have taken over while this one was suspended.
     fn check_lease(&self, at: usize) -> Result<(), LogError> {
         let topic = self.topics[at].as_ref().ok_or(LogError::UnknownPartition)?;
         self.services.cluster.check_lease(topic, self.key(at).index, &self.context.leases)
@@ -416,6 +443,7 @@ impl<'a> FetchReader<'a> {
             }
             throttle_time_ms = quotas.charge(QUOTA_KEY, self.context.client(), result.bytes as f64);
         }
+        // The next fetch starts behind the last partition that was served, so that none starves.
         let count = result.partitions.len();
         let first = result.last_served.map_or(0, |at| at + 1);
         let unfinished = (first..count).chain(0..first).filter(|at| !self.is_at_end(*at, &result.partitions[*at]));
@@ -432,21 +460,15 @@ impl<'a> FetchReader<'a> {
         for (at, fetched) in result.partitions.into_iter().enumerate() {
             let sent = (fetched.error_code == 0).then_some((fetched.high_watermark, fetched.log_start));
             let last_sent = std::mem::replace(&mut self.plan.partitions[at].last_sent, sent);
+            // A session leaves out the partitions about which there is nothing new to say.
             if self.plan.incremental && is_empty(&fetched) && last_sent == sent {
                 continue;
             }
-            if let Some(partition) = self.partitions[at].as_ref().ok().filter(|_| !fetched.records.is_empty()) {
-                partition.count_sent(fetched.records.len());
+            if let Some((leader_id, _)) = fetched.current_leader {
+                leaders.push(leader_id);
             }
-            leaders.extend(fetched.current_leader.map(|(id, _)| id));
-            if let Some(topic) = self.topics[at].as_ref().filter(|_| !fetched.records.is_empty()) {
-                self.services.metrics.count_fetched(topic.name.as_str(), fetched.records.len() as u64);
-                self.services.count_traffic(
-                    &self.context.session,
-                    topic.id,
-                    Direction::Fetched,
-                    fetched.records.len() as u64,
-                );
+            if !fetched.records.is_empty() {
+                self.count_sent(at, fetched.records.len());
                 bytes += fetched.records.len() as u64;
             }
             let key = self.key(at);
@@ -470,10 +492,20 @@ impl<'a> FetchReader<'a> {
         }
     }
 
+    fn count_sent(&self, at: usize, bytes: usize) {
+        if let Ok(partition) = &self.partitions[at] {
+            partition.count_sent(bytes);
+        }
+        if let Some(topic) = &self.topics[at] {
+            self.services.metrics.count_fetched(topic.name.as_str(), bytes as u64);
+            self.services.count_traffic(&self.context.session, topic.id, Direction::Fetched, bytes as u64);
+        }
+    }
+
     fn leader_endpoints(&self, leaders: Vec<i32>) -> Vec<NodeEndpoint> {
         let endpoint =
             |node: Node| NodeEndpoint { node_id: node.id, host: node.host, port: node.port, rack: node.rack };
-        self.context.nodes(self.services, leaders).into_iter().map(endpoint).collect()
+        self.context.nodes(&self.services.cluster.membership, leaders).into_iter().map(endpoint).collect()
     }
 }
 

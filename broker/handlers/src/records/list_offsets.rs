@@ -12,6 +12,7 @@ use lockgate_catalog::CatalogImage;
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_log::{LogError, Partition, TimestampOffset};
 use lockgate_services::Services;
+use lockgate_services::cluster::ClusterServices;
 
 use crate::{RequestContext, RequestHandler};
 
@@ -40,7 +41,7 @@ impl RequestHandler for ListOffsetsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> ListOffsetsResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let refuse = |topic: &ListOffsetsTopic| topic_error(topic, ResponseError::TopicAuthorizationFailed);
         let mut responses: Vec<_> = denied.iter().map(refuse).collect();
         let committed = request.isolation_level == READ_COMMITTED;
@@ -51,7 +52,7 @@ impl RequestHandler for ListOffsetsRequest {
                     Err(ResponseError::InvalidRequest)
                 } else {
                     find_offset(
-                        services,
+                        &services.cluster,
                         &context.leases,
                         access.image(),
                         &topic.name,
@@ -117,7 +118,7 @@ fn deduplicate_partitions(partitions: &[ListOffsetsPartition]) -> Vec<(&ListOffs
 const NOT_FOUND: TimestampOffset = TimestampOffset { timestamp: -1, offset: -1, leader_epoch: -1 };
 
 async fn find_offset(
-    services: &Services,
+    cluster: &ClusterServices,
     leases: &ConfirmedLeases,
     image: &CatalogImage,
     topic: &str,
@@ -130,9 +131,9 @@ async fn find_offset(
     }
     let topic = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
     let code = |error: LogError| error.code();
-    let partition = services.cluster.partition(topic, requested.partition_index).map_err(code)?;
+    let partition = cluster.partition(topic, requested.partition_index).map_err(code)?;
     let found = offset_in_partition(&partition, requested, committed, version).await;
-    services.cluster.check_lease(topic, requested.partition_index, leases).and(found).map_err(code)
+    cluster.check_lease(topic, requested.partition_index, leases).and(found).map_err(code)
 }
 
 async fn offset_in_partition(

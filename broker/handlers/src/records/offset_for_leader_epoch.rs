@@ -9,6 +9,7 @@ use lockgate_catalog::CatalogImage;
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_log::EpochEnd;
 use lockgate_services::Services;
+use lockgate_services::cluster::ClusterServices;
 
 use crate::{RequestContext, RequestHandler};
 
@@ -18,12 +19,12 @@ impl RequestHandler for OffsetForLeaderEpochRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> OffsetForLeaderEpochResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let refuse = |topic: &OffsetForLeaderTopic| topic_error(topic, ResponseError::TopicAuthorizationFailed);
         let mut responses: Vec<_> = denied.iter().map(refuse).collect();
         for topic in request.topics {
             let find_epoch_end = |requested: &OffsetForLeaderPartition| match epoch_end(
-                services,
+                &services.cluster,
                 &context.leases,
                 access.image(),
                 &topic.topic,
@@ -45,20 +46,20 @@ impl RequestHandler for OffsetForLeaderEpochRequest {
 }
 
 fn epoch_end(
-    services: &Services,
+    cluster: &ClusterServices,
     leases: &ConfirmedLeases,
     image: &CatalogImage,
     topic: &str,
     requested: &OffsetForLeaderPartition,
 ) -> Result<Option<EpochEnd>, ResponseError> {
     let topic = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
-    let partition = services.cluster.partition(topic, requested.partition).map_err(|error| error.code())?;
+    let partition = cluster.partition(topic, requested.partition).map_err(|error| error.code())?;
     let end = partition.check_epoch(requested.current_leader_epoch).and_then(|()| {
         let end = partition.epoch_end(requested.leader_epoch);
         // A partition that has just failed has no epochs. Clients would take that for a truncated log.
         if end.is_none() { partition.check_epoch(-1).map(|()| None) } else { Ok(end) }
     });
-    services.cluster.check_lease(topic, requested.partition, leases).and(end).map_err(|error| error.code())
+    cluster.check_lease(topic, requested.partition, leases).and(end).map_err(|error| error.code())
 }
 
 fn partition_response(partition: i32, error_code: i16, end: Option<EpochEnd>) -> EpochEndOffset {

@@ -9,7 +9,8 @@ use lockgate_log::store::PartitionId;
 use lockgate_messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use lockgate_services::Services;
 use lockgate_share_groups::leader::{
-    Applied, FINAL_EPOCH, INITIAL_EPOCH, Outcomes, SessionChange, SessionKey, ShareError, ShareSession, acknowledge,
+    Applied, FINAL_EPOCH, INITIAL_EPOCH, Outcomes, SessionChange, SessionKey, ShareError, ShareLeader, ShareSession,
+    acknowledge,
 };
 
 use super::share_response::acknowledge_response;
@@ -43,8 +44,8 @@ impl RequestHandler for ShareAcknowledgeRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> ShareAcknowledgeResponse {
-        let (request, (), access) = request.into_parts();
-        let session = match find_session(services, context, &request) {
+        let AuthorizedRequest { request, access, .. } = request;
+        let session = match find_session(&services.share, context, &request) {
             Ok(session) => session,
             Err(error) => return refusal(error),
         };
@@ -75,7 +76,7 @@ fn refusal(error: ShareError) -> ShareAcknowledgeResponse {
 }
 
 fn find_session(
-    services: &Services,
+    leader: &ShareLeader,
     context: &RequestContext,
     request: &ShareAcknowledgeRequest,
 ) -> Result<Arc<ShareSession>, ShareError> {
@@ -84,7 +85,7 @@ fn find_session(
     if request.share_session_epoch == INITIAL_EPOCH {
         return Err(ShareError::new(ResponseError::InvalidShareSessionEpoch, "only ShareFetch opens a share session"));
     }
-    Ok(services.share.continue_session(&key, request.share_session_epoch, &SessionChange::default())?.0)
+    Ok(leader.continue_session(&key, request.share_session_epoch, &SessionChange::default())?.0)
 }
 
 pub(crate) async fn confirm(services: &Services, applied: Applied) -> Outcomes {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use lockgate_auth::{Access, authorize};
+use lockgate_auth::quota::ClientQuotas;
+use lockgate_auth::{Access, AuthorizedRequest, authorize};
 use lockgate_catalog::quota::QuotaKey;
 use lockgate_common::limits::{FETCH_BYTES, FETCH_WAIT_MS};
 use lockgate_log::limits::STORED_RECORDS_WAIT;
@@ -34,15 +35,15 @@ pub(crate) async fn share_fetch<F>(
     request: ShareFetchRequest,
     frame: F,
 ) -> ShareFetchResponse {
-    let (request, (), access) = match authorize(request, services.access(&context.session)) {
-        Ok(request) => request.into_parts(),
+    let AuthorizedRequest { request, access, .. } = match authorize(request, services.access(&context.session)) {
+        Ok(authorized) => authorized,
         Err((error, _)) => return refusal(error.0.into()),
     };
-    let limits = limits(services, context, &request);
+    let limits = limits(&services.clients.quotas, context, &request);
     let broker: Arc<dyn Broker> = services.clone();
     let started = start(&broker, context, &access, &request);
     drop((request, frame));
-    let (session, added, applied) = match started {
+    let StartedFetch { session, added, applied } = match started {
         Ok(started) => started,
         Err(error) => {
             // Clients try again at once.
@@ -55,6 +56,7 @@ pub(crate) async fn share_fetch<F>(
     // Records that were acquired first would be locked during the write, while other members wait for them.
     let mut outcomes = confirm(services, applied).await;
     if limits.max_records > 0 && limits.max_bytes > 0 {
+        // A new partition is in the response even if it has no records.
         for id in added {
             outcomes.of(id);
         }
@@ -81,13 +83,20 @@ fn refusal(error: ShareError) -> ShareFetchResponse {
     ShareFetchResponse { error_code: error.code.code(), error_message: error.message, ..ShareFetchResponse::default() }
 }
 
-/// Returns the session, its new partitions, and the acknowledgements.
+struct StartedFetch {
+    session: Arc<ShareSession>,
+    /// The partitions that are new in the session.
+    added: Vec<PartitionId>,
+    applied: Applied,
+}
+
+/// Opens or continues the request's session, and applies its acknowledgements.
 fn start(
     broker: &Arc<dyn Broker>,
     context: &RequestContext,
     access: &Access,
     request: &ShareFetchRequest,
-) -> Result<(Arc<ShareSession>, Vec<PartitionId>, Applied), ShareError> {
+) -> Result<StartedFetch, ShareError> {
     let invalid = |message| Err(ShareError::new(ResponseError::InvalidRequest, message));
     let group = request.group_id.as_ref().map(|group| group.as_str());
     let key = SessionKey::new(&context.session.principal, group, request.member_id.as_deref())?;
@@ -124,11 +133,11 @@ fn start(
     if request.share_session_epoch == FINAL_EPOCH {
         session.close(&**broker);
     }
-    Ok((session, added, applied))
+    Ok(StartedFetch { session, added, applied })
 }
 
-fn limits(services: &Services, context: &RequestContext, request: &ShareFetchRequest) -> FetchLimits {
-    let rate = services.clients.quotas.rate(QUOTA_KEY, context.client());
+fn limits(quotas: &ClientQuotas, context: &RequestContext, request: &ShareFetchRequest) -> FetchLimits {
+    let rate = quotas.rate(QUOTA_KEY, context.client());
     let allowance = rate.map_or(usize::MAX, |rate| (rate as usize).max(1));
     let max_bytes = (request.max_bytes.max(0) as usize).min(FETCH_BYTES).min(allowance);
     let now = Instant::now();

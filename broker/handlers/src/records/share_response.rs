@@ -12,6 +12,7 @@ use lockgate_messages::ShareAcknowledgeResponse;
 use lockgate_protocol::fetch::NodeEndpoint;
 use lockgate_protocol::share_fetch::{AcquiredRecords, ShareFetchResponse, SharedPartition, SharedTopic};
 use lockgate_services::Services;
+use lockgate_services::cluster::ClusterServices;
 use lockgate_share_groups::leader::{Outcome, Outcomes, ShareError};
 use uuid::Uuid;
 
@@ -85,16 +86,16 @@ fn by_topic<P>(
     for (id, outcome) in outcomes.0 {
         let mut errors = outcome.error.iter().chain(&outcome.acknowledge_error);
         let has_moved = errors.any(|error| error.code == ResponseError::NotLeaderOrFollower);
-        let hint = has_moved.then(|| leader_hint(services, id).unwrap_or((-1, -1)));
+        let hint = has_moved.then(|| leader_hint(&services.cluster, id).unwrap_or((-1, -1)));
         leaders.extend(hint.map(|(id, _)| id).filter(|id| *id >= 0));
         topics.entry(id.topic).or_default().push(partition(id.index, outcome, hint));
     }
-    (topics, context.nodes(services, leaders))
+    (topics, context.nodes(&services.cluster.membership, leaders))
 }
 
-fn leader_hint(services: &Services, id: PartitionId) -> LeaderHint {
-    let image = services.cluster.catalog.image();
-    let leader = services.cluster.leader_hint(image.topic_by_id(id.topic)?, id.index)?;
+fn leader_hint(cluster: &ClusterServices, id: PartitionId) -> LeaderHint {
+    let image = cluster.catalog.image();
+    let leader = cluster.leader_hint(image.topic_by_id(id.topic)?, id.index)?;
     Some((leader.id, leader.epoch))
 }
 

@@ -24,7 +24,7 @@ impl RequestHandler for AlterClientQuotasRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> AlterClientQuotasResponse {
-        let (request, (), _) = request.into_parts();
+        let AuthorizedRequest { request, .. } = request;
         let changed = services.cluster.catalog.change::<_, Infallible>(|image| {
             let mut changes = decide(image, &request.entries);
             let records = changes.iter_mut().filter_map(|change| change.as_mut().ok()).flat_map(std::mem::take);

@@ -29,7 +29,7 @@ impl RequestHandler for AlterUserScramCredentialsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> AlterUserScramCredentialsResponse {
-        let (request, (), _access) = request.into_parts();
+        let AuthorizedRequest { request, access: _access, .. } = request;
         let changed = services.cluster.catalog.change::<_, Infallible>(|image| {
             let mut changes = decide(image, &request);
             let records = changes.values_mut().filter_map(|change| change.as_mut().ok()).flat_map(std::mem::take);

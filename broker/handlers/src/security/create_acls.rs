@@ -19,9 +19,9 @@ impl RequestHandler for CreateAclsRequest {
         _context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> CreateAclsResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         let owner = Some(&access).filter(|access| !access.allows_on_cluster(Operation::Alter));
-        // Before the others are admitted, which may activate features.
+        // An owner's rights are checked first, because admitting a binding may activate a feature.
         let permitted = |creation: &AclCreation| owner.map_or(Ok(()), |owner| check_owner(owner, &binding(creation)?));
         let checked: Vec<_> = request.creations.iter().map(permitted).collect();
         let creations = request.creations.iter().zip(&checked).filter(|(_, checked)| checked.is_ok());

@@ -25,7 +25,7 @@ impl RequestHandler for DeleteAclsRequest {
         _context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DeleteAclsResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         let owner = Some(&access).filter(|access| !access.allows_on_cluster(Operation::Alter));
         let has_too_many = request.filters.len() > MAX_FILTERS;
         let parsed = request.filters.iter().map(|filter| {

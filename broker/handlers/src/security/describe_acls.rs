@@ -17,7 +17,7 @@ impl RequestHandler for DescribeAclsRequest {
         _context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DescribeAclsResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         match parse_filter(&request) {
             Ok(filter) => {
                 let found = access.image().acls.iter().map(AsRef::as_ref).filter(|binding| filter.matches(binding));

@@ -24,7 +24,7 @@ impl RequestHandler for DescribeClientQuotasRequest {
         _: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DescribeClientQuotasResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         match QuotaFilter::new(&request.components, request.strict) {
             Ok(filter) => {
                 let quotas = access.image().quotas.iter();

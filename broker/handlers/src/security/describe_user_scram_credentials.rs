@@ -20,7 +20,7 @@ impl RequestHandler for DescribeUserScramCredentialsRequest {
         _context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DescribeUserScramCredentialsResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         let image = access.image();
         // Both no list and an empty list mean all users.
         let named = request.users.unwrap_or_default();

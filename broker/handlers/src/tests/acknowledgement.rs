@@ -14,7 +14,7 @@ use lockgate_services::topics::{NewTopic, create_topics};
 use super::moves::set_view;
 use super::test_broker::TestBroker;
 
-/// With the topic `plain`, which has no configs.
+/// The broker has the topic `plain`, which has no configs.
 async fn broker(default: Acknowledgement, journal_wait_ms: Option<u64>, has_format_5: bool) -> TestBroker {
     let mut config = Config::default();
     config.cluster.url = Some("s3://bucket".to_owned());

@@ -37,7 +37,7 @@ struct ColdBroker {
 }
 
 impl ColdBroker {
-    /// After a restart: each partition has `records` in the bucket, one in each batch.
+    /// The broker is as after a restart: each partition has `records` in the bucket, one in each batch.
     async fn new(partitions: i32, records: usize) -> Self {
         let mut cold = Self { broker: TestBroker::new().await, store: TestStore::new(ConditionalWrites::Honored) };
         let topic = Topic {
@@ -91,7 +91,7 @@ impl ColdBroker {
     }
 }
 
-/// For partitions with their offsets.
+/// `positions` are the partitions, each with the offset to read from.
 fn request(positions: impl IntoIterator<Item = (i32, i64)>, max_wait_ms: i32) -> FetchRequest {
     let partition = |(index, offset)| {
         let partition = FetchPartition::default().with_partition(index).with_fetch_offset(offset);

@@ -14,7 +14,7 @@ use lockgate_services::transactions::ClusterMarkerWriter;
 use super::coordinators::{broker_with_state_topics, names_by_shard};
 use super::test_broker::{PeerRequest, TestBroker};
 
-/// With topic `t`: partition 0 belongs to this broker, partition 1 to broker 2, and partition 2 has no leader.
+/// The broker has the topic `t`. Its partition 0 belongs to this broker, partition 1 to broker 2, and partition 2 has no leader.
 async fn broker_with_topic() -> TestBroker {
     let broker = broker_with_state_topics().await;
     let topic = Topic {

@@ -17,7 +17,7 @@ impl RequestHandler for AlterConfigsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> AlterConfigsResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let mut responses: Vec<_> = denied
             .into_iter()
             .map(|denied| {

@@ -9,6 +9,7 @@ use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::CatalogImage;
+use lockgate_cluster_state::view::Membership;
 use lockgate_services::{Services, topics};
 
 use crate::{RequestContext, RequestHandler};
@@ -22,7 +23,7 @@ impl RequestHandler for CreatePartitionsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> CreatePartitionsResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let code = ResponseError::TopicAuthorizationFailed;
         let mut results: Vec<_> = denied.into_iter().map(|name| topic_error(name, code, code.to_string())).collect();
         let mut quota = services.clients.quotas.topic_mutations(context.client(), context.version >= STRICT_QUOTA);
@@ -32,7 +33,7 @@ impl RequestHandler for CreatePartitionsRequest {
             duplicates.into_iter().map(|name| topic_error(name, ResponseError::InvalidRequest, message.clone())),
         );
         for topic in topics {
-            if let Err(message) = check_assignments(services, access.image(), &topic) {
+            if let Err(message) = check_assignments(&services.cluster.membership, access.image(), &topic) {
                 results.push(topic_error(topic.name, ResponseError::InvalidReplicaAssignment, message));
                 continue;
             }
@@ -76,7 +77,11 @@ fn split_duplicates(topics: Vec<CreatePartitionsTopic>) -> (Vec<CreatePartitions
 }
 
 /// A manual assignment has the brokers of each added partition. [`topics::add_partitions`] checks topics and counts.
-fn check_assignments(services: &Services, image: &CatalogImage, topic: &CreatePartitionsTopic) -> Result<(), String> {
+fn check_assignments(
+    membership: &Membership,
+    image: &CatalogImage,
+    topic: &CreatePartitionsTopic,
+) -> Result<(), String> {
     let (Some(assignments), Some(found)) = (&topic.assignments, image.topic(&topic.name)) else { return Ok(()) };
     let more = topic.count - found.partitions;
     if more > 0 && assignments.len() != more as usize {
@@ -85,7 +90,7 @@ fn check_assignments(services: &Services, image: &CatalogImage, topic: &CreatePa
             "attempted to add {more} additional partition(s), but {specified} assignment(s) were specified"
         ));
     }
-    let brokers = services.cluster.membership.ids();
+    let brokers = membership.ids();
     for assignment in assignments {
         topics::check_replicas(&assignment.broker_ids, &brokers)?;
     }

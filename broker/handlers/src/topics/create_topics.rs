@@ -11,6 +11,7 @@ use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::topic_config::{TopicDefaults, min_insync};
 use lockgate_catalog::{Topic, topic_config};
+use lockgate_config::Config;
 use lockgate_services::topics::{self, NewTopic};
 use lockgate_services::{Services, acknowledgement};
 
@@ -25,7 +26,7 @@ impl RequestHandler for CreateTopicsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> CreateTopicsResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let mut results: Vec<_> = denied.into_iter().map(|name| topic_error(name, denied_error())).collect();
         let mut times_named: HashMap<&str, usize> = HashMap::new();
         for topic in &request.topics {
@@ -48,7 +49,7 @@ impl RequestHandler for CreateTopicsRequest {
             }
             match new_topic(topic, &brokers) {
                 Ok(topic) => {
-                    let partitions = partition_count(services, &topic);
+                    let partitions = partition_count(&services.config, &topic);
                     if !request.validate_only && !quota.take(partitions) {
                         let error = ResponseError::ThrottlingQuotaExceeded;
                         results.push(topic_error(name, (error, error.to_string())));
@@ -88,8 +89,8 @@ impl RequestHandler for CreateTopicsRequest {
 }
 
 /// The number of partitions that the quota is charged for.
-fn partition_count(services: &Services, topic: &NewTopic) -> i32 {
-    if topic.partitions > 0 { topic.partitions } else { services.config.default_partitions }
+fn partition_count(config: &Config, topic: &NewTopic) -> i32 {
+    if topic.partitions > 0 { topic.partitions } else { config.default_partitions }
 }
 
 fn denied_error() -> (ResponseError, String) {

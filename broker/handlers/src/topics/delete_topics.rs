@@ -17,7 +17,25 @@ use crate::{RequestContext, RequestHandler};
 
 /// First version that is refused when a quota is used up, instead of only being throttled (KIP-599).
 const STRICT_QUOTA: i16 = 5;
-const DUPLICATE_TOPIC: &str = "Duplicate topic in the request, by name or by id.";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum InvalidTopic {
+    NameAndId,
+    NoNameOrId,
+    DuplicateName,
+    DuplicateId,
+}
+
+impl InvalidTopic {
+    fn message(self) -> &'static str {
+        match self {
+            Self::NameAndId => "You may not specify both topic name and topic id.",
+            Self::NoNameOrId => "Neither topic name nor id were specified.",
+            Self::DuplicateName => "Duplicate topic name.",
+            Self::DuplicateId => "Duplicate topic in the request, by name or by id.",
+        }
+    }
+}
 
 impl RequestHandler for DeleteTopicsRequest {
     async fn handle(
@@ -25,7 +43,7 @@ impl RequestHandler for DeleteTopicsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DeleteTopicsResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let mut results: Vec<_> =
             denied.into_iter().map(|(topic, error)| topic_error(topic, error, error.to_string())).collect();
         let mut quota = services.clients.quotas.topic_mutations(context.client(), context.version >= STRICT_QUOTA);
@@ -96,24 +114,24 @@ fn split_invalid(
             *names.entry(name.clone()).or_default() += 1;
         }
     }
-    let wrong = |topic: &DeleteTopicState| match &topic.name {
-        Some(_) if !topic.topic_id.is_nil() => Some("You may not specify both topic name and topic id."),
-        None if topic.topic_id.is_nil() => Some("Neither topic name nor id were specified."),
-        Some(name) if names.get(name) > Some(&1) => Some("Duplicate topic name."),
-        _ if id(topic).is_some_and(|id| ids.get(&id) > Some(&1)) => Some(DUPLICATE_TOPIC),
+    let problem = |topic: &DeleteTopicState| match &topic.name {
+        Some(_) if !topic.topic_id.is_nil() => Some(InvalidTopic::NameAndId),
+        None if topic.topic_id.is_nil() => Some(InvalidTopic::NoNameOrId),
+        Some(name) if names.get(name) > Some(&1) => Some(InvalidTopic::DuplicateName),
+        _ if id(topic).is_some_and(|id| ids.get(&id) > Some(&1)) => Some(InvalidTopic::DuplicateId),
         _ => None,
     };
     let mut valid = Vec::new();
     let mut invalid = Vec::new();
     let mut reported = HashSet::new();
     for topic in topics {
-        match wrong(&topic) {
+        match problem(&topic) {
             None => valid.push(topic),
             // One error per topic, as in Kafka.
             Some(why) if reported.insert(id(&topic).ok_or_else(|| topic.name.clone())) => {
-                let by_id = why == DUPLICATE_TOPIC;
+                let by_id = why == InvalidTopic::DuplicateId;
                 let topic_id = id(&topic).filter(|_| by_id).unwrap_or(topic.topic_id);
-                invalid.push((topic.with_topic_id(topic_id), why.to_owned()));
+                invalid.push((topic.with_topic_id(topic_id), why.message().to_owned()));
             }
             Some(_) => {}
         }

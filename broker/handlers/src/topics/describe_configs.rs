@@ -29,7 +29,7 @@ impl RequestHandler for DescribeConfigsRequest {
         _: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DescribeConfigsResponse {
-        let (request, denied, _) = request.into_parts();
+        let AuthorizedRequest { request, denied, .. } = request;
         let mut results: Vec<_> = denied
             .into_iter()
             .map(|denied| {
@@ -185,7 +185,7 @@ impl ConfigDescription {
         let configured = std::mem::replace(value, min_insync::MASKED_VALUE.to_owned());
         let configured = (*source, min_insync::CONFIGURED_SYNONYM, configured);
         self.values.insert(1, configured);
-        // Also without a request for synonyms, which would double the response for the sake of one value.
+        // These synonyms are sent unasked, because asking for all would double the response for the sake of one value.
         self.into_result(DescribeOptions { synonyms: true, ..options })
     }
 

@@ -28,7 +28,7 @@ impl RequestHandler for DescribeTopicPartitionsRequest {
         _: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DescribeTopicPartitionsResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let cursor = request.cursor.as_ref().map(|cursor| (&**cursor.topic_name, cursor.partition_index));
         let mut named: BTreeSet<&str> = request.topics.iter().map(|topic| &**topic.name).collect();
         let mut denied: BTreeSet<&str> = denied.iter().map(|name| &***name).collect();
@@ -136,7 +136,7 @@ fn partition(services: &Services, topic: &Topic, index: i32) -> PartitionRespons
             .with_replica_nodes(vec![BrokerId(leader.id)])
             .with_isr_nodes(vec![BrokerId(leader.id)]),
         None => {
-            let replicas = zones::replicas_without_leader(services, topic, index);
+            let replicas = zones::replicas_without_leader(&services.cluster.membership, topic, index);
             answer
                 .with_error_code(ResponseError::LeaderNotAvailable.code())
                 .with_leader_id(BrokerId(-1))
@@ -147,7 +147,7 @@ fn partition(services: &Services, topic: &Topic, index: i32) -> PartitionRespons
     }
 }
 
-/// Without the topic id, which would reveal that the topic exists.
+/// The topic id is left out, because it would reveal that the topic exists.
 fn topic_error(name: &str, error: ResponseError) -> TopicResponse {
     TopicResponse::default().with_name(Some(wire_name(name))).with_error_code(error.code())
 }

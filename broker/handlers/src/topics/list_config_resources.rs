@@ -20,7 +20,7 @@ impl RequestHandler for ListConfigResourcesRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> ListConfigResourcesResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         match resources(access.image(), &services.cluster.membership.ids(), context.version, &request.resource_types) {
             Ok(resources) => ListConfigResourcesResponse::default().with_config_resources(resources),
             Err(error) => ListConfigResourcesResponse::default().with_error_code(error.code()),

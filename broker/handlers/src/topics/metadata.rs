@@ -29,7 +29,7 @@ impl RequestHandler for MetadataRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> MetadataResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let all = match &request.topics {
             None => true,
             Some(topics) => context.version == 0 && topics.is_empty() && denied.is_empty(),
@@ -188,7 +188,7 @@ impl TopicDescriber<'_> {
                 .with_replica_nodes(vec![BrokerId(leader.id)])
                 .with_isr_nodes(vec![BrokerId(leader.id)]),
             None => {
-                let replicas = zones::replicas_without_leader(self.services, topic, index);
+                let replicas = zones::replicas_without_leader(&self.services.cluster.membership, topic, index);
                 partition
                     .with_error_code(ResponseError::LeaderNotAvailable.code())
                     .with_leader_id(BrokerId(-1))

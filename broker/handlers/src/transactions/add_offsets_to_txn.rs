@@ -18,7 +18,7 @@ impl RequestHandler for AddOffsetsToTxnRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> AddOffsetsToTxnResponse {
-        let (request, (), _) = request.into_parts();
+        let AuthorizedRequest { request, .. } = request;
         let producer = (request.producer_id.0, request.producer_epoch);
         let add = async {
             let offsets = offsets_partition(&request.group_id, &services.groups)?;

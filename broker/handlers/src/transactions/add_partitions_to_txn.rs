@@ -32,7 +32,7 @@ impl RequestHandler for AddPartitionsToTxnRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> AddPartitionsToTxnResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         if context.version < BATCHED {
             let transaction = AddPartitionsToTxnTransaction::default()
                 .with_transactional_id(request.v3_and_below_transactional_id)

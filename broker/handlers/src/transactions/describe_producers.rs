@@ -17,7 +17,7 @@ impl RequestHandler for DescribeProducersRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DescribeProducersResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let describe = |topic: &str, index: i32| {
             let known = access.image().topic(topic).ok_or(LogError::UnknownPartition)?;
             let producers = services.cluster.partition(known, index)?.active_producers();

@@ -21,7 +21,7 @@ impl RequestHandler for DescribeTransactionsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> DescribeTransactionsResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let mut states = Vec::with_capacity(request.transactional_ids.len() + denied.len());
         for id in request.transactional_ids {
             let description = services.transactions.describe(&id);
@@ -48,7 +48,7 @@ impl RequestHandler for DescribeTransactionsRequest {
     }
 }
 
-/// Without topics that the client may not describe.
+/// Topics that the client may not describe are left out.
 fn transaction_state(id: TransactionalId, transaction: &Transaction, access: &Access) -> TransactionState {
     let visible = |topic: &str| access.allows(Operation::Describe, ResourceType::Topic, topic);
     let topics = transaction.partitions.iter().filter(|(topic, _)| visible(topic)).map(|(topic, indexes)| {

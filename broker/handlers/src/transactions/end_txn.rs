@@ -16,7 +16,7 @@ const EPOCHS: i16 = 5;
 
 impl RequestHandler for EndTxnRequest {
     async fn handle(services: &Services, context: &RequestContext, request: AuthorizedRequest<Self>) -> EndTxnResponse {
-        let (request, (), _) = request.into_parts();
+        let AuthorizedRequest { request, .. } = request;
         let client_version = if context.version >= EPOCHS { TRANSACTION_VERSION_2 } else { 1 };
         let producer = (request.producer_id.0, request.producer_epoch);
         let ended = services.transactions.end_transaction(

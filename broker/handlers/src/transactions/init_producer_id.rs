@@ -19,7 +19,7 @@ impl RequestHandler for InitProducerIdRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> InitProducerIdResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         let requester = requester(&access);
         let current = match (request.producer_id.0, request.producer_epoch) {
             (-1, -1) => None,

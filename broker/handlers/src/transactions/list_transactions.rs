@@ -24,7 +24,7 @@ impl RequestHandler for ListTransactionsRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> ListTransactionsResponse {
-        let (request, (), access) = request.into_parts();
+        let AuthorizedRequest { request, access, .. } = request;
         let pattern = match request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty()) {
             // The pattern has to match the whole id, as in Kafka.
             Some(pattern) => match RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(PATTERN_BYTES).build() {
@@ -37,11 +37,13 @@ impl RequestHandler for ListTransactionsRequest {
         let wanted: Vec<TransactionStatus> = request.state_filters.iter().filter_map(status_of).collect();
         let unknown = request.state_filters.iter().filter(|name| status_of(name).is_none()).cloned().collect();
         let now_ms = services.clock.now_ms();
-        let taking_over = services.cluster.has_moving_partitions(CoordinatorKind::Transaction);
-        let (all, incomplete) = services.transactions.list().await;
-        if incomplete || taking_over {
+        if services.cluster.has_moving_partitions(CoordinatorKind::Transaction) {
             return error_response(ResponseError::CoordinatorLoadInProgress);
         }
+        let all = match services.transactions.list().await {
+            Ok(all) => all,
+            Err(error) => return error_response(error),
+        };
         let states = all.into_iter().filter(|(id, transaction)| {
             // A transaction that moved to another broker is listed there.
             let is_own =

@@ -39,7 +39,7 @@ impl RequestHandler for TxnOffsetCommitRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> TxnOffsetCommitResponse {
-        let (request, denied, access) = request.into_parts();
+        let AuthorizedRequest { request, denied, access, .. } = request;
         let requester = requester(&access);
         let now_ms = services.clock.now_ms();
         let mut offsets = Vec::new();

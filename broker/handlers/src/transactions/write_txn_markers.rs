@@ -20,7 +20,7 @@ impl RequestHandler for WriteTxnMarkersRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> WriteTxnMarkersResponse {
-        let (request, (), _) = request.into_parts();
+        let AuthorizedRequest { request, .. } = request;
         let markers = services.local_marker_writer();
         let mut results = Vec::with_capacity(request.markers.len());
         for marker in &request.markers {

@@ -49,8 +49,8 @@ fn storable(services: &Services, binding: AclBinding) -> Result<AclBinding, AclE
 /// The ACLs inside each namespace, by its prefix.
 pub fn acls_by_namespace<'a>(image: &CatalogImage, acls: impl Iterator<Item = &'a AclBinding>) -> HashMap<&str, u64> {
     let mut counts = HashMap::new();
-    for it in acls.filter_map(|acl| image.namespaces.of_acl(acl)) {
-        *counts.entry(&*it.spec.prefix).or_default() += 1;
+    for namespace in acls.filter_map(|acl| image.namespaces.of_acl(acl)) {
+        *counts.entry(&*namespace.spec.prefix).or_default() += 1;
     }
     counts
 }

@@ -31,19 +31,22 @@ fn check(binding: &AclBinding) -> Result<(), AclError> {
 impl ClusterServices {
     /// Replaces the bindings of groups that cannot be stored with their errors.
     pub(crate) async fn admit_group_acls(&self, bindings: &mut [Result<AclBinding, AclError>]) {
+        // The feature is requested once, and only for a valid binding.
         let mut activation = None;
         for entry in bindings {
-            let Some(binding) = entry.as_ref().ok().filter(|binding| group_of(binding).is_some()) else { continue };
-            let outcome = match (check(binding), &activation) {
-                (Err(invalid), _) => Err(invalid),
-                (Ok(()), Some(outcome)) => Result::clone(outcome),
-                (Ok(()), None) => {
-                    let activated = self.require_feature(Feature::GroupAcls).await;
-                    activation.insert(activated.map_err(|error| (error.code, error.reason))).clone()
-                }
-            };
-            if let Err(error) = outcome {
-                *entry = Err(error);
+            let Ok(binding) = entry else { continue };
+            if group_of(binding).is_none() {
+                continue;
+            }
+            if let Err(invalid) = check(binding) {
+                *entry = Err(invalid);
+                continue;
+            }
+            if activation.is_none() {
+                activation = Some(self.require_feature(Feature::GroupAcls).await);
+            }
+            if let Some(Err(error)) = &activation {
+                *entry = Err((error.code, error.reason.clone()));
             }
         }
     }

@@ -55,8 +55,9 @@ pub fn file_defaults(config: &Config) -> BTreeMap<String, String> {
 
 /// Replaces new topics that have `auto` with errors, if not all brokers support it.
 pub(crate) async fn admit_topics(services: &Services, topics: &mut [Result<Arc<Topic>, TopicError>]) {
-    let has_auto =
-        |topic: &Result<Arc<Topic>, _>| topic.iter().any(|it| it.configs.get(NAME).is_some_and(|it| it == AUTO));
+    let has_auto = |topic: &Result<Arc<Topic>, _>| {
+        topic.as_ref().is_ok_and(|topic| topic.configs.get(NAME).is_some_and(|value| value == AUTO))
+    };
     if topics.iter().any(has_auto)
         && let Err(reason) = require_auto(services).await
     {
@@ -66,7 +67,7 @@ pub(crate) async fn admit_topics(services: &Services, topics: &mut [Result<Arc<T
     }
 }
 
-/// The same for changes of topics.
+/// Refuses changes of topics to `auto`, if not all brokers support it.
 pub(crate) async fn admit_alterations(services: &Services, alterations: &mut [ConfigAlteration]) {
     let is_auto =
         |(name, edit): &(String, _)| name == NAME && matches!(edit, ConfigEdit::Set(value) if value.trim() == AUTO);
@@ -96,8 +97,11 @@ pub(crate) fn check_change(
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
 ) -> Result<(), TopicError> {
-    let changed = after.get(NAME).filter(|value| config.cluster.url.is_some() && before.get(NAME) != Some(value));
-    let Some(value) = changed else { return Ok(()) };
+    let Some(value) = after.get(NAME) else { return Ok(()) };
+    // A single broker ignores the config, and a value that is stored already has passed these checks.
+    if config.cluster.url.is_none() || before.get(NAME) == Some(value) {
+        return Ok(());
+    }
     let refuse =
         |reason: &str| Err(TopicError::Config(format!("Invalid value {value} for configuration {NAME}: {reason}")));
     if value != BUCKET && !allows_journals(config) {

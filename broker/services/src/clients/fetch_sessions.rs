@@ -33,6 +33,8 @@ const MIN_FULL_READ_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_FULL_READ_INTERVAL: Duration = Duration::from_secs(5);
 /// Subscriptions need three times the memory of their sessions, so they end with their request once sessions have this size.
 const MAX_SUBSCRIBED_BYTES: usize = limits::FETCH_SESSION_BYTES / 4;
+const COUNT_LIMIT: SharedLimit = SharedLimit(limits::FETCH_SESSIONS as u64);
+const MEMORY_LIMIT: SharedLimit = SharedLimit(limits::FETCH_SESSION_BYTES as u64);
 /// Epoch of requests without a session, or that end one.
 const FINAL_EPOCH: i32 = -1;
 
@@ -82,7 +84,7 @@ struct FetchSession {
     unfinished: IndexSet<FetchKey>,
     /// `None` while a fetch has them, and if it has not returned them.
     subscriptions: Option<Subscriptions>,
-    /// Its time, and the catalog's version.
+    /// When all partitions were last read, and the catalog's version at that time.
     last_full_read: (Instant, u64),
     last_used: Instant,
 }
@@ -140,7 +142,7 @@ impl FetchSessions {
             next_epoch: session.next_epoch,
             catalog_version,
         };
-        // Those of forgotten partitions stay until these change.
+        // The subscription of a forgotten partition stays until that partition changes, so all are dropped when too many pile up.
         let subscriptions = session.subscriptions.take().filter(|kept| kept.len() <= 2 * session.partitions.len());
         if subscriptions.is_none() {
             for position in session.partitions.values_mut() {
@@ -204,12 +206,14 @@ impl FetchSessions {
     pub fn record_response(&self, plan: &FetchPlan, unfinished: IndexSet<FetchKey>, kept: Subscriptions) {
         let SessionTable { by_id, bytes } = &mut *self.sessions.lock();
         let Some(session) = by_id.get_mut(&plan.session_id) else { return };
-        // Otherwise the client has sent its next request without waiting, which has subscriptions of its own.
+        // The client may have sent its next request without waiting. That one then has subscriptions of its own.
         let is_latest = session.next_epoch == plan.next_epoch;
         for (key, sent) in &plan.partitions {
             if let Some(position) = session.partitions.get_mut(key) {
                 position.last_sent = sent.last_sent;
-                position.is_subscribed = if is_latest { sent.is_subscribed } else { position.is_subscribed };
+                if is_latest {
+                    position.is_subscribed = sent.is_subscribed;
+                }
             }
         }
         if is_latest {
@@ -218,20 +222,18 @@ impl FetchSessions {
         }
     }
 
-    /// Of the sessions, and of their bytes.
-    pub fn usage(&self) -> [LimitUsage; 2] {
+    /// Reports the limits on the number of sessions and on their bytes.
+    pub(crate) fn usage(&self) -> [LimitUsage; 2] {
         let table = self.sessions.lock();
-        let mut held = HashMap::<_, [u64; 2]>::new();
+        let mut counts = HashMap::<_, u64>::new();
+        let mut bytes = HashMap::<_, u64>::new();
         for session in table.by_id.values() {
-            let [count, bytes] = held.entry(session.principal.shared()).or_default();
-            *count += 1;
-            *bytes += session.bytes as u64;
+            *counts.entry(session.principal.shared()).or_default() += 1;
+            *bytes.entry(session.principal.shared()).or_default() += session.bytes as u64;
         }
-        let holders = |kind: usize| largest(held.iter().map(|(principal, amounts)| (principal, amounts[kind])));
-        let (count, memory) = session_limits();
         [
-            limit("fetch_sessions", table.by_id.len() as u64, Some(count.0), holders(0)),
-            limit("fetch_session_bytes", table.bytes as u64, Some(memory.0), holders(1)),
+            limit("fetch_sessions", table.by_id.len() as u64, Some(COUNT_LIMIT.0), largest(counts)),
+            limit("fetch_session_bytes", table.bytes as u64, Some(MEMORY_LIMIT.0), largest(bytes)),
         ]
     }
 
@@ -266,7 +268,9 @@ impl FetchSession {
         for topic in &request.forgotten_topics_data {
             for &index in &topic.partitions {
                 let key = FetchKey { name: topic.topic.0.clone(), id: topic.topic_id, index };
-                self.bytes -= self.partitions.swap_remove(&key).map_or(0, |_| estimated_bytes(&key));
+                if self.partitions.swap_remove(&key).is_some() {
+                    self.bytes -= estimated_bytes(&key);
+                }
             }
         }
         if !request.forgotten_topics_data.is_empty() {
@@ -285,10 +289,6 @@ impl FetchSession {
             self.partitions.insert(key, position);
         }
     }
-}
-
-fn session_limits() -> (SharedLimit, SharedLimit) {
-    (SharedLimit(limits::FETCH_SESSIONS as u64), SharedLimit(limits::FETCH_SESSION_BYTES as u64))
 }
 
 fn requested_partitions(request: &FetchRequest) -> IndexMap<FetchKey, FetchPosition> {
@@ -338,11 +338,11 @@ impl SessionTable {
     /// Whether the sessions are within their limits with these in addition.
     fn has_room(&self, principal: &Principal, sessions: usize, bytes: usize) -> bool {
         let own = || self.by_id.values().filter(|session| session.principal == *principal);
-        let (count, memory) = session_limits();
+
         let held_bytes = || Some((own().map(|session| session.bytes).sum::<usize>() + bytes) as u64);
         // A session that has grown is counted already, so its last byte is checked.
-        count.admits(self.by_id.len() as u64, sessions as u64, || Some(own().count() as u64))
-            && memory.admits((self.bytes + bytes).saturating_sub(1) as u64, 1, held_bytes)
+        COUNT_LIMIT.admits(self.by_id.len() as u64, sessions as u64, || Some(own().count() as u64))
+            && MEMORY_LIMIT.admits((self.bytes + bytes).saturating_sub(1) as u64, 1, held_bytes)
     }
 
     fn end(&mut self, id: i32, principal: &Principal) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use kafka_protocol::messages::BrokerId;
 use lockgate_auth::Session;
 use lockgate_catalog::Topic;
+use lockgate_cluster_state::view::Membership;
 use lockgate_config::ZoneSubnet;
 use lockgate_monitoring::metrics::{ClientZone, ZoneTraffic};
 
@@ -12,8 +13,7 @@ use crate::Services;
 
 /// The replicas that clients see for a partition without a leader. The leader of a classic group starts a rebalance when
 /// their racks change, so they stay in the zone of the last leader.
-pub fn replicas_without_leader(services: &Services, topic: &Topic, index: i32) -> Vec<BrokerId> {
-    let membership = &services.cluster.membership;
+pub fn replicas_without_leader(membership: &Membership, topic: &Topic, index: i32) -> Vec<BrokerId> {
     let in_zone = topic.shard(index).and_then(|shard| membership.broker_in_zone_of(shard));
     in_zone.or_else(|| membership.replica_without_leader(index)).map(BrokerId).into_iter().collect()
 }
@@ -30,7 +30,7 @@ pub fn consumer_zone(services: &Services, session: &Session, rack: &str) -> Opti
     Some(client_zone(services, services.metrics.zone_traffic()?, session, rack))
 }
 
-/// The address comes first: it shows where the bytes go, also if the rack is wrong.
+/// The address decides before the rack, because it shows where the bytes go, also if the rack is wrong.
 fn client_zone(services: &Services, traffic: &ZoneTraffic, session: &Session, rack: &str) -> ClientZone {
     let subnets = &services.config.cluster.zone_subnets;
     if let Some(zone) = ZoneSubnet::zone_of(subnets, session.host) {

@@ -12,53 +12,72 @@ use super::ClusterServices;
 use crate::control::ControlError;
 
 impl ClusterServices {
-    /// Comes before the first use of a feature, and switches to its format. Does nothing the second time.
+    /// Activates a feature before its first use, and switches to its format. It does nothing the second time.
     pub async fn require_feature(&self, feature: Feature) -> Result<(), ControlError> {
-        let (code, subject) = match (self.activate(feature).await, feature) {
-            (Ok(true), _) => return Ok(()),
-            // Members of groups retry this error, but not those of the catalog.
-            (Err(ChangeError::Catalog(error)), Feature::ShareGroups | Feature::StreamsGroups) => {
-                return Err(ControlError { code: CoordinatorNotAvailable, ..error.into() });
+        let is_for_groups = matches!(feature, Feature::ShareGroups | Feature::StreamsGroups);
+        match self.activate(feature).await {
+            Ok(true) => Ok(()),
+            Ok(false) => {
+                let code = if is_for_groups { UnsupportedVersion } else { InvalidRequest };
+                Err(ControlError { code, reason: unsupported_reason(feature) })
             }
-            (Err(ChangeError::Catalog(error)), _) => return Err(error.into()),
-            (Ok(false), Feature::ShareGroups) => (UnsupportedVersion, "share groups"),
-            (Ok(false), Feature::StreamsGroups) => (UnsupportedVersion, "streams groups"),
-            (Ok(false), Feature::Mirrors) => (InvalidRequest, "mirrors and restorable topics"),
-            (Ok(false), Feature::Backups) => (InvalidRequest, "restore points, and these settings of a mirror,"),
-            (Ok(false), Feature::GroupAcls) => (InvalidRequest, "ACLs of groups"),
-            (Ok(false), Feature::AutoAcknowledge) => (InvalidRequest, "topics with this value"),
-            (Ok(false), other) => (InvalidRequest, other.name()),
-        };
-        let advice = "see `lockgate cluster status`, finish the upgrade and try again";
-        let reason = match feature.format() {
-            Some(format) => format!("{subject} need a release with format {format} on all brokers; {advice}"),
-            None => format!("{subject} need a release that supports them on all brokers; {advice}."),
-        };
-        Err(ControlError { code, reason })
+            // Members of groups retry this error, but not those of the catalog.
+            Err(ChangeError::Catalog(error)) if is_for_groups => {
+                Err(ControlError { code: CoordinatorNotAvailable, ..error.into() })
+            }
+            Err(ChangeError::Catalog(error)) => Err(error.into()),
+        }
     }
 
-    /// False if a broker does not support the feature.
+    /// Returns false if a broker does not support the feature.
     async fn activate(&self, feature: Feature) -> Result<bool, ChangeError<Infallible>> {
         let is_active = || self.membership.is_active(feature);
-        let is_usable = || self.catalog.image().has_format(feature) || feature.format().is_none() && is_active();
+        let is_usable = || self.catalog.image().has_format(feature) || (feature.format().is_none() && is_active());
         if is_usable() {
             return Ok(true);
         }
-        let request = |image: &CatalogImage, is_wanted: bool| {
-            let changes = image.requested_features.contains(&feature) != is_wanted;
-            Vec::from_iter(CatalogRecord::request_for(feature, is_wanted).filter(|_| changes))
-        };
         if !is_active() {
-            self.catalog.change(|image| Ok((request(image, !image.has_format(feature)), ()))).await?;
+            self.catalog.change(|image| Ok((request_records(image, feature, !image.has_format(feature)), ()))).await?;
             self.wait_for_feature(feature).await;
         }
+        // The request is withdrawn in any case, so that a failed attempt does not activate the feature later.
         let switched = self.catalog.change(|image| {
-            let switch = CatalogRecord::format_of(feature).filter(|_| is_active() && !image.has_format(feature));
-            Ok((switch.iter().cloned().chain(request(image, false)).collect(), switch.is_some()))
+            let mut records = Vec::new();
+            if is_active() && !image.has_format(feature) {
+                records.extend(CatalogRecord::format_of(feature));
+            }
+            let switches = !records.is_empty();
+            records.extend(request_records(image, feature, false));
+            Ok((records, switches))
         });
         if switched.await? {
             tracing::info!(format = feature.format(), "cluster switched format");
         }
         Ok(is_usable())
+    }
+}
+
+/// The records that make all brokers want a feature, or that withdraw this request.
+fn request_records(image: &CatalogImage, feature: Feature, is_wanted: bool) -> Vec<CatalogRecord> {
+    if image.requested_features.contains(&feature) == is_wanted {
+        return Vec::new();
+    }
+    Vec::from_iter(CatalogRecord::request_for(feature, is_wanted))
+}
+
+fn unsupported_reason(feature: Feature) -> String {
+    let subject = match feature {
+        Feature::ShareGroups => "share groups",
+        Feature::StreamsGroups => "streams groups",
+        Feature::Mirrors => "mirrors and restorable topics",
+        Feature::Backups => "restore points, and these settings of a mirror,",
+        Feature::GroupAcls => "ACLs of groups",
+        Feature::AutoAcknowledge => "topics with this value",
+        other => other.name(),
+    };
+    let advice = "see `lockgate cluster status`, finish the upgrade and try again";
+    match feature.format() {
+        Some(format) => format!("{subject} need a release with format {format} on all brokers; {advice}"),
+        None => format!("{subject} need a release that supports them on all brokers; {advice}."),
     }
 }

@@ -17,7 +17,7 @@ use lockgate_log::{LogError, LogManager, Partition};
 
 use crate::peers::PeerBrokers;
 
-/// Twice the time of a failover.
+/// How long a request waits for a feature. It is twice the time of a failover, which may come in between.
 const FEATURE_TIMEOUT: Duration = Duration::from_secs(12);
 const FEATURE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -28,7 +28,7 @@ pub struct ClusterServices {
     pub catalog: Arc<Catalog>,
     pub membership: Arc<Membership>,
     pub logs: Arc<LogManager>,
-    /// None for a single broker.
+    /// A single broker has no peers.
     pub peers: Option<Arc<dyn PeerBrokers>>,
 }
 
@@ -91,13 +91,14 @@ impl ClusterServices {
         }
     }
 
-    /// By the newest catalog, because `topic` may be from before a move.
+    /// Finds the partition's leader by the newest catalog, because `topic` may be from before a move.
     pub fn leader_of(&self, topic: &Topic, index: i32) -> Option<Leader> {
         let id = PartitionId { topic: topic.id, index };
         let Some(placed) = self.catalog.image().moves.placed(id) else {
             let epoch = self.partition(topic, index).ok().map(|partition| partition.leader_epoch());
             return self.membership.leader_of(topic.shard(index), epoch);
         };
+        // A moved partition adds an offset to the epoch of its shard, so that its leader epoch never goes back.
         let open = self.logs.get(id).ok().filter(|partition| partition.shard() == Some(placed.shard));
         let writer_epoch = open.map(|partition| partition.leader_epoch() - placed.epoch_offset);
         let owner = self.membership.leader_of(Some(placed.shard), writer_epoch)?;
@@ -114,8 +115,8 @@ impl ClusterServices {
         }
     }
 
-    /// The leader that a response names along with NOT_LEADER_OR_FOLLOWER. In a cluster never this broker; a single broker opens
-    /// the partition again.
+    /// The leader that a response names along with NOT_LEADER_OR_FOLLOWER. In a cluster it is never this broker. A single broker
+    /// names itself, because it opens the partition again.
     pub fn leader_hint(&self, topic: &Topic, index: i32) -> Option<Leader> {
         if self.membership.is_single_broker() {
             return Some(Leader { id: self.membership.id(), epoch: -1 });

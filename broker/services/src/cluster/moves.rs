@@ -123,11 +123,12 @@ impl ClusterServices {
     }
 }
 
-/// How many new shards it takes for one to go to `broker`: they go to the brokers without one, and last to the controller,
-/// which has shard 0. None if an even spread of the existing ones gives it one, unless that is overdue: shards are never removed.
+/// Returns how many new shards it takes for one to go to `broker`. They go to the brokers without one, and last to the
+/// controller, which has shard 0.
 fn shards_to_add(view: &View, broker: BrokerId, is_overdue: bool) -> u32 {
     let is_controller = |id: BrokerId| view.controller_id == Some(id);
     let accepting: Vec<_> = view.brokers.iter().filter(|(_, broker)| !broker.draining).map(|(id, _)| *id).collect();
+    // Shards are never removed, so none is added while an even spread of the existing ones may still give the broker one.
     let is_enough = view.shards.len() + usize::from(!is_controller(broker)) >= accepting.len();
     if !accepting.contains(&broker) || (is_enough && !is_overdue) {
         return 0;

@@ -11,11 +11,11 @@ use lockgate_common::holdings::SharedLimit;
 use super::{ConfigAlteration, ConfigEdit, ConfigsError, GROUP};
 use crate::Services;
 
-/// Groups with configs beyond which only existing ones get some.
+/// Once this many groups have configs, only groups that exist get their first ones.
 const GROUPS_WITH_CONFIGS: usize = 20_000;
-/// The same for all groups, because one can be deleted after it got its configs.
+/// Beyond this number no group gets any. It is needed because a group can be deleted after it got its configs.
 const MAX_GROUPS_WITH_CONFIGS: usize = 250_000;
-/// Has the principal that gave a group its first config, once there are many. No request shows or changes it.
+/// This config names the principal that gave a group its first config, once there are many. No request shows or changes it.
 const HOLDER_CONFIG: &str = "lockgate.holder";
 
 type Configs = BTreeMap<String, String>;
@@ -51,15 +51,20 @@ pub(crate) async fn check(
             && alteration.edits.iter().flatten().any(|(_, edit)| *edit != ConfigEdit::Delete)
     };
     let mut added = 0;
-    let mut held = None;
-    for alteration in Vec::from_iter(alterations.iter_mut().filter(is_first)) {
-        let held = || Some(*held.get_or_insert_with(|| by_holder(image).get(principal).copied().unwrap_or(0)) + added);
-        let exists = if limit().admits(image.group_configs.len() as u64 + added, 1, held) {
+    // Counting what the principal holds reads all configs, so it is done once, and only beyond the limit.
+    let mut stored = None;
+    let firsts: Vec<_> = alterations.iter_mut().filter(is_first).collect();
+    for alteration in firsts {
+        let held = || {
+            let stored = stored.get_or_insert_with(|| by_holder(image).get(principal).copied().unwrap_or(0));
+            Some(*stored + added)
+        };
+        let is_admitted = if limit().admits(image.group_configs.len() as u64 + added, 1, held) {
             Ok(true)
         } else {
             services.has_group(&alteration.resource_name, leases).await
         };
-        match exists {
+        match is_admitted {
             Ok(true) => added += 1,
             Ok(false) => alteration.edits = Err(refusal(limit().0, "groups that do not exist")),
             Err(reason) => {
@@ -83,9 +88,17 @@ pub(crate) fn admit(
     if before.is_empty() && !after.is_empty() && groups >= most {
         return Err(refusal(most, "further groups"));
     }
-    let new = (before.is_empty() && groups >= limit().little()).then(|| access.session().principal.as_str());
-    let holder = holder_of(before).or(new).filter(|_| !after.is_empty());
-    after.extend(holder.map(|holder| (HOLDER_CONFIG.to_owned(), holder.to_owned())));
+    let holder = if before.is_empty() && groups >= limit().little() {
+        Some(access.session().principal.as_str())
+    } else {
+        holder_of(before)
+    };
+    // The holder alone must not keep the group in the catalog.
+    if let Some(holder) = holder
+        && !after.is_empty()
+    {
+        after.insert(HOLDER_CONFIG.to_owned(), holder.to_owned());
+    }
     Ok(())
 }
 

@@ -93,9 +93,9 @@ pub enum ConfigEdit {
 pub struct ConfigAlteration {
     pub resource_type: i8,
     pub resource_name: StrBytes,
-    /// Or the error of the request itself.
+    /// The edits, or the error for which this alteration is refused already.
     pub edits: Result<Vec<(String, ConfigEdit)>, ConfigsError>,
-    /// Other configs return to their defaults.
+    /// Whether the configs that are not named return to their defaults.
     pub replace: bool,
 }
 
@@ -109,6 +109,7 @@ pub async fn alter(
     validate_only: bool,
 ) -> Vec<Result<(), ConfigsError>> {
     refuse_duplicates(&mut alterations);
+    // Checks that have to wait come first, because a change of the catalog is decided without waiting.
     for alteration in alterations.iter_mut().filter(|one| one.resource_type == TOPIC && one.edits.is_ok()) {
         if let Err(error) = schemas::update_protection(services, &alteration.resource_name).await {
             alteration.edits = Err(error.into());
@@ -157,13 +158,13 @@ pub async fn alter(
         }
         let successful = alterations.iter().zip(&results).filter(|(_, result)| result.is_ok());
         for (alteration, _) in successful {
-            configure_logs(services, alteration);
+            configure_logs(&services.cluster, &services.config, alteration);
         }
     }
     results
 }
 
-/// No config that can be changed is a secret, but a refused one may be: clients also try Kafka's passwords.
+/// Values are logged only if the change was made. No config of ours is a secret, but clients also try Kafka's passwords.
 fn audit_text(alteration: &ConfigAlteration, is_made: bool) -> String {
     let name = alteration.resource_name.as_str();
     let mut text = match alteration.resource_type {
@@ -242,12 +243,12 @@ fn decide_change(
             topic_config::validate_together(&configs, &defaults).map_err(invalid)?;
             acknowledgement::check_change(config, image, &topic.configs, &configs)?;
             schemas::check_configs(config, image, &topic, &configs)?;
-            let changed = configs != topic.configs;
-            if changed {
-                mirrors::check_own_configs(&topic)?;
-                namespaces::Rules::check_change(image, &topic, &configs, &defaults)?;
+            if configs == topic.configs {
+                return Ok(Vec::new());
             }
-            Ok(changed.then(|| CatalogRecord::Topic(Topic { configs, ..Topic::clone(&topic) })).into_iter().collect())
+            mirrors::check_own_configs(&topic)?;
+            namespaces::Rules::check_change(image, &topic, &configs, &defaults)?;
+            Ok(vec![CatalogRecord::Topic(Topic { configs, ..Topic::clone(&topic) })])
         }
         Resource::Broker => {
             let message = "these configs are cluster-wide: change them with an empty broker name".to_owned();
@@ -379,18 +380,17 @@ fn apply_edits<'a>(
 }
 
 /// Applies the changed configs to open partitions.
-fn configure_logs(services: &Services, alteration: &ConfigAlteration) {
-    let image = services.cluster.catalog.image();
+fn configure_logs(cluster: &ClusterServices, config: &Config, alteration: &ConfigAlteration) {
+    let image = cluster.catalog.image();
     match alteration.resource_type {
         TOPIC => {
-            let topic = image.topic(&alteration.resource_name);
-            if let Some(topic) = topic {
-                configure_topic_logs(services, topic.clone());
+            if let Some(topic) = image.topic(&alteration.resource_name) {
+                configure_stored_topic(cluster, config, topic.id);
             }
         }
         BROKER => {
             for topic in image.stored_topics() {
-                configure_topic_logs(services, topic.clone());
+                configure_stored_topic(cluster, config, topic.id);
             }
         }
         // Coordinators read group configs from the catalog.
@@ -398,11 +398,8 @@ fn configure_logs(services: &Services, alteration: &ConfigAlteration) {
     }
 }
 
-pub(crate) fn configure_topic_logs(services: &Services, topic: Arc<Topic>) {
-    configure_stored_topic(&services.cluster, &services.config, topic.id);
-}
-
-/// Repeats while the catalog changes, so that of two concurrent changes the log gets the later one last.
+/// Gives a topic's open partitions its current configs. It repeats that while the catalog changes, so that the later of two
+/// concurrent changes wins.
 pub(crate) fn configure_stored_topic(cluster: &ClusterServices, config: &Config, id: Uuid) {
     loop {
         let image = cluster.catalog.image();

@@ -22,14 +22,14 @@ use crate::Services;
 use crate::configs::{ConfigAlteration, ConfigEdit, ConfigsError};
 use crate::schemas::SCHEMAS_TOPIC;
 
-/// Has the [`CopyAuthor`] as JSON. It is stored as a group config that no request shows or changes.
+/// The group config that has the [`CopyAuthor`] as JSON. No request shows or changes it.
 const AUTHOR_CONFIG: &str = "lockgate.dead.letter.author";
 
 /// The session that has switched on copies of records.
 #[derive(Serialize, Deserialize)]
 struct CopyAuthor {
     user: String,
-    /// Those of the user's token at that time.
+    /// The groups that the user's token had at that time.
     groups: Vec<String>,
     host: IpAddr,
     listener: String,
@@ -73,8 +73,8 @@ impl Services {
             )));
         }
         let topic = image.topic(name).ok_or(DeadLetterTopicError::Missing)?;
-        let accepts =
-            [&topic.configs, &self.config.topic_defaults].into_iter().find_map(|set| set.get(ACCEPTS_DEAD_LETTERS));
+        let default = self.config.topic_defaults.get(ACCEPTS_DEAD_LETTERS);
+        let accepts = topic.configs.get(ACCEPTS_DEAD_LETTERS).or(default);
         if !accepts.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
             return Err(DeadLetterTopicError::Refused(format!(
                 "topic '{name}' does not accept dead letters; set its config {ACCEPTS_DEAD_LETTERS}=true"
@@ -102,10 +102,12 @@ fn check_writable(image: &CatalogImage, name: &str) -> Result<(), String> {
         return Err(format!("{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"));
     }
     TopicName::parse(name).map_err(|error| format!("{DEAD_LETTER_TOPIC}: {error}"))?;
-    let reason = match image.topic(name).and_then(|topic| topic.active_mirror()) {
-        _ if name == SCHEMAS_TOPIC => "belongs to the schema registry",
-        Some(_) => "is written by a mirror",
-        None => return Ok(()),
+    let reason = if name == SCHEMAS_TOPIC {
+        "belongs to the schema registry"
+    } else if image.topic(name).is_some_and(|topic| topic.active_mirror().is_some()) {
+        "is written by a mirror"
+    } else {
+        return Ok(());
     };
     Err(format!("{DEAD_LETTER_TOPIC}: topic '{name}' {reason}; choose another topic"))
 }

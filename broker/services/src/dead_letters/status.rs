@@ -20,7 +20,7 @@ use crate::cluster::{CoordinatorKey, LeaderLocation};
 use crate::control::{ControlError, to_json};
 use crate::peers::{PeerApi, RelayedRequest};
 
-/// The coordinator has the stored states, but does not know what the leaders are doing.
+/// The reason that is given when the catalog shows none. The coordinator does not know what the leaders are doing.
 const OTHER_REASON: &str = "they are being written, or wait for a worker's first fetch after a restart or failover; \
                             otherwise the partition's leader logs \"dead letters not stored\"";
 
@@ -34,31 +34,37 @@ fn may_describe(access: &Access, topic: &str) -> bool {
 
 /// The catalog as it is after the change.
 fn image_after(image: &CatalogImage, check: DeadLetterCheck) -> CatalogImage {
-    let mut image = image.clone();
-    let records: Vec<_> = match check {
+    let mut after = image.clone();
+    match check {
         DeadLetterCheck::Group { name: group, configs } => {
-            let record = |(name, value)| CatalogRecord::GroupConfig { group: group.clone(), name, value };
-            configs.into_iter().map(record).collect()
+            for (name, value) in configs {
+                after.apply(&CatalogRecord::GroupConfig { group: group.clone(), name, value });
+            }
         }
         DeadLetterCheck::Brokers { configs } => {
-            configs.into_iter().map(|(name, value)| CatalogRecord::BrokerConfig { name, value }).collect()
+            for (name, value) in configs {
+                after.apply(&CatalogRecord::BrokerConfig { name, value });
+            }
         }
-        DeadLetterCheck::Topic { name, configs } => Vec::from_iter(image.topic(&name).map(|topic| {
-            let mut topic = Topic::clone(topic);
-            topic.configs.retain(|name, _| !configs.contains_key(name));
-            topic.configs.extend(configs.into_iter().filter_map(|(name, value)| Some((name, value?))));
-            CatalogRecord::Topic(topic)
-        })),
-        DeadLetterCheck::DeletedTopics(names) => names
-            .iter()
-            .filter_map(|name| image.topic(name))
-            .map(|topic| CatalogRecord::TopicDeleted { id: topic.id })
-            .collect(),
-    };
-    for record in &records {
-        image.apply(record);
+        DeadLetterCheck::Topic { name, configs } => {
+            if let Some(topic) = image.topic(&name) {
+                let mut topic = Topic::clone(topic);
+                for (name, value) in configs {
+                    match value {
+                        Some(value) => topic.configs.insert(name, value),
+                        None => topic.configs.remove(&name),
+                    };
+                }
+                after.apply(&CatalogRecord::Topic(topic));
+            }
+        }
+        DeadLetterCheck::DeletedTopics(names) => {
+            for topic in names.iter().filter_map(|name| image.topic(name)) {
+                after.apply(&CatalogRecord::TopicDeleted { id: topic.id });
+            }
+        }
     }
-    image
+    after
 }
 
 impl Services {
@@ -81,18 +87,19 @@ impl Services {
             let mut operations = [Operation::Describe, Operation::DescribeConfigs].into_iter();
             operations.any(|operation| access.allows_unaudited(operation, ResourceType::Group, group))
         };
-        let users = |is_changed: &dyn Fn(&String) -> bool| -> Vec<String> {
+        let groups_sending_to = |is_changed: &dyn Fn(&String) -> bool| -> Vec<String> {
             let groups = access.image().group_configs.iter();
             let groups = groups.filter(|(_, configs)| configs.get(DEAD_LETTER_TOPIC).is_some_and(is_changed));
             groups.map(|(group, _)| group.clone()).collect()
         };
         let groups = match &check {
-            DeadLetterCheck::Group { name, .. } => Vec::from_iter(sees_group(name).then(|| name.clone())),
-            DeadLetterCheck::Topic { name, .. } => users(&|topic| topic == name),
-            DeadLetterCheck::Brokers { .. } => users(&|_| true),
+            DeadLetterCheck::Group { name, .. } if sees_group(name) => vec![name.clone()],
+            DeadLetterCheck::Group { .. } => Vec::new(),
+            DeadLetterCheck::Topic { name, .. } => groups_sending_to(&|topic| topic == name),
+            DeadLetterCheck::Brokers { .. } => groups_sending_to(&|_| true),
             DeadLetterCheck::DeletedTopics(names) => {
                 let names = BTreeSet::from_iter(names);
-                users(&|topic| names.contains(topic))
+                groups_sending_to(&|topic| names.contains(topic))
             }
         };
         if groups.is_empty() {

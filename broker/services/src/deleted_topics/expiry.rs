@@ -43,7 +43,7 @@ async fn purge_due(services: &Services, clock: &dyn Clock) -> Result<(), Control
     let is_expired = |retained: &RetainedTopic| retained.deletion.purge_ms <= now_ms;
     for retained in cluster.catalog.image().retained.values() {
         if is_expired(retained) {
-            finish(services, retained, "grace period").await?;
+            finish(&services.cluster, retained, "grace period").await?;
         }
     }
     if !cluster.membership.is_single_broker() {
@@ -56,7 +56,7 @@ async fn purge_due(services: &Services, clock: &dyn Clock) -> Result<(), Control
             *sizes.entry(id.topic).or_default() += bytes;
         }
         for retained in oldest_with(&cluster.catalog.image(), &sizes, missing) {
-            finish(services, retained, "disk space").await?;
+            finish(&services.cluster, retained, "disk space").await?;
             tracing::warn!(topic = %retained.topic.name, "deleted topic purged early: the data volume is almost full");
         }
     }
@@ -64,12 +64,13 @@ async fn purge_due(services: &Services, clock: &dyn Clock) -> Result<(), Control
 }
 
 /// Purges a topic unless it was restored and deleted again. A broker that stops completes that first.
-async fn finish(services: &Services, retained: &RetainedTopic, cause: &'static str) -> Result<(), ControlError> {
-    let cluster = services.cluster.clone();
+async fn finish(cluster: &ClusterServices, retained: &RetainedTopic, cause: &'static str) -> Result<(), ControlError> {
+    let logs = &cluster.logs;
+    let cluster = cluster.clone();
     let id = retained.topic.id;
     let deletion = retained.deletion.clone();
     let purged = async move { purge(&cluster, id, cause, |now| now.deletion == deletion).await.map(drop) };
-    services.cluster.logs.run_to_completion(purged).await.unwrap_or(Ok(()))
+    logs.run_to_completion(purged).await.unwrap_or(Ok(()))
 }
 
 /// Bytes to free, so that producers do not reach the reserve before the next check. A total of 0 means unknown.
@@ -78,7 +79,7 @@ fn missing_bytes(space: StorageSpace, reserve_bytes: u64) -> u64 {
     if space.total == 0 { 0 } else { reserve_bytes.saturating_add(headroom).saturating_sub(space.free) }
 }
 
-/// The topics that were deleted first and together have `bytes`. Empty ones would free nothing.
+/// Returns the topics that were deleted first and together have `bytes`. Empty ones are left out, since they free nothing.
 fn oldest_with<'a>(image: &'a CatalogImage, sizes: &HashMap<Uuid, u64>, mut bytes: u64) -> Vec<&'a RetainedTopic> {
     let mut oldest: Vec<_> = image.retained.values().collect();
     oldest.sort_by_key(|retained| retained.deletion.deleted_ms);
@@ -98,9 +99,12 @@ pub(super) async fn purge(
     cause: &'static str,
     is_meant: impl Fn(&RetainedTopic) -> bool + Sync,
 ) -> Result<RetainedTopic, ControlError> {
-    let changed = cluster.catalog.change(|image| match find(image, id)? {
-        retained if is_meant(retained) => Ok((vec![CatalogRecord::TopicDeleted { id }], retained.clone())),
-        _ => Err(super::invalid("the topic was restored and deleted again".to_owned())),
+    let changed = cluster.catalog.change(|image| {
+        let retained = find(image, id)?;
+        if !is_meant(retained) {
+            return Err(super::invalid("the topic was restored and deleted again".to_owned()));
+        }
+        Ok((vec![CatalogRecord::TopicDeleted { id }], retained.clone()))
     });
     let purged = changed.await?;
     if cluster.membership.is_single_broker() {

@@ -18,7 +18,7 @@ use crate::control::{ControlError, invalid};
 use crate::topics::{self, TopicError};
 use crate::{Services, configs};
 
-/// The topics that the request concerned.
+/// Carries out the request, and returns the topics that it concerned.
 pub async fn respond(
     services: &Services,
     session: &Arc<Session>,

@@ -35,7 +35,7 @@ impl Services {
         }
     }
 
-    /// Comes before a request that may create a share group, whose records need format 8. That rules out a downgrade,
+    /// Switches to format 8 before a request that may create a share group. That rules out a downgrade,
     /// so a request for another kind of group, or at the wrong broker, does not switch to it.
     pub async fn prepare_share_group(&self, group: &str, leases: &ConfirmedLeases) -> Result<(), GroupError> {
         if self.cluster.catalog.image().has_format(Feature::ShareGroups) {

@@ -45,18 +45,23 @@ pub fn checked_user(
     if services.config.super_users.iter().any(|user| Principal::parse(user) == Principal::user(name)) {
         return Err("it is in `super_users` here");
     }
-    let records = credentials.iter().map(|(&mechanism, credential)| {
+    let mut records = Vec::new();
+    for (&mechanism, credential) in credentials {
         let is_valid = (1..=MAX_NAME).contains(&name.len())
             && (MIN_ITERATIONS..=MAX_ITERATIONS).contains(&(credential.iterations as i32))
             && (1..=MAX_SALT).contains(&credential.salt.len())
-            && [&credential.stored_key, &credential.server_key].iter().all(|key| key.len() == mechanism.octets());
-        is_valid.then(|| CatalogRecord::UserCredential {
+            && credential.stored_key.len() == mechanism.octets()
+            && credential.server_key.len() == mechanism.octets();
+        if !is_valid {
+            return Err("its credential is not valid");
+        }
+        records.push(CatalogRecord::UserCredential {
             user: name.to_owned(),
             mechanism,
             credential: credential.clone(),
-        })
-    });
-    records.collect::<Option<_>>().ok_or("its credential is not valid")
+        });
+    }
+    Ok(records)
 }
 
 pub fn check_limits(image: &CatalogImage, records: &[CatalogRecord]) -> Result<(), String> {
@@ -64,18 +69,19 @@ pub fn check_limits(image: &CatalogImage, records: &[CatalogRecord]) -> Result<(
     for record in records {
         after.apply(record);
     }
-    let counts = [
-        ("ACL", image.acls.len(), after.acls.len(), MAX_BINDINGS),
-        ("quota", image.quotas.len(), after.quotas.len(), QUOTA_ENTITIES),
-        ("user", image.users.len(), after.users.len(), MAX_USERS),
-    ];
-    let exceeded = counts.into_iter().find(|(_, before, after, limit)| after > before.max(limit));
-    exceeded.map_or(Ok(()), |(kind, .., limit)| {
-        Err(format!("{kind} limit reached: the limit is {limit}, so not all are copied"))
-    })
+    // A cluster that is beyond a limit already may still get changes that add nothing.
+    let check = |kind: &str, before: usize, after: usize, limit: usize| {
+        if after > before.max(limit) {
+            return Err(format!("{kind} limit reached: the limit is {limit}, so not all are copied"));
+        }
+        Ok(())
+    };
+    check("ACL", image.acls.len(), after.acls.len(), MAX_BINDINGS)?;
+    check("quota", image.quotas.len(), after.quotas.len(), QUOTA_ENTITIES)?;
+    check("user", image.users.len(), after.users.len(), MAX_USERS)
 }
 
-/// Each cluster has its own first users.
+/// Gives a mirror the users' credentials, unless it has them already. The first users are left out: each cluster has its own.
 pub fn credentials(
     services: &Services,
     access: &Access,

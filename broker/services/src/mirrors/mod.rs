@@ -1,4 +1,4 @@
-//! What request handlers need from mirrors, which are a layer above them; what mirrors need to change topics; and the protection
+//! What the services need from mirrors, which are a layer above them; what mirrors need to change topics; and the protection
 //! of mirrored topics.
 
 pub mod access;
@@ -72,16 +72,19 @@ impl Services {
     ) -> Result<T, ChangeError<E>> {
         let changed = self.cluster.catalog.change(|image| {
             let (records, result) = decide(image)?;
-            let topics = records.iter().filter_map(|record| match record {
-                CatalogRecord::Topic(topic) => image.topic_by_id(topic.id).cloned(),
-                _ => None,
-            });
-            let topics: Vec<_> = topics.collect();
-            Ok((records, (result, topics)))
+            let mut changed_topics = Vec::new();
+            for record in &records {
+                if let CatalogRecord::Topic(topic) = record
+                    && image.topic_by_id(topic.id).is_some()
+                {
+                    changed_topics.push(topic.id);
+                }
+            }
+            Ok((records, (result, changed_topics)))
         });
-        let (result, topics) = changed.await?;
-        for topic in topics {
-            configs::configure_topic_logs(self, topic);
+        let (result, changed_topics) = changed.await?;
+        for id in changed_topics {
+            configs::configure_stored_topic(&self.cluster, &self.config, id);
         }
         Ok(result)
     }
@@ -99,8 +102,8 @@ pub fn check_own_records(topic: &Topic) -> Result<(), TopicError> {
     refuse(topic, "delete records of", "delete them at the source with `follow_retention`, or promote the topic first")
 }
 
-/// A topic that is being mirrored would come back at once. For a stopped one, that is the way to start over. The failover
-/// of a topic with a damaged partition never ends.
+/// A topic that is being mirrored cannot be deleted, because it would come back at once. Deleting a stopped one is the way to
+/// start over. One that is failing over can be deleted too, because with a damaged partition that would never end.
 pub(crate) fn check_deletion(topic: &Topic) -> Result<(), TopicError> {
     match topic.mirror.as_ref().map(|origin| &origin.state) {
         Some(TopicMirrorState::Stopped { .. } | TopicMirrorState::Sealed { outcome: MirrorOutcome::FailedOver }) => {
@@ -111,10 +114,9 @@ pub(crate) fn check_deletion(topic: &Topic) -> Result<(), TopicError> {
 }
 
 fn refuse(topic: &Topic, action: &str, advice: &str) -> Result<(), TopicError> {
-    topic.active_mirror().map_or(Ok(()), |origin| {
-        Err(TopicError::Protected(format!(
-            "cannot {action} topic '{}': mirror '{}' fills it; {advice}",
-            topic.name, origin.mirror_name
-        )))
-    })
+    let Some(origin) = topic.active_mirror() else { return Ok(()) };
+    Err(TopicError::Protected(format!(
+        "cannot {action} topic '{}': mirror '{}' fills it; {advice}",
+        topic.name, origin.mirror_name
+    )))
 }

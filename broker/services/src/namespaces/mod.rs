@@ -10,6 +10,7 @@ use lockgate_catalog::namespaces::{Namespaces, StoredNamespace};
 use lockgate_catalog::{CatalogImage, CatalogRecord};
 use lockgate_common::extensions::{Identity, Namespace, NamespaceRequest, NamespaceStatus};
 use lockgate_common::features::Feature;
+use lockgate_config::Config;
 
 pub(crate) use self::rules::{Rules, check_new_defaults, enforce};
 use crate::Services;
@@ -20,30 +21,64 @@ const LISTED_LINES: usize = 1_000;
 /// Names in one line about what a namespace takes over.
 const NAMES_IN_LINE: usize = 10;
 
+enum Change {
+    Create(Namespace),
+    Update(Namespace),
+    Delete { prefix: String },
+}
+
+impl Change {
+    fn prefix(&self) -> &str {
+        match self {
+            Self::Create(namespace) | Self::Update(namespace) => &namespace.prefix,
+            Self::Delete { prefix } => prefix,
+        }
+    }
+
+    fn audit_operation(&self) -> &'static str {
+        match self {
+            Self::Create(_) => "CreateNamespace",
+            Self::Update(_) => "UpdateNamespace",
+            Self::Delete { .. } => "DeleteNamespace",
+        }
+    }
+
+    fn audit_resource(&self) -> String {
+        match self {
+            Self::Create(namespace) | Self::Update(namespace) => {
+                format!("Namespace:{} owners={:?} {}", namespace.prefix, namespace.owners, rules_text(namespace))
+            }
+            Self::Delete { prefix } => format!("Namespace:{prefix}"),
+        }
+    }
+}
+
+/// A namespace before and after a [`Change`]. It is `None` while it does not exist.
+struct Changed {
+    before: Option<StoredNamespace>,
+    after: Option<StoredNamespace>,
+}
+
 pub async fn respond(
     services: &Services,
     access: &Access,
     request: NamespaceRequest,
 ) -> Result<Vec<NamespaceStatus>, ControlError> {
-    let (operation, prefix, wanted, dry_run) = match request {
+    let (change, dry_run) = match request {
         NamespaceRequest::List { prefix, with_violations } => return list(services, access, prefix, with_violations),
-        NamespaceRequest::Create { namespace, dry_run } => {
-            ("CreateNamespace", namespace.prefix.clone(), Some((namespace, true)), dry_run)
-        }
-        NamespaceRequest::Update { namespace, dry_run } => {
-            ("UpdateNamespace", namespace.prefix.clone(), Some((namespace, false)), dry_run)
-        }
-        NamespaceRequest::Delete { prefix, dry_run } => ("DeleteNamespace", prefix, None, dry_run),
+        NamespaceRequest::Create { namespace, dry_run } => (Change::Create(namespace), dry_run),
+        NamespaceRequest::Update { namespace, dry_run } => (Change::Update(namespace), dry_run),
+        NamespaceRequest::Delete { prefix, dry_run } => (Change::Delete { prefix }, dry_run),
     };
-    let settings =
-        wanted.iter().map(|(namespace, _)| format!(" owners={:?} {}", namespace.owners, rules_text(namespace)));
-    let resource = format!("Namespace:{prefix}{}", String::from_iter(settings));
-    let entry = (!dry_run).then(|| services.audit().begin(access.session(), operation, resource));
-    let changed = change(services, &prefix, wanted.as_ref(), dry_run).await;
-    if let Some(entry) = entry {
+    let Changed { before, after } = if dry_run {
+        let (_, planned) = decide(&services.config, &services.cluster.catalog.image(), &change)?;
+        planned
+    } else {
+        let entry = services.audit().begin(access.session(), change.audit_operation(), change.audit_resource());
+        let changed = store(services, &change).await;
         entry.end(changed.as_ref().err().map(|error| error.code));
-    }
-    let (before, after) = changed?;
+        changed?
+    };
     let image = services.cluster.catalog.image();
     let Some(after) = after else {
         let deleted =
@@ -53,7 +88,7 @@ pub async fn respond(
     let mut status = NamespaceStatus { violations: violations(services, &image, &after), ..status(&after) };
     match before {
         None => status.taken_over = taken_over(services, &image, &after).await,
-        // No ACL says who has created it.
+        // An owner was removed. No ACL says who has created it, so all of them are listed.
         Some(before) if !before.spec.owners.is_subset(&after.spec.owners) => {
             status.remaining_acls = acls_inside(&image, &after);
         }
@@ -66,36 +101,38 @@ fn rules_text(namespace: &Namespace) -> serde_json::Value {
     serde_json::json!({"report_only": namespace.report_only, "limits": namespace.limits, "topics": namespace.topics})
 }
 
-/// `wanted` says whether the namespace is new, and is `None` for a deletion. Returns the namespace before and after.
-async fn change(
-    services: &Services,
-    prefix: &str,
-    wanted: Option<&(Namespace, bool)>,
-    dry_run: bool,
-) -> Result<(Option<StoredNamespace>, Option<StoredNamespace>), ControlError> {
-    let decide = |image: &CatalogImage| {
-        let before = image.namespaces.get(prefix).cloned();
-        let (record, after) = match (&before, wanted) {
-            (Some(_), Some((_, true))) => {
-                let reason = format!("namespace '{prefix}' already exists");
-                return Err(ControlError { code: ResponseError::DuplicateResource, reason });
-            }
-            (None, None | Some((_, false))) => return Err(not_found(prefix)),
-            (Some(_), None) => (CatalogRecord::NamespaceDeleted { prefix: prefix.to_owned() }, None),
-            (_, Some((spec, _))) => {
-                let after = validate::to_store(&services.config, image, spec, before.as_ref())?;
-                (CatalogRecord::Namespace(Box::new(after.clone())), Some(after))
-            }
-        };
-        Ok((Vec::from_iter((before != after).then_some(record)), (before, after)))
-    };
-    // A change that is refused must not rule out a downgrade.
-    let (_, planned) = decide(&services.cluster.catalog.image())?;
-    if dry_run {
-        return Ok(planned);
-    }
+async fn store(services: &Services, change: &Change) -> Result<Changed, ControlError> {
+    let catalog = &services.cluster.catalog;
+    // A change that is refused must not activate the feature, which rules out a downgrade.
+    decide(&services.config, &catalog.image(), change)?;
     services.cluster.require_feature(Feature::Namespaces).await?;
-    Ok(services.cluster.catalog.change(decide).await?)
+    Ok(catalog.change(|image| decide(&services.config, image, change)).await?)
+}
+
+fn decide(
+    config: &Config,
+    image: &CatalogImage,
+    change: &Change,
+) -> Result<(Vec<CatalogRecord>, Changed), ControlError> {
+    let prefix = change.prefix();
+    let before = image.namespaces.get(prefix).cloned();
+    let after = match (change, &before) {
+        (Change::Create(_), Some(_)) => {
+            let reason = format!("namespace '{prefix}' already exists");
+            return Err(ControlError { code: ResponseError::DuplicateResource, reason });
+        }
+        (Change::Update(_) | Change::Delete { .. }, None) => return Err(not_found(prefix)),
+        (Change::Delete { .. }, Some(_)) => None,
+        (Change::Create(spec) | Change::Update(spec), _) => {
+            Some(validate::to_store(config, image, spec, before.as_ref())?)
+        }
+    };
+    let records = match &after {
+        _ if before == after => Vec::new(),
+        Some(after) => vec![CatalogRecord::Namespace(Box::new(after.clone()))],
+        None => vec![CatalogRecord::NamespaceDeleted { prefix: prefix.to_owned() }],
+    };
+    Ok((records, Changed { before, after }))
 }
 
 fn not_found(prefix: &str) -> ControlError {
@@ -113,7 +150,8 @@ fn list(
     let visible = image.namespaces.iter().filter(|namespace| sees_all || access.owns(namespace));
     let found = visible.filter(|namespace| prefix.as_ref().is_none_or(|prefix| namespace.spec.prefix == *prefix));
     let violations = |namespace| if with_violations { violations(services, image, namespace) } else { Vec::new() };
-    let found: Vec<_> = found.map(|it| NamespaceStatus { violations: violations(it), ..status(it) }).collect();
+    let found: Vec<_> =
+        found.map(|namespace| NamespaceStatus { violations: violations(namespace), ..status(namespace) }).collect();
     match prefix {
         Some(prefix) if found.is_empty() && sees_all => Err(not_found(&prefix)),
         _ if found.is_empty() && !sees_all => Err(crate::usage::denial(access, "namespaces")),
@@ -125,6 +163,7 @@ fn status(StoredNamespace { spec, dead_letter_prefix }: &StoredNamespace) -> Nam
     NamespaceStatus { namespace: spec.clone(), dead_letter_prefix: dead_letter_prefix.clone(), ..Default::default() }
 }
 
+/// A set with only this namespace, which tells what is inside it even if it is not stored.
 fn alone(namespace: &StoredNamespace) -> Namespaces {
     let mut alone = Namespaces::default();
     alone.insert(namespace);
@@ -133,7 +172,10 @@ fn alone(namespace: &StoredNamespace) -> Namespaces {
 
 fn limited(mut lines: impl Iterator<Item = String>) -> Vec<String> {
     let mut listed: Vec<_> = lines.by_ref().take(LISTED_LINES).collect();
-    listed.extend(Some(lines.count()).filter(|more| *more > 0).map(|more| format!("and {more} more")));
+    let more = lines.count();
+    if more > 0 {
+        listed.push(format!("and {more} more"));
+    }
     listed
 }
 
@@ -152,29 +194,35 @@ fn violations(services: &Services, image: &CatalogImage, namespace: &StoredNames
     limited(exceeded.map(|limit| format!("{}: {}", limit.name, limit.text())).chain(of_topics))
 }
 
+/// Describes what exists already inside a new namespace, and so comes under the control of its owners.
 async fn taken_over(services: &Services, image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String> {
-    let line = |kind: &str, names: Vec<String>| {
-        let rest = if names.len() > NAMES_IN_LINE { ", …" } else { "" };
-        let first = names[..names.len().min(NAMES_IN_LINE)].join(", ");
-        (!names.is_empty()).then(|| format!("{kind} ({}): {first}{rest}", names.len()))
-    };
     let (subjects, referenced) = services.schemas.contents_of(&alone(namespace));
-    let ([groups, ids], missing) = services.count_prefix(&namespace.spec.prefix).await;
-    let counts = [("groups", groups), ("transactional ids", ids)].into_iter().filter(|(_, count)| *count > 0);
-    let named = [
-        line("topics", namespace.topics(image).map(|topic| topic.name.to_string()).collect()),
-        line("subjects", subjects),
-        line("references to subjects outside, for which readers now need rights of their own", referenced),
-    ];
-    let acls = acls_inside(image, namespace).into_iter().map(|acl| format!("ACL: {acl}"));
-    let missing = missing.into_iter().map(|broker| format!("groups and transactional ids are not counted at {broker}"));
-    named
-        .into_iter()
-        .flatten()
-        .chain(counts.map(|(kind, count)| format!("{kind} ({count})")))
-        .chain(missing)
-        .chain(acls)
-        .collect()
+    let counts = services.count_prefix(&namespace.spec.prefix).await;
+    let topics = namespace.topics(image).map(|topic| topic.name.to_string()).collect();
+    let mut lines = Vec::new();
+    for (kind, names) in [
+        ("topics", topics),
+        ("subjects", subjects),
+        ("references to subjects outside, for which readers now need rights of their own", referenced),
+    ] {
+        if !names.is_empty() {
+            let first = names[..names.len().min(NAMES_IN_LINE)].join(", ");
+            let rest = if names.len() > NAMES_IN_LINE { ", …" } else { "" };
+            lines.push(format!("{kind} ({}): {first}{rest}", names.len()));
+        }
+    }
+    for (kind, count) in [("groups", counts.groups), ("transactional ids", counts.transactional_ids)] {
+        if count > 0 {
+            lines.push(format!("{kind} ({count})"));
+        }
+    }
+    for broker in counts.missing_brokers {
+        lines.push(format!("groups and transactional ids are not counted at {broker}"));
+    }
+    for acl in acls_inside(image, namespace) {
+        lines.push(format!("ACL: {acl}"));
+    }
+    lines
 }
 
 pub fn identity(access: &Access) -> Identity {

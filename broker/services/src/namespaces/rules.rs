@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use lockgate_auth::mapping::compile_whole;
 use lockgate_catalog::acl::ResourceType;
 use lockgate_catalog::namespaces::StoredNamespace;
-use lockgate_catalog::topic_config::{self, TopicDefaults};
+use lockgate_catalog::topic_config::{self, ConfigDefinition, TopicDefaults};
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_common::extensions::ConfigRule;
 use regex::Regex;
@@ -13,8 +13,26 @@ use regex::Regex;
 use crate::topics::TopicError;
 
 type Configs = BTreeMap<String, String>;
+
 /// A topic's own configs, and the defaults for the others.
-type Effective<'a> = (&'a Configs, &'a TopicDefaults<'a>);
+#[derive(Clone, Copy)]
+struct Effective<'a> {
+    own: &'a Configs,
+    defaults: &'a TopicDefaults<'a>,
+}
+
+impl Effective<'_> {
+    fn value_of(self, config: &ConfigDefinition) -> String {
+        let value = self.own.get(config.name).map_or_else(|| self.defaults.value_of(config), String::as_str);
+        topic_config::normalize(config.kind, value)
+    }
+}
+
+/// How a value misses its rule.
+struct Deviation {
+    distance: u64,
+    expected: String,
+}
 
 pub(crate) struct Rules<'a> {
     namespace: &'a StoredNamespace,
@@ -31,13 +49,17 @@ impl<'a> Rules<'a> {
         Self { namespace, name, exempt: topics.exempt.iter().filter_map(compile).collect() }
     }
 
-    /// All violations of a topic.
+    /// Returns all violations of a topic.
     pub(crate) fn of_topic(&self, name: &str, configs: &Configs, defaults: &TopicDefaults<'_>) -> Vec<String> {
         let Some(own_name) = self.subject_to_rules(name) else { return Vec::new() };
-        let pattern = self.namespace.spec.topics.name_pattern.as_ref();
-        let unmatched = pattern.filter(|_| self.name.as_ref().is_some_and(|regex| !regex.is_match(own_name)));
-        let of_name = unmatched.map(|pattern| format!("topic '{name}': the name does not match {pattern}"));
-        of_name.into_iter().chain(self.of_configs(name, None, (configs, defaults))).collect()
+        let mut violations = Vec::new();
+        if let Some(pattern) = &self.namespace.spec.topics.name_pattern
+            && self.name.as_ref().is_some_and(|regex| !regex.is_match(own_name))
+        {
+            violations.push(format!("topic '{name}': the name does not match {pattern}"));
+        }
+        violations.extend(self.of_configs(name, None, Effective { own: configs, defaults }));
+        violations
     }
 
     /// Refuses the configs of an existing topic if a value is further from its rule than before.
@@ -49,14 +71,12 @@ impl<'a> Rules<'a> {
     ) -> Result<(), TopicError> {
         let name = topic.name.as_str();
         let Some(namespace) = image.namespaces.of(ResourceType::Topic, name) else { return Ok(()) };
-        enforce(
-            namespace,
-            Rules::new(namespace).of_configs(name, Some((&topic.configs, defaults)), (configs, defaults)),
-            true,
-        )
+        let before = Effective { own: &topic.configs, defaults };
+        let after = Effective { own: configs, defaults };
+        enforce(namespace, Rules::new(namespace).of_configs(name, Some(before), after), true)
     }
 
-    /// The name without the brokers' prefix for dead letters; `None` if it is exempt.
+    /// Returns the name that the rules apply to, which is without the prefix for dead letters. An exempt topic has none.
     fn subject_to_rules<'n>(&self, name: &'n str) -> Option<&'n str> {
         let StoredNamespace { spec, dead_letter_prefix } = self.namespace;
         let start = dead_letter_prefix.as_ref().filter(|prefix| name.starts_with(*prefix));
@@ -64,40 +84,52 @@ impl<'a> Rules<'a> {
         (!self.exempt.iter().any(|regex| regex.is_match(name) || regex.is_match(own_name))).then_some(own_name)
     }
 
+    /// Returns the violations of the rules for configs. A value that was wrong `before` may stay, or come closer to its rule.
     fn of_configs(&self, topic: &str, before: Option<Effective<'_>>, after: Effective<'_>) -> Vec<String> {
-        let violation = |(name, rule): (&String, &ConfigRule)| {
-            let config = topic_config::find(name)?;
-            let value_in = |(own, defaults): Effective<'_>| {
-                topic_config::normalize(
-                    config.kind,
-                    own.get(name).map_or_else(|| defaults.value_of(config), String::as_str),
-                )
-            };
-            let value = value_in(after);
-            let (distance, expected) = distance(rule, &value)?;
-            let is_no_worse =
-                |old: String| old == value || self::distance(rule, &old).is_some_and(|old| distance < old.0);
-            let origin = if after.0.contains_key(name) { "" } else { " by default" };
-            (!before.map(value_in).is_some_and(is_no_worse))
-                .then(|| format!("topic '{topic}': {name} is {value}{origin}, but must be {expected}"))
-        };
-        let rules = self.namespace.spec.topics.configs.iter();
-        self.subject_to_rules(topic).map_or_else(Vec::new, |_| rules.filter_map(violation).collect())
+        let mut violations = Vec::new();
+        if self.subject_to_rules(topic).is_none() {
+            return violations;
+        }
+        for (name, rule) in &self.namespace.spec.topics.configs {
+            let Some(config) = topic_config::find(name) else { continue };
+            let value = after.value_of(config);
+            let Some(Deviation { distance, expected }) = deviation(rule, &value) else { continue };
+            if let Some(before) = before {
+                let old = before.value_of(config);
+                if old == value || deviation(rule, &old).is_some_and(|old| distance < old.distance) {
+                    continue;
+                }
+            }
+            let origin = if after.own.contains_key(name) { "" } else { " by default" };
+            violations.push(format!("topic '{topic}': {name} is {value}{origin}, but must be {expected}"));
+        }
+        violations
     }
 }
 
-/// How far a value is from its rule, and what that expects. `None` if it complies.
-fn distance(ConfigRule { min, max, one_of }: &ConfigRule, value: &str) -> Option<(u64, String)> {
+/// Returns `None` if the value complies with the rule.
+fn deviation(ConfigRule { min, max, one_of }: &ConfigRule, value: &str) -> Option<Deviation> {
     let items = |text: &str| topic_config::list_items(text).map(str::to_ascii_lowercase).collect::<BTreeSet<_>>();
     if !one_of.is_empty() && !one_of.iter().any(|allowed| items(allowed) == items(value)) {
-        return Some((u64::MAX, format!("one of {:?}", Vec::from_iter(one_of))));
+        return Some(Deviation { distance: u64::MAX, expected: format!("one of {:?}", Vec::from_iter(one_of)) });
     }
-    let number = value.parse().ok().map(|number| if number == -1 { i64::MAX } else { number })?;
-    let below = min.filter(|min| number < *min).map(|min| (number.abs_diff(min), format!("at least {min}")));
-    below.or_else(|| max.filter(|max| number > *max).map(|max| (number.abs_diff(max), format!("at most {max}"))))
+    // In Kafka's configs, -1 means unlimited.
+    let number = match value.parse().ok()? {
+        -1 => i64::MAX,
+        number => number,
+    };
+    match (*min, *max) {
+        (Some(min), _) if number < min => {
+            Some(Deviation { distance: number.abs_diff(min), expected: format!("at least {min}") })
+        }
+        (_, Some(max)) if number > max => {
+            Some(Deviation { distance: number.abs_diff(max), expected: format!("at most {max}") })
+        }
+        _ => None,
+    }
 }
 
-/// Refuses violations, unless the namespace only reports them. That happens with `is_final`.
+/// Refuses violations, unless the namespace only reports them. They are logged then, if `is_final` says that the change is stored.
 pub(crate) fn enforce(namespace: &StoredNamespace, violations: Vec<String>, is_final: bool) -> Result<(), TopicError> {
     let prefix = &namespace.spec.prefix;
     let violation = violations.join("; ");
@@ -116,15 +148,18 @@ pub(crate) fn check_new_defaults(
     before: &TopicDefaults<'_>,
     after: &TopicDefaults<'_>,
 ) -> Result<(), TopicError> {
-    image.namespaces.iter().filter(|it| !it.spec.topics.configs.is_empty()).try_for_each(|namespace| {
+    for namespace in image.namespaces.iter().filter(|namespace| !namespace.spec.topics.configs.is_empty()) {
         let rules = Rules::new(namespace);
-        let of = |topic: &Topic| {
-            rules.of_configs(topic.name.as_str(), Some((&topic.configs, before)), (&topic.configs, after))
-        };
-        enforce(
-            namespace,
-            namespace.topics(image).map(|topic| of(topic)).find(|it| !it.is_empty()).unwrap_or_default(),
-            true,
-        )
-    })
+        for topic in namespace.topics(image) {
+            let before = Effective { own: &topic.configs, defaults: before };
+            let after = Effective { own: &topic.configs, defaults: after };
+            let violations = rules.of_configs(topic.name.as_str(), Some(before), after);
+            // One topic is enough to refuse the change, or to report it.
+            if !violations.is_empty() {
+                enforce(namespace, violations, true)?;
+                break;
+            }
+        }
+    }
+    Ok(())
 }

@@ -12,7 +12,7 @@ use lockgate_config::Config;
 use crate::control::{ControlError, invalid, to_json};
 
 const MAX_PREFIX_BYTES: usize = 200;
-/// As JSON: some hundred owners, and rules for all configs.
+/// The size of a namespace as JSON. It has room for some hundred owners, and rules for all configs.
 const MAX_NAMESPACE_BYTES: usize = 32 << 10;
 const MAX_EXEMPT_PATTERNS: usize = 20;
 
@@ -27,10 +27,13 @@ pub(super) fn to_store(
         let reason = format!("namespace limit reached: a cluster can have {NAMESPACES}");
         return Err(ControlError { code: ResponseError::PolicyViolation, reason });
     }
-    // Names that begin with `_` are those of the broker and the registry.
-    let start = Some(config.share_groups.dead_letter_prefix(image)).filter(|it| !it.is_empty() && !it.starts_with('_'));
-    let new = || start.map(|start| format!("{start}{}", spec.prefix));
-    let dead_letter_prefix = before.map_or_else(new, |before| before.dead_letter_prefix.clone());
+    let start = config.share_groups.dead_letter_prefix(image);
+    let dead_letter_prefix = match before {
+        Some(before) => before.dead_letter_prefix.clone(),
+        // Names that begin with `_` are those of the broker and the registry.
+        None if start.is_empty() || start.starts_with('_') => None,
+        None => Some(format!("{start}{}", spec.prefix)),
+    };
     let namespace = StoredNamespace { spec: spec.clone(), dead_letter_prefix };
     for other in image.namespaces.iter().filter(|other| other.spec.prefix != spec.prefix) {
         let mut pairs = namespace.topic_prefixes().flat_map(|own| other.topic_prefixes().map(move |its| (own, its)));
@@ -71,10 +74,10 @@ fn check(spec: &Namespace) -> Result<(), String> {
     for pattern in topics.name_pattern.iter().chain(&topics.exempt) {
         compile_whole(pattern).map_err(|error| format!("{pattern:?} is not a valid regular expression: {error}"))?;
     }
-    topics
-        .configs
-        .iter()
-        .try_for_each(|(name, rule)| check_rule(name, rule).map_err(|why| format!("rule for {name}: {why}")))
+    for (name, rule) in &topics.configs {
+        check_rule(name, rule).map_err(|why| format!("rule for {name}: {why}"))?;
+    }
+    Ok(())
 }
 
 fn check_rule(name: &str, ConfigRule { min, max, one_of }: &ConfigRule) -> Result<(), String> {

@@ -31,9 +31,9 @@ pub(crate) struct TopicAdmission<'a> {
     /// The change is about to be stored, so violations that are only reported are logged.
     is_final: bool,
     added: u64,
-    /// Counted when the limit is reached.
+    /// The partitions of each principal. They are counted only when the limit is reached.
     held: Option<HashMap<&'a str, u64>>,
-    /// Rules and partitions, by prefix.
+    /// The rules of each namespace and the number of its partitions, by its prefix.
     namespaces: HashMap<&'a str, (Rules<'a>, u64)>,
 }
 
@@ -50,10 +50,10 @@ impl<'a> TopicAdmission<'a> {
         self.admit(grown, more, None)
     }
 
-    /// For a deleted topic, whose partitions still count, that comes back under another name.
+    /// Admits a deleted topic that comes back under another name. Its partitions still count, except in another namespace.
     pub(crate) fn admit_renamed(&mut self, topic: &Topic, old_name: &str) -> Result<(), TopicError> {
-        let [old, new] =
-            [old_name, topic.name.as_str()].map(|name| self.image.namespaces.of(ResourceType::Topic, name));
+        let old = self.image.namespaces.of(ResourceType::Topic, old_name);
+        let new = self.image.namespaces.of(ResourceType::Topic, topic.name.as_str());
         let more = if old == new { 0 } else { topic.partitions.unsigned_abs() };
         self.admit_to_namespace(topic.name.as_str(), more.into(), Some(&topic.configs))
     }
@@ -90,7 +90,7 @@ impl<'a> TopicAdmission<'a> {
         Ok(())
     }
 
-    /// Only a new name has `configs`.
+    /// The rules for names and configs apply only with `configs`, which a topic that merely grows does not pass.
     fn admit_to_namespace(
         &mut self,
         name: &str,

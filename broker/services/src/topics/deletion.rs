@@ -11,7 +11,7 @@ use super::{TopicError, is_internal, lock_topic_changes};
 use crate::cluster::ClusterServices;
 use crate::{Services, mirrors, schemas};
 
-/// Without a grace period, a single broker also deletes the topic's partitions.
+/// Removes a topic from the catalog. Without a grace period, a single broker also deletes its partitions.
 pub async fn delete_topic(services: &Services, id: Uuid, session: &Session) -> Result<(), TopicError> {
     let has_grace_period = services.config.topic_deletion_grace_ms > 0;
     let check = |topic: &Topic, image: &CatalogImage| {

@@ -8,27 +8,34 @@ use lockgate_catalog::TopicName;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Longer than librdkafka's interval for metadata, after which it notices the deletion.
+/// Shards are kept for longer than librdkafka's interval for metadata, after which it notices the deletion.
 const KEEP_TIME: Duration = Duration::from_secs(15 * 60);
 const MAX_TOPICS: usize = 1_000;
 
-/// In memory only, on the broker that took the deletion. Clients send both requests to the controller.
+/// They are kept only in the memory of the broker that took the deletion, because clients send both requests to the controller.
 #[derive(Default)]
-pub struct FormerShards(Mutex<VecDeque<(Instant, TopicName, Vec<u32>)>>);
+pub struct FormerShards(Mutex<VecDeque<DeletedTopic>>);
+
+struct DeletedTopic {
+    deleted_at: Instant,
+    name: TopicName,
+    shards: Vec<u32>,
+}
 
 impl FormerShards {
     pub(super) fn add(&self, name: &TopicName, shards: &[u32]) {
         let mut deleted = self.0.lock();
-        deleted.retain(|(at, other, _)| at.elapsed() < KEEP_TIME && other != name);
-        deleted.push_front((Instant::now(), name.clone(), shards.to_vec()));
+        deleted.retain(|topic| topic.deleted_at.elapsed() < KEEP_TIME && topic.name != *name);
+        deleted.push_front(DeletedTopic { deleted_at: Instant::now(), name: name.clone(), shards: shards.to_vec() });
         deleted.truncate(MAX_TOPICS);
     }
 
     /// The shards of the first partitions of the deleted topic with this name; at most `count`.
     pub(super) fn get(&self, name: &TopicName, count: i32) -> Vec<u32> {
         let deleted = self.0.lock();
-        let found = deleted.iter().find(|(at, other, _)| other == name && at.elapsed() < KEEP_TIME);
-        found.into_iter().flat_map(|(.., shards)| shards).take(count.unsigned_abs() as usize).copied().collect()
+        let found = deleted.iter().find(|topic| topic.name == *name && topic.deleted_at.elapsed() < KEEP_TIME);
+        let Some(topic) = found else { return Vec::new() };
+        topic.shards.iter().take(count.unsigned_abs() as usize).copied().collect()
     }
 }
 

@@ -78,9 +78,9 @@ async fn grow(
     let grown = changed.await?;
     if services.cluster.membership.is_single_broker() {
         // The topic may have changed since the new partitions were opened.
-        configs::configure_topic_logs(services, grown)
+        configs::configure_stored_topic(&services.cluster, &services.config, grown.id);
     } else {
-        wait_for_own_partitions(services, std::iter::once(&grown)).await
+        wait_for_own_partitions(&services.cluster, std::iter::once(&grown)).await
     }
     Ok(())
 }

@@ -38,6 +38,7 @@ pub use self::deletion::delete_topic;
 pub use self::former_shards::FormerShards;
 pub use self::growth::add_partitions;
 pub(crate) use self::growth::grow_topic;
+use crate::cluster::ClusterServices;
 use crate::control::ControlError;
 use crate::{Services, acknowledgement};
 
@@ -158,12 +159,16 @@ pub(crate) async fn create_with_origins(
     wanted: Vec<(NewTopic, Option<TopicMirror>)>,
     validate_only: bool,
 ) -> Vec<Result<Arc<Topic>, TopicError>> {
-    let names: Vec<_> = wanted.iter().take_while(|_| !validate_only).map(|(topic, _)| topic.name.clone()).collect();
+    let names: Vec<_> = wanted.iter().map(|(topic, _)| topic.name.clone()).collect();
     let results = create(services, session.principal.as_str(), wanted, validate_only).await;
+    if validate_only {
+        return results;
+    }
     for (name, result) in names.iter().zip(&results) {
-        let settings =
-            result.iter().map(|topic| format!(" partitions={} configs={:?}", topic.partitions, topic.configs));
-        let resource = format!("Topic:{name}{}", String::from_iter(settings));
+        let resource = match result {
+            Ok(topic) => format!("Topic:{name} partitions={} configs={:?}", topic.partitions, topic.configs),
+            Err(_) => format!("Topic:{name}"),
+        };
         services.audit().log_result(session, "CreateTopics", &resource, result.as_ref().err().map(TopicError::code));
     }
     results
@@ -190,11 +195,11 @@ async fn create(
         return record_topics(services, topics).await;
     }
     let created = record_topics(services, topics).await;
-    wait_for_own_partitions(services, created.iter().flatten()).await;
+    wait_for_own_partitions(&services.cluster, created.iter().flatten()).await;
     created
 }
 
-/// The lock of a single broker, whose partitions and catalog have to change together.
+/// Takes the lock of a single broker, whose partitions and catalog have to change together. A cluster needs none.
 async fn lock_topic_changes(services: &Services) -> Option<MutexGuard<'_, ()>> {
     if !services.cluster.membership.is_single_broker() {
         return None;
@@ -204,9 +209,9 @@ async fn lock_topic_changes(services: &Services) -> Option<MutexGuard<'_, ()>> {
 
 /// Waits until this broker has opened its partitions of new topics, so that clients can use them at once. Clients retry for partitions
 /// of other brokers.
-async fn wait_for_own_partitions(services: &Services, topics: impl Iterator<Item = &Arc<Topic>>) {
-    let own = services.cluster.membership.id();
-    let is_own = |shard: u32| services.cluster.membership.leader(shard).is_some_and(|leader| leader.id == own);
+async fn wait_for_own_partitions(cluster: &ClusterServices, topics: impl Iterator<Item = &Arc<Topic>>) {
+    let own = cluster.membership.id();
+    let is_own = |shard: u32| cluster.membership.leader(shard).is_some_and(|leader| leader.id == own);
     let own_partitions = |topic: &Arc<Topic>| {
         let indexes = (0..topic.partitions).filter(|index| topic.shard(*index).is_some_and(is_own));
         indexes.map(|index| PartitionId { topic: topic.id, index }).collect::<Vec<_>>()
@@ -214,7 +219,7 @@ async fn wait_for_own_partitions(services: &Services, topics: impl Iterator<Item
     let mut missing: Vec<_> = topics.flat_map(own_partitions).collect();
     let deadline = Instant::now() + OPEN_TIMEOUT;
     loop {
-        missing.retain(|id| services.cluster.logs.get(*id).is_err());
+        missing.retain(|id| cluster.logs.get(*id).is_err());
         if missing.is_empty() || Instant::now() >= deadline {
             return;
         }
@@ -261,6 +266,7 @@ async fn record_topics(
         let collision_keys = CollisionKeys::new(image, created.iter().map(|topic| topic.name.as_str()));
         let mut records = Vec::new();
         let mut refused = HashMap::new();
+        // Another request may have taken a name, or used up a limit, since the topics were validated.
         let mut admission = TopicAdmission::new(services, image, true);
         for topic in &created {
             if image.topics.contains_key(&topic.name) || collision_keys.colliding(&topic.name).is_some() {
@@ -309,7 +315,10 @@ fn check_name(image: &CatalogImage, collision_keys: &CollisionKeys, name: &Topic
     if is_internal(name.as_str()) {
         return Err(TopicError::Reserved(format!("topic name '{name}' is reserved for the broker")));
     }
-    collision_keys.colliding(name).map_or(Ok(()), |other| Err(TopicError::Collides(name.clone(), other.clone())))
+    if let Some(other) = collision_keys.colliding(name) {
+        return Err(TopicError::Collides(name.clone(), other.clone()));
+    }
+    Ok(())
 }
 
 fn validate_topic(
@@ -350,7 +359,7 @@ fn validate_topic(
     })
 }
 
-/// The shards of `more` partitions for a topic with partitions in the shards `current`. None for a single broker.
+/// Chooses the shards of `more` partitions, for a topic that has partitions in the shards `current`. A single broker has no shards.
 fn assign_shards(
     services: &Services,
     image: &CatalogImage,

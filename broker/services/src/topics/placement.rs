@@ -21,7 +21,10 @@ pub(super) fn on_each_broker(image: &CatalogImage, view: &View, existing: &[u32]
     }
     let controller_is_idle = shards.iter().all(|shard| Some(shard.owner) != view.controller_id);
     let most = if controller_is_idle { 1 } else { held.values().min()? + 1 };
-    held.values().all(|count| *count <= most).then(|| place_partitions(&shards, existing, count))?
+    if held.values().any(|count| *count > most) {
+        return None;
+    }
+    place_partitions(&shards, existing, count)
 }
 
 #[cfg(test)]

@@ -117,7 +117,7 @@ fn find_topic<'a>(image: &'a CatalogImage, name: &str, partition: i32) -> Option
 /// Writes markers to the leaders of their partitions, wherever they are.
 pub struct ClusterMarkerWriter {
     local: LocalMarkerWriter,
-    /// Markers sent to peers so far.
+    /// The number of markers that were sent to peers, which numbers the attempts.
     sent: AtomicU64,
 }
 

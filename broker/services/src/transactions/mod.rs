@@ -88,7 +88,7 @@ impl Services {
         let leases = &self.cluster.confirm_leases().await;
         let topic = self.cluster.catalog.image().topic(CoordinatorKind::Transaction.topic().name).cloned();
         let Some(topic) = topic else { return FoundTransactions::default() };
-        // Also before the search: a state may be from the shard that its partition has just left.
+        // The leases are checked before the search too, because a state may be from the shard that its partition has just left.
         let leased: Vec<_> =
             (0..topic.partitions).filter(|index| self.cluster.has_state_lease(&topic, *index, leases)).collect();
         let has_lease = |index| leased.contains(&index) && self.cluster.has_state_lease(&topic, index, leases);

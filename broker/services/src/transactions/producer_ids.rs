@@ -14,7 +14,7 @@ use lockgate_common::clock::Clock;
 use lockgate_coordinator::txn::ProducerIdGenerator;
 use tokio::sync::Mutex;
 
-/// Ids per block, as many as Kafka's controller gives a broker.
+/// A block has as many ids as Kafka's controller gives a broker.
 const BLOCK_SIZE: i64 = 1000;
 /// 2026-01-01, from which the clock counts (ms since 1970).
 const CLOCK_START_MS: i64 = 1_767_225_600_000;

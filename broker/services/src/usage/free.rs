@@ -40,7 +40,7 @@ impl Services {
         Ok(freed)
     }
 
-    /// Of what this broker coordinates.
+    /// Frees the groups and transactional ids that this broker coordinates.
     pub(super) async fn free_own(&self, access: &Access, leases: &ConfirmedLeases, request: &FreeRequest) -> Freed {
         let mut freed = Freed::default();
         let mut permitted = |mut ids: Vec<Arc<str>>, operation, resource| {
@@ -54,11 +54,14 @@ impl Services {
         let configs =
             permitted(self.find_unused_configs(request, leases), Operation::AlterConfigs, ResourceType::Group);
         if request.dry_run {
-            let [groups, transactional_ids, group_configs] = [groups, ids, configs].map(|all| all.len() as u64);
-            return Freed { groups, transactional_ids, group_configs, ..freed };
+            freed.groups = groups.len() as u64;
+            freed.transactional_ids = ids.len() as u64;
+            freed.group_configs = configs.len() as u64;
+            return freed;
         }
-        let counts = [(&groups, FREED_PER_REQUEST), (&ids, FREED_PER_REQUEST), (&configs, CONFIGS_PER_REQUEST)];
-        let [groups, ids, configs] = counts.map(|(all, most)| &all[..all.len().min(most)]);
+        let groups = &groups[..groups.len().min(FREED_PER_REQUEST)];
+        let ids = &ids[..ids.len().min(FREED_PER_REQUEST)];
+        let configs = &configs[..configs.len().min(CONFIGS_PER_REQUEST)];
         let Some(first) = groups.iter().chain(ids).chain(configs).next() else { return freed };
         let resource = format!(
             "prefix={:?} holder={:?} groups={} transactional_ids={} group_configs={} first={first}",
@@ -87,13 +90,18 @@ impl Services {
         }
         // Some may be deleted, so the entry stays without a known result after an error.
         entry.end(error.map(|_| ResponseError::RequestTimedOut));
-        freed.errors.extend(error.map(|error| format!("broker {}: {error}", self.cluster.membership.id())));
+        if let Some(error) = error {
+            freed.errors.push(format!("broker {}: {error}", self.cluster.membership.id()));
+        }
         freed
     }
 
     fn find_unused_configs(&self, request: &FreeRequest, leases: &ConfirmedLeases) -> Vec<Arc<str>> {
+        if !request.group_configs {
+            return Vec::new();
+        }
         let image = self.cluster.catalog.image();
-        let unused = image.group_configs.iter().take_while(|_| request.group_configs).filter(|(group, configs)| {
+        let unused = image.group_configs.iter().filter(|(group, configs)| {
             group.starts_with(&request.prefix)
                 && request.holder.as_deref().is_none_or(|holder| group_limit::holder_of(configs) == Some(holder))
                 && self.has_own_group(group, leases) == Ok(false)

@@ -39,7 +39,7 @@ pub fn limit(name: &str, used: u64, max: Option<u64>, holders: Vec<(String, u64)
 }
 
 impl Services {
-    /// Of all brokers. Without Describe on the cluster, only the caller's own part.
+    /// Collects the usage of all brokers. A caller without Describe on the cluster sees only its own part.
     pub async fn usage(&self, access: &Access) -> Result<Usage, ControlError> {
         let sees_all = access.allows_on_cluster(Operation::Describe);
         if !sees_all && access.own_namespaces().next().is_none() {
@@ -52,8 +52,10 @@ impl Services {
         }
         if !sees_all {
             let principal = access.session().principal.as_str();
-            usage.namespaces.retain(|it| access.image().namespaces.get(&it.prefix).is_some_and(|it| access.owns(it)));
-            usage.principals.retain(|it| it.principal == principal);
+            let owns =
+                |prefix: &str| access.image().namespaces.get(prefix).is_some_and(|namespace| access.owns(namespace));
+            usage.namespaces.retain(|namespace| owns(&namespace.prefix));
+            usage.principals.retain(|traffic| traffic.principal == principal);
             for limit in &mut usage.limits {
                 limit.holders.retain(|(holder, _)| holder == principal);
             }
@@ -62,7 +64,7 @@ impl Services {
         Ok(usage)
     }
 
-    /// This broker's part, and the limits of the cluster.
+    /// Returns this broker's part of the usage, and the limits of the whole cluster.
     pub fn own_usage(&self, with_holders: bool) -> Usage {
         let image = self.cluster.catalog.image();
         let broker = Some(self.cluster.membership.id());
@@ -98,7 +100,7 @@ impl Services {
                 "acls",
                 image.acls.len() as u64,
                 Some(MAX_BINDINGS as u64),
-                holders(|it| acls_by_namespace(it, it.acls.iter().map(AsRef::as_ref))),
+                holders(|image| acls_by_namespace(image, image.acls.iter().map(AsRef::as_ref))),
             ),
             limit("users", image.users.len() as u64, Some(MAX_USERS as u64), Vec::new()),
             limit("quotas", image.quotas.len() as u64, Some(QUOTA_ENTITIES as u64), Vec::new()),
@@ -109,8 +111,9 @@ impl Services {
 
     fn broker_limits(&self) -> Vec<LimitUsage> {
         let of = |name, held: &Holdings, max: u64| limit(name, held.total(), Some(max), held.largest());
-        let entries =
-            |name, used: usize, it: &Admission| limit(name, used as u64, Some(it.limit.0), it.holdings.largest());
+        let entries = |name, used: usize, admission: &Admission| {
+            limit(name, used as u64, Some(admission.limit.0), admission.holdings.largest())
+        };
         let groups = self.groups.runtime();
         let transactions = self.transactions.runtime();
         let config = &self.config;
@@ -132,13 +135,14 @@ impl Services {
     pub(crate) fn namespace_limits(&self, namespace: &StoredNamespace, partitions: u64, acls: u64) -> Vec<LimitUsage> {
         let prefix = &namespace.spec.prefix;
         let limits = namespace.spec.limits;
-        let counts = [
-            ("partitions", partitions, limits.partitions),
-            ("groups", self.groups.runtime().admission.count_of(prefix), limits.groups),
-            ("transactional_ids", self.transactions.runtime().admission.count_of(prefix), limits.transactional_ids),
-            ("acls", acls, Some(namespace.acl_limit())),
-        ];
-        counts.map(|(name, used, max)| limit(name, used, max, Vec::new())).into()
+        let groups = self.groups.runtime().admission.count_of(prefix);
+        let transactional_ids = self.transactions.runtime().admission.count_of(prefix);
+        vec![
+            limit("partitions", partitions, limits.partitions, Vec::new()),
+            limit("groups", groups, limits.groups, Vec::new()),
+            limit("transactional_ids", transactional_ids, limits.transactional_ids, Vec::new()),
+            limit("acls", acls, Some(namespace.acl_limit()), Vec::new()),
+        ]
     }
 
     fn namespace_usage(&self, image: &CatalogImage) -> Vec<NamespaceUsage> {
@@ -156,8 +160,8 @@ impl Services {
         let usage = |namespace: &StoredNamespace| {
             let prefix = namespace.spec.prefix.as_str();
             let [produced_bytes, fetched_bytes] = self.clients.traffic.of_namespace(prefix);
-            let [partitions, stored_bytes] =
-                [&partitions, &bytes].map(|all| all.get(&Some(prefix)).copied().unwrap_or(0));
+            let partitions = partitions.get(&Some(prefix)).copied().unwrap_or(0);
+            let stored_bytes = bytes.get(&Some(prefix)).copied().unwrap_or(0);
             let limits = self.namespace_limits(namespace, partitions, acls.get(prefix).copied().unwrap_or(0));
             NamespaceUsage { prefix: prefix.to_owned(), stored_bytes, produced_bytes, fetched_bytes, limits }
         };

@@ -20,19 +20,19 @@ use crate::cluster::{CoordinatorKey, LeaderLocation};
 use crate::control::to_json;
 use crate::peers::{PeerApi, PeerQuery, RelayedRequest};
 
-/// By how much the counts of groups and transactional ids can lag, for each of two steps.
+/// How often a broker counts its groups and transactional ids, and asks for those of the others. A count can lag by twice this.
 const COUNT_INTERVAL: Duration = Duration::from_secs(2);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Below the timeout of clients.
+/// Freeing takes longer than other queries, but has to end before the client gives up.
 const FREE_TIMEOUT: Duration = Duration::from_secs(25);
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Query {
     Usage,
-    /// Groups and transactional ids by namespace.
+    /// Asks for the numbers of groups and transactional ids in each namespace.
     Counts,
-    /// The same for one prefix.
+    /// Asks for these numbers for one prefix, which need not be a namespace yet.
     Prefix(String),
     HasGroup(String),
     Free(FreeRequest),
@@ -42,11 +42,18 @@ impl PeerQuery for Query {
     const API: PeerApi = PeerApi::Usage;
 }
 
+pub(crate) struct PrefixCounts {
+    pub(crate) groups: u64,
+    pub(crate) transactional_ids: u64,
+    /// The brokers that did not answer, with their reasons.
+    pub(crate) missing_brokers: Vec<String>,
+}
+
 fn own_session() -> Session {
     Session::internal("Broker:usage", "broker")
 }
 
-/// Runs until it is dropped. Without namespaces it only waits for one.
+/// Keeps the counts of namespaces up to date until it is dropped. Without namespaces it only waits for one.
 pub async fn count_namespaces(services: Arc<Services>) {
     let catalog = &services.cluster.catalog;
     let mut versions = catalog.watch();
@@ -78,16 +85,30 @@ impl Services {
         [&self.groups.runtime().admission, &self.transactions.runtime().admission]
     }
 
-    /// Groups and transactional ids with a prefix, and the brokers that are missing.
-    pub(crate) async fn count_prefix(&self, prefix: &str) -> ([u64; 2], Vec<String>) {
-        let (of_peers, missing) = self.ask_peers::<[u64; 2]>(&own_session(), &Query::Prefix(prefix.to_owned())).await;
-        (of_peers.into_iter().fold(self.count_own_prefix(prefix), |[a, b], [c, d]| [a + c, b + d]), missing)
+    /// Counts the groups and transactional ids with a prefix, in the whole cluster.
+    pub(crate) async fn count_prefix(&self, prefix: &str) -> PrefixCounts {
+        let query = Query::Prefix(prefix.to_owned());
+        let (of_peers, missing_brokers) = self.ask_peers::<[u64; 2]>(&own_session(), &query).await;
+        let mut counts = PrefixCounts { groups: 0, transactional_ids: 0, missing_brokers };
+        for [groups, transactional_ids] in of_peers.into_iter().chain([self.count_own_prefix(prefix)]) {
+            counts.groups += groups;
+            counts.transactional_ids += transactional_ids;
+        }
+        counts
     }
 
+    /// Returns the groups and then the transactional ids, as brokers send them to each other.
     fn count_own_prefix(&self, prefix: &str) -> [u64; 2] {
-        let groups = self.groups.runtime().partitions.entries().iter().filter(|it| it.id.starts_with(prefix)).count();
-        let ids =
-            self.transactions.runtime().partitions.entries().iter().filter(|it| it.id.starts_with(prefix)).count();
+        let groups =
+            self.groups.runtime().partitions.entries().iter().filter(|entry| entry.id.starts_with(prefix)).count();
+        let ids = self
+            .transactions
+            .runtime()
+            .partitions
+            .entries()
+            .iter()
+            .filter(|entry| entry.id.starts_with(prefix))
+            .count();
         [groups as u64, ids as u64]
     }
 
@@ -121,7 +142,10 @@ impl Services {
         let mut responses = Vec::new();
         let mut missing = Vec::new();
         for result in join_all(others.filter_map(ask)).await {
-            result.map_or_else(|reason| missing.push(reason), |response| responses.push(response));
+            match result {
+                Ok(response) => responses.push(response),
+                Err(reason) => missing.push(reason),
+            }
         }
         (responses, missing)
     }

@@ -23,7 +23,7 @@ pub enum Direction {
     Fetched,
 }
 
-/// By name, and then by [`Direction`].
+/// Each name has one counter for each [`Direction`].
 type Counters = RwLock<BTreeMap<String, [AtomicU64; 2]>>;
 
 #[derive(Default)]
@@ -34,13 +34,15 @@ pub struct Traffic {
 }
 
 fn add(counters: &Counters, name: &str, most: usize, direction: Direction, bytes: u64) {
-    let add = |counters: &[AtomicU64; 2]| _ = counters[direction as usize].fetch_add(bytes, Ordering::Relaxed);
     let known = counters.read();
     let name = if known.len() < most || known.contains_key(name) { name } else { OTHERS };
-    if known.get(name).map(add).is_none() {
-        drop(known);
-        add(counters.write().entry(name.to_owned()).or_default());
+    if let Some(counters) = known.get(name) {
+        counters[direction as usize].fetch_add(bytes, Ordering::Relaxed);
+        return;
     }
+    // Only the first bytes of a name need the write lock.
+    drop(known);
+    counters.write().entry(name.to_owned()).or_default()[direction as usize].fetch_add(bytes, Ordering::Relaxed);
 }
 
 fn read(counters: &[AtomicU64; 2]) -> [u64; 2] {

@@ -71,7 +71,7 @@ impl GroupCoordinator {
             }
             GroupKind::Consumer(consumer) => {
                 if request.epoch == LEAVE_GROUP_EPOCH && consumer.should_downgrade_without(leaving) {
-                    // Only for the checks and the response: the downgrade removes the member.
+                    // Leaving gives only the checks and the response. It is rolled back, and the downgrade removes the member.
                     let response = consumer.leave(request, context);
                     consumer.roll_back();
                     let response = response?;

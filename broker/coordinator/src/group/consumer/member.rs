@@ -24,7 +24,7 @@ pub(in crate::group) struct MemberMetadata {
     /// -1 if the member has not sent it.
     pub(in crate::group) rebalance_timeout_ms: i32,
     pub(in crate::group) assignor: Option<Arc<str>>,
-    /// Only for members that use the classic protocol.
+    /// Only members that use the classic protocol have it.
     pub(in crate::group) classic: Option<ClassicMemberMetadata>,
 }
 

@@ -30,7 +30,7 @@ pub(super) fn compile_regex(regex: &str) -> Result<Regex, GroupError> {
         ));
     }
     let build = |text: &str| RegexBuilder::new(text).size_limit(MAX_REGEX_PROGRAM_BYTES).build();
-    // On its own first: an unbalanced bracket could become valid within the group.
+    // It is compiled on its own first, because an unbalanced bracket could become valid within the group.
     build(regex).map_err(|error| invalid(error.to_string()))?;
     build(&format!(r"\A(?:{regex})\z")).map_err(|error| invalid(error.to_string()))
 }
@@ -88,8 +88,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// As in Kafka: at most every ten seconds if topics have changed, and at a longer interval because ACLs may have
-    /// changed.
+    /// As in Kafka, an expression is resolved again at most every ten seconds if topics have changed. It is also resolved at a
+    /// longer interval, because ACLs may have changed.
     fn is_due(&self, resolved: &ResolvedRegex, image: &CatalogImage, now: CurrentTime) -> bool {
         // Absolute, because the clock may have been set back.
         let age = now.wall_ms.abs_diff(resolved.at_ms);

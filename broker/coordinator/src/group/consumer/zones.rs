@@ -25,7 +25,7 @@ pub type ShardZoneSource = Arc<dyn Fn() -> Option<ShardZones> + Send + Sync>;
 pub(super) struct ZoneChanges {
     /// The version of the catalog's image and the zones of the shards, when `hash` was computed.
     hashed: Option<(u64, ShardZones)>,
-    /// Of the zones of the subscribed partitions.
+    /// A hash of the zones that the subscribed partitions are in.
     hash: Option<u64>,
     /// The first and the last change that the target assignment may not reflect.
     unchecked: Option<(Instant, Instant)>,

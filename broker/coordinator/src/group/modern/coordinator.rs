@@ -16,7 +16,7 @@ use crate::group::streams::StreamsProtocol;
 use crate::runtime::Requester;
 
 impl ClassicGroup {
-    /// For a move to another protocol. `None` if the group was never stored.
+    /// The record that deletes the group when it moves to another protocol. `None` if the group was never stored.
     pub(in crate::group) fn tombstone(&self) -> Option<EncodedRecord> {
         (self.generation > 0).then(|| (OffsetsTopicKey::Group { group: Arc::clone(&self.id) }.encode(), None))
     }

@@ -23,7 +23,7 @@ pub(in crate::group) enum MemberState {
     UnrevokedPartitions = 2,
     /// Waits for partitions of other members.
     UnreleasedPartitions = 3,
-    /// From a newer version.
+    /// A newer version has stored a state that this one does not know.
     Unknown = 127,
 }
 
@@ -84,11 +84,11 @@ impl<K, M: Metadata> Member<K, M> {
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::group) struct MemberDeadlines {
     pub(in crate::group) session: Option<Instant>,
-    /// To revoke partitions, with the epoch for which this holds.
+    /// The member has to revoke partitions by this time, if it still has this epoch.
     pub(in crate::group) revocation: Option<(i32, Instant)>,
-    /// For the next JoinGroup of a classic member.
+    /// A classic member has to send its next JoinGroup by this time.
     pub(in crate::group) join: Option<Instant>,
-    /// For the next SyncGroup of a classic member.
+    /// A classic member has to send its next SyncGroup by this time.
     pub(in crate::group) sync: Option<Instant>,
 }
 

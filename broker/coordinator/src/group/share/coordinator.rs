@@ -128,7 +128,7 @@ impl GroupCoordinator {
         if expired.is_empty() {
             return;
         }
-        // For the case that the append fails.
+        // If the append fails, these deadlines cause another attempt.
         for id in &expired {
             share.set_deadline(id, now.at + FENCE_RETRY);
         }

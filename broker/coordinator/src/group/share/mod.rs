@@ -25,7 +25,7 @@ use super::modern::{Assignment, GroupEpoch};
 use super::state::GroupState;
 pub use heartbeat::ShareHeartbeatRequest;
 pub use lockgate_share_groups::leader::{LoadedShareState, ShareStateLoad, ShareStateWrite};
-pub use offsets::ShareOffset;
+pub use offsets::{ShareOffset, StartOffset};
 pub use queries::{ShareGroupDescription, ShareGroupMemberDescription};
 use records::{MemberAssignment, MemberMetadata, ShareRecord, StoredState};
 

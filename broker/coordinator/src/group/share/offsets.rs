@@ -84,6 +84,14 @@ impl ShareGroup {
     }
 }
 
+/// The offset from which a share group is to read a partition.
+#[derive(Clone, Copy)]
+pub struct StartOffset {
+    pub topic: Uuid,
+    pub partition: i32,
+    pub offset: i64,
+}
+
 /// A state that no leader has loaded. A negative offset leaves the choice to `share.auto.offset.reset`.
 fn reset_state(offset: i64, changed_ms: i64) -> StoredState {
     StoredState { snapshot: (offset >= 0).then(|| Snapshot::at(offset)), changed_ms, ..StoredState::default() }
@@ -105,27 +113,30 @@ impl GroupCoordinator {
         durability.wait().await.map(|()| offsets)
     }
 
-    /// Sets start offsets, by topic id and partition, and forgets all deliveries there. An offset creates the group.
+    /// Sets start offsets, and forgets all deliveries there. An offset creates the group.
     pub async fn alter_share_offsets(
         self: &Arc<Self>,
         requester: &Requester,
         id: &Arc<str>,
-        offsets: &[(Uuid, i32, i64)],
+        offsets: &[StartOffset],
     ) -> Result<(), GroupError> {
         check_group_id(id)?;
         if offsets.is_empty() && self.runtime.partitions.find(id)?.is_none() {
             return Ok(());
         }
         let entry = self.find_or_create(id, Some(requester))?;
-        let topics: Vec<_> = offsets.iter().map(|(topic, ..)| *topic).collect();
+        let topics: Vec<_> = offsets.iter().map(|start| start.topic).collect();
         let plan = |share: &ShareGroup, now: CurrentTime| {
             share.check_empty()?;
-            let record = |&(topic, partition, offset): &(Uuid, i32, i64)| {
-                ShareRecord::State((topic, partition), Some(reset_state(offset, now.wall_ms)))
-            };
-            // Of a partition that is named twice, the last offset counts.
+            // If a partition is named twice, its last offset counts.
             let mut seen = BTreeSet::new();
-            Ok(offsets.iter().rev().filter(|(topic, index, _)| seen.insert((*topic, *index))).map(record).collect())
+            let mut records = Vec::new();
+            for &StartOffset { topic, partition, offset } in offsets.iter().rev() {
+                if seen.insert((topic, partition)) {
+                    records.push(ShareRecord::State((topic, partition), Some(reset_state(offset, now.wall_ms))));
+                }
+            }
+            Ok(records)
         };
         self.change_share_states(Some(requester), &entry, !offsets.is_empty(), &topics, plan).await
     }

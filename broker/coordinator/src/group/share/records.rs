@@ -197,7 +197,7 @@ fn read_state(reader: &mut RecordReader) -> Result<StoredState, RecordError> {
     })
 }
 
-/// For `fuzz/`: the input is a key, and the value of each kind of key.
+/// The entry for `fuzz/`. The input is a key, and the value of each kind of key.
 #[cfg(fuzzing)]
 pub(in crate::group) fn fuzz(bytes: &Bytes) {
     let _ = ShareRecord::decode(bytes, None);

@@ -80,7 +80,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Comes before a classic member joins.
+    /// Makes a streams group without members classic, before a classic member joins it.
     pub(in crate::group) fn replace_empty_streams_group(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,

@@ -63,7 +63,7 @@ pub(in crate::group) struct MemberMetadata {
     pub(super) client_host: Arc<str>,
     pub(super) rebalance_timeout_ms: i32,
     pub(super) topology_epoch: i32,
-    /// The same for all threads of an instance of the application.
+    /// All threads of an instance of the application have the same process id.
     pub(super) process: Arc<str>,
     /// Host and port for interactive queries.
     pub(super) endpoint: Option<(Arc<str>, u16)>,

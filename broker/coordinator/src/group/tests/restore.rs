@@ -98,8 +98,8 @@ impl Fixture {
     async fn fetched(&self) -> BTreeMap<String, i64> {
         let image = self.groups.catalog.image();
         let read = self.groups.read_offsets("g", |offsets| {
-            let current = offsets.iter().filter(|(name, _, value)| value.is_current(&image, name));
-            current.map(|(name, _, value)| (name.to_string(), value.offset)).collect()
+            let current = offsets.iter().filter(|stored| stored.value.is_current(&image, stored.topic));
+            current.map(|stored| (stored.topic.to_string(), stored.value.offset)).collect()
         });
         read.await.expect("read")
     }

@@ -16,7 +16,7 @@ use super::memory::{AppendOutcome, MemoryLog, catalog};
 use crate::group::limits::{MAX_GROUP_BYTES, MAX_OFFSETS_PER_GROUP};
 use crate::group::{
     ConsumerHeartbeatResponse, GroupCoordinator, GroupState, GroupType, LoadedShareState, MemberIdentity,
-    MirroredOffset, ShareHeartbeatRequest, ShareStateLoad, ShareStateWrite,
+    MirroredOffset, ShareHeartbeatRequest, ShareStateLoad, ShareStateWrite, StartOffset,
 };
 use crate::runtime::{Coordinator, PartitionOwnership, Requester};
 
@@ -121,7 +121,15 @@ async fn members_share_partitions_and_survive_restart_until_their_sessions_end()
 #[tokio::test]
 async fn partition_that_is_added_without_members_has_lag() {
     let fixture = Fixture::new().await;
-    fixture.groups.alter_share_offsets(Requester::for_tests(), &"g".into(), &[(TOPIC, 0, 5)]).await.expect("set");
+    fixture
+        .groups
+        .alter_share_offsets(
+            Requester::for_tests(),
+            &"g".into(),
+            &[StartOffset { topic: TOPIC, partition: 0, offset: 5 }],
+        )
+        .await
+        .expect("set");
     fixture.change(CatalogRecord::Topic(topic(2))).await;
     assert_eq!(fixture.start_offsets().await, [Some(5), Some(0)]);
     let series = |max_series| fixture.groups.series(&fixture.catalog.image(), max_series);
@@ -148,7 +156,14 @@ async fn late_writes_are_fenced_also_after_restart() {
     let reset = async || {
         fixture
             .groups
-            .alter_share_offsets(Requester::for_tests(), &"g".into(), &[(TOPIC, 0, 9), (TOPIC, 0, 5)])
+            .alter_share_offsets(
+                Requester::for_tests(),
+                &"g".into(),
+                &[
+                    StartOffset { topic: TOPIC, partition: 0, offset: 9 },
+                    StartOffset { topic: TOPIC, partition: 0, offset: 5 },
+                ],
+            )
             .await
             .map_err(|error| error.code)
     };
@@ -203,7 +218,9 @@ async fn share_group_keeps_its_kind_until_it_is_deleted() {
 #[tokio::test]
 async fn request_beyond_the_limits_of_a_group_does_not_create_it() {
     let fixture = Fixture::new().await;
-    let offsets: Vec<_> = (0..=MAX_OFFSETS_PER_GROUP as i32).map(|partition| (TOPIC, partition, 0)).collect();
+    let offsets: Vec<_> = (0..=MAX_OFFSETS_PER_GROUP as i32)
+        .map(|partition| StartOffset { topic: TOPIC, partition, offset: 0 })
+        .collect();
     let altered = fixture.groups.alter_share_offsets(Requester::for_tests(), &"g".into(), &offsets).await;
     assert_eq!(altered.map_err(|error| error.code), Err(ResponseError::GroupMaxSizeReached));
     let names = Some(vec!["t".repeat(MAX_GROUP_BYTES).into()]);

@@ -7,41 +7,51 @@ use futures_util::future::{BoxFuture, join_all};
 use kafka_protocol::messages::ProduceRequest;
 use lockgate_catalog::CatalogImage;
 use lockgate_log::Partition;
-use lockgate_services::Services;
+use lockgate_services::cluster::ClusterServices;
 use tokio::time::{Instant, timeout_at};
 
 use super::topic_of;
 
-/// The shards that a request has to wait for, by their numbers.
+/// The shards that a request has to wait for: the number of each, and a future that is ready when it has room.
 pub(crate) struct BackPressure(Vec<(u32, BoxFuture<'static, ()>)>);
 
+/// What a request appends to one shard.
+#[derive(Default)]
+struct ShardDemand {
+    /// Any open partition of the shard, since they all share its limit.
+    partition: Option<Arc<Partition>>,
+    bytes: usize,
+}
+
 impl BackPressure {
-    /// `None` if the request may append now.
+    /// Returns `None` if the request may append now.
     pub(crate) fn of(
-        services: &Services,
+        cluster: &ClusterServices,
         image: &CatalogImage,
         request: &ProduceRequest,
         version: i16,
     ) -> Option<Self> {
-        if services.cluster.membership.is_single_broker() {
+        if cluster.membership.is_single_broker() {
             return None;
         }
-        let mut shards: BTreeMap<u32, (Option<Arc<Partition>>, usize)> = BTreeMap::new();
+        let mut demands: BTreeMap<u32, ShardDemand> = BTreeMap::new();
         for data in &request.topic_data {
             let Ok(topic) = topic_of(image, data, version) else { continue };
             for data in &data.partition_data {
                 let Some(shard) = topic.shard(data.index) else { continue };
-                let (partition, bytes) = shards.entry(shard).or_default();
-                *bytes += data.records.as_ref().map_or(0, |records| records.len());
-                if partition.is_none() {
-                    *partition = services.cluster.partition(topic, data.index).ok();
+                let demand = demands.entry(shard).or_default();
+                demand.bytes += data.records.as_ref().map_or(0, |records| records.len());
+                if demand.partition.is_none() {
+                    demand.partition = cluster.partition(topic, data.index).ok();
                 }
             }
         }
-        let throttle = |(shard, (partition, bytes)): (u32, (Option<Arc<Partition>>, usize))| {
-            Some((shard, partition?.throttle(bytes)?))
-        };
-        let waits: Vec<_> = shards.into_iter().filter_map(throttle).collect();
+        let mut waits = Vec::new();
+        for (shard, demand) in demands {
+            if let Some(turn) = demand.partition.and_then(|partition| partition.throttle(demand.bytes)) {
+                waits.push((shard, turn));
+            }
+        }
         (!waits.is_empty()).then_some(Self(waits))
     }
 

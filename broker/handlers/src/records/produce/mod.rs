@@ -16,7 +16,7 @@ use kafka_protocol::messages::produce_response::{
 };
 use kafka_protocol::messages::{BrokerId, ProduceRequest, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
-use lockgate_auth::{Access, authorize};
+use lockgate_auth::{AuthorizedRequest, authorize};
 use lockgate_catalog::topic_config::schema_validation;
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_cluster_state::view::Node;
@@ -47,24 +47,36 @@ const CURRENT_LEADER: i16 = 10;
 /// A produce request whose records are appended, and perhaps not durable yet.
 pub struct PendingProduce {
     response: ProduceResponse,
-    /// Appends that have to become durable, with their (topic, partition) positions in `response`.
-    undurable: Vec<(usize, usize, LogAppendInfo)>,
+    /// The appends that have to become durable before the response is sent.
+    undurable: Vec<UndurableAppend>,
     acks: Acks,
     deadline: Instant,
     /// Counts the request when it is dropped. `None` for a single broker.
     _sample: Option<ProduceSample>,
 }
 
+struct UndurableAppend {
+    position: ResponsePosition,
+    appended: LogAppendInfo,
+}
+
+/// The place of a partition in the lists of the response.
+#[derive(Clone, Copy)]
+struct ResponsePosition {
+    topic: usize,
+    partition: usize,
+}
+
 impl PendingProduce {
     /// Waits as long as the request's acks demand. `None` with acks=0.
     pub async fn response(mut self) -> Option<ProduceResponse> {
-        for (topic, partition, mut appended) in self.undurable {
+        for UndurableAppend { position, mut appended } in self.undurable {
             let code = match timeout_at(self.deadline, appended.wait_until_durable()).await {
                 Ok(Ok(())) => continue,
                 Ok(Err(error)) => error.code(),
                 Err(_) => ResponseError::RequestTimedOut,
             };
-            let response = &mut self.response.responses[topic].partition_responses[partition];
+            let response = &mut self.response.responses[position.topic].partition_responses[position.partition];
             response.error_code = code.code();
             response.base_offset = -1;
         }
@@ -96,7 +108,7 @@ pub enum ProduceProgress {
 }
 
 impl ProduceProgress {
-    /// A task of its own: requests take turns, and the connection's task may wait for a client that does not read.
+    /// Starts a task of its own, because requests take turns, and the connection's task may wait for a client that does not read.
     fn waiting_for(appending: impl Future<Output = PendingProduce> + Send + 'static) -> Self {
         Self::Waiting(AbortOnDropHandle::new(tokio::spawn(appending)))
     }
@@ -105,51 +117,59 @@ impl ProduceProgress {
 /// Appends all batches of a request, at once unless it has to wait for something.
 pub fn produce(services: &Arc<Services>, context: &RequestContext, request: ProduceRequest) -> ProduceProgress {
     let options = ProduceOptions::of(&request);
-    match authorize(request, services.access(&context.session)) {
-        Ok(authorized) => {
-            let mut authorized = authorized.into_parts();
-            let Some(moves) = MoveWait::of(services, authorized.2.image(), &authorized.0, context.version) else {
-                return match check_and_append(services, context, authorized, options) {
-                    Either::Left(appended) => ProduceProgress::Appended(appended),
-                    Either::Right(appending) => ProduceProgress::waiting_for(appending),
-                };
-            };
-            let services = Arc::clone(services);
-            let mut context = context.clone();
-            context.detach();
-            ProduceProgress::waiting_for(async move {
-                moves.wait(&services).await;
-                // The newest catalog has the partitions in their new shards.
-                authorized.2 = services.access(&context.session);
-                match check_and_append(&services, &context, authorized, options) {
-                    Either::Left(appended) => appended,
-                    Either::Right(appending) => appending.await,
-                }
-            })
+    let mut authorized = match authorize(request, services.access(&context.session)) {
+        Ok(authorized) => authorized,
+        Err((refusal, request)) => return ProduceProgress::Appended(refuse_request(&request, refusal.0, &options)),
+    };
+    let Some(moves) = MoveWait::of(services, authorized.access.image(), &authorized.request, context.version) else {
+        return match check_and_append(services, context, authorized, options) {
+            Either::Left(appended) => ProduceProgress::Appended(appended),
+            Either::Right(appending) => ProduceProgress::waiting_for(appending),
+        };
+    };
+    let services = Arc::clone(services);
+    let mut context = context.clone();
+    context.detach();
+    ProduceProgress::waiting_for(async move {
+        moves.wait(&services).await;
+        // The newest catalog has the partitions in their new shards.
+        authorized.access = services.access(&context.session);
+        match check_and_append(&services, &context, authorized, options) {
+            Either::Left(appended) => appended,
+            Either::Right(appending) => appending.await,
         }
-        Err((refusal, request)) => {
-            let responses = request.topic_data.iter().map(|topic| refuse(topic, refusal.0)).collect();
-            let response = ProduceResponse::default().with_responses(responses);
-            let acks = options.acks.unwrap_or(Acks::Leader);
-            let deadline = options.deadline;
-            ProduceProgress::Appended(PendingProduce { response, undurable: Vec::new(), acks, deadline, _sample: None })
-        }
+    })
+}
+
+fn refuse_request(request: &ProduceRequest, error: ResponseError, options: &ProduceOptions) -> PendingProduce {
+    let responses = request.topic_data.iter().map(|topic| refuse(topic, error)).collect();
+    PendingProduce {
+        response: ProduceResponse::default().with_responses(responses),
+        undurable: Vec::new(),
+        acks: options.acks.unwrap_or(Acks::Leader),
+        deadline: options.deadline,
+        _sample: None,
     }
 }
 
-/// The result at once, or a future if the request has to wait for checks or for room.
+/// Returns the result at once, or a future if the request has to wait for checks or for room.
 fn check_and_append(
     services: &Arc<Services>,
     context: &RequestContext,
-    authorized: AuthorizedProduce,
+    authorized: AuthorizedRequest<ProduceRequest>,
     options: ProduceOptions,
 ) -> Either<PendingProduce, BoxFuture<'static, PendingProduce>> {
-    let image = authorized.2.image();
-    let verification = TransactionVerification::needed_for(services, image, &authorized.0, context.version);
-    let validation = batches_to_validate(services, image, &authorized.0, context.version);
+    let image = authorized.access.image();
+    let verification =
+        TransactionVerification::needed_for(&services.cluster, image, &authorized.request, context.version);
+    let validation = batches_to_validate(services, image, &authorized.request, context.version);
     let has_checks = verification.is_some() || !validation.is_empty();
-    let mut back_pressure =
-        if has_checks { None } else { BackPressure::of(services, image, &authorized.0, context.version) };
+    // The checks take time, so a request that has any asks for room after them.
+    let mut back_pressure = if has_checks {
+        None
+    } else {
+        BackPressure::of(&services.cluster, image, &authorized.request, context.version)
+    };
     if !has_checks && back_pressure.is_none() {
         return Either::Left(append(services, context, authorized, options, &Checks::default()));
     }
@@ -163,7 +183,8 @@ fn check_and_append(
             if let Some(verification) = verification {
                 checks.transactions = verification.ask_coordinator(&services).await;
             }
-            back_pressure = BackPressure::of(&services, authorized.2.image(), &authorized.0, context.version);
+            back_pressure =
+                BackPressure::of(&services.cluster, authorized.access.image(), &authorized.request, context.version);
         }
         if let Some(back_pressure) = back_pressure {
             checks.full_shards = back_pressure.wait(options.deadline).await;
@@ -220,13 +241,10 @@ impl ProduceOptions {
     }
 }
 
-/// The request with the topics that the client may write, the other topics, and the client's permissions.
-type AuthorizedProduce = (ProduceRequest, Vec<TopicProduceData>, Access);
-
 fn append(
     services: &Services,
     context: &RequestContext,
-    request: AuthorizedProduce,
+    request: AuthorizedRequest<ProduceRequest>,
     options: ProduceOptions,
     checks: &Checks,
 ) -> PendingProduce {
@@ -264,19 +282,20 @@ struct BatchAppender<'a> {
     invalid_acks: Option<ResponseError>,
     has_transactional_id: bool,
     checks: &'a Checks,
-    undurable: Vec<(usize, usize, LogAppendInfo)>,
+    undurable: Vec<UndurableAppend>,
     /// Leaders that the response refers to.
     leader_hints: Vec<i32>,
     /// How many more refused records fit into the response.
     record_errors_left: usize,
-    /// Partitions of the request so far.
+    /// The partitions that the request has named so far.
     seen: HashSet<(Uuid, i32)>,
     appended_bytes: u64,
     sample: Option<ProduceSample>,
 }
 
 impl BatchAppender<'_> {
-    fn append_topics(&mut self, (request, denied, access): AuthorizedProduce) -> Vec<TopicProduceResponse> {
+    fn append_topics(&mut self, authorized: AuthorizedRequest<ProduceRequest>) -> Vec<TopicProduceResponse> {
+        let AuthorizedRequest { request, denied, access, .. } = authorized;
         let mut responses = Vec::with_capacity(request.topic_data.len() + denied.len());
         for topic in request.topic_data {
             let position = responses.len();
@@ -293,16 +312,21 @@ impl BatchAppender<'_> {
         data: &TopicProduceData,
         position: usize,
     ) -> Vec<PartitionProduceResponse> {
-        let topic = match (self.invalid_acks, topic_of(image, data, self.context.version)) {
-            (Some(error), _) => Err(error),
-            (None, topic) => topic,
+        let topic = match self.invalid_acks {
+            Some(error) => Err(error),
+            None => topic_of(image, data, self.context.version),
         };
         let mut responses = Vec::with_capacity(data.partition_data.len());
         for partition in &data.partition_data {
             let response = match topic {
-                Ok(topic) => self.append_batch(topic, partition, (position, responses.len())),
+                Ok(topic) => self.append_batch(
+                    topic,
+                    partition,
+                    ResponsePosition { topic: position, partition: responses.len() },
+                ),
                 Err(error) => partition_error(partition.index, error),
             };
+            // Later batches of an idempotent producer must not overtake one that it will send again.
             if ResponseError::try_from_code(response.error_code).is_some_and(is_retried) {
                 let (name, id) =
                     topic.map_or((data.name.as_str(), Uuid::nil()), |topic| (topic.name.as_str(), topic.id));
@@ -317,7 +341,7 @@ impl BatchAppender<'_> {
         &mut self,
         topic: &Topic,
         data: &PartitionProduceData,
-        position: (usize, usize),
+        position: ResponsePosition,
     ) -> PartitionProduceResponse {
         match self.try_append(topic, data) {
             Ok(appended) => {
@@ -328,7 +352,7 @@ impl BatchAppender<'_> {
                     .with_log_start_offset(appended.log_start);
                 // A duplicate is acknowledged only when the original is durable.
                 if self.acks == Acks::All || (appended.duplicate && self.acks == Acks::Leader) {
-                    self.undurable.push((position.0, position.1, appended));
+                    self.undurable.push(UndurableAppend { position, appended });
                 }
                 response
             }
@@ -360,11 +384,11 @@ impl BatchAppender<'_> {
             return Err(refused(ResponseError::InvalidRequest, message).into());
         }
         let partition = self.services.cluster.partition(topic, data.index)?;
-        let records =
-            data.records.clone().filter(|records| !records.is_empty()).ok_or_else(|| {
-                refused(ResponseError::InvalidRecord, "the request has no records for this partition")
-            })?;
+        let Some(records) = data.records.clone().filter(|records| !records.is_empty()) else {
+            return Err(refused(ResponseError::InvalidRecord, "the request has no records for this partition").into());
+        };
         let bytes = records.len() as u64;
+        // The right to write a transaction was checked by the id in the request.
         if !self.has_transactional_id && is_transactional(&records) {
             return Err(refused(
                 ResponseError::TransactionalIdAuthorizationFailed,
@@ -407,19 +431,17 @@ impl BatchAppender<'_> {
         Ok(appended)
     }
 
-    /// The records because of which their batch is refused, as many as the response may have.
+    /// Describes the records that got their batch refused, as many as the response still has room for.
     fn record_errors(&mut self, records: &[BadRecord]) -> Vec<BatchIndexAndErrorMessage> {
         let records = &records[..records.len().min(self.record_errors_left)];
         self.record_errors_left -= records.len();
-        records
-            .iter()
-            .map(|record| {
-                let message = StrBytes::from_string(record.fault.to_string());
-                BatchIndexAndErrorMessage::default()
-                    .with_batch_index(record.index)
-                    .with_batch_index_error_message(Some(message))
-            })
-            .collect()
+        let mut errors = Vec::with_capacity(records.len());
+        for record in records {
+            let message = StrBytes::from_string(record.fault.to_string());
+            let error = BatchIndexAndErrorMessage::default().with_batch_index(record.index);
+            errors.push(error.with_batch_index_error_message(Some(message)));
+        }
+        errors
     }
 
     /// Addresses of the leaders that the response refers to.
@@ -432,7 +454,7 @@ impl BatchAppender<'_> {
                 .with_port(node.port)
                 .with_rack(node.rack)
         };
-        self.context.nodes(self.services, leaders).into_iter().map(endpoint).collect()
+        self.context.nodes(&self.services.cluster.membership, leaders).into_iter().map(endpoint).collect()
     }
 }
 
@@ -461,7 +483,7 @@ fn has_log_start(error: &LogError) -> bool {
     )
 }
 
-/// The topic of a request, by id or by name.
+/// Finds the topic by its id or its name, whichever this version of the request has.
 pub(crate) fn topic_of<'a>(
     image: &'a CatalogImage,
     data: &TopicProduceData,

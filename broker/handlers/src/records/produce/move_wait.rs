@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::ProduceRequest;
 use lockgate_catalog::CatalogImage;
+use lockgate_common::clock::Clock;
 use lockgate_log::store::PartitionId;
 use lockgate_services::Services;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -30,8 +31,10 @@ impl MoveWait {
         request: &ProduceRequest,
         version: i16,
     ) -> Option<Self> {
+        // Most requests end here: no partition moves, and none has just arrived.
         if image.moves.running.is_empty() {
-            time_left(services, image.moves.history.back()?.finished_ms)?;
+            let last = image.moves.history.back()?;
+            time_left(&*services.clock, last.finished_ms)?;
         }
         let mut partitions = Vec::new();
         let mut longest = None;
@@ -57,6 +60,7 @@ impl MoveWait {
                 if self.partitions.is_empty() {
                     return;
                 }
+                // The catalog reports the end of a move, but nothing reports that this broker has opened the partition.
                 if !self.partitions.iter().any(|id| image.moves.running.contains_key(id)) {
                     sleep(OPEN_CHECK_INTERVAL).await;
                 } else if changes.changed().await.is_err() {
@@ -74,14 +78,17 @@ fn wait_time(services: &Services, image: &CatalogImage, id: PartitionId) -> Opti
     let cluster = &services.cluster;
     let is_own = |shard| cluster.membership.may_read(shard);
     let since_ms = match image.moves.running.get(&id) {
-        Some(running) => (is_own(running.from) || is_own(running.to)).then_some(running.started_ms)?,
+        Some(running) if is_own(running.from) || is_own(running.to) => running.started_ms,
+        Some(_) => return None,
         None => image.moves.placed(id).filter(|placed| is_own(placed.shard))?.moved_ms,
     };
-    time_left(services, since_ms).filter(|_| cluster.logs.get(id).is_err())
+    let left = time_left(&*services.clock, since_ms)?;
+    let is_open = cluster.logs.get(id).is_ok();
+    if is_open { None } else { Some(left) }
 }
 
 /// `since_ms` is from another broker's clock, which may be ahead.
-fn time_left(services: &Services, since_ms: i64) -> Option<Duration> {
-    let age = Duration::from_millis(services.clock.now_ms().abs_diff(since_ms));
+fn time_left(clock: &dyn Clock, since_ms: i64) -> Option<Duration> {
+    let age = Duration::from_millis(clock.now_ms().abs_diff(since_ms));
     MOVE_WAIT.checked_sub(age)
 }

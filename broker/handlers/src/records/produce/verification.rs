@@ -14,6 +14,7 @@ use lockgate_log::VerificationGuard;
 use lockgate_log::header::BatchHeader;
 use lockgate_log::store::PartitionId;
 use lockgate_services::Services;
+use lockgate_services::cluster::ClusterServices;
 use uuid::Uuid;
 
 use super::topic_of;
@@ -41,7 +42,7 @@ impl VerifiedPartitions {
 pub(crate) struct TransactionVerification {
     transactional_id: String,
     producer: ProducerIdAndEpoch,
-    /// With the names of their topics.
+    /// The value is the name of the topic, by which the coordinator knows it.
     partitions: HashMap<PartitionKey, Arc<str>>,
     version: i16,
 }
@@ -49,7 +50,7 @@ pub(crate) struct TransactionVerification {
 impl TransactionVerification {
     /// `None` when no transaction starts with this request.
     pub(crate) fn needed_for(
-        services: &Services,
+        cluster: &ClusterServices,
         image: &CatalogImage,
         request: &ProduceRequest,
         version: i16,
@@ -71,8 +72,8 @@ impl TransactionVerification {
                 if *producer.get_or_insert(batch_producer) != batch_producer {
                     continue;
                 }
-                let Ok(log) = services.cluster.partition(topic, partition.index) else { continue };
-                if let Ok(Some(_)) = log.begin_verification(batch_producer.0, batch_producer.1) {
+                let Ok(log) = cluster.partition(topic, partition.index) else { continue };
+                if let Ok(Some(_)) = log.begin_verification(header.producer_id, header.producer_epoch) {
                     partitions.insert((topic.id, partition.index), Arc::from(topic.name.as_str()));
                 }
             }
@@ -82,27 +83,29 @@ impl TransactionVerification {
     }
 
     pub(crate) async fn ask_coordinator(self, services: &Services) -> VerifiedPartitions {
+        let (producer_id, producer_epoch) = self.producer;
         let guard = |(topic, index): PartitionKey| {
             let partition = services.cluster.logs.get(PartitionId { topic, index }).ok()?;
-            partition.begin_verification(self.producer.0, self.producer.1).ok()?
+            partition.begin_verification(producer_id, producer_epoch).ok()?
         };
         let guards = || Ok(self.partitions.keys().map(|key| (*key, guard(*key))).collect::<HashMap<_, _>>());
         let answer = services.verify_transaction(self.verify_request(), &ConfirmedLeases::NONE, guards).await;
-        let version = self.version;
-        let result = |(key, topic): (&PartitionKey, &Arc<str>)| {
-            let result = match &answer {
-                Ok((_, missing)) if missing.get(topic).is_some_and(|missing| missing.contains(&key.1)) => {
-                    Err(match version {
-                        ABORTABLE.. => ResponseError::TransactionAbortable,
-                        _ => ResponseError::InvalidTxnState,
-                    })
-                }
-                Ok((guards, _)) => Ok(guards.get(key).copied().flatten()),
-                Err(error) => Err(produce_error(*error, version)),
-            };
-            (*key, result)
+        let not_in_transaction = match self.version {
+            ABORTABLE.. => ResponseError::TransactionAbortable,
+            _ => ResponseError::InvalidTxnState,
         };
-        VerifiedPartitions(self.partitions.iter().map(result).collect())
+        let mut verified = HashMap::new();
+        for (&(topic_id, index), name) in &self.partitions {
+            let result = match &answer {
+                Ok((_, missing)) if missing.get(name).is_some_and(|indexes| indexes.contains(&index)) => {
+                    Err(not_in_transaction)
+                }
+                Ok((guards, _)) => Ok(guards.get(&(topic_id, index)).copied().flatten()),
+                Err(error) => Err(produce_error(*error, self.version)),
+            };
+            verified.insert((topic_id, index), result);
+        }
+        VerifiedPartitions(verified)
     }
 
     fn verify_request(&self) -> VerifyPartitionsRequest {

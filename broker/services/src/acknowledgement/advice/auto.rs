@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
+use lockgate_monitoring::metrics::AutoChoice;
 use tokio::time::Instant;
 
 use super::load::{ConnectionLoad, ShardLoad};
@@ -45,11 +46,11 @@ struct Producer {
 }
 
 struct ShardChoice {
-    /// Of the shard's leader.
+    /// The leader epoch in which the choice was made. A new leader starts over.
     epoch: i32,
     uses_bucket: bool,
     window: ShardLoad,
-    /// Averages for a second, and the time that they cover.
+    /// `requests` and `bytes` are averages for a second, over the time `measured`.
     requests: f64,
     bytes: f64,
     measured: Duration,
@@ -103,22 +104,28 @@ impl AutoChoices {
             let now = Instant::now();
             producer.load.add(batches.iter().map(|(_, bytes)| *bytes), waited);
             producer.shards.extend(batches.iter().map(|(shard, _)| *shard));
-            producer.busy += producer.last_response.replace(now).map_or(waited, |last| waited.min(now - last));
+            // Requests overlap, so only the part of the wait after the previous response counts.
+            producer.busy += match producer.last_response {
+                Some(last) => waited.min(now - last),
+                None => waited,
+            };
+            producer.last_response = Some(now);
         }
     }
 
-    /// Shard, epoch of its leader, and whether it uses the bucket.
-    pub(super) fn choices(&self) -> Vec<(u32, i32, bool)> {
-        self.shards.iter().map(|(shard, choice)| (*shard, choice.epoch, choice.uses_bucket)).collect()
+    /// Returns the choices of the shards for which `is_current` accepts the leader epoch that they were made in.
+    pub(super) fn choices(&self, is_current: impl Fn(u32, i32) -> bool) -> Vec<AutoChoice> {
+        let current = self.shards.iter().filter(|(shard, choice)| is_current(**shard, choice.epoch));
+        current.map(|(&shard, choice)| AutoChoice { shard, uses_bucket: choice.uses_bucket }).collect()
     }
 
     fn decide(&mut self, now: Instant, elapsed: Duration, prices: &Prices) {
         for (shard, choice) in &mut self.shards {
             let mut producers = self.connections.values().filter(|producer| producer.shards.contains(shard));
             // A producer that has less to send keeps the number of its requests.
-            let is_slowed = [(choice.window.requests, choice.requests), (choice.window.bytes, choice.bytes)]
-                .iter()
-                .all(|(count, average)| (*count as f64) < average * elapsed.as_secs_f64() * SLOWED);
+            let is_below = |count: u64, average: f64| (count as f64) < average * elapsed.as_secs_f64() * SLOWED;
+            let is_slowed =
+                is_below(choice.window.requests, choice.requests) && is_below(choice.window.bytes, choice.bytes);
             choice.update_averages(elapsed, self.averaged);
             let bucket = prices.of_flushes(choice.requests);
             let journal = prices.of_copies(choice.bytes);
@@ -166,14 +173,15 @@ impl ShardChoice {
     }
 }
 
-/// Whether it sends full batches of the default size, and would need more in flight than Java allows. `waits`: the share of the
+/// Whether it sends full batches of the default size, and would need more in flight than Java allows. `waits` is the share of the
 /// window for which each request would wait.
 fn would_be_limited(load: &ConnectionLoad, waits: f64) -> bool {
     load.requests as f64 * waits >= FULL_PIPELINES[1].start && SMALL_FULL_BATCH.contains(&load.batch_bytes())
 }
 
 impl Producer {
-    /// Zero unless it always waits with all requests that it may send, and cannot put more into them.
+    /// Says how much the bucket holds this producer back. That is zero unless it always waits with all requests that it may
+    /// send, and cannot put more into them.
     fn strain(&self, elapsed: Duration, is_slowed: bool) -> u32 {
         let load = &self.load;
         let [one, five] = FULL_PIPELINES.map(|full| full.contains(&load.waited.div_duration_f64(elapsed)));
@@ -199,7 +207,7 @@ mod tests {
     /// Returns the seconds at which the choice has changed. The bucket answers after 150 ms.
     async fn switches(choices: &mut AutoChoices, seconds: u32, in_journal: Load, in_bucket: Load) -> Vec<u32> {
         let mut found = Vec::new();
-        let mut before = choices.choices().first().is_some_and(|choice| choice.2);
+        let mut before = choices.choices(|_, _| true).first().is_some_and(|choice| choice.uses_bucket);
         for second in 0..seconds {
             let now = choices.uses_bucket(1, 1, || PRICES);
             found.extend((std::mem::replace(&mut before, now) != now).then_some(second));

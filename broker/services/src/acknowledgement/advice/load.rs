@@ -18,14 +18,14 @@ use crate::Services;
 use crate::acknowledgement::is_auto;
 use crate::limits::{MEASURED_CONNECTIONS, MEASURED_TOPICS};
 
-/// Long enough that a short burst gives no advice.
+/// The time over which requests are measured. It is long enough that a short burst gives no advice.
 pub(super) const INTERVAL: Duration = Duration::from_secs(60);
 
 /// The requests with batches of one topic in one interval.
 #[derive(Default)]
 pub(super) struct TopicLoad {
     pub(super) shards: BTreeMap<u32, ShardLoad>,
-    /// Of the first connections in the interval.
+    /// Only the first connections of the interval are measured.
     pub(super) connections: Vec<ConnectionLoad>,
 }
 
@@ -63,7 +63,6 @@ pub(super) type TopicLoads = HashMap<Uuid, TopicLoad>;
 
 #[derive(Default)]
 pub struct ProduceLoad {
-    /// The current and the last one.
     intervals: Mutex<Intervals>,
     /// Empty until a topic with `acknowledge = "auto"` gets records.
     pub(super) auto: OnceLock<Mutex<AutoChoices>>,
@@ -103,10 +102,17 @@ pub struct ProduceSample {
     load: Arc<ProduceLoad>,
     connection: usize,
     started: Instant,
-    /// Topic, shard and size of each batch.
-    batches: Vec<(Uuid, u32, u64)>,
-    /// Shard and size of those with `acknowledge = "auto"`.
+    batches: Vec<SampledBatch>,
+    /// Shard and size of the batches whose topics have `acknowledge = "auto"`.
     auto_batches: Vec<(u32, u64)>,
+}
+
+/// Batches are sorted by these fields in this order, which brings those of a topic, and of its shards, together.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct SampledBatch {
+    topic: Uuid,
+    shard: u32,
+    bytes: u64,
 }
 
 impl ProduceSample {
@@ -127,23 +133,25 @@ impl ProduceSample {
         let config = &services.config;
         let cluster = &services.cluster;
         let may_choose = is_auto(config, topic) && cluster.catalog.image().has_format(Feature::DataObjects);
-        let shard = topic.shard(partition.id().index).filter(|_| may_choose);
-        match shard.and_then(|shard| Some((shard, cluster.membership.leader(shard)?.epoch))) {
-            Some((shard, epoch)) => {
-                let prices = || cluster.membership.view().map(|view| Prices::of(config, &view)).unwrap_or_default();
-                let new = || Mutex::new(AutoChoices::new(Duration::from_millis(config.cluster.auto_average_ms)));
-                let uses_bucket = self.load.auto.get_or_init(new).lock().uses_bucket(shard, epoch, prices);
-                partition.bypass_journal(uses_bucket);
-                self.auto_batches.push((shard, bytes));
-            }
+        if may_choose
+            && let Some(shard) = topic.shard(partition.id().index)
+            && let Some(leader) = cluster.membership.leader(shard)
+        {
+            let prices = || cluster.membership.view().map(|view| Prices::of(config, &view)).unwrap_or_default();
+            let new = || Mutex::new(AutoChoices::new(Duration::from_millis(config.cluster.auto_average_ms)));
+            let uses_bucket = self.load.auto.get_or_init(new).lock().uses_bucket(shard, leader.epoch, prices);
+            partition.bypass_journal(uses_bucket);
+            self.auto_batches.push((shard, bytes));
+        } else if self.load.auto.get().is_some() {
             // The topic may have had `auto` before.
-            None if self.load.auto.get().is_some() => partition.bypass_journal(false),
-            None => {}
+            partition.bypass_journal(false);
         }
     }
 
     pub fn add_batch(&mut self, topic: &Topic, index: i32, bytes: u64) {
-        self.batches.extend(topic.shard(index).map(|shard| (topic.id, shard, bytes)));
+        if let Some(shard) = topic.shard(index) {
+            self.batches.push(SampledBatch { topic: topic.id, shard, bytes });
+        }
     }
 }
 
@@ -157,8 +165,8 @@ impl Drop for ProduceSample {
         }
         let mut intervals = self.load.intervals.lock();
         intervals.advance(now);
-        for batches in self.batches.chunk_by(|one, other| one.0 == other.0) {
-            let topic = batches[0].0;
+        for batches in self.batches.chunk_by(|one, other| one.topic == other.topic) {
+            let topic = batches[0].topic;
             if intervals.current.len() < MEASURED_TOPICS || intervals.current.contains_key(&topic) {
                 intervals.current.entry(topic).or_default().add(self.connection, batches, now - self.started);
             }
@@ -167,18 +175,18 @@ impl Drop for ProduceSample {
 }
 
 impl TopicLoad {
-    /// `batches`: of one request, sorted by shard.
-    fn add(&mut self, id: usize, batches: &[(Uuid, u32, u64)], waited: Duration) {
-        for batches in batches.chunk_by(|one, other| one.1 == other.1) {
-            let shard = self.shards.entry(batches[0].1).or_default();
+    /// Counts one request. Its batches have to be sorted by shard.
+    fn add(&mut self, id: usize, batches: &[SampledBatch], waited: Duration) {
+        for batches in batches.chunk_by(|one, other| one.shard == other.shard) {
+            let shard = self.shards.entry(batches[0].shard).or_default();
             shard.requests += 1;
-            shard.bytes += batches.iter().map(|(.., bytes)| bytes).sum::<u64>();
+            shard.bytes += batches.iter().map(|batch| batch.bytes).sum::<u64>();
         }
         if self.connections.len() < MEASURED_CONNECTIONS && self.connections.iter().all(|known| known.id != id) {
             self.connections.push(ConnectionLoad { id, ..ConnectionLoad::default() });
         }
         if let Some(connection) = self.connections.iter_mut().find(|known| known.id == id) {
-            connection.add(batches.iter().map(|(.., bytes)| *bytes), waited);
+            connection.add(batches.iter().map(|batch| batch.bytes), waited);
         }
     }
 }

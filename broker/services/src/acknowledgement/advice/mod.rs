@@ -12,6 +12,7 @@ use std::time::Duration;
 use lockgate_catalog::{CatalogImage, TopicName};
 use lockgate_cluster_state::View;
 use lockgate_config::Config;
+use lockgate_monitoring::metrics::AutoChoice;
 use serde::{Deserialize, Serialize};
 
 pub use self::load::ProduceLoad;
@@ -52,21 +53,17 @@ impl Advice {
     }
 }
 
-/// The advice for all topics, sorted. None for a single broker.
+/// Returns the advice for all topics, sorted. A single broker has none.
 pub fn advise(services: &Services) -> Vec<(TopicName, Advice)> {
     let Some(view) = services.cluster.membership.view() else { return Vec::new() };
     advise_on(&services.clients.produce_load.last(), &services.config, &services.cluster.catalog.image(), &view)
 }
 
-/// The shards of this broker whose `auto` partitions have got records, and whether these use the bucket.
-pub fn auto_choices(services: &Services) -> Vec<(u32, bool)> {
-    let choices = services.clients.produce_load.auto.get().map(|auto| auto.lock().choices()).unwrap_or_default();
-    let is_current =
-        |shard, epoch| services.cluster.membership.leader(shard).is_some_and(|leader| leader.epoch == epoch);
-    choices
-        .into_iter()
-        .filter_map(|(shard, epoch, bucket)| is_current(shard, epoch).then_some((shard, bucket)))
-        .collect()
+/// Returns what acknowledges the `auto` partitions of this broker's shards, for those that have got records.
+pub fn auto_choices(services: &Services) -> Vec<AutoChoice> {
+    let Some(auto) = services.clients.produce_load.auto.get() else { return Vec::new() };
+    let membership = &services.cluster.membership;
+    auto.lock().choices(|shard, epoch| membership.leader(shard).is_some_and(|leader| leader.epoch == epoch))
 }
 
 fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &View) -> Vec<(TopicName, Advice)> {
@@ -91,12 +88,16 @@ fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &V
         }
         // A broker alone has no journal members.
         let may_choose = view.brokers.len() > 1;
-        let found = [
-            (Advice::SmallBatches, !has_journal && load.connections.iter().any(is_limited)),
-            (Advice::JournalCheaper, may_choose && !has_journal && is_cheaper(journal_cost, bucket_cost)),
-            (Advice::BucketCheaper, may_choose && has_journal && is_cheaper(bucket_cost, journal_cost)),
-        ];
-        advice.extend(found.into_iter().filter(|(_, applies)| *applies).map(|(found, _)| (topic.name.clone(), found)));
+        let mut add = |found| advice.push((topic.name.clone(), found));
+        if !has_journal && load.connections.iter().any(is_limited) {
+            add(Advice::SmallBatches);
+        }
+        if may_choose && !has_journal && is_cheaper(journal_cost, bucket_cost) {
+            add(Advice::JournalCheaper);
+        }
+        if may_choose && has_journal && is_cheaper(bucket_cost, journal_cost) {
+            add(Advice::BucketCheaper);
+        }
     }
     advice.sort();
     advice
@@ -123,12 +124,12 @@ impl Prices {
         Self { flush_interval: Duration::from_millis(config.cluster.flush_interval_ms.max(1)), copies }
     }
 
-    /// For this many requests in a second, beyond the one flush per second of a journal.
+    /// The price of flushing this many requests in a second, beyond the one flush per second that a journal needs too.
     fn of_flushes(&self, requests: f64) -> f64 {
         (requests.min(1.0 / self.flush_interval.as_secs_f64()) - 1.0).max(0.0) * WRITE_PRICE
     }
 
-    /// For this many bytes in a second.
+    /// The price of copying this many bytes in a second to the journal's members.
     fn of_copies(&self, bytes: f64) -> f64 {
         bytes / f64::from(1 << 20) * self.copies as f64 * TRANSFER_PRICE
     }

@@ -42,7 +42,7 @@ struct Edge {
 }
 
 pub(super) struct Network {
-    /// In pairs: `edge ^ 1` is the reverse of `edge`.
+    /// Edges come in pairs: `edge ^ 1` is the reverse of `edge`.
     edges: Vec<Edge>,
     /// The edges that leave each node.
     outgoing: Vec<Vec<usize>>,

@@ -162,7 +162,7 @@ impl Placement<'_> {
             }
         }
 
-        // For each class, its members as often as they lack a unit.
+        // Each class lists a member once for every unit that the member lacks.
         let mut vacancies = Vec::new();
         for (class, members) in self.classes.items.iter().enumerate() {
             let mut of_class = Vec::new();

@@ -101,7 +101,7 @@ pub(super) struct StreamsGroupFixture {
 }
 
 impl StreamsGroupFixture {
-    /// With the source topic, one standby and no initial delay.
+    /// The group has its source topic, one standby and no initial delay.
     pub(super) fn new() -> Self {
         let now = CurrentTime { at: Instant::now(), wall_ms: 1_000_000 };
         let group = StreamsGroup::new("g".into(), Arc::default());
@@ -121,7 +121,7 @@ impl StreamsGroupFixture {
         self.image.version += 1;
     }
 
-    /// Also creates missing topics.
+    /// Sends the heartbeat, and creates the topics that are missing.
     pub(super) fn send(
         &mut self,
         request: &StreamsGroupHeartbeatRequest,
