@@ -431,6 +431,7 @@ async fn memory_limit_refuses_growth_only() {
     fixture.commit(&member, 5).await.expect("committed");
     let mut others = GroupMemoryShare::new(&fixture.coordinator.memory);
     others.set(MAX_BYTES);
+    others.assign(&Requester::for_tests().principal);
     assert_eq!(fixture.commit(&member, 6).await, Ok(()), "an existing offset");
     assert_eq!(fixture.coordinator.heartbeat(Requester::for_tests(), &member), Ok(()));
     let other = MemberIdentity { group: "other".into(), ..identity("", -1) };
@@ -442,6 +443,14 @@ async fn memory_limit_refuses_growth_only() {
         .join(Requester::for_tests(), JoinRequest { member: Arc::clone(&joined.member), ..join("") })
         .await;
     assert!(again.is_ok(), "an existing member: {again:?}");
+    let newcomer = Requester { principal: "User:newcomer".into(), ..Requester::for_tests().clone() };
+    let value = fixture
+        .coordinator
+        .read_offsets(&member.group, |offsets| offsets.iter().next().map(|stored| stored.value.clone()))
+        .await;
+    let offsets = vec![(partition(), value.expect("read").expect("an offset"))];
+    let small = MemberIdentity { group: "small".into(), ..identity("", -1) };
+    assert_eq!(fixture.coordinator.commit_offsets(&newcomer, &small, offsets).await, Ok(()), "the reserve");
     drop(others);
     assert_eq!(fixture.commit(&other, 1).await, Ok(()));
     fixture.stop().await;
