@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::header::BatchHeader;
 use super::marker::EndMarker;
+use super::store::Offset;
 use super::transactions::AbortedTxn;
 
 /// The transactions that a cleaning pass has met. It must be given every batch in log order. A clone continues at the same place.
@@ -16,10 +17,27 @@ pub(super) struct CleanedTransactionMetadata {
     /// The aborted transactions in order of their first offsets. Those from `next` on begin after the last batch.
     aborted: Arc<[AbortedTxn]>,
     next: usize,
-    /// Current aborted transactions by producer id, and whether they have batches.
-    aborting: HashMap<i64, bool>,
+    /// The current aborted transactions, by producer id.
+    aborting: HashMap<i64, Aborting>,
     /// Producers whose current transaction will be committed and has batches.
     committing: HashSet<i64>,
+}
+
+#[derive(Clone, Copy)]
+struct Aborting {
+    marker: Offset,
+    has_batches: bool,
+}
+
+/// What a marker is still needed for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MarkerUse {
+    /// Its transaction has batches.
+    Batches,
+    /// The index of aborted transactions has its transaction, because no pass has got as far as removing the entry.
+    /// Without the marker, consumers would take the producer's later batches for aborted.
+    Index,
+    Unused,
 }
 
 impl CleanedTransactionMetadata {
@@ -35,32 +53,53 @@ impl CleanedTransactionMetadata {
         }
         self.start_aborted_transactions(header);
         match self.aborting.get_mut(&header.producer_id) {
-            Some(has_batches) => {
-                *has_batches = true;
+            // The offset is compared because earlier releases could remove the marker of a transaction that is in the index.
+            Some(aborting) if header.base_offset < aborting.marker => {
+                aborting.has_batches = true;
                 true
             }
-            None => {
+            _ => {
                 self.committing.insert(header.producer_id);
                 false
             }
         }
     }
 
-    /// Returns whether the marker can be removed, because its transaction has no batches.
-    pub(super) fn on_control_batch_read(&mut self, header: &BatchHeader, batch: &[u8]) -> bool {
+    pub(super) fn on_control_batch_read(&mut self, header: &BatchHeader, batch: &[u8]) -> MarkerUse {
         self.start_aborted_transactions(header);
         match EndMarker::read(header, batch) {
-            Some(EndMarker { commit: true, .. }) => !self.committing.remove(&header.producer_id),
-            Some(_) => !self.aborting.remove(&header.producer_id).unwrap_or(false),
-            None => false,
+            Some(EndMarker { commit: true, .. }) if self.committing.remove(&header.producer_id) => MarkerUse::Batches,
+            Some(EndMarker { commit: true, .. }) => MarkerUse::Unused,
+            Some(_) => match self.aborting.remove(&header.producer_id) {
+                Some(Aborting { has_batches: true, .. }) => MarkerUse::Batches,
+                Some(_) => MarkerUse::Index,
+                None => MarkerUse::Unused,
+            },
+            None => MarkerUse::Batches,
         }
     }
 
     /// Starts the aborted transactions that begin up to the end of this batch.
     fn start_aborted_transactions(&mut self, header: &BatchHeader) {
         while let Some(begun) = self.aborted.get(self.next).filter(|aborted| aborted.first <= header.last_offset()) {
-            self.aborting.insert(begun.producer_id, false);
+            self.aborting.insert(begun.producer_id, Aborting { marker: begun.last, has_batches: false });
             self.next += 1;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::transactional;
+    use crate::transactions::PartitionTransactions;
+
+    #[test]
+    fn aborted_transaction_ends_at_the_offset_of_a_marker_that_is_gone() {
+        let aborted = PartitionTransactions::default().end(1, 3, 5, false).expect("an entry");
+        let mut metadata = CleanedTransactionMetadata::new(vec![aborted]);
+        let header = BatchHeader::parse(&transactional(1, 0, 0, &[("key", "value")])).expect("a header");
+        assert!(metadata.on_batch_read(&BatchHeader { base_offset: 4, ..header }));
+        assert!(!metadata.on_batch_read(&BatchHeader { base_offset: 6, ..header }));
     }
 }

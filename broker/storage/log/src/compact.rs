@@ -12,7 +12,7 @@ use std::hash::{BuildHasherDefault, Hash, Hasher};
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use super::cleaned_transactions::CleanedTransactionMetadata;
+use super::cleaned_transactions::{CleanedTransactionMetadata, MarkerUse};
 use super::codec::{self, Codec};
 use super::header::{BatchHeader, HEADER_LEN, NO_TIMESTAMP};
 use super::producer_state::LastRecord;
@@ -128,12 +128,8 @@ impl CompactionRules {
         transaction_metadata: &mut CleanedTransactionMetadata,
         buffer: &mut Vec<u8>,
     ) -> Result<BatchRetention, RecordError> {
-        let control = header.attributes.control();
-        let discard = if control {
-            transaction_metadata.on_control_batch_read(header, batch)
-        } else {
-            transaction_metadata.on_batch_read(header)
-        };
+        let marker_use = header.attributes.control().then(|| transaction_metadata.on_control_batch_read(header, batch));
+        let is_aborted = marker_use.is_none() && transaction_metadata.on_batch_read(header);
         // The offset map does not cover this batch: the next pass will.
         if header.last_offset() >= self.offset_map.end {
             return Ok(BatchRetention::Retain);
@@ -141,10 +137,10 @@ impl CompactionRules {
         if header.count == 0 {
             return Ok(if self.retains_empty_batch(header) { BatchRetention::Retain } else { BatchRetention::Delete });
         }
-        if control {
-            return self.retain_marker(header, batch, discard);
+        if let Some(marker_use) = marker_use {
+            return self.retain_marker(header, batch, marker_use);
         }
-        if discard {
+        if is_aborted {
             return Ok(self.remove_records(header));
         }
         let plain = records::plain(header, batch, buffer)?;
@@ -170,13 +166,18 @@ impl CompactionRules {
     }
 
     /// Keeps a marker for `delete.retention.ms` after the last batch of its transaction was removed.
-    fn retain_marker(&self, header: &BatchHeader, batch: &[u8], discard: bool) -> Result<BatchRetention, RecordError> {
-        if !discard {
+    fn retain_marker(
+        &self,
+        header: &BatchHeader,
+        batch: &[u8],
+        marker_use: MarkerUse,
+    ) -> Result<BatchRetention, RecordError> {
+        if marker_use == MarkerUse::Batches {
             return Ok(BatchRetention::Retain);
         }
         if header.attributes.delete_horizon() {
-            let expired = header.base_timestamp <= self.now_ms;
-            return Ok(if expired { self.remove_records(header) } else { BatchRetention::Retain });
+            let is_removable = marker_use == MarkerUse::Unused && header.base_timestamp <= self.now_ms;
+            return Ok(if is_removable { self.remove_records(header) } else { BatchRetention::Retain });
         }
         let horizon = self.now_ms.saturating_add(self.delete_retention_ms);
         let records = batch.get(HEADER_LEN..).unwrap_or_default();

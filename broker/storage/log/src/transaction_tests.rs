@@ -145,6 +145,41 @@ async fn compaction_removes_aborted_records_and_keeps_older_committed_ones() {
     assert_eq!(aborted.count, 0, "only the header of the producer's last batch is left");
 }
 
+#[tokio::test]
+async fn interrupted_compactions_keep_what_a_producer_commits_after_an_abort() {
+    let config = LogConfig {
+        cleanup: CleanupPolicy { delete: false, compact: true },
+        min_cleanable_dirty_ratio: 0.0,
+        delete_retention_ms: 1_000,
+        segment_bytes: 1,
+        ..LogConfig::default()
+    };
+    let (rig, partition) = Rig::new(config).await;
+    for (sequence, value) in [(0, "aborted"), (1, "committed")] {
+        let guard = partition.begin_verification(1, 0).unwrap();
+        let batch = transactional(1, 0, sequence, &[(value, value)]);
+        partition.append_verified(batch, Acks::All, guard, super::EarlierBatches::Unknown).unwrap();
+        partition.append_marker(marker(1, 0, value == "committed")).unwrap();
+    }
+    let compact = async || {
+        partition.append(batch_of(&[record("c", "plain", NOW)], Codec::None, |_| {}), Acks::All).unwrap();
+        partition.maintain(&CancellationToken::new()).await;
+        rig.clock.advance(2_000);
+        assert_eq!(committed(&partition).await[0], "committed");
+    };
+    for _ in 0..5 {
+        compact().await;
+        // A crash between the replacement of the segments and the checkpoint loses the pass's progress.
+        partition.handle().unwrap().tail.lock().cleaned = 0;
+    }
+    for _ in 0..3 {
+        compact().await;
+    }
+    let kept = read_slice(partition.read_to_log_end(0, usize::MAX).await.unwrap()).await.unwrap();
+    let markers = header::RecordBatches::new(&kept).filter(|batch| batch.as_ref().unwrap().0.attributes.control());
+    assert_eq!(markers.count(), 1, "complete passes remove the abort marker");
+}
+
 /// The model's state of a producer.
 #[derive(Clone, Default)]
 struct ModelProducer {
