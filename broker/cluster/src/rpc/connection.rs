@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::{Request, Response, Uri};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use lockgate_cluster_state::Address;
+use lockgate_cluster_state::{Address, Incarnation};
 use lockgate_common::limits;
 use rustls::pki_types::ServerName;
 use thiserror::Error;
@@ -51,23 +51,33 @@ impl PeerConnector {
 
     /// Notifies `closed` when the connection has ended.
     async fn connect_watched(&self, address: &Address, closed: Arc<Notify>) -> Result<PeerConnection, PeerError> {
-        let unreachable = |reason: String| PeerError::Unreachable { address: address.clone(), reason };
-        match timeout(self.timeout, self.dial(address, closed)).await {
+        let mut running = None;
+        let reason = match timeout(self.timeout, self.dial(address, closed, &mut running)).await {
+            Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(DialError::Bucket(BucketCheckError::OtherBucket))) => {
-                Err(PeerError::OtherBucket { address: address.clone() })
+                return Err(PeerError::OtherBucket { address: address.clone() });
             }
-            Ok(connected) => connected.map_err(|error| unreachable(error.to_string())),
-            Err(_) => Err(unreachable(format!("timed out after {} ms", self.timeout.as_millis()))),
-        }
+            Ok(Err(error)) => error.to_string(),
+            Err(_) if running.is_some() => format!("bucket check: timed out after {} ms", self.timeout.as_millis()),
+            Err(_) => format!("timed out after {} ms", self.timeout.as_millis()),
+        };
+        Err(PeerError::Unreachable { address: address.clone(), reason, running })
     }
 
-    async fn dial(&self, address: &Address, closed: Arc<Notify>) -> Result<PeerConnection, DialError> {
+    /// Sets `running` as soon as TLS has shown which process is at the address, so that the caller knows it after a timeout too.
+    async fn dial(
+        &self,
+        address: &Address,
+        closed: Arc<Notify>,
+        running: &mut Option<Incarnation>,
+    ) -> Result<PeerConnection, DialError> {
         let stream = TcpStream::connect(&**address).await.map_err(DialError::Tcp)?;
         stream.set_nodelay(true).map_err(DialError::Tcp)?;
         let name = ServerName::try_from(NAME).expect("a valid name");
         let ConnectionTls { config, trusted } = self.tls.client();
         let mut stream = TlsConnector::from(config).connect(name, stream).await.map_err(DialError::Tls)?;
-        match checked_peer(stream.get_ref().1) {
+        *running = checked_peer(stream.get_ref().1);
+        match *running {
             Some(peer) => self.tls.bucket_check.exchange(&mut stream, peer, address).await?,
             None if self.tls.bucket_check.is_on_copy() => return Err(BucketCheckError::OtherBucket.into()),
             None => {}

@@ -26,15 +26,14 @@ mod tests;
 
 use std::time::Duration;
 
-use lockgate_cluster_state::Address;
-use thiserror::Error;
-
 pub use balancer::{BalancerHandler, TrafficReport};
 pub use bucket_check::BucketCheck;
 pub use journal::{JournalFolder, JournalKeeper, JournalPart, TailError, TailRequest};
+use lockgate_cluster_state::{Address, Incarnation};
 pub use mesh::PeerMesh;
 pub use moves::{MoveBatch, MoveHandler, MoveStep, StepResults};
 pub use server::{PeerRequestHandler, serve};
+use thiserror::Error;
 pub use tls::{PeerTls, PeerTlsError};
 pub use wire::JournalMembership;
 
@@ -53,7 +52,12 @@ const MARKER_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, Error)]
 pub enum PeerError {
     #[error("broker {address} is unreachable: {reason}")]
-    Unreachable { address: Address, reason: String },
+    Unreachable {
+        address: Address,
+        reason: String,
+        /// The process that has completed TLS at the address, if the connection failed only afterwards.
+        running: Option<Incarnation>,
+    },
     #[error("broker {address} uses another bucket")]
     OtherBucket { address: Address },
     #[error("broker {address} refuses the request: {reason}")]

@@ -304,6 +304,10 @@ impl PeerMesh {
         let connection = self.connect(&from.address).await.map_err(|error| match error {
             // Another process has the address, or this is a copy of the bucket that the member works for.
             PeerError::OtherBucket { .. } => TailError::Lost,
+            // Only its bucket check has failed, as when its keys have expired. It still has the writes, so it must not be lost by time.
+            PeerError::Unreachable { running: Some(process), .. } if process == from.incarnation => {
+                TailError::Interrupted(error)
+            }
             error => TailError::Unreachable(error),
         })?;
         let read = async {

@@ -1,7 +1,10 @@
 use futures_util::TryStreamExt;
 use lockgate_cluster_state::journal::JournalMember;
 use lockgate_cluster_state::{BrokerFeatures, FeatureSet, Heartbeat, Identity};
-use object_store::{ObjectMeta, ObjectStoreExt};
+use object_store::local::LocalFileSystem;
+use object_store::memory::InMemory;
+use object_store::throttle::{ThrottleConfig, ThrottledStore};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 
 use super::*;
 
@@ -91,6 +94,41 @@ async fn owner_on_a_copy_seals_no_journal_member() {
     assert!(matches!(read, Err(TailError::Lost)), "{read:?}");
     let older = live.handler.journal.read(member.incarnation, TailRequest { epoch: 4, ..request });
     assert!(!matches!(older, Err(TailError::NewerOwner)));
+}
+
+#[tokio::test]
+async fn journal_member_whose_bucket_check_fails_or_times_out_is_running() {
+    let mut cluster = Cluster::new().await;
+    let owner = cluster.broker().await;
+    // A link to itself makes every lookup of a probe fail with another error than "not found".
+    let folder = TempDir::new().expect("a folder");
+    let failing = LocalFileSystem::new_with_prefix(folder.path()).expect("a store");
+    let break_store = || {
+        std::fs::remove_dir_all(folder.path().join("probe")).expect("removed");
+        std::os::unix::fs::symlink("probe", folder.path().join("probe")).expect("linked");
+    };
+    let slow = ThrottledStore::new(InMemory::new(), ThrottleConfig { wait_get_per_call: LONG, ..Default::default() });
+    let stores: [Arc<dyn ObjectStore>; 2] = [Arc::new(failing), Arc::new(slow)];
+    let mut members = Vec::new();
+    for store in stores {
+        cluster.bucket.store = store;
+        let tls = cluster.tls().await;
+        members.push((tls.bucket_check.own, Broker::start("127.0.0.1:0", tls).await));
+    }
+    break_store();
+    let request = TailRequest { shard: 1, epoch: 9, owner: 3, after: 0 };
+    for (incarnation, broker) in &members {
+        let member = JournalMember { incarnation: *incarnation, address: broker.address.clone() };
+        let read = owner.mesh.read_writes(&member, request).await;
+        assert!(
+            matches!(&read, Err(TailError::Interrupted(error)) if error.to_string().contains("bucket check")),
+            "{read:?}"
+        );
+
+        let predecessor = JournalMember { incarnation: Incarnation(Uuid::new_v4()), ..member };
+        let read = owner.mesh.read_writes(&predecessor, request).await;
+        assert!(matches!(read, Err(TailError::Unreachable(_))), "{read:?}");
+    }
 }
 
 #[tokio::test]
