@@ -62,8 +62,8 @@ pub(super) fn run(args: ServeArgs) -> ExitCode {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     crate::allocator::start();
     let buffer = config.log.bucket.then(|| LogBuffer::new(config.log.bucket_bytes_per_minute, Arc::new(SystemClock)));
-    let level = match logging::start(&config.log, buffer.clone()) {
-        Ok(level) => level,
+    let (level, log_output) = match logging::start(&config.log, buffer.clone()) {
+        Ok(started) => started,
         Err(error) => return refuse_settings(error.to_string()),
     };
     let settings = ReloadableSettings { args, running: config.clone(), level };
@@ -76,7 +76,13 @@ pub(super) fn run(args: ServeArgs) -> ExitCode {
             builder.worker_threads(config.worker_threads.into());
         }
         let runtime = builder.enable_all().thread_keep_alive(THREAD_KEEP_ALIVE).build();
-        runtime.context("cannot start threads")?.block_on(serve(config, settings, uploader.as_ref(), &is_starting))
+        runtime.context("cannot start threads")?.block_on(serve(
+            config,
+            settings,
+            &log_output,
+            uploader.as_ref(),
+            &is_starting,
+        ))
     }));
     let failure = match &outcome {
         Ok(Ok(())) => None,
@@ -188,6 +194,7 @@ fn files_needed(partitions: u64, connections: u64) -> u64 {
 async fn serve(
     mut config: Config,
     settings: ReloadableSettings,
+    log_output: &logging::LogOutputGuard,
     uploader: Option<&LogUploader>,
     is_starting: &Cell<bool>,
 ) -> anyhow::Result<()> {
@@ -207,6 +214,7 @@ async fn serve(
         _ = terminate.recv() => return Ok(()),
         _ = interrupt.recv() => return Ok(()),
     };
+    log_output.count_dropped_in(server.services().metrics.unwritten_log_lines.clone());
     if let Some(uploader) = uploader {
         connect_uploader(uploader, &server);
     }

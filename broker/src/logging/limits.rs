@@ -9,3 +9,10 @@ pub(crate) const LIBRARY_LOG_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) const LIBRARY_LOG_PLACES: usize = 1_000;
 /// Longest message (characters). Some contain a store's whole response, or a manifest.
 pub(crate) const LIBRARY_MESSAGE_CHARACTERS: usize = 2_000;
+
+/// How long a task waits for its line to be written. It is far below the time after which a broker's leases end.
+pub(crate) const LINE_WAIT: Duration = Duration::from_millis(100);
+/// Lines that are kept while the reader of the log stalls (bytes). That is about 20,000 lines.
+pub(crate) const PENDING_BYTES: usize = 4 << 20;
+/// How long a broker that ends waits for a stalled reader. Its last line usually says why it has ended.
+pub(crate) const EXIT_WAIT: Duration = Duration::from_secs(2);

@@ -2,6 +2,7 @@
 
 mod libraries;
 mod limits;
+mod output;
 mod targets;
 
 use std::io::IsTerminal;
@@ -9,11 +10,14 @@ use std::sync::Arc;
 
 use lockgate_config::{LogFormat, LogSettings};
 use lockgate_monitoring::logs::{AUDIT_TARGET, LogBuffer, LogLayer};
+use lockgate_monitoring::metrics::Counter;
 use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{EnvFilter, reload};
+
+use self::output::LogOutput;
 
 /// Why logging cannot be set up or changed.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +28,8 @@ pub enum LoggingError {
     AlreadyStarted,
     #[error("the log level can no longer be changed")]
     Closed,
+    #[error("cannot start the thread that writes the log: {0}")]
+    Thread(#[from] std::io::Error),
 }
 
 /// Changes the log level of the running process.
@@ -41,12 +47,32 @@ impl LogLevelHandle {
     }
 }
 
+/// The log's way to standard error. When it is dropped, it gives a stalled reader some time for the last lines.
+pub struct LogOutputGuard(Arc<LogOutput>);
+
+impl LogOutputGuard {
+    /// Counts the lines that standard error does not get in this metric, including those so far.
+    pub fn count_dropped_in(&self, metric: Counter) {
+        self.0.count_dropped_in(metric);
+    }
+}
+
+impl Drop for LogOutputGuard {
+    fn drop(&mut self) {
+        self.0.wait_until_written(limits::EXIT_WAIT);
+    }
+}
+
 /// Sets up logging for the process. Can be called only once. `buffer` gets a copy of each entry.
-pub fn start(settings: &LogSettings, buffer: Option<Arc<LogBuffer>>) -> Result<LogLevelHandle, LoggingError> {
-    let (subscriber, level) = subscriber(settings, buffer, std::io::stderr, std::io::stderr().is_terminal())?;
+pub fn start(
+    settings: &LogSettings,
+    buffer: Option<Arc<LogBuffer>>,
+) -> Result<(LogLevelHandle, LogOutputGuard), LoggingError> {
+    let output = LogOutput::start(std::io::stderr())?;
+    let (subscriber, level) = subscriber(settings, buffer, output.clone(), std::io::stderr().is_terminal())?;
     tracing::subscriber::set_global_default(subscriber).map_err(|_| LoggingError::AlreadyStarted)?;
     libraries::forward().map_err(|_| LoggingError::AlreadyStarted)?;
-    Ok(level)
+    Ok((level, LogOutputGuard(output)))
 }
 
 /// Builds the filter for a level. With `keeps_audit`, audit entries pass at any level, unless the filter names their target.

@@ -176,16 +176,24 @@ impl Broker {
 
     /// Starts the process again without waiting until it is ready.
     pub fn launch(&mut self) -> Result<()> {
+        self.launch_with_log(self.open_log()?.into())
+    }
+
+    fn open_log(&self) -> Result<File> {
+        Ok(File::options().create(true).append(true).open(self.log_path())?)
+    }
+
+    /// Like [`Self::launch`], with another standard error than the log file.
+    pub fn launch_with_log(&mut self, log: Stdio) -> Result<()> {
         ensure!(self.child.is_none(), "the broker is already running");
         let binary = binary(&self.program)?;
-        let log = File::options().create(true).append(true).open(self.log_path())?;
         let child = Command::new(&binary)
             .arg("serve")
             .arg("--config")
             .arg(self.config_path())
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
+            .stdout(self.open_log()?)
             .stderr(log)
             .spawn()
             .with_context(|| format!("{} could not be started", binary.display()))?;

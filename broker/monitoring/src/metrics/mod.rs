@@ -154,6 +154,8 @@ pub struct Metrics {
     pub flush_seconds: Histogram,
     /// Connections closed because their session expired.
     pub expired_sessions: Counter,
+    /// Lines of the log that standard error has refused, or had no room for.
+    pub unwritten_log_lines: Counter,
     /// How often this broker became the owner of a shard.
     pub shards_taken: Counter,
     /// Other brokers that disappeared without handing over their shards.
@@ -192,6 +194,7 @@ impl Metrics {
             topics: Mutex::default(),
             flush_seconds: duration_histogram(),
             expired_sessions: Counter::default(),
+            unwritten_log_lines: Counter::default(),
             shards_taken: Counter::default(),
             brokers_lost: Counter::default(),
             observed: ObservedGauges::default(),
@@ -242,6 +245,8 @@ impl Metrics {
         registry.register_with_unit("lockgate_flush_duration", help, Unit::Seconds, self.flush_seconds.clone());
         let help = "Connections closed because their client did not authenticate again in time";
         registry.register("lockgate_expired_sessions", help, self.expired_sessions.clone());
+        let help = "Lines of the log that were dropped because standard error was closed, full or stalled";
+        registry.register("lockgate_unwritten_log_lines", help, self.unwritten_log_lines.clone());
         let help = "Times that this broker began to serve a shard";
         registry.register("lockgate_shards_taken", help, self.shards_taken.clone());
         let help = "Other brokers that failed without handing over their shards, as seen by this broker";

@@ -7,5 +7,6 @@ mod epochs;
 mod hanging_transactions;
 mod hostile;
 mod large_requests;
+mod log_output;
 mod offsets;
 mod torn_tail;

@@ -1,0 +1,152 @@
+//! Writes the log to standard error from a thread of its own, so that a reader that stalls or is gone stops no request.
+//!
+//! While the reader keeps up, a task waits until its line is written. So the line is there before a client gets its response,
+//! and no line is lost in a crash.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use lockgate_monitoring::metrics::Counter;
+use parking_lot::{Condvar, Mutex};
+
+use super::limits::{LINE_WAIT, PENDING_BYTES};
+
+#[derive(Default)]
+pub(super) struct LogOutput {
+    state: Mutex<State>,
+    line_added: Condvar,
+    lines_written: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    pending: Vec<Vec<u8>>,
+    /// The size of the lines that are pending or being written.
+    bytes: usize,
+    /// The number of lines that were accepted, and of those that the thread has finished with.
+    accepted: u64,
+    finished: u64,
+    /// A task has waited in vain. No other one waits until the reader has caught up.
+    is_stalled: bool,
+    dropped: Counter,
+}
+
+impl LogOutput {
+    pub(super) fn start(target: impl Write + Send + 'static) -> io::Result<Arc<Self>> {
+        let output = Arc::new(Self::default());
+        let of_thread = output.clone();
+        std::thread::Builder::new().name("log".to_owned()).spawn(move || of_thread.write_pending(target))?;
+        Ok(output)
+    }
+
+    /// Counts dropped lines in this metric, including those so far.
+    pub(super) fn count_dropped_in(&self, metric: Counter) {
+        let mut state = self.state.lock();
+        metric.inc_by(state.dropped.get());
+        state.dropped = metric;
+    }
+
+    /// Waits until all lines are written or dropped, or the time is up.
+    pub(super) fn wait_until_written(&self, limit: Duration) {
+        let mut state = self.state.lock();
+        self.lines_written.wait_while_for(&mut state, |state| state.finished < state.accepted, limit);
+    }
+
+    fn add(&self, line: &[u8]) {
+        let mut state = self.state.lock();
+        if state.bytes >= PENDING_BYTES {
+            state.dropped.inc();
+            return;
+        }
+        state.pending.push(line.to_vec());
+        state.bytes += line.len();
+        state.accepted += 1;
+        self.line_added.notify_one();
+        if !state.is_stalled {
+            let number = state.accepted;
+            self.lines_written.wait_while_for(&mut state, |state| state.finished < number, LINE_WAIT);
+            state.is_stalled |= state.finished < number;
+        }
+    }
+
+    fn write_pending(&self, mut target: impl Write) {
+        loop {
+            let mut state = self.state.lock();
+            self.line_added.wait_while(&mut state, |state| state.pending.is_empty());
+            let lines = std::mem::take(&mut state.pending);
+            drop(state);
+            // Each line is a write of its own, because a pipe may mix a large one with those of other processes.
+            for line in lines {
+                let written = target.write_all(&line);
+                let mut state = self.state.lock();
+                if written.is_err() {
+                    state.dropped.inc();
+                }
+                state.bytes -= line.len();
+                state.finished += 1;
+                if state.finished == state.accepted {
+                    state.is_stalled = false;
+                }
+                self.lines_written.notify_all();
+            }
+        }
+    }
+}
+
+/// The subscriber writes each line with one call. No error is returned, because it would report that with `eprintln!`, which panics.
+impl Write for &LogOutput {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.add(line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use super::*;
+
+    const LONG: Duration = Duration::from_secs(60);
+
+    #[test]
+    fn lines_for_a_stalled_reader_are_kept_up_to_the_limit_and_then_counted() {
+        let (mut reader, writer) = io::pipe().expect("a pipe");
+        let output = LogOutput::start(writer).expect("a thread");
+        let dropped = Counter::default();
+        output.count_dropped_in(dropped.clone());
+        let line = |number: usize| format!("{number:>1023}\n");
+        let count = 2 * PENDING_BYTES / 1_024;
+        for number in 0..count {
+            output.add(line(number).as_bytes());
+        }
+        let kept = count - dropped.get() as usize;
+        assert!((count / 2..count).contains(&kept), "{kept} of {count} lines");
+
+        let mut text = vec![0; kept * 1_024];
+        reader.read_exact(&mut text).expect("the kept lines");
+        assert!(text.starts_with((0..count / 2).map(line).collect::<String>().as_bytes()));
+        output.wait_until_written(LONG);
+        let state = output.state.lock();
+        assert_eq!((state.bytes, state.is_stalled), (0, false));
+    }
+
+    #[test]
+    fn lines_that_were_dropped_before_the_metric_existed_are_counted() {
+        let (reader, writer) = io::pipe().expect("a pipe");
+        drop(reader);
+        let output = LogOutput::start(writer).expect("a thread");
+        output.add(b"starting\n");
+        output.wait_until_written(LONG);
+        let dropped = Counter::default();
+        output.count_dropped_in(dropped.clone());
+        output.add(b"started\n");
+        output.wait_until_written(LONG);
+        assert_eq!(dropped.get(), 2);
+    }
+}
