@@ -27,7 +27,7 @@ struct State {
     /// The number of lines that were accepted, and of those that the thread has finished with.
     accepted: u64,
     finished: u64,
-    /// A task has waited in vain. No other one waits until the reader has caught up.
+    /// The wait of a task has timed out. No other task waits until the reader has caught up.
     is_stalled: bool,
     dropped: Counter,
 }
