@@ -42,6 +42,7 @@ use uuid::Uuid;
 pub(crate) use self::peers::{copied_groups, local_ends, remove_copied_offsets, store_offsets};
 pub(crate) use self::problems::{diverged_message, stored as stored_problems};
 use self::status::MirrorReport;
+pub(crate) use self::transitions::PROMOTION_SEALED;
 use crate::fetch::Fetchers;
 
 /// The mirrors of a broker. It answers requests from [`Self::start`] until the broker stops.

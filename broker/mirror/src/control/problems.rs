@@ -20,7 +20,13 @@ pub(crate) fn stored(image: &CatalogImage, mirror: &Mirror, with_writable: bool,
     let topics =
         image.topics_of_mirror(mirror.id).filter(|(topic, _)| with_writable || topic.active_mirror().is_some());
     let of_topics = topics.flat_map(|(topic, origin)| of_topic(topic, origin, now_ms));
-    mirror.findings.problems.iter().cloned().chain(of_topics).collect()
+    let is_left_out = |problem: &MirrorProblem| {
+        let topic = problem.topic.as_deref().and_then(|name| image.topic(name));
+        !with_writable
+            && problem.reason == MirrorProblem::MISSING_PARTITIONS
+            && topic.is_none_or(|topic| topic.active_mirror().is_none())
+    };
+    mirror.findings.problems.iter().filter(|problem| !is_left_out(problem)).cloned().chain(of_topics).collect()
 }
 
 fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProblem> {

@@ -58,6 +58,12 @@ pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorP
             let progress: Vec<_> =
                 (0..topic.partitions).map(|index| partitions.get(&(topic.id, index)).copied()).collect();
             add_progress(&mut status, &progress);
+            // Without a lag, the topic is never caught up.
+            if mirror.findings.problems.iter().any(|problem| problem.is_missing_partitions_of(&status.name)) {
+                status.lag_records = None;
+                status.lag_seconds = None;
+                status.reason.get_or_insert_with(|| "partitions of the source cannot be created".to_owned());
+            }
             let lost = progress.iter().flatten().fold(0, |sum: u64, it| sum.saturating_add(it.lost_offsets));
             if lost > 0 {
                 warnings.push(format!(

@@ -223,7 +223,7 @@ fn partition_is_complete_only_at_a_verified_stable_end() {
 }
 
 #[test]
-fn promotion_notices_another_topic_and_other_partitions_at_the_source() {
+fn promotion_notices_another_topic_and_fewer_partitions_at_the_source() {
     let reason = |id, count, error| {
         let partitions = (0..count).map(|_| SourcePartition { leader: None, leader_epoch: None }).collect();
         let topic = SourceTopic { id: Some(Uuid::from_u128(id)), is_internal: false, error, partitions };
@@ -235,7 +235,7 @@ fn promotion_notices_another_topic_and_other_partitions_at_the_source() {
     };
     assert_eq!(reason(101, 2, None), None);
     assert!(reason(7, 2, None).is_some_and(|reason| reason.contains("recreated")));
-    assert!(reason(101, 3, None).is_some_and(|reason| reason.contains("3 partitions")));
+    assert!(reason(101, 1, None).is_some_and(|reason| reason.contains("1 partitions")));
     assert!(
         reason(101, 0, Some(ResponseError::UnknownTopicOrPartition)).is_some_and(|reason| reason.contains("UNKNOWN"))
     );

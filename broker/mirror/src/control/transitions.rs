@@ -15,7 +15,7 @@ use crate::source::printable;
 
 pub(super) type Decision = Result<Vec<CatalogRecord>, ControlError>;
 
-pub(super) const PROMOTION_SEALED: TopicMirrorState = TopicMirrorState::Sealed { outcome: MirrorOutcome::Promoted };
+pub(crate) const PROMOTION_SEALED: TopicMirrorState = TopicMirrorState::Sealed { outcome: MirrorOutcome::Promoted };
 pub(super) const FAILOVER_SEALED: TopicMirrorState = TopicMirrorState::Sealed { outcome: MirrorOutcome::FailedOver };
 
 pub(super) fn topic_record(topic: &Topic, state: TopicMirrorState) -> CatalogRecord {

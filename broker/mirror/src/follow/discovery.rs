@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use super::configs::{ConfigRules, SourceConfigs};
 use super::limits::{MAX_TOPICS, TOPICS_AT_ONCE};
+use super::partitions::add_partitions;
 use super::selection::{has_wildcard, local_name, named_topics, selects};
 use super::topics::unavailable_warning;
 use super::way_back::{self, ExistingTopic, Placement};
@@ -44,6 +45,7 @@ pub(crate) async fn inspect_topics(
     let metadata = read_metadata(&services.cluster.catalog, mirror, source).await?;
     let mut findings = topic_findings(&Discovery::new(services, mirror, source, true).run(&metadata).await?);
     findings.extend(missing_topics(&services.cluster.catalog, mirror, &metadata));
+    findings.extend(add_partitions(services, mirror, &metadata, true).await);
     Ok(findings)
 }
 

@@ -9,6 +9,7 @@ mod configs;
 mod discovery;
 mod limits;
 mod offsets;
+mod partitions;
 mod selection;
 mod stale_offsets;
 mod store_offsets;

@@ -8,13 +8,14 @@ use lockgate_catalog::mirrors::{Findings, Mirror, TopicMirror};
 use lockgate_catalog::{Catalog, Topic, TopicName};
 use lockgate_common::extensions::{MirrorState, MirrorTopicStatus};
 use lockgate_services::Services;
-use lockgate_services::mirrors::{add_mirrored_partitions, mirror_session};
+use lockgate_services::mirrors::mirror_session;
 use lockgate_services::schemas::SCHEMAS_TOPIC;
 use uuid::Uuid;
 
 use super::configs::{ConfigRules, Configs, overrides};
 use super::discovery::{Discovery, missing_topics, read_metadata, topic_findings};
 use super::limits::TOPICS_AT_ONCE;
+use super::partitions::add_partitions;
 use super::{FollowError, adoption, limit_warnings};
 use crate::control::stop_topic;
 use crate::source::{Source, SourceMetadata, SourceTopic, code_name};
@@ -90,13 +91,14 @@ impl Follower {
         round.findings = topic_findings(&round.skipped);
         round.findings.extend(missing_topics(&services.cluster.catalog, mirror, &metadata));
         round.warnings.extend(diverged_registry_warning(&services.cluster.catalog, mirror));
-        let present = self.follow_partitions(services, mirror, &metadata, &mut round.warnings).await?;
+        let present = self.stop_recreated(services, mirror, &metadata, &mut round.warnings).await?;
+        round.findings.extend(add_partitions(services, mirror, &metadata, false).await);
         self.follow_configs(services, mirror, source, &present, thorough, &mut round.warnings).await?;
         Ok(TopicsRound { warnings: limit_warnings(round.warnings), ..round })
     }
 
     /// Returns the topics that the source still has.
-    async fn follow_partitions(
+    async fn stop_recreated(
         &mut self,
         services: &Services,
         mirror: &Mirror,
@@ -115,7 +117,6 @@ impl Follower {
                     continue;
                 }
             };
-            let count = i32::try_from(found.partitions.len()).unwrap_or(i32::MAX);
             match recreation(&topic, found) {
                 // One broker of the source may not know of added partitions yet.
                 Some(Recreation::FewerPartitions) if !shrunk_before.contains(&topic.id) => {
@@ -124,9 +125,6 @@ impl Follower {
                 Some(evidence) => stop_topic(services, topic.id, stop_reason(name, evidence)).await?,
                 None => {
                     present.insert(topic.id);
-                    if count > topic.partitions {
-                        warnings.extend(grow(services, mirror, &topic, count).await.err());
-                    }
                 }
             }
         }
@@ -209,13 +207,6 @@ fn diverged_registry_warning(catalog: &Catalog, mirror: &Mirror) -> Option<Strin
          be unknown here or mean other schemas; see \"Diverged schemas\" in docs/schema-registry.md",
         copy.name
     ))
-}
-
-async fn grow(services: &Services, mirror: &Mirror, topic: &Topic, count: i32) -> Result<(), String> {
-    let added = add_mirrored_partitions(services, &mirror.name, topic.name.as_str(), count).await;
-    added.map_err(|error| format!("topic '{}': cannot add the source's new partitions: {error}", topic.name))?;
-    tracing::info!(mirror = %mirror.name, topic = %topic.name, partitions = count, "mirrored topic grown");
-    Ok(())
 }
 
 pub(super) fn unavailable_warning(name: &str, error: ResponseError) -> String {

@@ -48,8 +48,9 @@ pub async fn add_mirrored_partitions(
     mirror: &str,
     name: &str,
     count: i32,
+    validate_only: bool,
 ) -> Result<(), TopicError> {
-    topics::grow_topic(services, &mirror_session(mirror), name, count, false).await
+    topics::grow_topic(services, &mirror_session(mirror), name, count, validate_only).await
 }
 
 /// Stands for a mirror in the audit log.

@@ -262,15 +262,17 @@ impl MirrorProblem {
     pub const STOPPED_TOPIC: &str = "stopped-topic";
     pub const DIVERGED_TOPIC: &str = "diverged-topic";
     pub const MISSING_TOPIC: &str = "missing-topic";
+    pub const MISSING_PARTITIONS: &str = "missing-partitions";
     pub const LOST_RECORDS: &str = "lost-records";
     pub const MISSED_TOMBSTONES: &str = "missed-tombstones";
     pub const GROUP_OFFSETS: &str = "group-offsets";
     pub const ACCESS: &str = "access";
-    pub const REASONS: [&str; 8] = [
+    pub const REASONS: [&str; 9] = [
         Self::SKIPPED_TOPIC,
         Self::STOPPED_TOPIC,
         Self::DIVERGED_TOPIC,
         Self::MISSING_TOPIC,
+        Self::MISSING_PARTITIONS,
         Self::LOST_RECORDS,
         Self::MISSED_TOMBSTONES,
         Self::GROUP_OFFSETS,
@@ -279,6 +281,10 @@ impl MirrorProblem {
 
     pub fn new(reason: &str, topic: Option<&str>, message: String) -> Self {
         Self { reason: reason.to_owned(), topic: topic.map(str::to_owned), message }
+    }
+
+    pub fn is_missing_partitions_of(&self, topic: &str) -> bool {
+        self.reason == Self::MISSING_PARTITIONS && self.topic.as_deref() == Some(topic)
     }
 }
 
@@ -290,7 +296,7 @@ pub struct MirrorTopicStatus {
     /// `None` if the source has no topic ids.
     pub source_topic_id: Option<String>,
     pub state: MirrorState,
-    /// Why it is stopped or skipped, or what its promotion waits for.
+    /// Why it is stopped, skipped or incomplete, or what its promotion waits for.
     pub reason: Option<String>,
     pub partition_count: i32,
     /// Sum over the partitions; `None` if that of one is unknown.

@@ -1,8 +1,10 @@
 //! Situations in which a copy lacks something. None of them may end with a promotion that reports success.
 
 use anyhow::{Result, ensure};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use lockgate_harness::mirrors::TIMEOUT;
 use lockgate_harness::until;
+use uuid::Uuid;
 
 use super::pair::pair;
 
@@ -53,6 +55,53 @@ fn skipped_topic_is_refused_counted_and_remembered() -> Result<()> {
     target.kill()?;
     target.start_again()?;
     prompt.prints("dst mirror status m", "Problem: orders is skipped").map(drop)
+}
+
+#[test]
+fn partitions_that_cannot_be_created_are_a_problem() -> Result<()> {
+    let (_source, target, prompt) = pair()?;
+    prompt.run(
+        "for name in a b c; do dst namespace create $name. --owner User:team --limit partitions=3; done
+        src topic create a.orders b.orders c.orders --partitions 2
+        mirror --topic '*'
+        for name in a b c; do src topic alter $name.orders --partitions 4; done
+        for partition in 0 1 2 3; do seq 10 | src produce a.orders -p $partition; done",
+    )?;
+    let problem = |name: &str| format!("{name}.orders has only 2 of the source's 4 partitions");
+    prompt.fails("dst mirror promote m --dry-run", &problem("a"))?;
+    prompt.fails(PROMOTE, &problem("a"))?;
+    let is_counted = |count: u32| {
+        let series = format!(r#"lockgate_mirror_problems{{mirror="m",reason="missing-partitions"}} {count}"#);
+        until(TIMEOUT, &series, || target.metrics().ok().filter(|metrics| metrics.contains(&series)))
+    };
+    is_counted(3)?;
+    prompt.prints("dst mirror status m", &format!("Problem: {}", problem("a")))?;
+    prompt.fails("dst mirror wait m --until caught-up --timeout 1", "partitions of the source cannot be created")?;
+
+    // Each topic takes another way out: a failover, a higher limit, and a forced promotion.
+    prompt.prints("dst mirror failover m --topic b.orders --yes", &format!("Problem: {}", problem("b")))?;
+    prompt.run("dst namespace alter a. --limit partitions=4")?;
+    is_counted(1)?;
+    prompt.fails(PROMOTE, &problem("c"))?;
+    let promoted = prompt.prints(&format!("{PROMOTE} --force"), &format!("Problem: {}", problem("c")))?;
+    ensure!(promoted.contains(&problem("b")) && !promoted.contains(&problem("a")), "{promoted}");
+    prompt.prints("echo $(dst consume a.orders -b -e | wc -l) records", "40 records").map(drop)
+}
+
+#[test]
+fn partitions_that_the_disk_refuses_are_a_problem() -> Result<()> {
+    let (_source, target, prompt) = pair()?;
+    prompt.run("src topic create orders --partitions 1; mirror --topic orders")?;
+    let id = prompt.run("dst --json topic describe orders | jq -j '.[0].topic_id'")?;
+    let id = Uuid::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(id)?)?;
+    let obstacle = target.data().join(format!("partitions/{id}-1"));
+    std::fs::write(&obstacle, "a file has the name of the folder")?;
+    prompt.run("src topic alter orders --partitions 2; echo late | src produce orders -p 1")?;
+    let problem = "orders has only 1 of the source's 2 partitions";
+    prompt.until("dst mirror status m", &format!("Problem: {problem}"))?;
+    prompt.fails("dst mirror promote m --dry-run", problem)?;
+    std::fs::remove_file(obstacle)?;
+    prompt.prints("caught_up; dst consume orders -b -e", "late").map(drop)
 }
 
 #[test]

@@ -296,7 +296,7 @@ impl Step<'_> {
     }
 }
 
-/// How the source's topic differs from its copy.
+/// How the source's topic differs from its copy. Further partitions are added before the seal, or else they are a problem.
 pub(super) fn mismatch(topic: &Topic, metadata: &SourceMetadata) -> Option<String> {
     let origin = topic.mirror.as_ref()?;
     let Some(at_source) = metadata.topics.get(&origin.source_name) else {
@@ -309,7 +309,7 @@ pub(super) fn mismatch(topic: &Topic, metadata: &SourceMetadata) -> Option<Strin
         return Some("the source's topic was recreated".to_owned());
     }
     let count = at_source.partitions.len();
-    (count != topic.partitions as usize).then(|| format!("the source's topic has {count} partitions"))
+    (count < topic.partitions as usize).then(|| format!("the source's topic has {count} partitions"))
 }
 
 /// What a partition lacks for its promotion.

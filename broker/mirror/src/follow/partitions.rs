@@ -1,0 +1,55 @@
+//! Gives copies the partitions that their source has added.
+
+use lockgate_catalog::mirrors::{Findings, Mirror};
+use lockgate_common::extensions::MirrorProblem;
+use lockgate_services::Services;
+use lockgate_services::mirrors::add_mirrored_partitions;
+
+use super::topics::recreation;
+use crate::control::PROMOTION_SEALED;
+use crate::source::SourceMetadata;
+
+/// Returns a problem for each topic that cannot get them.
+pub(super) async fn add_partitions(
+    services: &Services,
+    mirror: &Mirror,
+    metadata: &SourceMetadata,
+    is_dry_run: bool,
+) -> Findings {
+    let catalog = &services.cluster.catalog;
+    let image = catalog.image();
+    let mut findings = Findings::default();
+    for (topic, origin) in image.topics_of_mirror(mirror.id) {
+        let name = topic.name.as_str();
+        let known = mirror.findings.problems.iter().find(|problem| problem.is_missing_partitions_of(name));
+        let is_sealed = origin.state == PROMOTION_SEALED;
+        let found = metadata.topics.get(&origin.source_name);
+        let found = found.filter(|found| found.error.is_none() && recreation(topic, found).is_none());
+        let Some(found) = found.filter(|_| origin.state.is_mirrored() || is_sealed) else {
+            findings.problems.extend(known.cloned());
+            continue;
+        };
+        let count = i32::try_from(found.partitions.len()).unwrap_or(i32::MAX);
+        if count <= topic.partitions {
+            continue;
+        }
+        let reason = match add_mirrored_partitions(services, &mirror.name, name, count, is_dry_run || is_sealed).await {
+            // The controller has added them during this dry run.
+            Err(_) if catalog.image().topic(name).is_some_and(|now| now.partitions >= count) => continue,
+            Err(error) => error.to_string(),
+            Ok(()) if is_sealed && known.is_none() => "its promotion came first".to_owned(),
+            // Only a real attempt shows that the disk refuses them.
+            Ok(()) if is_dry_run || is_sealed => {
+                findings.problems.extend(known.cloned());
+                continue;
+            }
+            Ok(()) => {
+                tracing::info!(mirror = %mirror.name, topic = name, partitions = count, "mirrored topic grown");
+                continue;
+            }
+        };
+        let message = format!("{name} has only {} of the source's {count} partitions: {reason}", topic.partitions);
+        findings.problems.push(MirrorProblem::new(MirrorProblem::MISSING_PARTITIONS, Some(name), message));
+    }
+    findings
+}
