@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use lockgate_client::Admin;
 use lockgate_common::extensions::{FreeRequest, Freed, LimitUsage};
+use tokio::time::Instant;
 
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
@@ -41,7 +42,10 @@ pub struct FreeArgs {
     /// Also delete the configs of groups that do not exist; needs AlterConfigs on them
     #[arg(long)]
     group_configs: bool,
-    /// Count only, delete nothing
+    /// Spare the groups that have offsets, such as that of a nightly job
+    #[arg(long)]
+    keep_offsets: bool,
+    /// Name the groups and count the rest; delete nothing
     #[arg(long)]
     dry_run: bool,
     /// Do not ask for confirmation
@@ -90,16 +94,21 @@ async fn free(admin: &Admin, args: FreeArgs, output: Output) -> CliResult {
         prefix: args.prefix.unwrap_or_default(),
         idle_ms: i64::from(args.idle_minutes) * 60_000,
         group_configs: args.group_configs,
+        keep_offsets: args.keep_offsets,
         dry_run: true,
     };
+    let offsets = if args.keep_offsets { "without" } else { "with their" };
     let text = |Freed { groups, transactional_ids, group_configs, .. }: &Freed| {
         format!(
-            "{groups} groups with their offsets, {transactional_ids} transactional ids and the configs of {group_configs} missing groups"
+            "{groups} groups {offsets} offsets, {transactional_ids} transactional ids and the configs of {group_configs} missing groups"
         )
     };
     let mut freed = admin.free(&request).await?;
     if !args.dry_run && freed.total() > 0 {
-        confirm(&format!("Delete {}?", text(&freed)), args.yes)?;
+        let asked = Instant::now();
+        confirm(&format!("{}Delete {}?", group_lines(&freed), text(&freed)), args.yes)?;
+        // Groups that have reached the idle time while the question was open were not in it.
+        request.idle_ms += asked.elapsed().as_millis() as i64;
         // A client that keeps creating more must not keep this command running.
         let found = std::mem::take(&mut freed).total();
         request.dry_run = false;
@@ -114,9 +123,26 @@ async fn free(admin: &Admin, args: FreeArgs, output: Output) -> CliResult {
         }
     }
     let verb = if args.dry_run { "Would delete" } else { "Deleted" };
-    output.print_line(&freed, &format!("{verb} {}.", text(&freed)))?;
+    output.print_line(&freed, &format!("{}{verb} {}.", group_lines(&freed), text(&freed)))?;
     if freed.denied > 0 {
         return Err(CliError::Text(format!("{} more match, but you may not delete them.", freed.denied)));
     }
+    if freed.errors.iter().any(|error| error.contains("`keep_offsets`")) {
+        return Err(CliError::Text(
+            "Brokers of 0.3.0 refuse --keep-offsets and delete nothing. Upgrade them.".to_owned(),
+        ));
+    }
     require_all_brokers(&freed.errors)
+}
+
+fn group_lines(freed: &Freed) -> String {
+    let mut lines = String::new();
+    for name in &freed.group_names {
+        lines += &format!("group {}\n", printable(name));
+    }
+    let unnamed = freed.groups.saturating_sub(freed.group_names.len() as u64);
+    if unnamed > 0 {
+        lines += &format!("{unnamed} groups are not named; `lockgate group list` shows all that exist.\n");
+    }
+    lines
 }

@@ -10,16 +10,26 @@ use lockgate_common::holdings::Holdings;
 use super::changes::wait_until_durable;
 use super::coordinator::GroupCoordinator;
 use super::memory::GroupMemoryShare;
-use super::state::Group;
+use super::state::{Group, GroupKind};
 use crate::runtime::EntryHolder;
 
 fn is_unused(group: &Group, request: &FreeRequest) -> bool {
     let creator = group.holder.as_ref().and_then(EntryHolder::principal);
     let last_user = group.memory_share.as_ref().and_then(GroupMemoryShare::holder);
     group.is_empty()
+        && !(request.keep_offsets && has_offsets(group))
         && group.id.starts_with(&request.prefix)
         && group.used_at.elapsed() >= Duration::from_millis(request.idle_ms.max(0).unsigned_abs())
         && request.holder.as_deref().is_none_or(|holder| [creator, last_user].contains(&Some(holder)))
+}
+
+fn has_offsets(group: &Group) -> bool {
+    match &group.kind {
+        GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) => {
+            !group.offsets.is_empty() || group.has_offsets_in_flight()
+        }
+        GroupKind::Share(share) => share.has_offsets(),
+    }
 }
 
 impl GroupCoordinator {

@@ -17,7 +17,7 @@ use crate::cluster::CoordinatorKey;
 use crate::configs::group_limit;
 use crate::control::ControlError;
 
-/// Groups, and transactional ids, that a broker deletes for one request.
+/// Groups, and transactional ids, that a broker deletes or names for one request.
 const FREED_PER_REQUEST: usize = 10_000;
 const FREED_AT_ONCE: usize = 500;
 /// Groups whose configs are deleted for one request. They have to fit into one catalog change.
@@ -55,6 +55,7 @@ impl Services {
             permitted(self.find_unused_configs(request, leases), Operation::AlterConfigs, ResourceType::Group);
         if request.dry_run {
             freed.groups = groups.len() as u64;
+            freed.group_names = groups.iter().take(FREED_PER_REQUEST).map(|id| id.to_string()).collect();
             freed.transactional_ids = ids.len() as u64;
             freed.group_configs = configs.len() as u64;
             return freed;
@@ -73,17 +74,27 @@ impl Services {
         );
         let entry = self.audit().begin(access.session(), "FreeUnused", resource);
         let mut error = None;
-        freed.groups = delete_all(groups, &mut error, |id| async move {
-            self.cluster
-                .as_coordinator(CoordinatorKey::Group(&id), leases, self.groups.delete_unused(&id, request))
-                .await
+        let deleted_groups = delete_all(groups, &mut error, |id| async move {
+            let entry = self.audit().begin(access.session(), "DeleteGroups", format!("Group:{id}"));
+            let deleted = self.groups.delete_unused(&id, request);
+            let deleted = self.cluster.as_coordinator(CoordinatorKey::Group(&id), leases, deleted).await;
+            entry.end(match deleted {
+                Ok(true) => None,
+                Ok(false) => Some(ResponseError::NonEmptyGroup),
+                // It may be deleted all the same.
+                Err(_) => Some(ResponseError::RequestTimedOut),
+            });
+            deleted
         })
         .await;
-        freed.transactional_ids = delete_all(ids, &mut error, |id| async move {
+        freed.groups = deleted_groups.len() as u64;
+        freed.group_names.extend(deleted_groups);
+        let deleted_ids = delete_all(ids, &mut error, |id| async move {
             let deleted = self.transactions.delete_unused(&id, request);
             self.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), leases, deleted).await
         })
         .await;
+        freed.transactional_ids = deleted_ids.len() as u64;
         match self.cluster.catalog.change(|image| Ok::<_, Infallible>((config_deletions(image, configs), ()))).await {
             Ok(()) => freed.group_configs = configs.len() as u64,
             Err(lockgate_catalog::ChangeError::Catalog(failure)) => error = Some(failure.code()),
@@ -110,16 +121,16 @@ impl Services {
     }
 }
 
-/// Returns how many were deleted, and keeps the last error.
+/// Returns those that were deleted, and keeps the last error.
 async fn delete_all<F: Future<Output = Result<bool, ResponseError>>>(
     ids: &[Arc<str>],
     error: &mut Option<ResponseError>,
     delete: impl Fn(Arc<str>) -> F,
-) -> u64 {
+) -> Vec<String> {
     let deletions: Vec<_> = ids.iter().cloned().map(delete).collect();
-    let results: Vec<_> = stream::iter(deletions).buffer_unordered(FREED_AT_ONCE).collect().await;
+    let results: Vec<_> = stream::iter(deletions).buffered(FREED_AT_ONCE).collect().await;
     *error = results.iter().find_map(|result| result.err()).or(*error);
-    results.into_iter().filter(|result| *result == Ok(true)).count() as u64
+    ids.iter().zip(results).filter(|(_, result)| *result == Ok(true)).map(|(id, _)| id.to_string()).collect()
 }
 
 fn config_deletions(image: &CatalogImage, groups: &[Arc<str>]) -> Vec<CatalogRecord> {

@@ -1,5 +1,7 @@
 //! Who uses how much of a cluster, and the request to remove what is no longer used.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 /// A request in [`USAGE_TAG`](super::USAGE_TAG).
@@ -67,6 +69,9 @@ pub struct FreeRequest {
     pub idle_ms: i64,
     /// Whether the configs of groups that do not exist are deleted, too.
     pub group_configs: bool,
+    /// Spares groups with offsets. It is only sent if set, because a broker that does not know it refuses the request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_offsets: bool,
     pub dry_run: bool,
 }
 
@@ -74,6 +79,8 @@ pub struct FreeRequest {
 #[serde(default)]
 pub struct Freed {
     pub groups: u64,
+    /// A broker names a limited number, and one of 0.3.0 names none.
+    pub group_names: BTreeSet<String>,
     pub transactional_ids: u64,
     pub group_configs: u64,
     /// Matches that the caller may not delete.
@@ -89,6 +96,7 @@ impl Freed {
 
     pub fn add(&mut self, other: Self) {
         self.groups += other.groups;
+        self.group_names.extend(other.group_names);
         self.transactional_ids += other.transactional_ids;
         self.group_configs += other.group_configs;
         self.denied += other.denied;

@@ -1,7 +1,11 @@
 //! Every change through Kafka's protocol has an audit entry.
 
-use anyhow::{Result, ensure};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
 use lockgate_harness::broker::{Broker, Options};
+use lockgate_harness::cluster::Cluster;
+use lockgate_harness::until;
 
 use super::{PASSWORD, prompt};
 
@@ -50,5 +54,35 @@ fn changes_and_logins_are_logged_without_secrets() -> Result<()> {
     ensure!(![PASSWORD, "hunter2", "a.planned"].iter().any(|text| log.contains(text)), "{log}");
     let logins = log.lines().filter(|line| line.contains("logged in") && line.contains("User:alice")).count();
     ensure!((5..9).contains(&logins), "{logins} logins");
+    Ok(())
+}
+
+#[test]
+fn limit_free_names_the_groups_and_can_spare_those_with_offsets() -> Result<()> {
+    let cluster = Cluster::start(2, &Options::default())?;
+    cluster.settled()?;
+    let prompt = prompt(&cluster.brokers[0])?;
+    prompt.run(
+        "lockgate topic create orders --partitions 1
+        for group in 1 2 3 4; do lockgate group reset-offsets job.nightly$group -t orders --to-earliest; done",
+    )?;
+    prompt.until("lockgate group reset-offsets job.queue --share -t orders --to-earliest", "orders")?;
+    prompt.run(
+        "lockgate group reset-offsets job.unused --share -t orders --to-earliest
+        lockgate group delete-offsets job.unused -t orders --yes",
+    )?;
+    let free = "lockgate limit free --prefix job. --idle-minutes 0";
+    let with_offsets = "group job.nightly1 group job.nightly2 group job.nightly3 group job.nightly4 group job.queue";
+    prompt.prints(&format!("{free} --dry-run"), &format!("{with_offsets} group job.unused Would delete 6 groups"))?;
+    // Only a terminal gets the question.
+    let refused = format!("echo n | script -qc '{free}' /dev/null || true");
+    prompt.prints(&refused, &format!("{with_offsets} group job.unused Delete 6 groups"))?;
+    prompt.prints(&format!("{free} --keep-offsets --yes"), "group job.unused Deleted 1 groups without offsets")?;
+    prompt.prints(&format!("{free} --yes"), &format!("{with_offsets} Deleted 5 groups with their offsets"))?;
+    for group in ["nightly1", "nightly2", "nightly3", "nightly4", "queue", "unused"] {
+        let entry = format!(r#"operation="DeleteGroups" resource=Group:job.{group} result="ok""#);
+        let is_logged = || cluster.brokers.iter().any(|broker| broker.log_text().contains(&entry));
+        until(Duration::from_secs(90), &entry, || is_logged().then_some(())).with_context(|| cluster.log_tails())?;
+    }
     Ok(())
 }

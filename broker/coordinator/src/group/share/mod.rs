@@ -79,6 +79,10 @@ impl ShareGroup {
         self.members.is_empty()
     }
 
+    pub(super) fn has_offsets(&self) -> bool {
+        !self.states.is_empty()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.members.len()
     }
