@@ -12,6 +12,7 @@ mod forwarding;
 mod kerberos;
 mod limits;
 mod listener;
+mod memory;
 mod metrics_targets;
 mod observer;
 mod operations;
@@ -31,6 +32,7 @@ use lockgate_auth::token::TokenVerifier;
 use lockgate_bucket::Bucket;
 use lockgate_cluster::runtime::ClusterRuntime;
 use lockgate_common::clock::Clock;
+use lockgate_common::tasks::essential;
 use lockgate_config::{Config, host_and_port};
 use lockgate_connection::MemoryBudget;
 use lockgate_console::Console;
@@ -88,6 +90,7 @@ impl Server {
     /// Starts a broker. Returns when it accepts clients.
     pub async fn start(config: Config, components: Components) -> anyhow::Result<Self> {
         let config = Arc::new(config);
+        memory::check_limit(&config);
         let clock = components.clock.clone();
         let kerberos = kerberos::open(&config, &clock)?;
         let bound = listener::bind_all(&config.listeners)?;
@@ -134,8 +137,8 @@ impl Server {
         let log_retention = storage.log_retention(&config.log);
         let mut server = Self::new(services, schemas, console, storage, &listeners, http_tls.clone(), leave);
         server.spawn_background_tasks(tokens);
-        server.tasks.spawn(mirrors.start(server.services.clone(), server.stop_tasks.clone()));
-        server.spawn_until_stopped(purging);
+        server.spawn("mirrors", mirrors.start(server.services.clone(), server.stop_tasks.clone()));
+        server.spawn_until_stopped("purge", purging);
         // Health checks have to succeed while the broker still waits for its cluster.
         if let Some(http) = http {
             server.serve_operations(http, http_tls, hosts).await?;
@@ -144,7 +147,7 @@ impl Server {
             cluster.ready().await?;
         }
         if let Some(retention) = log_retention {
-            server.spawn_until_stopped(retention);
+            server.spawn_until_stopped("log retention", retention);
         }
         server.serve_clients(listeners, &clock).await?;
         Ok(server)
@@ -196,29 +199,34 @@ impl Server {
         let services = &self.services;
         let ownership = if self.cluster.is_some() { PartitionOwnership::Assigned } else { PartitionOwnership::All };
         for &kind in CoordinatorKind::ALL {
-            self.tasks.spawn(services.coordinator(kind).run(ownership, self.stop_tasks.clone()));
+            self.spawn("coordinator", services.coordinator(kind).run(ownership, self.stop_tasks.clone()));
         }
         for keys in tokens.iter().flat_map(|tokens| tokens.keys()) {
-            self.tasks.spawn(keys.clone().run(self.stop_tasks.clone()));
+            self.spawn("token keys", keys.clone().run(self.stop_tasks.clone()));
         }
-        self.tasks.spawn(
+        self.spawn(
+            "quotas",
             services.clients.quotas.clone().follow_catalog(services.cluster.catalog.clone(), self.stop_tasks.clone()),
         );
         let interval = Duration::from_millis(services.config.maintenance_interval_ms);
-        self.tasks.spawn(self.logs.clone().run_maintenance(interval, self.stop_tasks.clone()));
+        self.spawn("maintenance", self.logs.clone().run_maintenance(interval, self.stop_tasks.clone()));
         for (_, tls) in &self.observer.tls {
-            self.tasks.spawn(tls.clone().watch(self.stop_tasks.clone()));
+            self.spawn("certificates", tls.clone().watch(self.stop_tasks.clone()));
         }
-        self.spawn_until_stopped(self.schemas.replica.clone().follow(services.clone()));
-        self.spawn_until_stopped(lockgate_services::usage::count_namespaces(services.clone()));
+        self.spawn_until_stopped("schemas", self.schemas.replica.clone().follow(services.clone()));
+        self.spawn_until_stopped("usage", lockgate_services::usage::count_namespaces(services.clone()));
         self.console.source.get_or_init(|| Arc::<ServerObserver>::downgrade(&self.observer));
-        self.spawn_until_stopped(record_history(self.console.clone(), services.clone()));
+        self.spawn_until_stopped("history", record_history(self.console.clone(), services.clone()));
         let observer = self.observer.clone();
-        self.spawn_until_stopped(async move { observer.watch_certificates().await });
+        self.spawn_until_stopped("certificate expiry", async move { observer.watch_certificates().await });
     }
 
-    fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.spawn(self.stop_tasks.clone().run_until_cancelled_owned(task));
+    fn spawn(&self, name: &'static str, task: impl Future<Output: Send> + Send + 'static) {
+        self.tasks.spawn(essential(name, task));
+    }
+
+    fn spawn_until_stopped(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn(name, self.stop_tasks.clone().run_until_cancelled_owned(task));
     }
 
     /// Starts the listeners, and publishes the addresses for the first connection of clients.
@@ -255,7 +263,7 @@ impl Server {
                 stop: self.accepting.clone(),
                 connections: self.connections.clone(),
             };
-            self.tasks.spawn(task.run());
+            self.spawn("listener", task.run());
         }
         let Some(cluster) = &self.cluster else {
             self.trust.publish_bootstrap(&bootstrap_addresses).await?;
@@ -265,7 +273,7 @@ impl Server {
         // In a cluster, the controller publishes the addresses of all brokers.
         let startup_check = cluster.startup_check.clone();
         let observer = self.observer.clone();
-        self.spawn_until_stopped(async move {
+        self.spawn_until_stopped("startup check", async move {
             let report = |missing| _ = observer.stage.send_replace(StartStage::WaitingFor(missing));
             startup_check.wait_until_complete(report).await;
             observer.stage.send_replace(StartStage::Started);

@@ -253,6 +253,7 @@ impl Admission {
         let Some(permit) = self.permit(admitted, peer) else { return };
         let admission = self.clone();
         connections.spawn(async move {
+            lockgate_common::tasks::panic_in_test("connection");
             if let Err(error) = admission.serve(stream, peer, is_proxy, permit).await {
                 tracing::debug!(host = %peer, listener = &*admission.name, %error, "connection lost");
             }

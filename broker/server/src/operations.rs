@@ -63,7 +63,7 @@ impl Server {
             None if settings.bind.ip().is_loopback() => MetricsToken::None,
             None => {
                 let token = Arc::new(ArcSwap::from_pointee(self.trust.metrics_token().await?));
-                self.spawn_until_stopped(refresh_token(self.trust.clone(), token.clone()));
+                self.spawn_until_stopped("metrics token", refresh_token(self.trust.clone(), token.clone()));
                 MetricsToken::Shared(token)
             }
         };
@@ -79,7 +79,7 @@ impl Server {
         };
         let tls = tls.map(|tls| -> TlsConfigSource { Arc::new(move || tls.config()) });
         self.addresses.push(("http".into(), address));
-        self.tasks.spawn(http.run(tls, operations, self.stop_tasks.clone()));
+        self.spawn("http", http.run(tls, operations, self.stop_tasks.clone()));
         Ok(())
     }
 

@@ -4,6 +4,7 @@ mod check_config;
 mod completion;
 mod console;
 mod direct;
+mod panics;
 #[cfg(target_os = "linux")]
 mod program_pages;
 mod serve;

@@ -21,7 +21,7 @@ use lockgate_store_disk::fs::RealFs;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{start_failure, systemd};
+use super::{panics, start_failure, systemd};
 use crate::instance;
 use crate::logging;
 
@@ -66,6 +66,7 @@ pub(super) fn run(args: ServeArgs) -> ExitCode {
         Ok(started) => started,
         Err(error) => return refuse_settings(error.to_string()),
     };
+    log_output.print_panics();
     let settings = ReloadableSettings { args, running: config.clone(), level };
     let mut uploader = None;
     let is_starting = Cell::new(true);
@@ -203,6 +204,7 @@ async fn serve(
     let mut hangup = signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?;
     let components = Components { clock: Arc::new(SystemClock), file_system: Arc::new(RealFs), bucket: None };
     let file_limit = raise_file_limit();
+    let mut panics = panics::watch();
     systemd::start_watchdog();
     let start = async {
         let instance = instance::resolve_auto_settings(&mut config).await?;
@@ -210,6 +212,7 @@ async fn serve(
     };
     let (instance, server) = tokio::select! {
         started = start => started?,
+        Some(error) = panics.recv() => return Err(error),
         // A broker in a cluster may wait a long time for its cluster.
         _ = terminate.recv() => return Ok(()),
         _ = interrupt.recv() => return Ok(()),
@@ -251,6 +254,11 @@ async fn serve(
                 systemd::notify_ready();
             }
             sentence = server.refused() => break Some(sentence),
+            Some(error) = panics.recv() => {
+                // The store is not closed, so that the next start checks it as after a crash.
+                server.hand_over(panics::HANDOVER_TIMEOUT).await;
+                return Err(error);
+            }
         }
     };
     drop((lifecycle, started, status));
@@ -262,6 +270,9 @@ async fn serve(
     tracing::info!("broker stopping");
     systemd::notify_stopping();
     server.stop().await?;
+    if let Ok(error) = panics.try_recv() {
+        return Err(error);
+    }
     tracing::info!("broker stopped");
     Ok(())
 }

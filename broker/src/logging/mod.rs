@@ -5,8 +5,10 @@ mod limits;
 mod output;
 mod targets;
 
-use std::io::IsTerminal;
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::io::{IsTerminal, Write};
 use std::sync::Arc;
+use std::{panic, thread};
 
 use lockgate_config::{LogFormat, LogSettings};
 use lockgate_monitoring::logs::{AUDIT_TARGET, LogBuffer, LogLayer};
@@ -54,6 +56,19 @@ impl LogOutputGuard {
     /// Counts the lines that standard error does not get in this metric, including those so far.
     pub fn count_dropped_in(&self, metric: Counter) {
         self.0.count_dropped_in(metric);
+    }
+
+    /// Prints panics this way too. The default hook would wait for a stalled reader, so the task would never end.
+    pub fn print_panics(&self) {
+        let output = self.0.clone();
+        panic::set_hook(Box::new(move |panic| {
+            let mut text = format!("thread '{}' {panic}\n", thread::current().name().unwrap_or_default());
+            let backtrace = Backtrace::capture();
+            if backtrace.status() == BacktraceStatus::Captured {
+                text += &backtrace.to_string();
+            }
+            _ = (&*output).write_all(text.as_bytes());
+        }));
     }
 }
 

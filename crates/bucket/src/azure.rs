@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::client::HttpConnector;
+use object_store::path::Path;
 use object_store::{ClientOptions, ObjectStore};
 use url::Url;
 
 use super::azure_deletions::{BlobDeleter, SingleDeletionStore};
-use super::credentials::{CredentialChain, Variables, azure, terraform};
+use super::credentials::files::with_current_credentials;
+use super::credentials::{CredentialChain, Variables, terraform};
 use super::http::SharedHttpConnector;
 use super::url::OpenError;
 use super::{is_http, retry_config, setup_error};
@@ -21,6 +23,7 @@ pub(super) async fn open(
     account: &str,
     container: &str,
     endpoint: Option<&str>,
+    prefix: &Path,
     variables: &Variables,
     chain: CredentialChain,
 ) -> Result<Arc<dyn ObjectStore>, OpenError> {
@@ -38,7 +41,7 @@ pub(super) async fn open(
         builder = builder.with_endpoint(endpoint.to_owned()).with_allow_http(is_http(endpoint));
     }
     let builder = match chain {
-        CredentialChain::Standard => azure::with_credentials(builder, variables).await?,
+        CredentialChain::Standard => with_current_credentials(builder, variables, prefix).await?,
         CredentialChain::Terraform => builder.with_credentials(terraform::azure::credentials(variables).await?),
     };
     let store = builder.clone().build().map_err(setup_error)?;

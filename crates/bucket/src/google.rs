@@ -6,6 +6,7 @@ use std::sync::Arc;
 use object_store::ObjectStore;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 
+use super::credentials::files::with_current_credentials;
 use super::credentials::{CredentialChain, Variables, google, terraform};
 use super::http::StoreHttpConnector;
 use super::url::OpenError;
@@ -14,6 +15,7 @@ use super::{retry_config, setup_error};
 pub(super) async fn open(
     bucket: &str,
     endpoint: Option<&str>,
+    prefix: &object_store::path::Path,
     variables: &Variables,
     chain: CredentialChain,
 ) -> Result<Arc<dyn ObjectStore>, OpenError> {
@@ -21,9 +23,11 @@ pub(super) async fn open(
     for (key, value) in variables.options("GOOGLE_") {
         builder = match key {
             GoogleConfigKey::ServiceAccountKey => builder.with_service_account_key(google::normalized_account(value)?),
-            GoogleConfigKey::ServiceAccount => google::with_account_file(builder, Path::new(value))?,
-            // Checked below.
-            GoogleConfigKey::ApplicationCredentials => builder,
+            GoogleConfigKey::ServiceAccount if chain == CredentialChain::Terraform => {
+                google::with_account_file(builder, Path::new(value))?
+            }
+            // These files are read below.
+            GoogleConfigKey::ServiceAccount | GoogleConfigKey::ApplicationCredentials => builder,
             key => builder.with_config(key, value),
         };
     }
@@ -32,7 +36,7 @@ pub(super) async fn open(
         builder = builder.with_base_url(endpoint);
     }
     let builder = match chain {
-        CredentialChain::Standard => google::with_credentials(builder, variables).await?,
+        CredentialChain::Standard => with_current_credentials(builder, variables, prefix).await?,
         CredentialChain::Terraform => {
             let credentials = terraform::google::credentials(&builder, variables).await?;
             builder.with_credentials(credentials)

@@ -8,7 +8,8 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path;
 use reqwest::StatusCode;
 
-use super::credentials::{Variables, aws, terraform};
+use super::credentials::files::with_current_credentials;
+use super::credentials::{Variables, terraform};
 use super::http::{SharedHttpConnector, client};
 use super::s3_payloads::{UnsignedPayloadStore, may_be_unsigned};
 use super::url::OpenError;
@@ -52,7 +53,7 @@ pub(super) async fn open(
     };
     let builder = builder.with_region(region);
     let builder = match identity {
-        None => aws::with_credentials(builder, variables).await?,
+        None => with_current_credentials(builder, variables, prefix).await?,
         Some(identity) => {
             let credentials = terraform::aws::credentials(&builder, identity, variables).await?;
             builder.with_credentials(credentials)

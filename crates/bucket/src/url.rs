@@ -246,10 +246,10 @@ impl ClusterUrl {
                 s3::open(bucket, region.as_deref(), endpoint.as_deref(), &self.prefix, variables, identity).await
             }
             StoreLocation::Azure { account, container, endpoint } => {
-                azure::open(account, container, endpoint.as_deref(), variables, chain).await
+                azure::open(account, container, endpoint.as_deref(), &self.prefix, variables, chain).await
             }
             StoreLocation::Google { bucket, endpoint } => {
-                google::open(bucket, endpoint.as_deref(), variables, chain).await
+                google::open(bucket, endpoint.as_deref(), &self.prefix, variables, chain).await
             }
             StoreLocation::File { path } => open_folder(path),
         };

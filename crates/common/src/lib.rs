@@ -11,6 +11,7 @@ pub mod limits;
 pub mod names;
 pub mod pem;
 mod secret;
+pub mod tasks;
 pub mod text;
 pub mod version;
 

@@ -11,6 +11,7 @@ use lockgate_catalog::CatalogError;
 use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
 use lockgate_cluster_state::{Address, Message};
 use lockgate_common::limits;
+use lockgate_common::tasks::essential;
 use parking_lot::Mutex;
 use prost::Message as _;
 use rand::Rng;
@@ -287,7 +288,7 @@ impl Shared {
                 () = report_refusals(&peer.messages, &shared.refusals) => {}
             }
         };
-        self.connector.tasks.spawn_on(work, &self.runtime);
+        self.connector.tasks.spawn_on(essential("peer", work), &self.runtime);
         Some(acted)
     }
 

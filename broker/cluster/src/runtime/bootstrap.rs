@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use lockgate_bucket::Bucket;
-use lockgate_catalog::{CATALOG_PARTITION, Catalog};
+use lockgate_catalog::{CATALOG_PARTITION, Catalog, CatalogImage};
 use lockgate_cluster_state::view::Membership;
 use lockgate_cluster_state::{
-    Address, BrokerFeatures, CATALOG_SHARD, ClusterTiming, Feature, Identity, Incarnation, ListenerAddress,
+    Address, BrokerFeatures, CATALOG_SHARD, ClusterTiming, Feature, FeatureSet, Identity, Incarnation, ListenerAddress,
 };
 use lockgate_common::clock::Clock;
 use lockgate_common::features::Activation;
+use lockgate_common::tasks::essential;
 use lockgate_config::Config;
 use lockgate_log::LogManager;
 use lockgate_log::store::PartitionId;
@@ -130,9 +131,15 @@ impl ClusterBootstrap {
             peers: Arc::new(PeerClient(mesh.clone())),
         };
         let StartedDriver { handle, notices, task } = driver::start(driver_config, stop);
-        let driver = tokio::spawn(task);
-        tokio::spawn(disconnect.clone().run_until_cancelled_owned(handle.clone().suspect(mesh.refusals())));
-        tokio::spawn(journal_reader.waits.clone().follow(handle.status(), disconnect.clone()));
+        let driver = tokio::spawn(essential("driver", task));
+        tokio::spawn(essential(
+            "suspicions",
+            disconnect.clone().run_until_cancelled_owned(handle.clone().suspect(mesh.refusals())),
+        ));
+        tokio::spawn(essential(
+            "journal waits",
+            journal_reader.waits.clone().follow(handle.status(), disconnect.clone()),
+        ));
         let catalog =
             Catalog::for_cluster(Arc::new(ControllerProposals { handle: handle.clone(), mesh: mesh.clone() }));
         let store = bucket_store(catalog.clone());
@@ -164,20 +171,20 @@ impl ClusterBootstrap {
             environment: environment.clone(),
             jobs: Default::default(),
         });
-        tokio::spawn(disconnect.clone().run_until_cancelled_owned(damage.clone().follow_view()));
+        tokio::spawn(essential("damage", disconnect.clone().run_until_cancelled_owned(damage.clone().follow_view())));
         let admin = Arc::new(ClusterAdmin {
             damage,
             restore_points,
             balancing: Balancing::new(
                 handle.clone(),
                 mesh.clone(),
-                cluster,
+                cluster.clone(),
                 self.clock.clone(),
                 config.cluster.balance,
             ),
             handle: handle.clone(),
             mesh: mesh.clone(),
-            catalog: catalog.clone(),
+            cluster,
             trust: self.trust.clone(),
             journal_reader: journal_reader.clone(),
             stopping: AtomicBool::new(false),
@@ -192,6 +199,7 @@ impl ClusterBootstrap {
             requests: self.requests,
             incarnation: self.incarnation,
             listener: self.listener,
+            address: self.address,
             tls: self.tls,
             trust: self.trust,
             clock: self.clock,
@@ -250,13 +258,19 @@ async fn check_address_is_free(listener: &TcpListener, address: &Address, tls: A
 }
 
 fn features(config: &Config) -> BrokerFeatures {
-    let is_wanted = |feature: &Feature| match feature {
+    let supported = Feature::ALL.iter().copied().collect();
+    BrokerFeatures { supported, wanted: wanted_features(config, &CatalogImage::default()) }
+}
+
+/// The features that settings or requests need, without those that this broker holds back.
+pub(super) fn wanted_features(config: &Config, image: &CatalogImage) -> FeatureSet {
+    let is_needed = |feature: &Feature| match feature {
         Feature::Journal => allows_journals(config),
         Feature::SubjectAcls => config.schema_registry.enabled,
-        _ => feature.activation() == Activation::Delayed,
+        _ => feature.activation() == Activation::Delayed || image.requested_features.contains(feature),
     };
-    let all = Feature::ALL.iter().copied();
-    BrokerFeatures { supported: all.clone().collect(), wanted: all.filter(is_wanted).collect() }
+    let is_held = |feature| config.hold_features && image.broker_settings.awaits_finalization(feature);
+    Feature::ALL.iter().copied().filter(|feature| is_needed(feature) && !is_held(*feature)).collect()
 }
 
 fn bucket_environment(
@@ -310,7 +324,7 @@ impl Clock for RecordClock {
 
 /// In a development build, end-to-end tests shorten the times of failure detection with `LOCKGATE_TEST_TIME_SCALE`, and
 /// the time for a rollback with `LOCKGATE_TEST_ROLLBACK_MS`.
-fn timing(config: &Config) -> ClusterTiming {
+pub(super) fn timing(config: &Config) -> ClusterTiming {
     let variable = |name| cfg!(debug_assertions).then(|| std::env::var(name).ok()).flatten();
     let mut timing = ClusterTiming { suspect_after_ms: config.cluster.suspect_after_ms, ..ClusterTiming::default() };
     if let Some(rollback_ms) = variable("LOCKGATE_TEST_ROLLBACK_MS") {

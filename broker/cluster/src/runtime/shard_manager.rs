@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use lockgate_cluster_state::view::Membership;
 use lockgate_cluster_state::{CATALOG_SHARD, Epoch, Feature, ShardId};
+use lockgate_common::tasks::essential;
 use lockgate_monitoring::metrics::Metrics;
 use lockgate_store_bucket::Shard;
 use tokio::sync::{mpsc, watch};
@@ -101,7 +102,7 @@ impl ShardManager {
         let server = self.shard_server.clone();
         let leader = self.catalog_leader.clone();
         let stopped = stop.clone();
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(essential("shard", async move {
             if let Some(previous) = previous {
                 let _ = previous.await;
             }
@@ -115,7 +116,7 @@ impl ShardManager {
                 () = serving.instrument(Shard::span(shard.number())) => {}
                 () = shard.search_regularly() => {}
             }
-        });
+        }));
         ShardTask { epoch, stop, task }
     }
 }

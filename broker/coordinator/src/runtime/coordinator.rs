@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use kafka_protocol::ResponseError;
 use lockgate_catalog::acl::ResourceType;
+use lockgate_common::tasks::essential;
 use lockgate_log::LogError;
 use lockgate_log::store::StoreError;
 use parking_lot::Mutex;
@@ -127,7 +128,7 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
     /// Makes this broker the coordinator of a partition's ids. Only with [`PartitionOwnership::Assigned`].
     fn load_partition(self: &Arc<Self>, index: i32) {
         if let Some(partition) = self.runtime().partitions.assign(index) {
-            self.runtime().tasks.spawn(load(Arc::clone(self), partition));
+            self.runtime().tasks.spawn(essential("coordinator load", load(Arc::clone(self), partition)));
         }
     }
 
@@ -247,7 +248,7 @@ async fn reload_failed<C: Coordinator>(coordinator: &Arc<C>) {
                 coordinator.refuse_waiting(entries);
             }
             tracing::warn!(topic = runtime.log.topic(), partition = index, "coordinator partition failed, reloading");
-            runtime.tasks.spawn(load(Arc::clone(coordinator), Arc::clone(partition)));
+            runtime.tasks.spawn(essential("coordinator load", load(Arc::clone(coordinator), Arc::clone(partition))));
         }
     }
 }

@@ -11,6 +11,7 @@ use std::{io, panic, thread};
 
 use lockgate_bucket::{Bucket, UrlError, store_error_reason};
 use lockgate_common::extensions::{LogLevel, LogStream};
+use lockgate_common::tasks::essential;
 use object_store::ObjectStoreExt;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -80,7 +81,7 @@ impl LogUploader {
         let (ending, ended) = mpsc::channel();
         let shared = context.clone();
         thread::Builder::new().name("log-upload".to_owned()).spawn(move || {
-            runtime.block_on(UploadTask::new(shared, open).run());
+            runtime.block_on(essential("log upload", UploadTask::new(shared, open).run()));
             drop(ending);
         })?;
         Ok(Self { context, ended })

@@ -1,16 +1,19 @@
-//! The figures of the broker's machine that alerts need where there is no node exporter. They are read at each scrape.
+//! The figures of the broker's machine and control group that alerts need. They are read at each scrape.
 
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use super::observed::gauge;
 use super::process::size_field;
+use crate::cgroup::CgroupMemory;
 
 /// Both values of a pair are zero if they are unknown, so that their ratio raises no alert.
 #[derive(Default)]
 pub(super) struct MachineGauges {
     memory_available: Gauge,
     memory_size: Gauge,
+    cgroup_available: Gauge,
+    cgroup_limit: Gauge,
     root_free: Gauge,
     root_size: Gauge,
 }
@@ -24,6 +27,8 @@ impl MachineGauges {
                 &self.memory_available,
             ),
             ("lockgate_machine_memory_size", "Memory of the machine", &self.memory_size),
+            ("lockgate_cgroup_memory_available", "Memory left in the control group", &self.cgroup_available),
+            ("lockgate_cgroup_memory_limit", "Memory limit of the control group", &self.cgroup_limit),
             ("lockgate_machine_root_free", "Free space of the machine's root volume", &self.root_free),
             ("lockgate_machine_root_size", "Size of the machine's root volume", &self.root_size),
         ] {
@@ -36,6 +41,9 @@ impl MachineGauges {
         let (available, size) = memory(&meminfo).unwrap_or_default();
         self.memory_available.set(gauge(available));
         self.memory_size.set(gauge(size));
+        let cgroup = CgroupMemory::read().unwrap_or_default();
+        self.cgroup_available.set(gauge(cgroup.available));
+        self.cgroup_limit.set(gauge(cgroup.limit));
         let (free, size) = root_volume().unwrap_or_default();
         self.root_free.set(gauge(free));
         self.root_size.set(gauge(size));

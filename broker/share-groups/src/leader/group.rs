@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use lockgate_catalog::Topic;
 use lockgate_catalog::share_config::OffsetReset;
 use lockgate_cluster_state::view::ConfirmedLeases;
+use lockgate_common::tasks::essential;
 use lockgate_log::store::PartitionId;
 use lockgate_log::{IsolationLevel, LogError};
 use lockgate_monitoring::metrics::Metrics;
@@ -96,7 +97,7 @@ impl LiveGroup {
                 agenda: Mutex::default(),
             });
             groups.insert(group.name.clone(), group.clone());
-            tokio::spawn(GroupTask::new(broker.clone(), group.clone()).run());
+            tokio::spawn(essential("share group", GroupTask::new(broker.clone(), group.clone()).run()));
             group
         });
         group.sessions.fetch_add(1, Ordering::AcqRel);

@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use lockgate_common::tasks::essential;
 use lockgate_log::store::{Offset, PartitionId};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -321,7 +322,10 @@ impl LivePartition {
         inner.is_due = false;
         let Phase::Loaded(loaded) = &mut inner.phase else { return None };
         if loaded.has_new_dead_letters() {
-            loaded.dead_letters = Some(AbortOnDropHandle::new(tokio::spawn(self.clone().archive(broker.clone()))));
+            loaded.dead_letters = Some(AbortOnDropHandle::new(tokio::spawn(essential(
+                "dead letters",
+                self.clone().archive(broker.clone()),
+            ))));
         }
         (loaded.wanted > loaded.sent).then(|| {
             loaded.sent = loaded.wanted;

@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 
 use lockgate_catalog::Topic;
 use lockgate_cluster_state::view::ConfirmedLeases;
+use lockgate_common::tasks::essential;
 use lockgate_log::store::DurableEnd;
 use lockgate_log::{LogError, Partition};
 use parking_lot::Mutex;
@@ -43,7 +44,7 @@ impl WatchedLog {
         let log = logs.get(&new.partition.id()).filter(is_same).cloned().unwrap_or_else(|| {
             let log = Arc::new(new);
             logs.insert(log.partition.id(), log.clone());
-            tokio::spawn(log.clone().run(broker.clone(), changes));
+            tokio::spawn(essential("share partition", log.clone().run(broker.clone(), changes)));
             log
         });
         let live = create(log.clone());

@@ -16,6 +16,7 @@ use super::check::snapshot::{Snapshot, get};
 use super::database_store::DatabaseStore;
 use super::floor::{Floor, read_floor};
 use super::listing::number;
+use super::reading::catch_damage;
 use super::shard::shard_path;
 use super::{corrupt, unknown};
 
@@ -110,7 +111,8 @@ pub(super) async fn find_missing(bucket: &Bucket, shard: u32) -> Result<Option<M
 pub(super) async fn read_manifest(bucket: &Bucket, shard: u32) -> Result<Option<VersionedManifest>, StoreError> {
     let path = shard_path(bucket, shard);
     let admin = slatedb::admin::Admin::builder(path.clone(), Arc::new(DatabaseStore::new(bucket, &path))).build();
-    let ((), read) = tokio::try_join!(check_boundary(bucket, shard, "manifest"), admin.read_manifest(None).map(Ok))?;
+    let ((), read) =
+        tokio::try_join!(check_boundary(bucket, shard, "manifest"), catch_damage(admin.read_manifest(None)).map(Ok))?;
     read.map_err(|error| match error.kind() {
         // SlateDB reports a manifest that it cannot decode as an internal error.
         slatedb::ErrorKind::Data | slatedb::ErrorKind::Internal => {

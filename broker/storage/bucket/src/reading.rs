@@ -1,8 +1,10 @@
 //! Reading a partition: the end of the log from memory, older records from the bucket.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use lockgate_log::store::{BatchSlice, ByteSource, Offset, ReadRange, StoreError};
 
 use super::cold::scan::RowScan;
@@ -16,6 +18,14 @@ use super::{corrupt, rejected, unknown};
 
 /// Least size of a scan (bytes). Below it, another round trip costs more than the bytes.
 const MIN_SCAN_BYTES: usize = 16 << 10;
+
+/// Turns a panic of SlateDB's decoders into an error. Otherwise one damaged object would end each broker that reads it.
+pub(crate) fn catch_damage<T>(
+    read: impl Future<Output = Result<T, slatedb::Error>>,
+) -> impl Future<Output = Result<T, slatedb::Error>> {
+    let damaged = |_| Err(slatedb::Error::data("its decoder panicked".to_owned()));
+    AssertUnwindSafe(read).catch_unwind().map(move |read| read.unwrap_or_else(damaged))
+}
 
 /// Consecutive entries of a partition's stored state.
 pub(super) struct StatePage {
@@ -114,10 +124,10 @@ impl ShardContext {
         max_bytes: usize,
     ) -> Result<StatePage, StoreError> {
         let range = keys::state(number, from)..keys::state_range(number).end;
-        let mut rows = self.db.scan_with_options(range, &scan_options(0)).await.map_err(read_error)?;
+        let mut rows = catch_damage(self.db.scan_with_options(range, &scan_options(0))).await.map_err(read_error)?;
         let mut state = Vec::new();
         let mut bytes = 0;
-        while let Some(row) = rows.next().await.map_err(read_error)? {
+        while let Some(row) = catch_damage(rows.next()).await.map_err(read_error)? {
             if bytes >= max_bytes {
                 return Ok(StatePage { entries: state, is_last: false });
             }

@@ -15,7 +15,7 @@ use super::cold::scan_once_options;
 use super::keys::{self, ShardKey};
 use super::partition::{BucketSegment, MAX_SEGMENT_BYTES};
 use super::partition_handle::BucketPartitionHandle;
-use super::reading::read_error;
+use super::reading::{catch_damage, read_error};
 use super::rejected;
 use super::rows::{Compacted, SegmentRow};
 use super::writer::WriteOp;
@@ -94,8 +94,9 @@ impl BucketPartitionHandle {
         let mut missing: HashMap<Offset, &Bytes> =
             batches.iter().map(|(header, bytes)| (header.last_offset, bytes)).collect();
         let range = keys::batch_range(prefix, number, first.start..last.row.end);
-        let mut rows = self.shard.db.scan_with_options(range, &scan_once_options()).await.map_err(read_error)?;
-        while let Some(row) = rows.next().await.map_err(read_error)? {
+        let mut rows =
+            catch_damage(self.shard.db.scan_with_options(range, &scan_once_options())).await.map_err(read_error)?;
+        while let Some(row) = catch_damage(rows.next()).await.map_err(read_error)? {
             let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&row.key) else { continue };
             match missing.remove(&last_offset) {
                 // A pointer never equals a batch: the batch moves into SlateDB, and its data object can be deleted.

@@ -151,10 +151,11 @@ impl Shard {
             ShardWriter::new(context.clone(), db.subscribe().borrow().durable_seq, group_sender, pending_sender);
         let tasks = TaskTracker::new();
         let span = Self::span(number);
-        let spawn = |task: BoxFuture<'static, ()>| tasks.spawn(task.instrument(span.clone()));
+        let spawn =
+            |task: BoxFuture<'static, ()>| tasks.spawn(fail_on_panic(context.clone(), task).instrument(span.clone()));
         spawn(Box::pin(run_acknowledger(context.clone(), db.subscribe(), pending)));
-        spawn(Box::pin(fail_on_panic(context.clone(), writer.run(commands, hold_requests, stop.clone()))));
-        spawn(Box::pin(fail_on_panic(context.clone(), run_committer(context.clone(), groups, stop.clone()))));
+        spawn(Box::pin(writer.run(commands, hold_requests, stop.clone())));
+        spawn(Box::pin(run_committer(context.clone(), groups, stop.clone())));
         spawn(Box::pin(run_flusher(context.clone(), stop.clone())));
         spawn(Box::pin(run_memtable_flusher(context.clone(), memtable_interval, stop.clone())));
         spawn(Box::pin(run_manifest_refresher(context.clone(), stop.clone())));
@@ -289,7 +290,7 @@ impl Drop for Shard {
     }
 }
 
-/// Runs a task, and ends the shard if it panics. Otherwise the task's callers would wait forever.
+/// Runs a task, and ends the shard if it panics, so that the shard is opened again with new tasks.
 async fn fail_on_panic(shard: Arc<ShardContext>, task: impl Future<Output = ()>) {
     if AssertUnwindSafe(task).catch_unwind().await.is_err() {
         shard.fail("a task of the shard panicked");

@@ -60,6 +60,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lockgate_common::clock::Clock;
+use lockgate_common::tasks::run_essential;
 use lockgate_log::descriptors::DescriptorPurpose;
 use lockgate_log::store::{
     OpenPartition, PartitionId, PartitionOptions, PartitionStore, ScrubStatus, StorageSpace, Store, StoreError,
@@ -284,9 +285,9 @@ impl LocalStore {
 }
 
 fn start_threads(shared: &Arc<StoreContext>) -> io::Result<Vec<thread::JoinHandle<()>>> {
-    let start = |name: &str, run: fn(&StoreContext)| {
+    let start = |name: &'static str, run: fn(&StoreContext)| {
         let shared = shared.clone();
-        thread::Builder::new().name(name.into()).spawn(move || run(&shared))
+        thread::Builder::new().name(name.into()).spawn(move || run_essential(name, || run(&shared)))
     };
     let mut threads = vec![
         start("flush", |shared| shared.flusher.run(shared))?,

@@ -10,6 +10,7 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
 use serde::Deserialize;
 
 use super::command::{self, CommandError};
+use super::files::CredentialFiles;
 use super::profile::{CredentialSource, Profile};
 use super::renewing::{NewCredential, RenewingProvider, lifetime_until};
 use super::{CredentialSearch, Variables, metadata};
@@ -23,8 +24,12 @@ const CONTAINER: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 const CONTAINER_FULL: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 const CONTAINER_TOKEN: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
 
-/// Adds the credentials that the builder does not find by itself.
-pub(crate) async fn with_credentials(builder: AmazonS3Builder, variables: &Variables) -> Result<AmazonS3Builder> {
+/// Adds the credentials that the builder does not find by itself, and sets `files` to those that they come from.
+pub(crate) async fn with_credentials(
+    builder: AmazonS3Builder,
+    variables: &Variables,
+    files: &mut CredentialFiles,
+) -> Result<AmazonS3Builder> {
     if builder.get_config_value(&AmazonS3ConfigKey::SkipSignature).as_deref() == Some("true") {
         return Ok(builder);
     }
@@ -34,17 +39,23 @@ pub(crate) async fn with_credentials(builder: AmazonS3Builder, variables: &Varia
     }
     search.skip(ACCESS_KEY, "not set");
     if variables.has(WEB_IDENTITY) && variables.has("AWS_ROLE_ARN") {
+        *files = CredentialFiles::of(variables.get(WEB_IDENTITY));
         return Ok(builder);
     }
     search.skip(WEB_IDENTITY, "not set");
+    let profile_files = CredentialFiles::of(Profile::files(variables).into_iter().flatten());
     match Profile::read(variables)? {
         Some(profile) => match profile_credentials(&profile, variables, &search).await? {
-            Some(provider) => return Ok(builder.with_credentials(provider)),
+            Some(provider) => {
+                *files = profile_files;
+                return Ok(builder.with_credentials(provider));
+            }
             None => search.skip(&format!("the profile {:?}", profile.name), "it has no credential settings"),
         },
         None => search.skip("~/.aws/config and ~/.aws/credentials", "no default profile"),
     }
     if variables.has(CONTAINER) || variables.has(CONTAINER_FULL) && variables.has(CONTAINER_TOKEN) {
+        *files = CredentialFiles::of(variables.get(CONTAINER_TOKEN));
         return Ok(builder);
     }
     if variables.has(CONTAINER_FULL) {

@@ -8,6 +8,7 @@ use object_store::azure::{AzureConfigKey, AzureCredential, MicrosoftAzureBuilder
 use serde::Deserialize;
 
 use super::command::{self, CommandError};
+use super::files::CredentialFiles;
 use super::renewing::{NewCredential, RenewingProvider, lifetime_until};
 use super::{CredentialSearch, Variables, metadata};
 use crate::error::Result;
@@ -21,12 +22,14 @@ pub(super) const METADATA_HOST: &str = "AZURE_POD_IDENTITY_AUTHORITY_HOST";
 /// Old versions of the az command tell the end of a token in local time only. No token is valid for less.
 const SHORTEST_LIFETIME: Duration = Duration::from_secs(300);
 
-/// Adds the credentials that the builder does not find by itself.
+/// Adds the credentials that the builder does not find by itself, and sets `files` to those that they come from.
 pub(crate) async fn with_credentials(
     builder: MicrosoftAzureBuilder,
     variables: &Variables,
+    files: &mut CredentialFiles,
 ) -> Result<MicrosoftAzureBuilder> {
     if is_complete(&builder) {
+        *files = CredentialFiles::of(builder.get_config_value(&AzureConfigKey::FederatedTokenFile));
         return Ok(builder);
     }
     if let Some(endpoint) = variables.get("IDENTITY_ENDPOINT") {

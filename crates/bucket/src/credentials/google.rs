@@ -9,6 +9,7 @@ use object_store::gcp::{GcpCredential, GcpCredentialProvider, GoogleCloudStorage
 use serde::Deserialize;
 
 use super::command::{self, CommandError};
+use super::files::CredentialFiles;
 use super::renewing::{NewCredential, RenewingProvider};
 use super::{CredentialSearch, Variables, metadata};
 use crate::error::{Result, SetupError};
@@ -19,11 +20,19 @@ const COMMAND_ARGS: [&str; 3] = ["auth", "application-default", "print-access-to
 /// The gcloud command does not tell how long its token is valid. It is an hour, of which a part may have passed.
 const LIFETIME: Duration = Duration::from_secs(600);
 
-/// Adds the credentials that the builder does not find by itself.
+/// Adds the credentials that the builder does not find by itself, and sets `files` to those that they come from.
 pub(crate) async fn with_credentials(
     builder: GoogleCloudStorageBuilder,
     variables: &Variables,
+    files: &mut CredentialFiles,
 ) -> Result<GoogleCloudStorageBuilder> {
+    let accounts = variables.options("GOOGLE_");
+    let accounts =
+        accounts.filter(|(key, _)| matches!(key, GoogleConfigKey::ServiceAccount | GoogleConfigKey::ServiceAccountKey));
+    if let Some((GoogleConfigKey::ServiceAccount, path)) = accounts.last() {
+        *files = CredentialFiles::of([path]);
+        return with_account_file(builder, Path::new(path));
+    }
     if is_complete(&builder) {
         return Ok(builder);
     }
@@ -34,7 +43,10 @@ pub(crate) async fn with_credentials(
         None => variables.at_home(".config/gcloud/application_default_credentials.json"),
     };
     match named.clone().or_else(usual).filter(|path| named.is_some() || path.exists()) {
-        Some(path) => return with_credentials_file(builder, &path, variables).await,
+        Some(path) => {
+            *files = CredentialFiles::of([&path]);
+            return with_credentials_file(builder, &path, variables).await;
+        }
         None => search.skip("application-default credentials", "there are none"),
     }
     let host =

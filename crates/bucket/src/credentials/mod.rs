@@ -7,6 +7,7 @@
 pub(super) mod aws;
 pub(super) mod azure;
 mod command;
+pub(super) mod files;
 pub(super) mod google;
 pub(super) mod identity;
 mod metadata;

@@ -58,13 +58,16 @@ impl Profile {
         })
     }
 
+    /// The config file and the credentials file.
+    pub(super) fn files(variables: &Variables) -> [Option<PathBuf>; 2] {
+        [("AWS_CONFIG_FILE", ".aws/config"), ("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials")]
+            .map(|(variable, usual)| variables.get(variable).map(PathBuf::from).or_else(|| variables.at_home(usual)))
+    }
+
     fn find(name: &str, variables: &Variables) -> Result<Option<Self>> {
         let mut found = None;
         // What the second one says counts more.
-        for (variable, usual, is_config) in
-            [("AWS_CONFIG_FILE", ".aws/config", true), ("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials", false)]
-        {
-            let path = variables.get(variable).map(PathBuf::from).or_else(|| variables.at_home(usual));
+        for (path, is_config) in Self::files(variables).into_iter().zip([true, false]) {
             let Some(path) = path else { continue };
             let section = if is_config && name != "default" { format!("profile {name}") } else { name.to_owned() };
             if let Some(settings) = parse_section(&read_optional(&path)?, &section) {

@@ -7,6 +7,7 @@ mod identity;
 mod payloads;
 mod reading;
 mod region;
+mod reloading;
 mod repetition;
 mod terraform;
 

@@ -1,13 +1,18 @@
-//! A broker serves its clients whatever happens to its standard error.
+//! A broker serves its clients whatever happens to its standard error, and exits if it has lost an essential task.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_harness::broker::{Broker, Options};
+use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::admin_login;
 use lockgate_harness::wire::{Connection, tls_config};
+use lockgate_harness::{step, until};
 
 /// The size of a pipe's buffer on Linux.
 const PIPE_BYTES: usize = 64 << 10;
@@ -39,5 +44,60 @@ fn broker_serves_while_its_log_is_closed_full_or_stalled() -> Result<()> {
     broker.terminate()?;
     let lines: Vec<_> = BufReader::new(reader).lines().collect::<io::Result<_>>()?;
     ensure!(lines.iter().any(|line| line.contains("broker stopped")), "lines are missing after the stall");
+    Ok(())
+}
+
+/// Options with which a file in `folder` makes the task of that name panic.
+fn with_panics(folder: &Path) -> Options {
+    Options { environment: vec![("LOCKGATE_TEST_PANICS", folder.display().to_string())], ..Options::default() }
+}
+
+fn wait_for_failure(broker: &mut Broker) -> Result<()> {
+    let status = until(Duration::from_secs(90), "the broker exits", || broker.ended().ok().flatten())?;
+    ensure!(status.code() == Some(1), "{status}: {}", broker.log_tail());
+    Ok(())
+}
+
+#[test]
+fn panic_ends_the_broker_only_in_an_essential_task() -> Result<()> {
+    let panics = tempfile::tempdir()?;
+    let mut broker = Broker::start(&with_panics(panics.path()))?;
+    let tls = tls_config(&broker.ca_path())?;
+    let login = admin_login(&broker)?;
+
+    step("a connection panics");
+    File::create(panics.path().join("connection"))?;
+    ensure!(Connection::login(broker.address(), tls.clone(), &login).is_err());
+    ensure!(broker.log_text().contains("panicked at"), "{}", broker.log_tail());
+    fs::remove_file(panics.path().join("connection"))?;
+    Connection::login(broker.address(), tls, &login)?.api_versions()?;
+    ensure!(broker.stop()?.success());
+
+    step("the listener panics while the log is stalled");
+    let (_reader, mut writer) = io::pipe()?;
+    writer.write_all(&vec![b'\n'; PIPE_BYTES])?;
+    broker.launch_with_log(writer.into())?;
+    broker.wait_ready()?;
+    File::create(panics.path().join("listener"))?;
+    _ = TcpStream::connect(broker.address());
+    wait_for_failure(&mut broker)?;
+    fs::remove_file(panics.path().join("listener"))?;
+
+    step("a thread of the store panics");
+    File::create(panics.path().join("checkpoint"))?;
+    broker.launch()?;
+    wait_for_failure(&mut broker)?;
+    ensure!(broker.log_text().contains("the essential task \"checkpoint\" panicked"), "{}", broker.log_tail());
+    Ok(())
+}
+
+#[test]
+fn broker_of_a_cluster_exits_after_its_driver_has_panicked() -> Result<()> {
+    let panics = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_folder(1, |_| with_panics(panics.path()))?;
+    File::create(panics.path().join("driver"))?;
+    let broker = &mut cluster.brokers[0];
+    wait_for_failure(broker)?;
+    ensure!(broker.log_text().contains("essential task"), "{}", broker.log_tail());
     Ok(())
 }

@@ -17,6 +17,7 @@ use lockgate_catalog::retained::RetainedTopic;
 use lockgate_catalog::topic_config::TopicDefaults;
 use lockgate_catalog::{Catalog, CatalogImage, Topic, TopicName};
 use lockgate_common::features::Feature;
+use lockgate_common::tasks::essential;
 use lockgate_config::Config;
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
@@ -26,10 +27,12 @@ use lockgate_log::store::PartitionId;
 use lockgate_log::{LogConfig, LogError, LogManager};
 use lockgate_services::acknowledgement::is_journaled;
 use lockgate_store_bucket::{BucketStore, PartitionPlacement, Shard};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 pub(super) use self::coordinators::CoordinatorClaims;
+use super::settings::{FileDefaults, agreed_log_config};
 use super::shard_journal::{JournalSettings, OwnedJournal};
 use crate::runtime::driver::DriverHandle;
 
@@ -49,6 +52,7 @@ pub(super) struct ShardServer {
     pub(super) groups: Arc<group::GroupCoordinator>,
     pub(super) transactions: Arc<txn::TransactionCoordinator>,
     pub(super) coordinators: CoordinatorClaims,
+    pub(super) file_defaults: watch::Receiver<FileDefaults>,
 }
 
 /// The dynamic broker configs, which are the defaults of topics.
@@ -106,11 +110,13 @@ impl ShardServer {
         let journal = self.journal.clone().map(|settings| OwnedJournal::new(&shard, settings));
         if let Some(journal) = &journal {
             shard.attach_journal(journal.clone());
-            tokio::spawn(journal.clone().run(journal_stop));
+            tokio::spawn(essential("journal", journal.clone().run(journal_stop)));
         }
         self.store.insert(shard.clone());
         let mut open_partitions = OpenPartitions::default();
         let mut changes = self.catalog.watch();
+        let mut file_defaults = self.file_defaults.clone();
+        file_defaults.mark_unchanged();
         let mut failed = shard.failed();
         let mut current_catalog = pin!(self.handle.wait_for_current_catalog());
         loop {
@@ -128,6 +134,11 @@ impl ShardServer {
                 () = &mut current_catalog, if !open_partitions.has_current_catalog => {
                     open_partitions.has_current_catalog = true;
                     self.warn_of_unknown_partitions(&shard);
+                }
+                Ok(()) = file_defaults.changed() => {
+                    // All partitions are configured again.
+                    open_partitions.partitions.clear();
+                    open_partitions.up_to_date_with = None;
                 }
                 () = next_change => {}
             }
@@ -336,7 +347,7 @@ impl ShardServer {
         let defaults = TopicDefaults { file: &self.config.topic_defaults, dynamic: &image.broker_configs };
         let config = match CoordinatorKind::from_topic(topic.name.as_str()) {
             Some(kind) => kind.topic().log_config(),
-            None => topic.log_config(&defaults),
+            None => agreed_log_config(topic, &defaults, &self.file_defaults.borrow()),
         };
         Arc::new(LogConfig { journaled: is_journaled(&self.config, topic), ..config })
     }

@@ -14,7 +14,7 @@ use super::super::keys::{self, PartitionNumber, SegmentPrefix, ShardKey};
 use super::super::objects::read::BatchRow;
 use super::super::partition::BucketSegment;
 use super::super::partition_handle::BucketPartitionHandle;
-use super::super::reading::read_error;
+use super::super::reading::{catch_damage, read_error};
 use super::super::rows::SegmentHome;
 use super::scan_options;
 
@@ -41,14 +41,17 @@ impl StoredRows {
         last_offsets: Range<Offset>,
         bytes: usize,
     ) -> Result<Self, StoreError> {
-        shard.reads.warmed.warm(&shard.db, prefix).await;
         let keys = keys::batch_range(prefix, number, last_offsets);
-        shard.db.scan_with_options(keys, &scan_options(bytes)).await.map(Self).map_err(read_error)
+        let scan = async {
+            shard.reads.warmed.warm(&shard.db, prefix).await;
+            shard.db.scan_with_options(keys, &scan_options(bytes)).await
+        };
+        catch_damage(scan).await.map(Self).map_err(read_error)
     }
 
     /// The last offset of the next batch, and the batch or a pointer to it.
     pub(crate) async fn next(&mut self) -> Result<Option<(Offset, Bytes)>, StoreError> {
-        while let Some(row) = self.0.next().await.map_err(read_error)? {
+        while let Some(row) = catch_damage(self.0.next()).await.map_err(read_error)? {
             tokio::task::coop::consume_budget().await;
             if let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&row.key) {
                 return Ok(Some((last_offset, row.value)));

@@ -41,7 +41,8 @@ pub(crate) async fn credentials(
     let source = match &identity.profile {
         Some(name) => aws::named_profile_credentials(name, "aws.profile", variables).await?,
         None => {
-            let store = aws::with_credentials(builder.clone(), variables).await?.build().map_err(setup_error)?;
+            let builder = aws::with_credentials(builder.clone(), variables, &mut Default::default()).await?;
+            let store = builder.build().map_err(setup_error)?;
             store.credentials().clone()
         }
     };

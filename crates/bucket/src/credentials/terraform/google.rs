@@ -60,7 +60,8 @@ pub(crate) async fn credentials(
         let source = from_variable(&client, value, variables).await;
         source.map_err(|error| error.context(format!("the credentials of {name} cannot be obtained")))?
     } else {
-        let store = google::with_credentials(builder.clone(), variables).await?.build().map_err(setup_error)?;
+        let builder = google::with_credentials(builder.clone(), variables, &mut Default::default()).await?;
+        let store = builder.build().map_err(setup_error)?;
         store.credentials().clone()
     };
     let Some(account) = variables.get(IMPERSONATE) else { return Ok(source) };

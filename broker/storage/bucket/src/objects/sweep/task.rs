@@ -22,6 +22,7 @@ use super::{DataObjectUsage, SizedObject, Sweeper, SweptShard};
 use crate::backup::pinned::PinnedObjects;
 use crate::context::ShardContext;
 use crate::keys::{self, PartitionNumber, SegmentPrefix, ShardKey};
+use crate::reading::catch_damage;
 use crate::shard::Shard;
 use crate::writer::{WriteOp, WriteRoute};
 use crate::{corrupt, rejected};
@@ -104,8 +105,8 @@ impl OpenShard {
     ) -> Result<(), StoreError> {
         let failed = |error: slatedb::Error| rejected(format_args!("reading rows failed: {error}"));
         let options = ScanOptions::default().with_read_ahead_bytes(READ_AHEAD_BYTES).with_cache_blocks(false);
-        let mut rows = self.shard.db.scan_with_options(range, &options).await.map_err(failed)?;
-        while let Some(row) = rows.next().await.map_err(failed)? {
+        let mut rows = catch_damage(self.shard.db.scan_with_options(range, &options)).await.map_err(failed)?;
+        while let Some(row) = catch_damage(rows.next()).await.map_err(failed)? {
             let taken = ShardKey::parse(&row.key).and_then(|key| take(key, &row.value));
             taken.ok_or_else(|| corrupt(format_args!("the row {:02x?} is damaged", &row.key[..])))?;
         }

@@ -1,0 +1,182 @@
+//! Reloads credentials when the files that they come from change.
+
+use std::fmt;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, SystemTime};
+
+use async_trait::async_trait;
+use futures_util::TryStreamExt;
+use lockgate_common::Backoff;
+use lockgate_common::tasks::essential;
+use object_store::aws::{AmazonS3Builder, AwsCredential};
+use object_store::azure::{AzureCredential, MicrosoftAzureBuilder};
+use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder};
+use object_store::path::Path;
+use object_store::{CredentialProvider, ObjectStore};
+use tokio::sync::RwLock;
+use tokio::time::sleep;
+
+use super::{Variables, aws, azure, google};
+use crate::error::Result;
+use crate::setup_error;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+type Provider<C> = Arc<dyn CredentialProvider<Credential = C>>;
+
+/// The files that credentials were read from, each with its version from just before that.
+#[derive(Default, PartialEq)]
+pub(crate) struct CredentialFiles {
+    paths: Vec<PathBuf>,
+    versions: Vec<Option<FileVersion>>,
+}
+
+#[derive(PartialEq)]
+struct FileVersion {
+    inode: u64,
+    size: u64,
+    modified: SystemTime,
+}
+
+impl CredentialFiles {
+    pub(super) fn of(paths: impl IntoIterator<Item = impl Into<PathBuf>>) -> Self {
+        let paths: Vec<PathBuf> = paths.into_iter().map(Into::into).collect();
+        let version = |path: &PathBuf| {
+            // A pipe cannot be read again.
+            let file = path.metadata().ok().filter(|file| file.is_file())?;
+            Some(FileVersion { inode: file.ino(), size: file.len(), modified: file.modified().ok()? })
+        };
+        Self { versions: paths.iter().map(version).collect(), paths }
+    }
+}
+
+pub(crate) struct BuiltStore<C> {
+    store: Box<dyn ObjectStore>,
+    provider: Provider<C>,
+}
+
+/// What object_store's builders for the three clouds have in common.
+#[async_trait]
+pub(crate) trait StoreBuilder: Clone + Send + Sync + 'static {
+    type Credential: Send + Sync + 'static;
+
+    async fn find_credentials(self, variables: &Variables, files: &mut CredentialFiles) -> Result<Self>;
+    fn build_store(self) -> Result<BuiltStore<Self::Credential>>;
+    fn with_provider(self, provider: Provider<Self::Credential>) -> Self;
+}
+
+macro_rules! store_builder {
+    ($cloud:ident, $builder:ty, $credential:ty) => {
+        #[async_trait]
+        impl StoreBuilder for $builder {
+            type Credential = $credential;
+
+            async fn find_credentials(self, variables: &Variables, files: &mut CredentialFiles) -> Result<Self> {
+                $cloud::with_credentials(self, variables, files).await
+            }
+
+            fn build_store(self) -> Result<BuiltStore<$credential>> {
+                let store = self.build().map_err(setup_error)?;
+                let provider = store.credentials().clone();
+                Ok(BuiltStore { store: Box::new(store), provider })
+            }
+
+            fn with_provider(self, provider: Provider<$credential>) -> Self {
+                self.with_credentials(provider)
+            }
+        }
+    };
+}
+
+store_builder!(aws, AmazonS3Builder, AwsCredential);
+store_builder!(azure, MicrosoftAzureBuilder, AzureCredential);
+store_builder!(google, GoogleCloudStorageBuilder, GcpCredential);
+
+/// Adds the standard credentials. If they come from files, a task follows those for as long as the store is in use.
+pub(crate) async fn with_current_credentials<B: StoreBuilder>(
+    builder: B,
+    variables: &Variables,
+    prefix: &Path,
+) -> Result<B> {
+    let mut files = CredentialFiles::default();
+    let first = builder.clone().find_credentials(variables, &mut files).await?;
+    if files.paths.is_empty() {
+        return Ok(first);
+    }
+    let provider = first.clone().build_store()?.provider;
+    let current = Arc::new(CurrentProvider(RwLock::new(provider)));
+    let reloader = Reloader { builder, variables: variables.clone(), folder: prefix.clone().join("public"), files };
+    tokio::spawn(essential("credentials", reloader.run(Arc::downgrade(&current))));
+    Ok(first.with_provider(current))
+}
+
+struct CurrentProvider<C>(RwLock<Provider<C>>);
+
+impl<C> fmt::Debug for CurrentProvider<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("CurrentProvider(secret)")
+    }
+}
+
+#[async_trait]
+impl<C: Send + Sync + 'static> CredentialProvider for CurrentProvider<C> {
+    type Credential = C;
+
+    async fn get_credential(&self) -> object_store::Result<Arc<C>> {
+        let provider = self.0.read().await.clone();
+        provider.get_credential().await
+    }
+}
+
+struct Reloader<B> {
+    builder: B,
+    variables: Variables,
+    /// A folder that every user of the cluster may list.
+    folder: Path,
+    files: CredentialFiles,
+}
+
+impl<B: StoreBuilder> Reloader<B> {
+    async fn run(mut self, current: Weak<CurrentProvider<B::Credential>>) {
+        let mut backoff = Backoff::<1_000, 10_000>::default();
+        let mut last_reason = String::new();
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let Some(current) = current.upgrade() else { return };
+            if CredentialFiles::of(&self.files.paths) == self.files {
+                continue;
+            }
+            match self.reload().await {
+                Ok(provider) => {
+                    *current.0.write().await = provider;
+                    tracing::info!(files = ?self.files.paths, "bucket credentials reloaded");
+                    backoff.reset();
+                    last_reason.clear();
+                }
+                Err(error) => {
+                    let reason = error.to_string();
+                    if reason != last_reason {
+                        tracing::warn!(files = ?self.files.paths, reason, "bucket credentials not reloaded: the previous ones stay in use");
+                    }
+                    last_reason = reason;
+                    sleep(backoff.next_delay()).await;
+                }
+            }
+        }
+    }
+
+    async fn reload(&mut self) -> Result<Provider<B::Credential>> {
+        let mut files = CredentialFiles::default();
+        let builder = self.builder.clone().find_credentials(&self.variables, &mut files).await?;
+        if files.paths != self.files.paths {
+            return Err("the files are missing or have no credentials".into());
+        }
+        // Only the store can tell a whole key from a part of one, and new keys may take a while to become valid.
+        let BuiltStore { store, provider } = builder.build_store()?;
+        store.list(Some(&self.folder)).try_next().await?;
+        self.files = files;
+        Ok(provider)
+    }
+}

@@ -1,0 +1,180 @@
+//! Credentials files that change while the store is in use.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use super::credentials::{SECRET, TestHome};
+use super::*;
+
+/// Made for these tests. Google's keys are RSA.
+const RSA_KEY: &str = include_str!("service-account-key.txt");
+/// The words that stand for three keys. Each consists of one letter, so that its Base64 does not depend on its position.
+const OLD: &str = "ooooooooo";
+const REFUSED: &str = "xxxxxxxxx";
+const NEW: &str = "nnnnnnnnn";
+
+fn has_key(request: &str, key: &str) -> bool {
+    let encoded = match key {
+        OLD => "b29vb29v",
+        REFUSED => "eHh4eHh4",
+        _ => "bm5ubm5u",
+    };
+    request.contains(key) || request.contains(encoded)
+}
+
+/// A token service of AWS and Azure, whose credentials name the token that it was given.
+async fn token_service() -> MockServer {
+    MockServer::start(|request| {
+        let Some(key) = [OLD, REFUSED, NEW].into_iter().find(|key| request.contains(key)) else {
+            return ("400 Bad Request".to_owned(), String::new());
+        };
+        let body = if request.contains("AssumeRoleWithWebIdentity") {
+            format!(
+                "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials><SessionToken>t</SessionToken>\
+                 <SecretAccessKey>{SECRET}</SecretAccessKey><AccessKeyId>{key}</AccessKeyId><Expiration>2999-01-01T00:00:00Z</Expiration>\
+                 </Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>"
+            )
+        } else {
+            let fields = serde_json::json!({
+                "access_token": key, "expires_in": 3600,
+                "AccessKeyId": key, "SecretAccessKey": SECRET, "Token": "t", "Expiration": "2999-01-01T00:00:00Z"
+            });
+            fields.to_string()
+        };
+        ("200 OK".to_owned(), body)
+    })
+    .await
+}
+
+/// Counts warnings, and checks that no line of the log has a secret.
+struct WarningCounter(Arc<AtomicUsize>);
+
+impl tracing::Subscriber for WarningCounter {
+    fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
+        metadata.target().starts_with("lockgate_bucket")
+    }
+
+    fn event(&self, event: &tracing::Event<'_>) {
+        let mut line = String::new();
+        event.record(&mut |_: &tracing::field::Field, value: &dyn std::fmt::Debug| line += &format!("{value:?} "));
+        for secret in [SECRET, OLD, REFUSED, NEW, &RSA_KEY[30..60]] {
+            assert!(!line.contains(secret), "{line}");
+        }
+        if *event.metadata().level() == tracing::Level::WARN {
+            self.0.fetch_add(1, Ordering::SeqCst);
+        }
+    }
+
+    fn new_span(&self, _: &tracing::span::Attributes<'_>) -> tracing::span::Id {
+        tracing::span::Id::from_u64(1)
+    }
+    fn record(&self, _: &tracing::span::Id, _: &tracing::span::Record<'_>) {}
+    fn record_follows_from(&self, _: &tracing::span::Id, _: &tracing::span::Id) {}
+    fn enter(&self, _: &tracing::span::Id) {}
+    fn exit(&self, _: &tracing::span::Id) {}
+}
+
+async fn until(what: &str, condition: impl AsyncFn() -> bool) {
+    let waiting = async {
+        while !condition().await {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), waiting).await.expect(what);
+}
+
+/// What happens to the file before it has the new key.
+enum Mishap {
+    Missing,
+    HalfWritten,
+    RefusedKey,
+}
+
+/// Checks that the old key stays in use during the mishap, and that the new one replaces it. `variable` names the file.
+async fn check(url: &str, variable: &str, more: &[(&str, &str)], content: fn(&str) -> String, mishap: Mishap) {
+    let warnings = Arc::new(AtomicUsize::new(0));
+    let _log = tracing::subscriber::set_default(WarningCounter(warnings.clone()));
+    let store = MockServer::start(|request| {
+        if !has_key(request, OLD) && !has_key(request, NEW) {
+            ("403 Forbidden".to_owned(), String::new())
+        } else if request.contains("prefix=p%2Fpublic%2F") {
+            ("200 OK".to_owned(), "<List><Blobs></Blobs></List>".to_owned())
+        } else {
+            (OBJECT.to_owned(), "text".to_owned())
+        }
+    })
+    .await;
+    let home = TestHome::new().file("keys", &content(OLD));
+    let file = home.path().join("keys");
+    let variables = home.variables(&[more, &[(variable, file.to_str().expect("text"))]].concat());
+    let bucket = open(&format!("{url}?endpoint={}", store.address), &variables).await.expect("opened");
+    let uses = async |key| {
+        assert_eq!(bucket.text("public/ca.pem").await, Ok("text".to_owned()));
+        has_key(store.requests().iter().rfind(|request| !request.contains("prefix=")).expect("a request"), key)
+    };
+    assert!(uses(OLD).await);
+
+    let whole = content(NEW);
+    match mishap {
+        Mishap::Missing => std::fs::remove_file(&file),
+        Mishap::HalfWritten => std::fs::write(&file, &whole[..whole.len() / 2]),
+        Mishap::RefusedKey => std::fs::write(&file, content(REFUSED)),
+    }
+    .expect("changed");
+    until("a warning", async || warnings.load(Ordering::SeqCst) > 0).await;
+    assert!(uses(OLD).await);
+
+    std::fs::write(&file, whole).expect("written");
+    until("the new key is in use", async || uses(NEW).await).await;
+}
+
+fn profile(key: &str) -> String {
+    format!("[default]\naws_access_key_id = {key}\naws_secret_access_key = {SECRET}\n")
+}
+
+fn service_account(key: &str) -> String {
+    let account = serde_json::json!({"type": "service_account", "private_key": RSA_KEY, "private_key_id": key, "client_email": "e"});
+    account.to_string()
+}
+
+#[tokio::test]
+async fn s3_follows_the_credentials_file() {
+    check("s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, Mishap::RefusedKey).await;
+}
+
+#[tokio::test]
+async fn s3_follows_the_config_file() {
+    check("s3://b/p", "AWS_CONFIG_FILE", &[], profile, Mishap::HalfWritten).await;
+}
+
+#[tokio::test]
+async fn s3_follows_the_web_identity_token() {
+    let service = token_service().await;
+    let more = [("AWS_ROLE_ARN", "arn:aws:iam::1:role/x"), ("AWS_ENDPOINT_URL_STS", &*service.address)];
+    check("s3://b/p", "AWS_WEB_IDENTITY_TOKEN_FILE", &more, str::to_owned, Mishap::Missing).await;
+}
+
+#[tokio::test]
+async fn s3_follows_the_container_token() {
+    let service = token_service().await;
+    let more = [("AWS_CONTAINER_CREDENTIALS_FULL_URI", &*service.address)];
+    check("s3://b/p", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", &more, str::to_owned, Mishap::HalfWritten).await;
+}
+
+#[tokio::test]
+async fn azure_follows_the_federated_token() {
+    let service = token_service().await;
+    let more =
+        [("AZURE_CLIENT_ID", "client"), ("AZURE_TENANT_ID", "tenant"), ("AZURE_AUTHORITY_HOST", &*service.address)];
+    check("az://acc/box/p", "AZURE_FEDERATED_TOKEN_FILE", &more, str::to_owned, Mishap::RefusedKey).await;
+}
+
+#[tokio::test]
+async fn google_follows_the_application_default_credentials() {
+    check("gs://b/p", "GOOGLE_APPLICATION_CREDENTIALS", &[], service_account, Mishap::HalfWritten).await;
+}
+
+#[tokio::test]
+async fn google_follows_the_service_account_file() {
+    check("gs://b/p", "GOOGLE_SERVICE_ACCOUNT", &[], service_account, Mishap::Missing).await;
+}
