@@ -61,13 +61,13 @@ final class Administration {
     }
 
     private static void topics(Admin admin) throws Exception {
-        NewTopic wanted = new NewTopic(TOPIC, 2, (short) 1).configs(Collections.singletonMap("retention.ms", "60000"));
+        NewTopic wanted = new NewTopic(TOPIC, 2, (short) 1).configs(Collections.singletonMap("retention.ms", "3600000"));
         admin.createTopics(Collections.singleton(wanted)).all().get();
-        Settings.check(config(admin, "retention.ms").equals("60000"), "the config of the new topic");
+        Settings.check(config(admin, "retention.ms").equals("3600000"), "the config of the new topic");
         ConfigResource resource = new ConfigResource(ConfigResource.Type.TOPIC, TOPIC);
-        AlterConfigOp set = new AlterConfigOp(new ConfigEntry("retention.ms", "120000"), AlterConfigOp.OpType.SET);
+        AlterConfigOp set = new AlterConfigOp(new ConfigEntry("retention.ms", "7200000"), AlterConfigOp.OpType.SET);
         admin.incrementalAlterConfigs(Collections.singletonMap(resource, Collections.singleton(set))).all().get();
-        Settings.check(config(admin, "retention.ms").equals("120000"), "the config after the change");
+        Settings.check(config(admin, "retention.ms").equals("7200000"), "the config after the change");
         admin.createPartitions(Collections.singletonMap(TOPIC, NewPartitions.increaseTo(3))).all().get();
         Settings.check(described(admin).partitions().size() == 3, "the partitions after the growth");
         Settings.check(admin.listTopics().names().get().contains(TOPIC), "the topic is not listed");
@@ -93,15 +93,16 @@ final class Administration {
 
     private static void records(Admin admin) throws Exception {
         TopicPartition place = new TopicPartition(TOPIC, 0);
+        long first = System.currentTimeMillis();
         try (KafkaProducer<String, String> producer = Settings.producer()) {
             for (int i = 0; i < 10; i++) {
-                producer.send(new ProducerRecord<>(TOPIC, 0, (long) (1_700_000_000_000L + i), null, "" + i));
+                producer.send(new ProducerRecord<>(TOPIC, 0, (Long) (first + i), null, "" + i));
             }
             producer.flush();
         }
         // Old clients default to acks=1, which is acknowledged before records are durable and readable.
         Settings.until("the latest offset", () -> offset(admin, place, OffsetSpec.latest()) == 10);
-        Settings.check(offset(admin, place, OffsetSpec.forTimestamp(1_700_000_000_004L)) == 4, "the offset of a time");
+        Settings.check(offset(admin, place, OffsetSpec.forTimestamp(first + 4)) == 4, "the offset of a time");
         long low = admin.deleteRecords(Collections.singletonMap(place, RecordsToDelete.beforeOffset(4)))
                 .lowWatermarks().get(place).get().lowWatermark();
         Settings.check(low == 4 && offset(admin, place, OffsetSpec.earliest()) == 4, "the low watermark is " + low);
