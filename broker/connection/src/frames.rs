@@ -11,18 +11,23 @@ use super::memory_budget::{AddressBudget, MemoryShare};
 
 #[derive(Debug, Error)]
 pub(super) enum FrameError {
-    #[error("a request of {size} bytes exceeds the limit of {limit}{}", setting(*limit))]
-    TooLarge { size: usize, limit: usize },
+    #[error("a request of {size} bytes exceeds the limit of {}{}", limit.bytes, limit.origin())]
+    TooLarge { size: usize, limit: FrameLimit },
     #[error("the first bytes are not a Kafka request{0}")]
     NotKafka(&'static str),
 }
 
-fn is_authenticated(limit: usize) -> bool {
-    limit > limits::FRAME_BEFORE_AUTHENTICATION && limit != limits::FRAME_WITH_TOKEN
+/// The largest frame that a client may send now.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FrameLimit {
+    pub(super) bytes: usize,
+    pub(super) is_authenticated: bool,
 }
 
-fn setting(limit: usize) -> &'static str {
-    if is_authenticated(limit) { " (limits.request_bytes)" } else { " before authentication" }
+impl FrameLimit {
+    fn origin(self) -> &'static str {
+        if self.is_authenticated { " (limits.request_bytes)" } else { " before authentication" }
+    }
 }
 
 /// A complete frame, with its share of the memory budget if it is large.
@@ -84,7 +89,7 @@ impl FrameReader {
     }
 
     /// Takes the next frame (without its length) if it has arrived completely.
-    pub(super) fn next_frame(&mut self, limit: usize) -> Result<Option<RequestFrame>, FrameError> {
+    pub(super) fn next_frame(&mut self, limit: FrameLimit) -> Result<Option<RequestFrame>, FrameError> {
         let Some(size) = self.frame_size(limit)? else { return Ok(None) };
         if self.buffer.len() < 4 + size {
             return Ok(None);
@@ -113,7 +118,7 @@ impl FrameReader {
     }
 
     /// Missing bytes of the frame that is being received. 0 before its length is there.
-    pub(super) fn missing_bytes(&self, limit: usize) -> usize {
+    pub(super) fn missing_bytes(&self, limit: FrameLimit) -> usize {
         match self.frame_size(limit) {
             Ok(Some(size)) => (4 + size).saturating_sub(self.buffer.len()),
             _ => 0,
@@ -121,13 +126,13 @@ impl FrameReader {
     }
 
     /// Reads more bytes and returns their number, which is 0 if the client has closed its side. Cancel safe.
-    pub(super) async fn read(&mut self, source: &mut (impl AsyncRead + Unpin), limit: usize) -> io::Result<usize> {
+    pub(super) async fn read(&mut self, source: &mut (impl AsyncRead + Unpin), limit: FrameLimit) -> io::Result<usize> {
         let missing = self.missing_bytes(limit);
         let received = self.buffer.len();
         // The buffer at most doubles, so that memory follows the received bytes and not the claimed length.
         let space = if missing > self.read_size { missing.min(self.read_size.max(received)) } else { self.read_size };
         // Unauthenticated clients do not use the budget. Their frame limit is small enough.
-        if is_authenticated(limit) && (missing > limits::RECEIVE_BUFFER_SMALL || self.memory.is_some()) {
+        if limit.is_authenticated && (missing > limits::RECEIVE_BUFFER_SMALL || self.memory.is_some()) {
             let share = self.memory.get_or_insert_default();
             self.waits_for_memory = true;
             self.budget.increase(share, received + space.min(missing)).await;
@@ -147,7 +152,7 @@ impl FrameReader {
         let free = self.buffer.capacity() - self.buffer.len();
         let count = source.read_buf(&mut self.buffer).await?;
         // Reads get larger when one fills the buffer, and smaller again after a small request.
-        if count == free && is_authenticated(limit) {
+        if count == free && limit.is_authenticated {
             self.read_size = limits::RECEIVE_BUFFER_LARGE;
         } else if count < limits::RECEIVE_BUFFER_SMALL / 2 && missing == 0 {
             self.read_size = limits::RECEIVE_BUFFER_SMALL;
@@ -156,11 +161,11 @@ impl FrameReader {
         Ok(count)
     }
 
-    fn frame_size(&self, limit: usize) -> Result<Option<usize>, FrameError> {
+    fn frame_size(&self, limit: FrameLimit) -> Result<Option<usize>, FrameError> {
         let Some(head) = self.buffer.first_chunk::<4>() else { return Ok(None) };
         let size = i32::from_be_bytes(*head);
         match usize::try_from(size) {
-            Ok(size) if size <= limit => Ok(Some(size)),
+            Ok(size) if size <= limit.bytes => Ok(Some(size)),
             _ if head.starts_with(&[0x16, 0x03]) => {
                 Err(FrameError::NotKafka(": they look like TLS, but this listener has no TLS"))
             }

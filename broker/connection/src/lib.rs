@@ -1,7 +1,6 @@
 //! One client's connection: reads request frames, and sends the responses in the order of the requests.
 //!
-//! One task owns the socket and both directions. Only requests of the same [`Pipelining`] class are processed at the same time, in
-//! `pipeline`.
+//! One task owns the socket and both directions. `pipeline` processes requests at the same time if their [`Pipelining`] classes allow it.
 
 mod authentication;
 mod deadlines;
@@ -24,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authentication::Authentication;
-use frames::{FrameError, FrameReader};
+use frames::{FrameError, FrameLimit, FrameReader};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{ConnectionId, Principal, RevocationCheck};
 use lockgate_common::holdings::Holding;
@@ -40,6 +39,7 @@ pub use socket::TcpSocket;
 use stalled_transaction::StalledTransaction;
 use thiserror::Error;
 pub use tls_socket::TlsSocket;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
@@ -124,9 +124,12 @@ struct Connection<T> {
     info: ConnectionInfo,
     services: Arc<Services>,
     authentication: Authentication,
-    /// Responses in the order of their requests, which are all of one pipelining class.
+    /// Responses in the order of their requests, whose pipelining classes all overlap.
     pending: VecDeque<PendingResponse>,
+    /// The class of the last request that was started.
     pipelining: Pipelining,
+    /// Keeps changes of groups in the order of their requests.
+    group_order: Arc<Mutex<()>>,
     held: Option<HeldRequest>,
     /// A produce request that waits for its append. No requests are read or started meanwhile, so that batches keep their
     /// order and back pressure reaches the client.
@@ -158,6 +161,7 @@ impl<T: Transport> Connection<T> {
             authentication,
             pending: VecDeque::new(),
             pipelining: Pipelining::Sequential,
+            group_order: Arc::default(),
             held: None,
             appending: None,
             oversized: None,
@@ -194,7 +198,7 @@ impl<T: Transport> Connection<T> {
             {
                 timer.as_mut().reset(next);
             }
-            let max_frame_bytes = self.max_frame_bytes();
+            let frame_limit = self.frame_limit();
             let may_read = self.stop_deadline.is_none()
                 && self.muted_until.is_none()
                 && self.held.is_none()
@@ -202,14 +206,14 @@ impl<T: Transport> Connection<T> {
                 && self.pending.len() < limits::PIPELINED_REQUESTS;
             if may_read {
                 // The socket does not have to wake this task for every part of a large frame.
-                self.transport.expect(self.frames.missing_bytes(max_frame_bytes));
+                self.transport.expect(self.frames.missing_bytes(frame_limit));
             }
             // Responses come first, so that a client that keeps sending cannot delay them.
             tokio::select! {
                 biased;
                 response = next_response(&mut self.pending) => self.finish_request(response).await?,
                 () = appended(&mut self.appending), if self.appending.is_some() => {}
-                count = self.frames.read(&mut self.transport, max_frame_bytes), if may_read => {
+                count = self.frames.read(&mut self.transport, frame_limit), if may_read => {
                     match count? {
                         0 => return Ok(()),
                         count => self.traffic.received.inc_by(count as u64),
@@ -226,12 +230,14 @@ impl<T: Transport> Connection<T> {
         }
     }
 
-    fn max_frame_bytes(&self) -> usize {
-        match self.authentication.session() {
+    fn frame_limit(&self) -> FrameLimit {
+        let session = self.authentication.session();
+        let bytes = match session {
             Some(_) => self.services.config.limits.request_bytes,
             None if self.authentication.expects_token() => limits::FRAME_WITH_TOKEN,
             None => limits::FRAME_BEFORE_AUTHENTICATION,
-        }
+        };
+        FrameLimit { bytes, is_authenticated: session.is_some() }
     }
 
     /// Makes the connection and its requests count for its principal, once that is known.

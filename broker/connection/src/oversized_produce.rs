@@ -83,7 +83,7 @@ impl<T: Transport> Connection<T> {
         if self.frames.is_discarding() {
             return Ok(None);
         }
-        let next = self.frames.next_frame(self.max_frame_bytes());
+        let next = self.frames.next_frame(self.frame_limit());
         let is_authenticated = self.authentication.session().is_some() && !self.authentication.is_in_progress();
         let Err(FrameError::TooLarge { size, limit }) = next else { return Ok(next?) };
         if !is_authenticated {
@@ -96,7 +96,7 @@ impl<T: Transport> Connection<T> {
         tracing::info!(host = %self.info.host, listener = &*self.info.listener, reason = %error, "produce request refused");
         let throttle_ms =
             self.services.clients.quotas.charge(QuotaKey::ProducerByteRate, context.client(), size as f64);
-        self.oversized = Some(ThrottledResponse { response: oversized.response(size, limit)?, throttle_ms });
+        self.oversized = Some(ThrottledResponse { response: oversized.response(size, limit.bytes)?, throttle_ms });
         self.frames.discard_frame(size);
         Ok(None)
     }

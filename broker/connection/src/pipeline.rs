@@ -1,7 +1,7 @@
 //! Starts requests in the order in which they came, and sends their responses in the same order.
 //!
-//! A request overlaps with earlier ones of its own [`Pipelining`] class. Otherwise it waits until all of
-//! them are answered, as in Kafka.
+//! A request overlaps with earlier ones as far as its [`Pipelining`] class allows. Otherwise it waits until all of them are
+//! answered, as in Kafka.
 
 use std::collections::VecDeque;
 use std::future::{poll_fn, ready};
@@ -23,7 +23,7 @@ use super::authentication::{AuthenticationResponse, respond_after_authentication
 use super::deadlines::AUTHENTICATION_TIMEOUT;
 use super::frames::RequestFrame;
 use super::memory_budget::MemoryShare;
-use super::processing::{ProduceTask, ResponseFuture, process_request, start_produce};
+use super::processing::{ProduceTask, ResponseFuture, process_in_order, process_request, start_produce};
 use super::{CloseReason, Connection, Transport};
 
 /// Responses are sent together up to this size.
@@ -51,12 +51,14 @@ pub(super) struct PendingResponse {
     api: ApiKey,
     /// Whether the request has a share of the memory budget.
     is_large: bool,
+    /// Whether `future` is polled only when all earlier responses are ready.
+    is_read: bool,
     started: Instant,
 }
 
 impl PendingResponse {
     fn new(api: ApiKey, future: ResponseFuture) -> Self {
-        Self { future, ready: None, api, is_large: false, started: Instant::now() }
+        Self { future, ready: None, api, is_large: false, is_read: false, started: Instant::now() }
     }
 }
 
@@ -155,7 +157,9 @@ impl<T: Transport> Connection<T> {
         let pipelining = request.api.pipelining;
         // A connection runs only one large request at a time, so that pipelining does not use more memory.
         let is_second_large = is_large && self.pending.iter().any(|pending| pending.is_large);
-        pipelining != Pipelining::Sequential && pipelining == self.pipelining && !is_second_large
+        let overtakes_offset_fetch =
+            pipelining == Pipelining::Member && self.pending.iter().any(|pending| pending.api == ApiKey::OffsetFetch);
+        pipelining.overlaps(self.pipelining) && !is_second_large && !overtakes_offset_fetch
     }
 
     /// Refuses everything but reauthentication when the session has expired.
@@ -209,8 +213,14 @@ impl<T: Transport> Connection<T> {
             }
             Handler::Fetch | Handler::ShareFetch | Handler::Service => {
                 let is_large = memory.is_some();
-                let response = process_request(&self.services, context, request, memory);
-                PendingResponse { is_large, ..PendingResponse::new(api.key, response) }
+                let is_read = api.pipelining == Pipelining::Read;
+                let response = if matches!(api.pipelining, Pipelining::Rebalance | Pipelining::Member) {
+                    let order = Arc::clone(&self.group_order);
+                    process_in_order(Arc::clone(&self.services), order, context, request, memory)
+                } else {
+                    process_request(&self.services, context, request, memory)
+                };
+                PendingResponse { is_large, is_read, ..PendingResponse::new(api.key, response) }
             }
         };
         self.pending.push_back(pending);
@@ -273,13 +283,18 @@ pub(super) async fn appended(appending: &mut Option<Appending>) {
     *appending = None;
 }
 
-/// Polls all pending responses, and returns the first one when it is ready. It stays in the queue. Cancel safe.
+/// Polls the pending responses, and returns the first one when it is ready. It stays in the queue. Cancel safe.
 pub(super) async fn next_response(pending: &mut VecDeque<PendingResponse>) -> Result<ThrottledResponse, ProtocolError> {
     poll_fn(|context| {
+        let mut is_behind_waiting = false;
         // Later requests make progress only when they are polled, although their responses have to wait.
         for response in pending.iter_mut().filter(|response| response.ready.is_none()) {
-            if let Poll::Ready(result) = response.future.as_mut().poll(context) {
-                response.ready = Some(result);
+            if response.is_read && is_behind_waiting {
+                continue;
+            }
+            match response.future.as_mut().poll(context) {
+                Poll::Ready(result) => response.ready = Some(result),
+                Poll::Pending => is_behind_waiting = true,
             }
         }
         match pending.front_mut().and_then(|first| first.ready.take()) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join};
 use kafka_protocol::messages::{ApiVersionsResponse, ProduceRequest};
 use lockgate_catalog::quota::QuotaKey;
 use lockgate_handlers::{
@@ -14,7 +14,7 @@ use lockgate_protocol::api_versions::{encode_response, expected_broker};
 use lockgate_protocol::throttle::set_throttle_time;
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};
 use lockgate_services::Services;
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, oneshot};
 use tokio::time::Instant;
 
 use super::measured_future::MeasuredFuture;
@@ -38,6 +38,25 @@ pub(super) fn process_request(
             Box::pin(async move { change.await.map_err(|error| ProtocolError::Interrupted(error.to_string()))? })
         }
     }
+}
+
+/// Processes a request that changes a group. Those of one connection reach the coordinator in the order in which they lock `order`.
+pub(super) fn process_in_order(
+    services: Arc<Services>,
+    order: Arc<Mutex<()>>,
+    mut context: RequestContext,
+    request: EncodedRequest,
+    memory: Option<MemoryShare>,
+) -> ResponseFuture {
+    Box::pin(async move {
+        let (turn, leases) = join(order.lock(), services.cluster.confirm_leases()).await;
+        context.leases = leases;
+        // With the leases, a handler reaches the coordinator without a wait. Only one in a task of its own could be overtaken.
+        if request.api.on_disconnect == OnDisconnect::Cancel {
+            drop(turn);
+        }
+        process_request(&services, context, request, memory).await
+    })
 }
 
 /// Answers a request, and charges its processor time if there is a quota for it.

@@ -35,7 +35,8 @@ pub async fn dispatch<M: Send>(
     memory: Option<M>,
 ) -> Result<ThrottledResponse, ProtocolError> {
     // These two need no lease, and clients find other brokers with them.
-    if !matches!(request.api.key, ApiKey::Metadata | ApiKey::FindCoordinator) {
+    let needs_lease = !matches!(request.api.key, ApiKey::Metadata | ApiKey::FindCoordinator);
+    if needs_lease && !context.leases.has_waited() {
         context.leases = services.cluster.confirm_leases().await;
     }
     if request.api.handler == Handler::ShareFetch {

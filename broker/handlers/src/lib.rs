@@ -55,7 +55,7 @@ pub struct RequestContext {
     pub listener: Arc<str>,
     /// Host and port that this listener advertises.
     pub advertised: (StrBytes, i32),
-    /// The late leases that [`dispatch()`] has waited for.
+    /// The late leases that [`dispatch()`] or its caller has waited for.
     pub leases: ConfirmedLeases,
 }
 

@@ -17,16 +17,16 @@ macro_rules! for_each_api {
         //                                                     time                    disconnect
         // Produce versions 0 to 2 are advertised and refused: librdkafka 2.0 stops compressing when Produce starts at 3.
         [Produce                       0..=13  Produce         AtEnd       Produce     Cancel  Refused  ProduceRequest]
-        [Fetch                         4..=18  Fetch           SinceV1     Consumer    Cancel  Refused  FetchRequest]
-        [ListOffsets                   1..=11  Service         SinceV2     Consumer    Cancel  Allowed  ListOffsetsRequest]
+        [Fetch                         4..=18  Fetch           SinceV1     Read        Cancel  Refused  FetchRequest]
+        [ListOffsets                   1..=11  Service         SinceV2     Read        Cancel  Allowed  ListOffsetsRequest]
         [Metadata                      0..=13  Service         SinceV3     Sequential  Finish  Refused  MetadataRequest]
-        [OffsetCommit                  2..=10  Service         SinceV3     Consumer    Cancel  Allowed  OffsetCommitRequest]
-        [OffsetFetch                   1..=10  Service         SinceV3     Consumer    Cancel  Allowed  OffsetFetchRequest]
-        [FindCoordinator               0..=6   Service         SinceV1     Consumer    Cancel  Refused  FindCoordinatorRequest]
-        [JoinGroup                     0..=9   Service         SinceV2     Consumer    Cancel  Refused  JoinGroupRequest]
-        [Heartbeat                     0..=4   Service         SinceV1     Consumer    Cancel  Refused  HeartbeatRequest]
-        [LeaveGroup                    0..=5   Service         SinceV1     Consumer    Cancel  Refused  LeaveGroupRequest]
-        [SyncGroup                     0..=5   Service         SinceV1     Consumer    Cancel  Refused  SyncGroupRequest]
+        [OffsetCommit                  2..=10  Service         SinceV3     Member      Cancel  Allowed  OffsetCommitRequest]
+        [OffsetFetch                   1..=10  Service         SinceV3     Read        Cancel  Allowed  OffsetFetchRequest]
+        [FindCoordinator               0..=6   Service         SinceV1     Read        Cancel  Refused  FindCoordinatorRequest]
+        [JoinGroup                     0..=9   Service         SinceV2     Rebalance   Cancel  Refused  JoinGroupRequest]
+        [Heartbeat                     0..=4   Service         SinceV1     Rebalance   Cancel  Refused  HeartbeatRequest]
+        [LeaveGroup                    0..=5   Service         SinceV1     Rebalance   Cancel  Refused  LeaveGroupRequest]
+        [SyncGroup                     0..=5   Service         SinceV1     Rebalance   Cancel  Refused  SyncGroupRequest]
         [DescribeGroups                0..=6   Service         SinceV1     Sequential  Cancel  Allowed  DescribeGroupsRequest]
         [ListGroups                    0..=5   Service         SinceV1     Sequential  Cancel  Allowed  ListGroupsRequest]
         [SaslHandshake                 0..=1   Authentication  Absent      Sequential  Cancel  Refused  SaslHandshakeRequest]
@@ -65,16 +65,16 @@ macro_rules! for_each_api {
         [DescribeProducers             0..=0   Service         SinceV0     Sequential  Cancel  Allowed  DescribeProducersRequest]
         [DescribeTransactions          0..=0   Service         SinceV0     Sequential  Cancel  Allowed  DescribeTransactionsRequest]
         [ListTransactions              0..=2   Service         SinceV0     Sequential  Cancel  Allowed  ListTransactionsRequest]
-        [ConsumerGroupHeartbeat        0..=1   Service         SinceV0     Consumer    Cancel  Refused  ConsumerGroupHeartbeatRequest]
+        [ConsumerGroupHeartbeat        0..=1   Service         SinceV0     Member      Cancel  Refused  ConsumerGroupHeartbeatRequest]
         [ConsumerGroupDescribe         0..=1   Service         SinceV0     Sequential  Cancel  Allowed  ConsumerGroupDescribeRequest]
-        [ShareGroupHeartbeat           1..=1   Service         SinceV0     Consumer    Cancel  Refused  ShareGroupHeartbeatRequest]
+        [ShareGroupHeartbeat           1..=1   Service         SinceV0     Member      Cancel  Refused  ShareGroupHeartbeatRequest]
         [ShareGroupDescribe            1..=1   Service         SinceV0     Sequential  Cancel  Allowed  ShareGroupDescribeRequest]
         [ShareFetch                    1..=2   ShareFetch      SinceV0     Sequential  Cancel  Refused  ShareFetchRequest]
         [ShareAcknowledge              1..=2   Service         SinceV0     Sequential  Cancel  Refused  ShareAcknowledgeRequest]
         [DescribeShareGroupOffsets     0..=1   Service         SinceV0     Sequential  Cancel  Allowed  DescribeShareGroupOffsetsRequest]
         [AlterShareGroupOffsets        0..=0   Service         SinceV0     Sequential  Cancel  Allowed  AlterShareGroupOffsetsRequest]
         [DeleteShareGroupOffsets       0..=0   Service         SinceV0     Sequential  Cancel  Allowed  DeleteShareGroupOffsetsRequest]
-        [StreamsGroupHeartbeat         0..=1   Service         SinceV0     Consumer    Finish  Refused  StreamsGroupHeartbeatRequest]
+        [StreamsGroupHeartbeat         0..=1   Service         SinceV0     Member      Finish  Refused  StreamsGroupHeartbeatRequest]
         [StreamsGroupDescribe          0..=1   Service         SinceV0     Sequential  Cancel  Allowed  StreamsGroupDescribeRequest]
         [UpdateFeatures                0..=2   Service         SinceV0     Sequential  Cancel  Refused  UpdateFeaturesRequest]
         }
@@ -159,16 +159,31 @@ pub enum ThrottleTime {
     AfterError,
 }
 
-/// Which requests of a connection are processed while earlier ones still wait for their responses. They start in order, and only
-/// requests of the same class overlap.
+/// What a request may do while earlier ones of its connection still wait for their responses. No answer may show an older state than
+/// an earlier one (decision 0004).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pipelining {
     /// The next batch is appended while earlier ones wait for the disk.
     Produce,
-    /// Members of one group may share a connection: JoinGroup waits for the other members, whose requests follow.
-    Consumer,
+    /// A consumer's read is evaluated when all earlier requests have their answers. The two classes below do not wait for it.
+    Read,
+    /// Members of a classic group may share a connection: JoinGroup waits for the other members, whose requests follow.
+    Rebalance,
+    /// Commits, and heartbeats with a member epoch. They wait for an earlier OffsetFetch, whose answer they would change.
+    Member,
     /// A request starts when all earlier ones are answered, and the next one when it is answered itself.
     Sequential,
+}
+
+impl Pipelining {
+    /// Whether a request of this class may be pending together with one of another.
+    pub fn overlaps(self, other: Self) -> bool {
+        match self {
+            Self::Produce => other == Self::Produce,
+            Self::Read | Self::Rebalance | Self::Member => matches!(other, Self::Read | Self::Rebalance | Self::Member),
+            Self::Sequential => false,
+        }
+    }
 }
 
 /// What happens to a request whose client disconnects.

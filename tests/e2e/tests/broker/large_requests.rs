@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_common::limits::{FRAME_BEFORE_AUTHENTICATION, FRAME_WITH_TOKEN};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::kafka::{Kafka, KafkaOptions};
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::requests::fetch;
 use lockgate_harness::slow_requests::{ClaimLoad, ConnectionKind, Measure, NormalClient};
 use lockgate_harness::until;
-use lockgate_harness::wire::tls_config;
+use lockgate_harness::wire::{Connection, tls_config};
 
 const ATTACKERS: usize = 1500;
 const WINDOW: Duration = Duration::from_secs(4);
@@ -80,6 +81,25 @@ fn announced_requests_do_not_delay_clients_or_occupy_memory() -> Result<()> {
     println!("resident memory {} MiB afterwards", resident(&broker)? >> 20);
     ensure_unmoved([before, honest.measure(WINDOW)?], attacked)?;
     honest.end()
+}
+
+#[test]
+fn requests_use_the_memory_budget_if_their_limit_equals_one_before_authentication() -> Result<()> {
+    for limit in [FRAME_BEFORE_AUTHENTICATION, FRAME_WITH_TOKEN] {
+        let broker =
+            Broker::start(&Options { limits: vec![format!("request_bytes = {limit}")], ..Options::default() })?;
+        let mut connection =
+            Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(&broker)?)?;
+        connection.send_raw(&u32::try_from(limit)?.to_be_bytes())?;
+        connection.send_raw(&vec![0; limit - 1])?;
+        until(Duration::from_secs(60), &format!("the unfinished request of {limit} bytes counts"), || {
+            let metrics = broker.metrics().ok()?;
+            let used =
+                metrics.lines().find_map(|line| line.strip_prefix("lockgate_limit_used{limit=\"request_bytes\"} "));
+            (used?.parse::<usize>().ok()? >= limit).then_some(())
+        })?;
+    }
+    Ok(())
 }
 
 /// Kafka allocates the buffer for each request as soon as its size is known.
