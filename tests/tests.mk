@@ -163,7 +163,7 @@ test-long: test-deps ## Test exactly-once, compaction and schema ids while broke
 .PHONY: test-damage
 test-damage: $(NEXTEST_BIN) test-deps ## Test damaged and slow buckets, little CPU, and a crash of all processes; takes half an hour and needs root
 	$(BUILD)
-	$(LONG_E2E) --run-ignored only cluster::damage:: cluster::slow:: cluster::journal::folder::
+	$(LONG_E2E) --run-ignored only cluster::damage:: cluster::slow:: cluster::journal::folder:: broker::memory_limit::
 
 .PHONY: test-backups
 test-backups: $(NEXTEST_BIN) test-deps ## Restore 50 points that were created under load, with moves and kills; takes a quarter of an hour
@@ -183,6 +183,8 @@ test-cluster: test-deps ## Test all clients with three brokers on an S3 emulator
 	$(BUILD)
 	LOCKGATE_BROKERS=3 LOCKGATE_ON_STORE=1 $(LONG_E2E) -E 'test(/^clients::(libraries|groups|java|streams|transactions)::/)'
 	LOCKGATE_ON_STORE=1 $(LONG_E2E) --run-ignored only clients::streams::
+	LOCKGATE_BROKERS=3 LOCKGATE_ON_STORE=1 $(LONG_E2E) --run-ignored all clients::rebalances::
+	$(LONG_E2E) --run-ignored only clients::rebalances::
 
 # Azure Blob Storage, emulated on this machine.
 AZURITE := $(TEST_CACHE)/azurite
@@ -334,15 +336,20 @@ test-share-faults: $(NEXTEST_BIN) ## Kill workers of a share group and brokers a
 	LOCKGATE_LONGER=$(LONGER) $(LONG_E2E) --run-ignored all share_workers::faults::
 
 # The commit of the release before this one, and its program.
-LAST_RELEASE := 5e8ccf02
+LAST_RELEASE := 3a1b8161
 LAST_RELEASE_FOLDER := $(TEST_CACHE)/releases/$(LAST_RELEASE)
 UPGRADE_FROM := $(or $(BASELINE),$(LAST_RELEASE_FOLDER)/lockgate)
 
 .PHONY: test-upgrade
-test-upgrade: $(UPGRADE_FROM) $(TEST_CACHE)/venv.done ## Test a rolling upgrade from the release before under load, with and without the journal; builds that release unless BASELINE=path/to/lockgate
+test-upgrade: $(UPGRADE_FROM) $(TEST_CACHE)/venv.done requirements-kcat ## Test a rolling upgrade from the release before under load, with and without the journal; builds that release unless BASELINE=path/to/lockgate
 	$(BUILD)
 	target/debug/suite upgrade $(UPGRADE_FROM)
 	target/debug/suite upgrade $(UPGRADE_FROM) --journal
+
+.PHONY: test-drill
+test-drill: $(NEXTEST_BIN) $(UPGRADE_FROM) $(TEST_CACHE)/venv.done requirements-faults requirements-kcat ## Run seven routine operations under load, each with six faults; builds the release before unless BASELINE=path/to/lockgate
+	$(BUILD)
+	LOCKGATE_BASELINE=$(abspath $(UPGRADE_FROM)) $(LONG_E2E) --test-threads 4 --run-ignored all -E 'test(/^drill::/)'
 
 # Only the program is kept: its build takes gigabytes.
 $(LAST_RELEASE_FOLDER)/lockgate:
@@ -689,5 +696,7 @@ $(STREAMS)/done: $(wildcard $(CLIENTS)/streams/src/*.java) $(CLIENTS)/streams/po
 	@mkdir -p $(STREAMS)
 	mvn --quiet --batch-mode --file $(CLIENTS)/streams/pom.xml dependency:copy-dependencies \
 		-DoutputDirectory=$(CURDIR)/$(STREAMS)/lib
+	mvn --quiet --batch-mode --file $(CLIENTS)/streams/pom.xml -Dkafka.version=4.4.0 dependency:copy-dependencies \
+		-DoutputDirectory=$(CURDIR)/$(STREAMS)/newest
 	$(JAVAC) -nowarn --release 17 -cp '$(STREAMS)/lib/*' -d $(STREAMS)/classes $(CLIENTS)/streams/src/*.java
 	@touch $@

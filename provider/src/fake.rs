@@ -179,6 +179,8 @@ impl ClusterAdmin for FakeCluster {
             shards: Vec::new(),
             balancer: None,
             damage: Vec::new(),
+            differing_settings: Vec::new(),
+            held_features: Vec::new(),
         })
     }
 

@@ -304,12 +304,21 @@ tests:
       - {series: 'node_memory_MemTotal_bytes{host="bad"}', values: '100x30'}
       - {series: 'node_memory_MemAvailable_bytes{host="good"}', values: '30x30'}
       - {series: 'node_memory_MemTotal_bytes{host="good"}', values: '100x30'}
+      - {series: 'lockgate_cgroup_memory_available_bytes{host="limited"}', values: '2x30'}
+      - {series: 'lockgate_cgroup_memory_limit_bytes{host="limited"}', values: '100x30'}
+      - {series: 'up{job="node",host="limited"}', values: '1x30'}
+      - {series: 'lockgate_cgroup_memory_available_bytes{host="good"}', values: '30x30'}
+      - {series: 'lockgate_cgroup_memory_limit_bytes{host="good"}', values: '100x30'}
+      - {series: 'lockgate_cgroup_memory_available_bytes{host="unlimited"}', values: '0x30'}
+      - {series: 'lockgate_cgroup_memory_limit_bytes{host="unlimited"}', values: '0x30'}
     alert_rule_test:
       - eval_time: 30m
         alertname: HostMemoryShort
         exp_alerts:
           - exp_labels: {host: "bad", severity: "warning"}
             exp_annotations: {summary: "bad has 3% of its memory left"}
+          - exp_labels: {host: "limited", severity: "warning"}
+            exp_annotations: {summary: "limited has 2% of its memory left"}
   - interval: 1m
     input_series:
       - {series: 'lockgate_shard_leader_epoch{cluster="bad",host="a",shard="0"}', values: '1x28 stale'}
@@ -581,3 +590,28 @@ tests:
         exp_alerts:
           - exp_labels: {host: "x", severity: "warning"}
             exp_annotations: {summary: "The Connect worker on x is not healthy"}
+  - interval: 1m
+    input_series:
+      - {series: 'lockgate_setting_differs{cluster="c",host="a",setting="topic_defaults.retention.ms"}', values: '1x40'}
+      - {series: 'lockgate_setting_differs{cluster="c",host="b",setting="topic_defaults.retention.ms"}', values: '1x40'}
+      - {series: 'lockgate_setting_differs{cluster="c",host="a",setting="rolled_out"}', values: '1x20 stale'}
+    alert_rule_test:
+      - eval_time: 40m
+        alertname: LockgateSettingsDiffer
+        exp_alerts:
+          - exp_labels: {cluster: "c", setting: "topic_defaults.retention.ms", severity: "warning"}
+            exp_annotations: {summary: "Brokers have different values of topic_defaults.retention.ms"}
+  - interval: 1m
+    input_series:
+      - {series: 'lockgate_shard_journal_copies{host="bad",shard="1"}', values: '3x10 2x20'}
+      - {series: 'lockgate_shard_journal_copies_wanted{host="bad",shard="1"}', values: '3x31'}
+      - {series: 'lockgate_shard_journal_copies{host="brief",shard="2"}', values: '3x29 2x1'}
+      - {series: 'lockgate_shard_journal_copies_wanted{host="brief",shard="2"}', values: '3x31'}
+      - {series: 'lockgate_shard_journal_copies{host="small",shard="3"}', values: '2x31'}
+      - {series: 'lockgate_shard_journal_copies_wanted{host="small",shard="3"}', values: '2x31'}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: LockgateJournalCopiesMissing
+        exp_alerts:
+          - exp_labels: {host: "bad", shard: "1", severity: "warning"}
+            exp_annotations: {summary: "The journal of shard 1 on bad has only 2 copies"}

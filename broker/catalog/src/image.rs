@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use super::TopicName;
 use super::acl::AclBinding;
+use super::broker_settings::BrokerSettings;
 use super::copied_access::AccessItem;
 use super::format;
 use super::mirrors::{Mirror, TopicMirror};
@@ -99,6 +100,7 @@ pub struct CatalogImage {
     pub users: Arc<BTreeMap<String, Arc<UserCredentials>>>,
     /// Dynamic broker configs set through the API, under Kafka's names.
     pub broker_configs: Arc<BTreeMap<String, String>>,
+    pub broker_settings: Arc<BrokerSettings>,
     /// Configs of consumer groups, under Kafka's names. Groups without configs are absent.
     pub group_configs: Arc<BTreeMap<String, BTreeMap<String, String>>>,
     /// Client quotas. Entities without quotas are absent.
@@ -161,6 +163,9 @@ impl CatalogImage {
             }
             CatalogRecord::BrokerConfig { name, value } if name == schema_ids::CONFIG_NAME => {
                 self.schema_ids.apply(value.as_deref());
+            }
+            CatalogRecord::BrokerConfig { name, value } if BrokerSettings::is_stored_in(name) => {
+                Arc::make_mut(&mut self.broker_settings).apply(name, value.as_deref());
             }
             CatalogRecord::BrokerConfig { name, value } if let Some(feature) = format::requested_by(name) => {
                 self.requested_features.retain(|other| *other != feature);
@@ -266,6 +271,7 @@ impl CatalogImage {
     pub fn snapshot(&self) -> Vec<CatalogRecord> {
         let mut records = vec![CatalogRecord::SnapshotStart];
         records.extend(self.format_snapshot());
+        records.extend(self.broker_settings.snapshot());
         records.push(CatalogRecord::ProducerIds { next: self.next_producer_id });
         records.extend((self.data_shards > 0).then_some(CatalogRecord::DataShards { count: self.data_shards }));
         records.extend((self.schema_ids != SchemaIds::default()).then(|| self.schema_ids.record()));

@@ -10,6 +10,7 @@
 pub mod acl;
 mod assign;
 mod batch;
+pub mod broker_settings;
 mod change;
 pub mod copied_access;
 mod feed;

@@ -47,6 +47,7 @@ impl CatalogLogWriter {
     /// Whether the log has many more records than the image needs.
     pub(super) fn is_long(&self, image: &CatalogImage) -> bool {
         let objects = image.topics.len() + image.acls.len() + image.users.len() + image.broker_configs.len();
+        let objects = objects + image.broker_settings.reports.len();
         let objects = objects + image.group_configs.values().map(|configs| configs.len()).sum::<usize>();
         let objects = objects + image.retained.len() + image.former_names.values().map(|ids| ids.len()).sum::<usize>();
         let needed = objects + image.quotas.values().map(|values| values.len()).sum::<usize>();

@@ -1,30 +1,115 @@
-//! Compares two configs.
+//! Compares configs: two of one broker, or those of all brokers in a cluster.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use lockgate_catalog::broker_settings::{CHECKSUM_PREFIX, Retention};
+use lockgate_catalog::topic_config;
 use serde_json::Value;
+use sha2::{Digest, Sha256};
 
 use super::Config;
 
+/// Settings and sections that describe one broker or its machine. All others should be the same in a cluster.
+const PER_BROKER: [&str; 24] = [
+    "data",
+    "journal_folder",
+    "node_id",
+    "revision",
+    "machine",
+    "certificate_names",
+    "durability",
+    "reserve_bytes",
+    "worker_threads",
+    "scrub_bytes_per_second",
+    "cluster.url",
+    "cluster.node_id",
+    "cluster.zone",
+    "cluster.auto_scaling_group",
+    "cluster.cache_bytes",
+    "cluster.buffer_bytes",
+    "cluster.journal_bytes",
+    "cluster.replay_bytes",
+    "kerberos.keytab",
+    "log.format",
+    "log.level",
+    "http",
+    "console",
+    "limits",
+];
+/// In all sections, addresses and paths are those of one broker.
+const PER_BROKER_ENDINGS: [&str; 3] = [".bind", ".advertised", "_file"];
+/// Text in these sections may contain a secret, also as part of a URL.
+const CONFIDENTIAL: [&str; 3] = ["mirror_credentials", "oauthbearer", "issuers"];
+
 /// Names of the settings that differ (`limits.connections`). A list is one setting.
 pub fn changed_settings(one: &Config, other: &Config) -> Vec<String> {
-    let mut names = Vec::new();
-    if let (Ok(one), Ok(other)) = (serde_json::to_value(one), serde_json::to_value(other)) {
-        compare("", &one, &other, &mut names);
-    }
-    names
+    let flat = |config| {
+        let mut settings = BTreeMap::new();
+        flatten("", serde_json::to_value(config).unwrap_or_default(), &mut settings);
+        settings
+    };
+    differing_names(&flat(one), &flat(other))
 }
 
-fn compare(name: &str, one: &Value, other: &Value, names: &mut Vec<String>) {
-    let (Value::Object(one), Value::Object(other)) = (one, other) else {
-        if one != other {
-            names.push(name.to_owned());
+/// The cluster-wide settings that do not have their defaults, and all retention times. Lists and confidential text are
+/// replaced by checksums.
+pub fn cluster_wide_settings(config: &Config) -> BTreeMap<String, String> {
+    let mut config = config.clone();
+    config.topic_defaults.retain(|name, value| topic_config::find(name).is_none_or(|known| known.default != value));
+    let own = flatten_with_lists(&config);
+    let mut names = differing_names(&own, &flatten_with_lists(&Config::default()));
+    names.extend(Retention::ALL.map(|retention| retention.setting().to_owned()));
+    let mut settings = BTreeMap::new();
+    for name in names {
+        let is_within = |part: &&str| name == *part || name.split('.').next() == Some(*part);
+        if PER_BROKER.iter().any(is_within) || PER_BROKER_ENDINGS.iter().any(|ending| name.ends_with(ending)) {
+            continue;
         }
-        return;
-    };
-    let added = other.keys().filter(|key| !one.contains_key(*key));
-    for key in one.keys().chain(added) {
-        let inner = if name.is_empty() { key.clone() } else { format!("{name}.{key}") };
-        compare(&inner, one.get(key).unwrap_or(&Value::Null), other.get(key).unwrap_or(&Value::Null), names);
+        let text = match own.get(&name) {
+            None => "(not set)".to_owned(),
+            Some(value @ (Value::Bool(_) | Value::Number(_))) => value.to_string(),
+            Some(Value::String(text)) if !CONFIDENTIAL.iter().any(is_within) => text.clone(),
+            Some(value) => {
+                let digest = Sha256::digest(value.to_string());
+                let start = digest.first_chunk().expect("a digest has 32 bytes");
+                format!("{CHECKSUM_PREFIX}{:016x}", u64::from_be_bytes(*start))
+            }
+        };
+        settings.insert(name, text);
     }
+    settings
+}
+
+/// All settings by full name, with those of each listener under its name and of each issuer under its position.
+fn flatten_with_lists(config: &Config) -> BTreeMap<String, Value> {
+    let mut settings = BTreeMap::new();
+    flatten("", serde_json::to_value(config).unwrap_or_default(), &mut settings);
+    for list in ["listeners", "issuers"] {
+        let Some(Value::Array(sections)) = settings.remove(list) else { continue };
+        for (index, section) in sections.into_iter().enumerate() {
+            let label = section["name"].as_str().map_or_else(|| index.to_string(), str::to_owned);
+            flatten(&format!("{list}.{label}"), section, &mut settings);
+        }
+    }
+    settings
+}
+
+fn flatten(name: &str, value: Value, settings: &mut BTreeMap<String, Value>) {
+    match value {
+        Value::Null => {}
+        Value::Object(section) => {
+            for (key, value) in section {
+                let inner = if name.is_empty() { key } else { format!("{name}.{key}") };
+                flatten(&inner, value, settings);
+            }
+        }
+        value => _ = settings.insert(name.to_owned(), value),
+    }
+}
+
+fn differing_names(one: &BTreeMap<String, Value>, other: &BTreeMap<String, Value>) -> Vec<String> {
+    let names: BTreeSet<_> = one.keys().chain(other.keys()).collect();
+    names.into_iter().filter(|name| one.get(*name) != other.get(*name)).cloned().collect()
 }
 
 #[cfg(test)]
@@ -43,5 +128,35 @@ mod tests {
         let mut names = changed_settings(&one, &other);
         names.sort();
         assert_eq!(names, ["limits.connections", "listeners", "node_id", "topic_defaults.retention.ms"]);
+    }
+
+    #[test]
+    fn settings_of_one_machine_and_written_out_defaults_are_no_difference() {
+        let mut config = Config { node_id: 7, revision: Some("new".into()), ..Config::default() };
+        config.cluster.zone = "b".into();
+        config.cluster.advertised = Some("b:9094".into());
+        config.listeners[0].bind.set_port(1);
+        config.listeners[0].certificate_file = Some("b.pem".into());
+        config.limits.connections += 1;
+        config.topic_defaults.insert("retention.ms".into(), "604800000".into());
+        let settings = cluster_wide_settings(&config);
+        assert_eq!(settings, cluster_wide_settings(&Config::default()));
+        assert_eq!(settings.len(), Retention::ALL.len());
+        assert!(settings.values().all(|value| value.parse::<u64>().is_ok()), "{settings:?}");
+    }
+
+    #[test]
+    fn cluster_wide_settings_have_no_confidential_text() {
+        let mut config = Config { hold_features: true, ..Config::default() };
+        config.topic_defaults.insert("retention.ms".into(), "-1".into());
+        config.listeners[0].protocol = crate::SecurityProtocol::Ssl;
+        config.oauthbearer.jwks = Some("https://host/keys?token=hunter2".into());
+        config.super_users.push("User:hunter2".into());
+        let settings = cluster_wide_settings(&config);
+        assert_eq!(settings["hold_features"], "true");
+        assert_eq!(settings["topic_defaults.retention.ms"], "-1");
+        assert_eq!(settings["listeners.clients.protocol"], "SSL");
+        assert!(settings.contains_key("oauthbearer.jwks") && settings.contains_key("super_users"));
+        assert!(!format!("{settings:?}").contains("hunter2"));
     }
 }

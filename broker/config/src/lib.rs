@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 
 pub use cluster::{Acknowledgement, ClusterSettings};
 pub use console::ConsoleSettings;
-pub use difference::changed_settings;
+pub use difference::{changed_settings, cluster_wide_settings};
 pub use kerberos::keytab_warnings;
 pub use load::{ConfigError, load};
 pub use lockgate_auth::kerberos::KerberosSettings;
@@ -57,6 +57,9 @@ pub struct Config {
     pub node_id: i32,
     /// Label of the deployed package and settings, for the cluster's status.
     pub revision: Option<String>,
+    /// Whether features that the previous release lacks wait for `lockgate cluster finalize`.
+    /// It is not in `cluster`, for the same reason as `journal_folder`.
+    pub hold_features: bool,
     /// The machine that this broker may share with others, such as a node of Kubernetes.
     pub machine: String,
     /// Further names in the broker's own certificate.
@@ -342,6 +345,7 @@ impl Default for Config {
             journal_folder: None,
             node_id: 1,
             revision: None,
+            hold_features: false,
             machine: String::new(),
             certificate_names: Vec::new(),
             durability: Durability::Fsync,

@@ -37,6 +37,11 @@ const GENERAL: &[Setting] = &[
          [waits for](upgrades.md#wait-for-a-rollout). The Terraform modules set it.",
     ),
     setting(
+        "hold_features",
+        "Whether an upgraded cluster [keeps the way back](upgrades.md#keep-the-way-back) until `lockgate cluster finalize`. \
+         Set it as `LOCKGATE_HOLD_FEATURES`, which release 0.3.0 ignores.",
+    ),
+    setting(
         "machine",
         "Name of the machine, where it may run several brokers. The copies of a [journal](durability.md#journal) go to \
          different ones. The Helm chart sets the pod's node.",

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use lockgate_bucket::{Bucket, ClusterUrl};
+use lockgate_catalog::broker_settings::Retention;
 use lockgate_catalog::topic_config::{TopicDefaults, min_insync};
 use lockgate_catalog::{CATALOG_PARTITION, Catalog, CatalogImage, PartitionCatalogLog};
 use lockgate_cluster::runtime::{AdvertisedListeners, ClusterBootstrap, JoinedCluster};
@@ -77,11 +78,13 @@ impl BrokerStorage {
     /// The task that deletes old logs. It uses the cluster's time, so one wrong clock does not delete them early.
     pub(super) fn log_retention(&self, settings: &LogSettings) -> Option<impl Future<Output = ()> + use<>> {
         let (bucket, joined) = self.bucket.as_ref().zip(self.joined.as_ref()).filter(|_| settings.bucket)?;
-        Some(lockgate_monitoring::logs::run_retention(
-            bucket.clone(),
-            settings.bucket_retention_days,
-            joined.record_clock.clone(),
-        ))
+        let catalog = self.catalog.clone();
+        let own_days = u64::from(settings.bucket_retention_days);
+        let days = move || {
+            let longest = catalog.image().broker_settings.longest(Retention::Logs, own_days);
+            u32::try_from(longest).unwrap_or(u32::MAX)
+        };
+        Some(lockgate_monitoring::logs::run_retention(bucket.clone(), days, joined.record_clock.clone()))
     }
 
     async fn open_data_folder(

@@ -68,7 +68,14 @@ fn observed() -> ObservedState {
         transactions: vec![("Ongoing", 1)],
         certificates: vec![("clients".to_owned(), 1)],
         cluster: ObservedCluster {
-            shards: vec![ObservedShard { shard: 0, epoch: 1, lease_ms: 1, undurable_ms: 1 }],
+            differing_settings: ["auto_create_topics".to_owned()].into(),
+            shards: vec![ObservedShard {
+                shard: 0,
+                epoch: 1,
+                lease_ms: 1,
+                undurable_ms: 1,
+                journal_copies: Some(lockgate_common::extensions::JournalCopies { kept: 2, wanted: 3 }),
+            }],
             moves: lockgate_monitoring::metrics::ObservedMoves {
                 finished: vec![("balancer", 1)],
                 started: vec![("uneven-load", 1)],

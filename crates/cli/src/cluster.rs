@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
-use lockgate_client::admin::{BrokerStatus, ClusterStatus};
+use lockgate_client::admin::{BrokerStatus, ClusterStatus, JournalMemberStatus};
 use lockgate_client::rollout::Target;
 use lockgate_client::{Admin, discovery};
 use serde::Serialize;
@@ -48,6 +48,11 @@ pub enum ClusterCommand {
     /// restore the objects first: afterwards that no longer helps. Needs a super user, or --cluster and the brokers'
     /// rights on the bucket.
     Repair(damage::RepairArgs),
+    /// Allow the features that the setting hold_features holds back after an upgrade
+    ///
+    /// Afterwards the cluster may activate them at any time, and then the previous release can no longer join it. All
+    /// brokers have to run the new release. Needs Alter on the cluster.
+    Finalize,
     /// Print the certificate authorities that clients have to trust, as PEM
     Ca,
     /// Print the token that other machines need to read the brokers' metrics
@@ -97,6 +102,21 @@ struct MetricsTokenView<'a> {
     token: &'a str,
 }
 
+#[derive(Serialize)]
+struct Finalized {
+    features: Vec<String>,
+}
+
+async fn finalize(connection: &ConnectionArgs, output: Output) -> CliResult {
+    let features = connection.admin().await?.finalize_upgrade().await?;
+    let line = if features.is_empty() {
+        "The upgrade is finalized. No feature was held back.".to_owned()
+    } else {
+        format!("The upgrade is finalized. These features are allowed now: {}.", features.join(", "))
+    };
+    Ok(output.print_line(&Finalized { features }, &line)?)
+}
+
 /// Prints the CA bundle. With a cluster's URL, only the CA file there has to be readable.
 async fn print_authorities(connection: &ConnectionArgs, output: Output) -> CliResult {
     if let Some(url) = connection.resolved()?.cluster {
@@ -128,6 +148,7 @@ pub(super) async fn run(
         ClusterCommand::Rebalance(args) => return rebalance::run(args, connection, output).await,
         ClusterCommand::Check(args) => return damage::check(args, connection, bucket, output).await,
         ClusterCommand::Repair(args) => return damage::repair(args, connection, bucket, output).await,
+        ClusterCommand::Finalize => return finalize(connection, output).await,
         ClusterCommand::Ca => return print_authorities(connection, output).await,
         ClusterCommand::MetricsToken => return print_metrics_token(connection, output).await,
         ClusterCommand::RotateCa(step) => return rotate::rotate_authority(step, connection, output).await,
@@ -203,6 +224,20 @@ fn text(status: &ClusterStatus) -> String {
     if status.shards.iter().any(|shard| !shard.waits_for.is_empty()) {
         let _ = write!(text, "\n{}", journal_waits(status));
     }
+    if status.waits_for_running_member() {
+        let _ = writeln!(text, "\n{}", JournalMemberStatus::WAY_OUT);
+    }
+    if !status.differing_settings.is_empty() {
+        let mut table = Table::new(&["DIFFERING SETTING", "VALUE", "BROKERS"]);
+        for row in &status.differing_settings {
+            table.add_row(vec![row.setting.clone(), row.value.clone(), row.brokers.join(", ")]);
+        }
+        let _ = write!(text, "\n{table}");
+    }
+    if !status.held_features.is_empty() {
+        let held = status.held_features.join(", ");
+        let _ = writeln!(text, "\nFeatures that wait for `lockgate cluster finalize`: {held}");
+    }
     if !status.damage.is_empty() {
         let _ = write!(text, "\n{}", damage::status_text(&status.damage));
     }
@@ -264,15 +299,22 @@ fn behind(newest: u64, applied: u64) -> String {
 }
 
 fn shards(status: &ClusterStatus) -> Table {
-    let mut table = Table::new(&["SHARD", "OWNER", "EPOCH", "PARTITIONS", "OLDEST WRITE"]);
+    let has_journals = status.shards.iter().any(|shard| shard.journal_copies.is_some());
+    let mut columns = vec!["SHARD", "OWNER", "EPOCH", "PARTITIONS", "OLDEST WRITE"];
+    columns.extend(has_journals.then_some("JOURNAL COPIES"));
+    let mut table = Table::new(&columns);
     for shard in &status.shards {
-        table.add_row(vec![
+        let mut row = vec![
             shard.shard.to_string(),
             or_dash(shard.owner),
             or_dash(shard.epoch),
             shard.partitions.to_string(),
             or_dash(Some(format!("{} ms", shard.oldest_write_ms)).filter(|_| shard.oldest_write_ms > 0)),
-        ]);
+        ];
+        if has_journals {
+            row.push(or_dash(shard.journal_copies.map(|copies| format!("{} of {}", copies.kept, copies.wanted))));
+        }
+        table.add_row(row);
     }
     table
 }
@@ -283,6 +325,7 @@ fn journal_waits(status: &ClusterStatus) -> Table {
         for member in &shard.waits_for {
             let lost = match member.lost_in_ms {
                 Some(left_ms) => format!("in {}", duration(left_ms.div_ceil(1_000))),
+                None if member.state == "running" => "never while it runs".to_owned(),
                 None => format!("after `lockgate broker forget {}`", member.address),
             };
             let waited = duration(member.waited_ms / 1_000);
@@ -307,7 +350,8 @@ pub(super) fn duration(seconds: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_client::admin::{ActiveVersions, BalancerStatus, JournalMemberStatus, ShardStatus};
+    use lockgate_client::admin::{ActiveVersions, BalancerStatus, ShardStatus};
+    use lockgate_common::extensions::JournalCopies;
 
     use super::*;
 
@@ -331,9 +375,12 @@ mod tests {
             partitions,
             oldest_write_ms: 0,
             waits_for: Vec::new(),
+            journal_copies: (shard > 0).then_some(JournalCopies { kept: 3, wanted: 3 }),
         };
         ClusterStatus {
             damage: Vec::new(),
+            differing_settings: Vec::new(),
+            held_features: Vec::new(),
             cluster_id: "y5mPfUQvTAm0mMxkqzrmJg".to_owned(),
             controller: Some(1),
             balanced: true,
@@ -376,6 +423,9 @@ mod tests {
         assert!(text(&status).ends_with(&table) && page.contains(&table), "docs/durability.md lacks this:\n{table}");
         status.shards[1].waits_for = vec![member(1, "restarted", None)];
         assert!(text(&status).contains("after `lockgate broker forget 10.0.1.12:9094`"));
+        assert!(!text(&status).contains(JournalMemberStatus::WAY_OUT));
+        status.shards[1].waits_for = vec![member(1, "running", None)];
+        assert!(text(&status).contains(JournalMemberStatus::WAY_OUT) && !text(&status).contains("forget"));
     }
 
     #[test]

@@ -67,7 +67,18 @@ features! {
     AutoAcknowledge = 11, "auto-acknowledge", None, FirstUse("lockgate.auto.acknowledge.requested");
 }
 
+/// The number of features that the previous release has. They are the first rows of the table.
+const FEATURES_OF_PREVIOUS_RELEASE: usize = 12;
+
 impl Feature {
+    /// Whether the previous release lacks this feature. In a development build, end-to-end tests make earlier features
+    /// count as new with `LOCKGATE_TEST_PREVIOUS_FEATURES`.
+    pub fn is_new(self) -> bool {
+        let variable = cfg!(debug_assertions).then(|| std::env::var("LOCKGATE_TEST_PREVIOUS_FEATURES").ok()).flatten();
+        let previous = variable.and_then(|count| count.parse().ok());
+        self as usize >= previous.unwrap_or(FEATURES_OF_PREVIOUS_RELEASE)
+    }
+
     /// The features that have a format, the oldest first.
     pub fn with_formats() -> impl Iterator<Item = (Self, u8)> {
         Self::ALL.iter().filter_map(|feature| Some((*feature, feature.format()?)))
@@ -81,6 +92,7 @@ mod tests {
     #[test]
     fn formats_follow_each_other_and_every_feature_is_documented() {
         assert!(Feature::with_formats().zip(5..).all(|((_, format), expected)| format == expected));
+        assert!(Feature::ALL.iter().enumerate().all(|(row, feature)| *feature as usize == row), "bits have no gaps");
         let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/upgrades.md")).unwrap();
         for feature in Feature::ALL {
             let format = feature.format().map_or("-".to_owned(), |format| format.to_string());

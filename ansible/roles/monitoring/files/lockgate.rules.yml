@@ -92,6 +92,16 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.host }} has {{ $value }} merges that keep failing"}
+      - alert: LockgateJournalCopiesMissing
+        expr: lockgate_shard_journal_copies < lockgate_shard_journal_copies_wanted
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "The journal of shard {{ $labels.shard }} on {{ $labels.host }} has only {{ $value }} copies"}
+      - alert: LockgateSettingsDiffer
+        expr: max by (cluster, setting) (lockgate_setting_differs) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations: {summary: "Brokers have different values of {{ $labels.setting }}"}
       - alert: LockgateClockSkew
         expr: >-
           abs(lockgate_cluster_clock_skew_seconds) > 20
@@ -281,6 +291,7 @@ groups:
           node_memory_MemAvailable_bytes / node_memory_MemTotal_bytes < 0.05
           or lockgate_machine_memory_available_bytes / lockgate_machine_memory_size_bytes < 0.05
           unless on (cluster, host) up{job="node"} == 1
+          or lockgate_cgroup_memory_available_bytes / lockgate_cgroup_memory_limit_bytes < 0.05
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.host }} has {{ $value | humanizePercentage }} of its memory left"}

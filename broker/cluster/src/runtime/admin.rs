@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, ready};
 use kafka_protocol::ResponseError;
-use lockgate_catalog::Catalog;
 use lockgate_cluster_state::journal::AwaitedMember;
 use lockgate_cluster_state::{Address, BrokerId, Event};
 use lockgate_common::extensions::{
     BackupRequest, ClusterStatus, DamageProgress, DamageRequest, RestorePointStatus, Rotation,
 };
+use lockgate_services::cluster::ClusterServices;
 use lockgate_services::control::{ClusterControl, ControlError, RepairAudit, encode_status, rotate_secret};
 use lockgate_trust::ClusterTrust;
 
@@ -23,6 +23,7 @@ use super::balancing::Balancing;
 use super::damage::DamageService;
 use super::journal_reader::PeerJournalReader;
 use super::restore_points::RestorePoints;
+use super::settings;
 use crate::rpc::{PeerError, PeerMesh};
 use crate::runtime::driver::{DriverHandle, DriverStatus};
 
@@ -32,7 +33,7 @@ const DRAIN_VISIBLE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct ClusterAdmin {
     pub(super) handle: DriverHandle,
     pub(super) mesh: Arc<PeerMesh>,
-    pub(super) catalog: Arc<Catalog>,
+    pub(super) cluster: ClusterServices,
     pub(super) trust: Arc<ClusterTrust>,
     pub(super) journal_reader: Arc<PeerJournalReader>,
     pub(super) balancing: Arc<Balancing>,
@@ -45,7 +46,7 @@ pub(super) struct ClusterAdmin {
 impl ClusterAdmin {
     /// The cluster's status; `None` unless this broker is the controller.
     pub(super) async fn status_as_controller(&self) -> Option<Result<Bytes, ControlError>> {
-        let image = self.catalog.image();
+        let image = self.cluster.catalog.image();
         let mut described = self.handle.describe(image.shard_loads.clone()).await?;
         let view = self.handle.status().borrow().view.clone();
         let awaited = self.journal_reader.waits.keep_time(None);
@@ -63,6 +64,8 @@ impl ClusterAdmin {
             shards: described.shards,
             balancer: Some(self.balancing.status(&view)),
             damage: self.damage.ask_all(false).await,
+            differing_settings: settings::differences(&image, &view),
+            held_features: self.cluster.held_features(),
         };
         Some(encode_status(&status))
     }
@@ -194,6 +197,12 @@ impl ClusterControl for ClusterAdmin {
     }
 
     fn rotate(&self, rotation: Rotation) -> BoxFuture<'_, Result<Bytes, ControlError>> {
-        rotate_secret(&self.trust, &self.catalog, rotation).boxed()
+        // This broker's clock would date the step, and decide whether the others have had the time for the previous one.
+        if !matches!(rotation, Rotation::Password(_)) && !self.handle.status().borrow().clock_trusted {
+            let reason = "this broker has a wrong clock; correct it, or name another broker with --bootstrap-servers";
+            return ready(Err(ControlError { code: ResponseError::PolicyViolation, reason: reason.to_owned() }))
+                .boxed();
+        }
+        rotate_secret(&self.trust, &self.cluster.catalog, rotation).boxed()
     }
 }

@@ -8,8 +8,10 @@ use futures_util::{FutureExt, StreamExt};
 use lockgate_catalog::Catalog;
 use lockgate_catalog::replication::{CatalogProposal, ControllerClient, ProposeError};
 use lockgate_cluster_state::{Address, Event};
+use lockgate_config::Config;
 use tokio_util::sync::CancellationToken;
 
+use super::bootstrap::wanted_features;
 use crate::rpc::PeerMesh;
 use crate::runtime::driver::{DriverHandle, DriverStatus};
 
@@ -18,6 +20,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Applies the controller's catalog updates on a broker that is not the controller.
 pub(super) struct CatalogFollower {
+    pub(super) config: Arc<Config>,
     pub(super) handle: DriverHandle,
     pub(super) catalog: Arc<Catalog>,
     pub(super) mesh: Arc<PeerMesh>,
@@ -50,7 +53,7 @@ impl CatalogFollower {
             let version = *versions.borrow_and_update();
             if self.catalog.is_usable() {
                 let image = self.catalog.image();
-                self.handle.send_event(Event::FeaturesRequested(image.requested_features.iter().copied().collect()));
+                self.handle.send_event(Event::FeaturesRequested(wanted_features(&self.config, &image)));
                 self.handle.send_event(Event::FeaturesStored(image.stored_features().collect()));
                 self.handle.send_event(Event::DataShards { count: image.data_shards });
                 self.handle.send_event(Event::CatalogApplied { version });

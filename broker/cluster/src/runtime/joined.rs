@@ -1,13 +1,17 @@
 //! A registered broker before it serves: what request handlers need, and the start of the tasks that serve shards.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use lockgate_auth::quota::QuotaDivider;
 use lockgate_catalog::Catalog;
-use lockgate_cluster_state::Incarnation;
+use lockgate_catalog::broker_settings::SettingsReport;
 use lockgate_cluster_state::view::Membership;
+use lockgate_cluster_state::{Address, Feature, Incarnation};
 use lockgate_common::clock::Clock;
+use lockgate_common::tasks::essential;
+use lockgate_config::cluster_wide_settings;
 use lockgate_log::LogManager;
 use lockgate_services::Services;
 use lockgate_services::acknowledgement::allows_journals;
@@ -22,6 +26,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::admin::ClusterAdmin;
+use super::bootstrap::timing;
 use super::catalog_follower::CatalogFollower;
 use super::catalog_leader::{CatalogLeader, ReplicationWaiter};
 use super::driver::{DriverHandle, DriverNotice};
@@ -30,6 +35,7 @@ use super::journal_reader::PeerJournalReader;
 use super::moves::{Mover, OwnerSteps, ShardOwners};
 use super::peers::{BrokerRequestHandler, PeerClient, RelayHandler};
 use super::quotas::SharedQuotas;
+use super::settings::{FileDefaults, SettingsExchange};
 use super::shard_journal::JournalSettings;
 use super::shard_manager::ShardManager;
 use super::shard_server::{CoordinatorClaims, ShardServer};
@@ -46,6 +52,7 @@ pub struct JoinedCluster {
     /// Closes the connections to other brokers.
     pub(super) disconnect: CancellationToken,
     pub(super) incarnation: Incarnation,
+    pub(super) address: Address,
     pub(super) listener: TcpListener,
     pub(super) tls: Arc<PeerTls>,
     pub(super) trust: Arc<ClusterTrust>,
@@ -92,7 +99,8 @@ impl JoinedCluster {
         let observer = self.observer();
         let bucket_check = self.tls.bucket_check.clone();
         let quotas = Arc::new(self.shared_quotas(services));
-        let shard_server = Arc::new(self.shard_server(services));
+        let settings = self.settings_exchange(services);
+        let shard_server = Arc::new(self.shard_server(services, settings.file_defaults.subscribe()));
         let owners = ShardOwners { membership: self.membership.clone(), mesh: self.mesh.clone() };
         self.store.set_remote_shards(Arc::new(owners.clone()));
         let mover = self.mover(services, OwnerSteps { owners, own: shard_server.clone() });
@@ -106,8 +114,12 @@ impl JoinedCluster {
             journal_reader: self.journal_reader.clone(),
             moves: shard_server.clone(),
         });
-        let follower =
-            CatalogFollower { handle: self.handle.clone(), catalog: self.catalog.clone(), mesh: self.mesh.clone() };
+        let follower = CatalogFollower {
+            handle: self.handle.clone(),
+            catalog: self.catalog.clone(),
+            mesh: self.mesh.clone(),
+            config: services.config.clone(),
+        };
         let shards = ShardManager {
             handle: self.handle.clone(),
             membership: self.membership.clone(),
@@ -121,16 +133,26 @@ impl JoinedCluster {
         };
         let hanging_transactions = HangingTransactionCheck { services: services.clone(), mesh: self.mesh.clone() };
         let tasks = vec![
-            tokio::spawn(hanging_transactions.run(stop.clone())),
-            tokio::spawn(observer.watermarks.clone().follow(services.clone(), self.mesh.clone(), stop.clone())),
-            tokio::spawn(stop.clone().run_until_cancelled_owned(self.admin.restore_points.clone().run()).map(drop)),
-            tokio::spawn(quotas.run(stop.clone())),
-            tokio::spawn(self.admin.balancing.clone().run(stop.clone())),
-            tokio::spawn(shards.run(self.notices, stop.clone())),
-            tokio::spawn(follower.run(stop.clone())),
-            tokio::spawn(rpc::serve(self.listener, self.tls.clone(), request_handler, stop.clone())),
-            tokio::spawn(self.tls.watch(stop.clone())),
-            tokio::spawn(bucket_check.clone().refresh(stop.clone())),
+            tokio::spawn(essential("hanging transactions", hanging_transactions.run(stop.clone()))),
+            tokio::spawn(essential(
+                "watermarks",
+                observer.watermarks.clone().follow(services.clone(), self.mesh.clone(), stop.clone()),
+            )),
+            tokio::spawn(essential(
+                "restore points",
+                stop.clone().run_until_cancelled_owned(self.admin.restore_points.clone().run()).map(drop),
+            )),
+            tokio::spawn(essential("settings", stop.clone().run_until_cancelled_owned(settings.run()).map(drop))),
+            tokio::spawn(essential("shared quotas", quotas.run(stop.clone()))),
+            tokio::spawn(essential("balancer", self.admin.balancing.clone().run(stop.clone()))),
+            tokio::spawn(essential("shards", shards.run(self.notices, stop.clone()))),
+            tokio::spawn(essential("catalog follower", follower.run(stop.clone()))),
+            tokio::spawn(essential(
+                "peer listener",
+                rpc::serve(self.listener, self.tls.clone(), request_handler, stop.clone()),
+            )),
+            tokio::spawn(essential("peer certificates", self.tls.watch(stop.clone()))),
+            tokio::spawn(essential("bucket check", bucket_check.clone().refresh(stop.clone()))),
         ];
         ClusterRuntime {
             handle: self.handle,
@@ -158,6 +180,7 @@ impl JoinedCluster {
             membership: self.membership.clone(),
             trust: self.trust.clone(),
             addresses: addresses.clone(),
+            admin: self.admin.clone(),
         }
     }
 
@@ -172,6 +195,7 @@ impl JoinedCluster {
             watermarks: Arc::default(),
             restore_points: self.admin.restore_points.clone(),
             damage: self.admin.damage.clone(),
+            cluster: self.admin.cluster.clone(),
             balancing: self.admin.balancing.clone(),
         }
     }
@@ -213,7 +237,19 @@ impl JoinedCluster {
         }
     }
 
-    fn shard_server(&self, services: &Services) -> ShardServer {
+    fn settings_exchange(&self, services: &Services) -> SettingsExchange {
+        let values = cluster_wide_settings(&services.config);
+        SettingsExchange {
+            handle: self.handle.clone(),
+            catalog: self.catalog.clone(),
+            address: self.address.clone(),
+            report: SettingsReport { incarnation: self.incarnation.0, features: Feature::ALL.len(), values },
+            max_absence: Duration::from_millis(timing(&services.config).rollback_ms),
+            file_defaults: watch::Sender::new(None),
+        }
+    }
+
+    fn shard_server(&self, services: &Services, file_defaults: watch::Receiver<FileDefaults>) -> ShardServer {
         let handle = self.handle.clone();
         let mesh = self.mesh.clone();
         let own = self.incarnation;
@@ -227,6 +263,7 @@ impl JoinedCluster {
             groups: services.groups.clone(),
             transactions: services.transactions.clone(),
             coordinators: CoordinatorClaims::default(),
+            file_defaults,
         }
     }
 }

@@ -19,6 +19,7 @@ mod observer;
 mod peers;
 mod quotas;
 mod restore_points;
+mod settings;
 mod shard_journal;
 mod shard_manager;
 mod shard_server;

@@ -6,15 +6,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use lockgate_cluster_state::CATALOG_SHARD;
+use lockgate_cluster_state::journal::describe_copies;
 use lockgate_common::extensions::NoticedDamage;
 use lockgate_log::store::{Offset, PartitionId};
 use lockgate_monitoring::metrics::{ObservedCluster, ObservedRecords, ObservedShard};
+use lockgate_services::cluster::ClusterServices;
 use lockgate_store_bucket::{BucketStore, ShardEnvironment};
 
 use super::balancing::Balancing;
 use super::damage::DamageService;
 use super::journal_reader::PeerJournalReader;
 use super::restore_points::RestorePoints;
+use super::settings;
 use super::watermarks::RemoteWatermarks;
 use crate::rpc::{JournalKeeper, PeerTls};
 use crate::runtime::driver::DriverHandle;
@@ -22,6 +25,7 @@ use crate::runtime::driver::DriverHandle;
 #[derive(Clone)]
 pub struct ClusterObserver {
     pub(super) handle: DriverHandle,
+    pub(super) cluster: ClusterServices,
     pub(super) store: Arc<BucketStore>,
     pub(super) environment: ShardEnvironment,
     pub(super) tls: Arc<PeerTls>,
@@ -36,6 +40,7 @@ pub struct ClusterObserver {
 impl ClusterObserver {
     pub fn observe(&self) -> ObservedCluster {
         let damage = self.damage.noticed();
+        let held_features = self.cluster.held_features().len();
         let status = self.handle.status();
         let status = status.borrow();
         let shards = self.store.shards();
@@ -44,7 +49,9 @@ impl ClusterObserver {
             epoch: i64::from(shard.epoch()),
             lease_ms: self.handle.lease_ms(shard.number()),
             undurable_ms: shard.undurable_age().map_or(0, |age| age.as_millis() as u64),
+            journal_copies: describe_copies(&status.view, shard.number(), shard.journal_copies()),
         });
+        let differences = settings::differences(&self.cluster.catalog.image(), &status.view);
         ObservedCluster {
             brokers: status.view.brokers.len(),
             is_controller: status.controller_epoch.is_some(),
@@ -57,6 +64,8 @@ impl ClusterObserver {
             shards: shards.collect(),
             damage,
             restore_points: self.restore_points.observe(),
+            differing_settings: differences.into_iter().map(|row| row.setting).collect(),
+            held_features,
             moves: self.balancing.observe(status.controller_epoch.is_some()),
         }
     }

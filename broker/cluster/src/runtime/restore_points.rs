@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use kafka_protocol::ResponseError;
 use lockgate_bucket::Bucket;
+use lockgate_catalog::broker_settings::Retention;
 use lockgate_cluster_state::{Address, Feature};
 use lockgate_common::extensions::{BackupRequest, RestorePointStatus};
 use lockgate_config::ClusterSettings;
@@ -127,7 +128,9 @@ impl RestorePoints {
             return Err(ControlError { code: ResponseError::PolicyViolation, reason });
         }
         self.cluster.require_feature(Feature::Backups).await?;
-        let retention_ms = i64::try_from(retention_ms.unwrap_or(self.settings.backup_retention_ms)).unwrap_or(i64::MAX);
+        let settings = self.cluster.catalog.image().broker_settings.clone();
+        let default_ms = settings.longest(Retention::RestorePoints, self.settings.backup_retention_ms);
+        let retention_ms = i64::try_from(retention_ms.unwrap_or(default_ms)).unwrap_or(i64::MAX);
         let began = Instant::now();
         loop {
             let error = match timeout(RESTORE_POINT_TIMEOUT, self.attempt(why, retention_ms)).await {

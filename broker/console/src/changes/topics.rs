@@ -193,7 +193,7 @@ async fn delete(context: &PageContext) -> Result<Plan<'_>, PageError> {
             topic_resource(name, partitions, Some(("deletion_protection", bare(false))))
         ),
         details: Details {
-            is_final: context.services.config.topic_deletion_grace_ms == 0,
+            is_final: lockgate_services::topics::deletion_grace_ms(&context.services) == 0,
             warnings,
             destroys: Some(name.to_owned()),
             ..Details::default()

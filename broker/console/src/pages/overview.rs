@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use askama::Template;
 use lockgate_catalog::acl::Operation;
 use lockgate_client::admin::{BalancerStatus, BrokerStatus, MirrorStatus, MoveStatus, ShardStatus};
+use lockgate_common::extensions::SettingValue;
 
 use super::{Page, mirrors};
 use crate::chart::{Chart, Charts, chart};
@@ -104,7 +105,8 @@ pub(super) async fn overview(context: &PageContext) -> Page {
         up: duration(broker.up_seconds),
         load: loads.iter().find(|(id, _)| *id == broker.id).map(|(_, load)| load_cells(load)),
     });
-    let alerts = alerts(&loads, &mirrors);
+    let differences = status.as_ref().map_or(&[][..], |status| &status.differing_settings);
+    let alerts = alerts(&loads, &mirrors, differences);
     let content = Overview {
         cluster: &context.services.cluster.id,
         is_healthy: alerts.is_empty() && notes.is_empty(),
@@ -145,7 +147,11 @@ fn balancing(balancer: &BalancerStatus) -> Balancing<'_> {
     Balancing { state: &balancer.state, moves: moves.collect() }
 }
 
-fn alerts<'a>(loads: &'a [(i32, BrokerLoad)], statuses: &[MirrorStatus]) -> Vec<AlertRow<'a>> {
+fn alerts<'a>(
+    loads: &'a [(i32, BrokerLoad)],
+    statuses: &[MirrorStatus],
+    differences: &[SettingValue],
+) -> Vec<AlertRow<'a>> {
     let mut places: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for (id, load) in loads {
         for alert in &load.alerts {
@@ -161,6 +167,9 @@ fn alerts<'a>(loads: &'a [(i32, BrokerLoad)], statuses: &[MirrorStatus]) -> Vec<
         for name in mirrors::alerts(mirror) {
             places.entry(name).or_default().insert(format!("mirror {}", mirror.name));
         }
+    }
+    for difference in differences {
+        places.entry("LockgateSettingsDiffer").or_default().insert(difference.setting.clone());
     }
     let row = |(name, places): (&'a str, BTreeSet<String>)| {
         let places = if places.is_empty() {
@@ -211,7 +220,7 @@ mod tests {
             {"name": "slow", "topics": [{"lag_seconds": 301}]},
             {"name": "broken", "topics": [{"state": "stopped"}]},
         ]);
-        let alerts = alerts(&[], &serde_json::from_value::<Vec<_>>(mirrors).expect("statuses"));
+        let alerts = alerts(&[], &serde_json::from_value::<Vec<_>>(mirrors).expect("statuses"), &[]);
         let found: Vec<_> = alerts.iter().map(|alert| (alert.name, alert.places.as_str())).collect();
         assert_eq!(found, [("LockgateMirrorLagging", "mirror slow"), ("LockgateMirrorStopped", "mirror broken")]);
         assert!(alerts.iter().all(|alert| alert.runbook.concat().concat().contains("lockgate mirror status")));
@@ -224,7 +233,7 @@ mod tests {
                 let load = json!({"samples": [], "alerts": [alert], "partitions": 0, "resident_bytes": 0});
                 (*id, serde_json::from_value::<BrokerLoad>(load).expect("a load"))
             };
-            alerts(&reports.iter().map(load).collect::<Vec<_>>(), &[]).remove(0).places
+            alerts(&reports.iter().map(load).collect::<Vec<_>>(), &[], &[]).remove(0).places
         };
         let named = json!({"name": BROKER_GONE, "group": null, "broker": [2, "10.0.0.3:9094"]});
         let of_earlier_release = json!({"name": BROKER_GONE, "group": null});

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
+use lockgate_catalog::broker_settings::Retention;
 use lockgate_catalog::retained::parse_id_alias;
 
 use super::classic::ClassicGroup;
@@ -211,8 +212,8 @@ impl Group {
         }
         match &mut self.kind {
             GroupKind::Classic(classic) => classic.check_commit(identity, now),
-            GroupKind::Consumer(consumer) => consumer.check_commit(identity),
-            GroupKind::Streams(streams) => streams.check_task_commit(identity, offsets),
+            GroupKind::Consumer(consumer) => consumer.check_commit(identity, offsets),
+            GroupKind::Streams(streams) => streams.check_commit(identity, offsets),
             GroupKind::Share(_) => Err(ResponseError::GroupIdNotFound),
         }
     }
@@ -248,7 +249,7 @@ impl Group {
     /// behind it would delete it.
     pub(super) fn removable_offsets(&self, image: &CatalogImage, now: CurrentTime) -> Vec<TopicPartition> {
         let mut offsets = self.offsets_of_deleted_topics(image);
-        let expired = self.expired_offsets(now).into_iter();
+        let expired = self.expired_offsets(image, now).into_iter();
         offsets.extend(expired.filter(|partition| !self.is_kept_for_mirror(image, partition, now)));
         offsets.sort();
         offsets.dedup();
@@ -262,8 +263,9 @@ impl Group {
     }
 
     /// Offsets after their retention time, of topics without a subscription.
-    pub(super) fn expired_offsets(&self, now: CurrentTime) -> Vec<TopicPartition> {
-        let retention = self.settings.offsets_retention_ms;
+    pub(super) fn expired_offsets(&self, image: &CatalogImage, now: CurrentTime) -> Vec<TopicPartition> {
+        let reported_ms = image.broker_settings.longest(Retention::Offsets, 0).saturating_mul(60_000);
+        let retention = self.settings.offsets_retention_ms.max(i64::try_from(reported_ms).unwrap_or(i64::MAX));
         let is_expired = |value: &OffsetCommitValue| {
             self.retention_since(value).is_some_and(|since_ms| value.is_expired(since_ms, retention, now))
         };

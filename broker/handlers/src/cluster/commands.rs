@@ -8,8 +8,9 @@ use lockgate_auth::Access;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::extensions::{
-    BACKUP_TAG, CREDENTIALS_TAG, Command, DAMAGE_TAG, DEAD_LETTER_CHECK_TAG, DELETED_TOPICS_TAG, FREE_TAG, Guard,
-    IDENTITY_TAG, IdentityQuery, LOGS_TAG, MIRROR_TAG, NAMESPACE_TAG, USAGE_TAG, UsageQuery, WAITING_LETTERS_TAG,
+    BACKUP_TAG, CREDENTIALS_TAG, Command, DAMAGE_TAG, DEAD_LETTER_CHECK_TAG, DELETED_TOPICS_TAG, FINALIZE_TAG,
+    FREE_TAG, FinalizeRequest, Guard, IDENTITY_TAG, IdentityQuery, LOGS_TAG, MIRROR_TAG, NAMESPACE_TAG, USAGE_TAG,
+    UsageQuery, WAITING_LETTERS_TAG,
 };
 use lockgate_services::control::{ControlError, damage, invalid, restore_points, stored_logs, to_json};
 use lockgate_services::{Services, deleted_topics, mirrors, namespaces};
@@ -41,8 +42,16 @@ pub(crate) async fn respond(
         IDENTITY_TAG => run(access, field, |_: IdentityQuery| ready(Ok(namespaces::identity(access)))).await,
         USAGE_TAG => run(access, field, |_: UsageQuery| services.usage(access)).await,
         FREE_TAG => run(access, field, |request| services.free(access, leases, request)).await,
+        FINALIZE_TAG => run(access, field, |_: FinalizeRequest| finalize(services, access)).await,
         _ => return None,
     })
+}
+
+async fn finalize(services: &Services, access: &Access) -> Result<Vec<String>, ControlError> {
+    let entry = services.audit().begin(access.session(), "FinalizeUpgrade", format!("Cluster:{CLUSTER_NAME}"));
+    let finalized = services.cluster.finalize().await;
+    entry.end(finalized.as_ref().err().map(|error| error.code));
+    finalized
 }
 
 async fn run<C: Command, F>(access: &Access, field: &[u8], handle: impl FnOnce(C) -> F) -> Result<Bytes, ControlError>

@@ -15,9 +15,9 @@ use crate::logs::object::{HOUR_MS, ObjectName, stream_folder};
 const RETENTION_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// Deletes expired objects now and then once an hour. Never returns.
-pub async fn run_retention(bucket: Bucket, days: u32, clock: Arc<dyn Clock>) {
+pub async fn run_retention(bucket: Bucket, days: impl Fn() -> u32, clock: Arc<dyn Clock>) {
     loop {
-        let before_ms = clock.expiry_now_ms() - i64::from(days) * 24 * HOUR_MS;
+        let before_ms = clock.expiry_now_ms() - i64::from(days()) * 24 * HOUR_MS;
         for stream in [LogStream::Broker, LogStream::Audit] {
             if let Err(error) = delete_before(&bucket, stream, before_ms).await {
                 let folder = stream_folder(stream);

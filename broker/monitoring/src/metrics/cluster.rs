@@ -1,8 +1,9 @@
 //! Gauges about the cluster and this broker's shards. A single broker is a cluster of one broker without shards.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 
-use lockgate_common::extensions::NoticedDamage;
+use lockgate_common::extensions::{JournalCopies, NoticedDamage};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -14,6 +15,11 @@ use super::observed::gauge;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct ShardLabels {
     pub(super) shard: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct SettingLabels {
+    setting: String,
 }
 
 /// The cluster as this broker knows it.
@@ -38,6 +44,10 @@ pub struct ObservedCluster {
     pub moves: ObservedMoves,
     pub damage: Vec<NoticedDamage>,
     pub restore_points: ObservedRestorePoints,
+    /// The cluster-wide settings that differ between brokers.
+    pub differing_settings: BTreeSet<String>,
+    /// Features that wait for `lockgate cluster finalize`.
+    pub held_features: usize,
 }
 
 /// The state of restore points. All values are 0 unless this broker is the controller.
@@ -88,6 +98,7 @@ pub struct ObservedShard {
     pub lease_ms: u64,
     /// Age of the oldest write that is not durable (ms).
     pub undurable_ms: u64,
+    pub journal_copies: Option<JournalCopies>,
 }
 
 impl Default for ObservedCluster {
@@ -105,6 +116,8 @@ impl Default for ObservedCluster {
             moves: ObservedMoves::default(),
             damage: Vec::new(),
             restore_points: ObservedRestorePoints::default(),
+            differing_settings: BTreeSet::new(),
+            held_features: 0,
         }
     }
 }
@@ -125,10 +138,14 @@ pub(super) struct ClusterGauges {
     epochs: Family<ShardLabels, Gauge>,
     leases: Family<ShardLabels, SecondsGauge>,
     undurable: Family<ShardLabels, SecondsGauge>,
+    copies: Family<ShardLabels, Gauge>,
+    wanted_copies: Family<ShardLabels, Gauge>,
     moves: MoveGauges,
     restore_points: Gauge,
     restore_point_age: Gauge,
     restore_point_interval: Gauge,
+    differing_settings: Family<SettingLabels, Gauge>,
+    held_features: Gauge,
     damage: [Gauge; DAMAGE_GAUGES.len()],
 }
 
@@ -171,6 +188,14 @@ impl ClusterGauges {
         registry.register_with_unit("lockgate_shard_lease", help, seconds.clone(), self.leases.clone());
         let help = "Age of the oldest write of a shard that is not durable yet";
         registry.register_with_unit("lockgate_shard_undurable", help, seconds, self.undurable.clone());
+        let help = "Brokers that have a write of a shard before it is acknowledged; with 1, the bucket acknowledges";
+        registry.register("lockgate_shard_journal_copies", help, self.copies.clone());
+        let help = "Journal copies of a shard that the cluster's brokers allow";
+        registry.register("lockgate_shard_journal_copies_wanted", help, self.wanted_copies.clone());
+        let help = "1 for each cluster-wide setting that differs between brokers";
+        registry.register("lockgate_setting_differs", help, self.differing_settings.clone());
+        let help = "Features that wait for lockgate cluster finalize";
+        registry.register("lockgate_features_held", help, self.held_features.clone());
         self.moves.register(registry);
         for ((_, name, help), metric) in DAMAGE_GAUGES.into_iter().zip(&self.damage) {
             registry.register(name, help, metric.clone());
@@ -194,14 +219,27 @@ impl ClusterGauges {
         for ((kind, ..), metric) in DAMAGE_GAUGES.into_iter().zip(&self.damage) {
             metric.set(gauge(observed.count_damage(kind) as u64));
         }
+        self.held_features.set(gauge(observed.held_features as u64));
+        self.differing_settings.clear();
+        for setting in &observed.differing_settings {
+            // A listener's name is part of its settings' names, and may be any text.
+            let setting = setting.replace(['"', '\\', '\n'], "_");
+            self.differing_settings.get_or_create(&SettingLabels { setting }).set(1);
+        }
         self.epochs.clear();
         self.leases.clear();
         self.undurable.clear();
-        for &ObservedShard { shard, epoch, lease_ms, undurable_ms } in &observed.shards {
+        self.copies.clear();
+        self.wanted_copies.clear();
+        for &ObservedShard { shard, epoch, lease_ms, undurable_ms, journal_copies } in &observed.shards {
             let labels = ShardLabels { shard };
             self.epochs.get_or_create(&labels).set(epoch);
             self.leases.get_or_create(&labels).set(seconds(lease_ms));
             self.undurable.get_or_create(&labels).set(seconds(undurable_ms));
+            if let Some(copies) = journal_copies {
+                self.copies.get_or_create(&labels).set(copies.kept.into());
+                self.wanted_copies.get_or_create(&labels).set(copies.wanted.into());
+            }
         }
     }
 }

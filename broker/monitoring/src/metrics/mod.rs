@@ -376,6 +376,7 @@ mod tests {
             denied_operations: 3,
             catalog_version: 12,
             cluster: ObservedCluster {
+                differing_settings: ["auto_create_topics".to_owned()].into(),
                 brokers: 3,
                 is_controller: false,
                 unserved_shards: 1,
@@ -384,7 +385,13 @@ mod tests {
                 journal_bytes: 4_096,
                 journals_lost: 1,
                 journal_folder_failures: 2,
-                shards: vec![ObservedShard { shard: 2, epoch: 7, lease_ms: 1_400, undurable_ms: 250 }],
+                shards: vec![ObservedShard {
+                    shard: 2,
+                    epoch: 7,
+                    lease_ms: 1_400,
+                    undurable_ms: 250,
+                    journal_copies: None,
+                }],
                 moves: ObservedMoves::default(),
                 ..ObservedCluster::default()
             },

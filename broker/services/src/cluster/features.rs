@@ -9,7 +9,7 @@ use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError};
 use lockgate_cluster_state::Feature;
 
 use super::ClusterServices;
-use crate::control::ControlError;
+use crate::control::{ControlError, invalid};
 
 impl ClusterServices {
     /// Activates a feature before its first use, and switches to its format. It does nothing the second time.
@@ -19,7 +19,8 @@ impl ClusterServices {
             Ok(true) => Ok(()),
             Ok(false) => {
                 let code = if is_for_groups { UnsupportedVersion } else { InvalidRequest };
-                Err(ControlError { code, reason: unsupported_reason(feature) })
+                let is_held = self.catalog.image().broker_settings.holds(feature);
+                Err(ControlError { code, reason: refusal_reason(feature, is_held) })
             }
             // Members of groups retry this error, but not those of the catalog.
             Err(ChangeError::Catalog(error)) if is_for_groups => {
@@ -29,12 +30,45 @@ impl ClusterServices {
         }
     }
 
-    /// Returns false if a broker does not support the feature.
+    /// The names of the features that wait for `lockgate cluster finalize`.
+    pub fn held_features(&self) -> Vec<String> {
+        let image = self.catalog.image();
+        let is_active = |feature| image.has_format(feature) || self.membership.is_active(feature);
+        let held =
+            Feature::ALL.iter().filter(|feature| image.broker_settings.holds(**feature) && !is_active(**feature));
+        held.map(|feature| feature.name().to_owned()).collect()
+    }
+
+    /// Ends the hold on the features of this release. Returns the names of those that were held.
+    pub async fn finalize(&self) -> Result<Vec<String>, ControlError> {
+        let Some(view) = self.membership.view() else {
+            return Err(invalid("cannot finalize: this is a single broker, which holds no features back".to_owned()));
+        };
+        let held = self.held_features();
+        let changed = self.catalog.change(|image| {
+            for (id, broker) in &view.brokers {
+                let report = image.broker_settings.report_of(&broker.address, broker.incarnation.0);
+                if report.is_none_or(|report| report.features < Feature::ALL.len()) {
+                    return Err(invalid(format!(
+                        "cannot finalize: broker {id} runs an earlier release or is still starting; finish the upgrade first"
+                    )));
+                }
+            }
+            Ok((vec![CatalogRecord::finalized(Feature::ALL.len())], ()))
+        });
+        changed.await?;
+        Ok(held)
+    }
+
+    /// Returns false if a broker does not support the feature, or holds it back.
     async fn activate(&self, feature: Feature) -> Result<bool, ChangeError<Infallible>> {
         let is_active = || self.membership.is_active(feature);
         let is_usable = || self.catalog.image().has_format(feature) || (feature.format().is_none() && is_active());
         if is_usable() {
             return Ok(true);
+        }
+        if !is_active() && self.catalog.image().broker_settings.holds(feature) {
+            return Ok(false);
         }
         if !is_active() {
             self.catalog.change(|image| Ok((request_records(image, feature, !image.has_format(feature)), ()))).await?;
@@ -65,7 +99,7 @@ fn request_records(image: &CatalogImage, feature: Feature, is_wanted: bool) -> V
     Vec::from_iter(CatalogRecord::request_for(feature, is_wanted))
 }
 
-fn unsupported_reason(feature: Feature) -> String {
+fn refusal_reason(feature: Feature, is_held: bool) -> String {
     let subject = match feature {
         Feature::ShareGroups => "share groups",
         Feature::StreamsGroups => "streams groups",
@@ -75,6 +109,12 @@ fn unsupported_reason(feature: Feature) -> String {
         Feature::AutoAcknowledge => "topics with this value",
         other => other.name(),
     };
+    if is_held {
+        return format!(
+            "{subject} are held back by the setting hold_features, so that the upgrade can be rolled back; \
+             `lockgate cluster finalize` allows them"
+        );
+    }
     let advice = "see `lockgate cluster status`, finish the upgrade and try again";
     match feature.format() {
         Some(format) => format!("{subject} need a release with format {format} on all brokers; {advice}"),

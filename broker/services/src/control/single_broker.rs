@@ -52,6 +52,8 @@ impl ClusterControl for SingleBrokerControl {
             shards: Vec::new(),
             balancer: None,
             damage: Vec::new(),
+            differing_settings: Vec::new(),
+            held_features: Vec::new(),
         };
         ready(encode_status(&status)).boxed()
     }

@@ -1,6 +1,7 @@
 //! Deletes topics, at once or with a grace period.
 
 use lockgate_auth::Session;
+use lockgate_catalog::broker_settings::Retention;
 use lockgate_catalog::retained::TopicDeletion;
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
 use lockgate_common::features::Feature;
@@ -13,7 +14,8 @@ use crate::{Services, mirrors, schemas};
 
 /// Removes a topic from the catalog. Without a grace period, a single broker also deletes its partitions.
 pub async fn delete_topic(services: &Services, id: Uuid, session: &Session) -> Result<(), TopicError> {
-    let has_grace_period = services.config.topic_deletion_grace_ms > 0;
+    let grace_ms = deletion_grace_ms(services);
+    let has_grace_period = grace_ms > 0;
     let check = |topic: &Topic, image: &CatalogImage| {
         if is_internal(topic.name.as_str()) {
             return Err(TopicError::Reserved(format!("cannot change or delete internal topic '{}'", topic.name)));
@@ -36,7 +38,7 @@ pub async fn delete_topic(services: &Services, id: Uuid, session: &Session) -> R
         let topic = image.topic_by_id(id).ok_or(TopicError::Unknown)?;
         check(topic, image)?;
         let record = if has_grace_period {
-            retention_record(services, topic, session)
+            retention_record(services, topic, session, grace_ms)
         } else {
             CatalogRecord::TopicDeleted { id }
         };
@@ -51,12 +53,18 @@ pub async fn delete_topic(services: &Services, id: Uuid, session: &Session) -> R
     Ok(())
 }
 
-fn retention_record(services: &Services, topic: &Topic, session: &Session) -> CatalogRecord {
+/// The time for which a deleted topic can be restored. It is the longest that any broker has.
+pub fn deletion_grace_ms(services: &Services) -> u64 {
+    let own = services.config.topic_deletion_grace_ms;
+    services.cluster.catalog.image().broker_settings.longest(Retention::DeletedTopics, own)
+}
+
+fn retention_record(services: &Services, topic: &Topic, session: &Session, grace_ms: u64) -> CatalogRecord {
     let deleted_ms = services.transactions.now_ms();
     let deletion = TopicDeletion {
         deleted_ms,
         deleted_by: session.principal.as_str().to_owned(),
-        purge_ms: deleted_ms.saturating_add_unsigned(services.config.topic_deletion_grace_ms),
+        purge_ms: deleted_ms.saturating_add_unsigned(grace_ms),
     };
     // The mirror of a stopped topic starts over in a new one, so this one comes back as an ordinary topic.
     let mirror = topic.mirror.clone().filter(|_| topic.active_mirror().is_none());

@@ -34,7 +34,7 @@ use uuid::Uuid;
 
 pub(crate) use self::admission::{TopicAdmission, partition_limit, partitions_by_holder};
 pub(crate) use self::deletion::delete_partitions;
-pub use self::deletion::delete_topic;
+pub use self::deletion::{delete_topic, deletion_grace_ms};
 pub use self::former_shards::FormerShards;
 pub use self::growth::add_partitions;
 pub(crate) use self::growth::grow_topic;

@@ -7,8 +7,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{DescribeClusterRequest, ElectLeadersRequest};
 use lockgate_common::extensions::{
-    CONSOLE_TAG, ClusterStatus, Command, FORGET_TAG, LOCKGATE_TAG, REBALANCE_TAG, REGISTRY_TAG, RELAY_TAG,
-    RebalancePlan, RebalanceRequest,
+    CONSOLE_TAG, ClusterStatus, Command, FORGET_TAG, FinalizeRequest, LOCKGATE_TAG, REBALANCE_TAG, REGISTRY_TAG,
+    RELAY_TAG, RebalancePlan, RebalanceRequest,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -42,6 +42,11 @@ impl Admin {
     /// Declares the machine of a broker lost that cannot be reached, with the writes that only its memory had.
     pub async fn forget_broker(&self, address: &str) -> Result<()> {
         self.send_in_elect_leaders(FORGET, FORGET_TAG, address.to_owned().into()).await.map(drop)
+    }
+
+    /// Ends the hold on the features of the brokers' release. Returns the names of those that were held.
+    pub async fn finalize_upgrade(&self) -> Result<Vec<String>> {
+        self.command(Api::read("finalizing an upgrade", 0, 1), &FinalizeRequest {}).await
     }
 
     /// Has the controller plan moves of partitions, and start them unless it is a dry run. Returns before they have finished.

@@ -1,7 +1,7 @@
 use std::sync::Mutex;
 
 use super::*;
-use crate::admin::{BrokerStatus, ShardStatus};
+use crate::admin::{BalancerStatus, BrokerStatus, JournalMemberStatus, ShardStatus};
 
 const AWS: &str = "s3://acme/events?region=eu-west-1";
 const MINUTE: Duration = Duration::from_secs(60);
@@ -20,8 +20,8 @@ fn cluster(revisions: &str) -> ClusterStatus {
         catalog_version: 1,
         clock_ahead_ms: 0,
     };
-    let shard =
-        ShardStatus { shard: 3, owner: Some(0), epoch: None, partitions: 1, oldest_write_ms: 0, waits_for: Vec::new() };
+    let shard = serde_json::json!({"shard": 3, "owner": 0, "partitions": 1, "oldest_write_ms": 0});
+    let shard: ShardStatus = serde_json::from_value(shard).expect("a shard");
     ClusterStatus {
         cluster_id: "id".to_owned(),
         controller: Some(0),
@@ -32,6 +32,8 @@ fn cluster(revisions: &str) -> ClusterStatus {
         shards: vec![shard],
         balancer: None,
         damage: Vec::new(),
+        differing_settings: Vec::new(),
+        held_features: Vec::new(),
     }
 }
 
@@ -135,6 +137,24 @@ fn missing_names_the_first_unmet_condition() {
     says(missing("new new new", |status| status.brokers[0].draining = true), "2 brokers accept shards");
     says(missing("new new new", |status| (status.balanced, status.shards[0].owner) = (false, None)), "shard 3");
     says(missing("new new new", |status| status.balanced = false), "moves are pending");
+    assert_eq!(missing("new new new", |status| status.brokers[2].clock_ahead_ms = 60_000), None);
+    let behind = missing("new new new", |status| status.brokers[2].clock_ahead_ms = -61_000);
+    says(behind, "2 brokers accept shards, but 3 are required. Broker 2 has a wrong clock (-61 s).");
+    let slow = missing("new new new", |status| {
+        status.balanced = false;
+        status.balancer = Some(BalancerStatus { bucket_is_slow: true, ..BalancerStatus::default() });
+    });
+    says(slow, "the bucket is slow");
+    let waiting = missing("old new", |status| {
+        status.shards[0].waits_for.push(JournalMemberStatus {
+            address: "b:9094".to_owned(),
+            incarnation: String::new(),
+            state: "running".to_owned(),
+            waited_ms: 0,
+            lost_in_ms: None,
+        });
+    });
+    says(waiting, "journal member at b:9094");
 }
 
 #[test]

@@ -147,3 +147,10 @@ impl Command for IdentityQuery {
     const GUARD: Guard = Guard::Authenticated;
     type Response = Identity;
 }
+
+impl Command for FinalizeRequest {
+    const TAG: i32 = FINALIZE_TAG;
+    const SUBJECT: &str = "the upgrade";
+    const GUARD: Guard = Guard::AlterCluster;
+    type Response = Vec<String>;
+}

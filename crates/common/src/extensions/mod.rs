@@ -34,7 +34,10 @@ pub use namespace::{
     ConfigRule, Identity, IdentityQuery, Namespace, NamespaceLimits, NamespaceRequest, NamespaceStatus, TopicRules,
 };
 pub use rotation::{AuthorityProgress, AuthorityStage, AuthorityStep, Rotation};
-pub use status::{ActiveVersions, BrokerStatus, ClusterStatus, JournalMemberStatus, ShardStatus};
+pub use status::{
+    ActiveVersions, BrokerStatus, ClusterStatus, FinalizeRequest, JournalCopies, JournalMemberStatus, SettingValue,
+    ShardStatus,
+};
 pub use usage::{FreeRequest, Freed, LimitUsage, NamespaceUsage, PrincipalUsage, Usage, UsageQuery};
 
 macro_rules! tagged_fields {
@@ -90,6 +93,8 @@ tagged_fields! {
     FREE_TAG = 10_018;
     /// In DescribeCluster: an [`IdentityQuery`] as JSON.
     IDENTITY_TAG = 10_019;
+    /// In DescribeCluster: a [`FinalizeRequest`] as JSON.
+    FINALIZE_TAG = 10_020;
 }
 
 #[cfg(test)]

@@ -25,7 +25,27 @@ pub struct ClusterStatus {
     /// The damage that brokers have noticed, by shard.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub damage: Vec<NoticedDamage>,
+    /// The values of the cluster-wide settings that differ between brokers, sorted by setting.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub differing_settings: Vec<SettingValue>,
+    /// The features that wait for `lockgate cluster finalize`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub held_features: Vec<String>,
 }
+
+/// One value of a setting, with the brokers that have it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingValue {
+    pub setting: String,
+    /// `(default)`, `(not shown)`, or the value.
+    pub value: String,
+    /// The addresses of these brokers. One that has left recently is followed by ` (absent)`.
+    pub brokers: Vec<String>,
+}
+
+/// Ends the hold on the features of this release. The response names those that were held.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct FinalizeRequest {}
 
 /// Raised once every broker of the cluster supports more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +94,18 @@ pub struct ShardStatus {
     /// The journal members whose writes the next owner waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<JournalMemberStatus>,
+    /// `None` for a shard without a journal, and if its owner or the controller is of an earlier release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub journal_copies: Option<JournalCopies>,
+}
+
+/// How many brokers have a write of a shard before it is acknowledged, the owner included.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JournalCopies {
+    /// With 1, only the bucket acknowledges.
+    pub kept: u32,
+    /// The number that the cluster's brokers allow.
+    pub wanted: u32,
 }
 
 /// A journal member that a shard waits for.
@@ -88,7 +120,19 @@ pub struct JournalMemberStatus {
     pub lost_in_ms: Option<u64>,
 }
 
+impl JournalMemberStatus {
+    /// What to do about a member that is `running`.
+    pub const WAY_OUT: &str = "A running member still has the records. To lose none, restore its access to the bucket and to \
+        the other brokers while it runs: make its keys valid again, or rewrite its credentials file. Restart it only if it \
+        has a journal folder, and do not replace its machine or pod.";
+}
+
 impl ClusterStatus {
+    /// Whether a shard waits for a journal member that is `running`.
+    pub fn waits_for_running_member(&self) -> bool {
+        self.shards.iter().flat_map(|shard| &shard.waits_for).any(|member| member.state == "running")
+    }
+
     /// The shards that a broker serves.
     pub fn shards_of(&self, broker: i32) -> Vec<u32> {
         self.shards.iter().filter(|shard| shard.owner == Some(broker)).map(|shard| shard.shard).collect()

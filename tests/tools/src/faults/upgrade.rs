@@ -12,14 +12,20 @@ use super::load::{Load, LoadSettings, MOVED_TOPICS, create_topics, finish_mover,
 use super::plan::BROKERS;
 use super::{count, empty_folder, finished_moves};
 use crate::bench::store::{DataObjects, MeteredStore, ObjectKind, Traffic};
+use lockgate_common::extensions::BackupRequest;
+use lockgate_harness::batch::now_ms;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
+use lockgate_harness::command::stdout_of;
 use lockgate_harness::moves::MoveEvent;
+use lockgate_harness::operator::Operator;
 use lockgate_harness::until;
 
 const NEW: &str = "lockgate";
 const SHARDS: u32 = 4;
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// The delay of new features in the development build, in place of 15 minutes.
+const ROLLBACK_TIME: Duration = Duration::from_secs(10);
 
 struct Upgrade {
     cluster: Cluster,
@@ -57,7 +63,10 @@ impl Upgrade {
             vec![format!("shards = {SHARDS}"), "replay_bytes = 1048576".into(), "flush_interval_ms = 300".into()];
         cluster.extend(journal.then(|| "acknowledge = \"journal\"".to_owned()));
         cluster.push(format!("journal_wait_ms = {}", TIMEOUT.as_millis()));
-        let environment = MeteredStore::environment();
+        cluster.extend(["backup_interval_ms = 30000", "backup_retention_ms = 120000"].map(str::to_owned));
+        let mut environment = MeteredStore::environment();
+        environment.push(("LOCKGATE_HOLD_FEATURES", "true".to_owned()));
+        environment.push(("LOCKGATE_TEST_ROLLBACK_MS", ROLLBACK_TIME.as_millis().to_string()));
         // A release build ignores the time scale, and all brokers need the same timing.
         let options = Options {
             program: Some(old.clone()),
@@ -108,6 +117,14 @@ impl Upgrade {
         self.cluster.settled()?;
         moves.extend(self.move_partitions(folder)?);
         self.report("all brokers are upgraded, and partitions have moved again");
+        self.pass_delay_and_restore_point()?;
+        self.replace_all(&self.old.clone())?;
+        wait_for_bursts(&load)?;
+        self.read_everything_with_old_release()?;
+        self.report("after the delay and a scheduled restore point, all brokers were rolled back");
+        self.replace_all(NEW)?;
+        let operator = Operator::of(&self.cluster.brokers[0])?;
+        until(TIMEOUT, "the upgrade is finalized", || operator.wait(operator.admin().finalize_upgrade()).ok())?;
 
         // The load is not told, so the checker accepts no loss.
         self.cluster.brokers.iter_mut().try_for_each(Broker::kill)?;
@@ -120,6 +137,41 @@ impl Upgrade {
         let history = load.finish()?;
         ensure!(self.data_objects().read_bytes > read_before, "not exercised: no data object was read");
         Ok(Played { history, moves })
+    }
+
+    /// Waits for the two events that activate features without a request.
+    fn pass_delay_and_restore_point(&self) -> Result<()> {
+        let after_ms = now_ms() + ROLLBACK_TIME.as_millis() as i64;
+        let operator = Operator::of(&self.cluster.brokers[0])?;
+        until(TIMEOUT, "a restore point is scheduled after the delay", || {
+            let points = operator.wait(operator.admin().restore_points(&BackupRequest::List)).ok()?;
+            points.iter().any(|point| point.reason == "schedule" && point.created_ms > after_ms).then_some(())
+        })
+    }
+
+    fn replace_all(&mut self, program: &str) -> Result<()> {
+        for broker in 0..BROKERS {
+            self.stop(broker)?;
+            self.start_with(broker, program)?;
+            self.cluster.settled()?;
+        }
+        Ok(())
+    }
+
+    /// The old brokers serve each topic to its end. What the records are is checked at the end of the run.
+    fn read_everything_with_old_release(&self) -> Result<()> {
+        let operator = Operator::of(&self.cluster.brokers[0])?;
+        let kcat = self.cluster.kcat(&self.cluster.bootstrap())?.with("isolation.level=read_uncommitted");
+        for topic in operator.wait(operator.admin().list_topics())? {
+            if !topic.name.starts_with('_') {
+                let mut read = kcat.command(&["-C", "-t", &topic.name, "-o", "beginning", "-e", "-q", "-f", "."]);
+                let records = stdout_of(&mut read)?.len();
+                self.report(&format!("the old release has served {records} records of {}", topic.name));
+            }
+        }
+        let refusal = operator.wait(operator.admin().finalize_upgrade());
+        ensure!(refusal.is_err(), "the old release has finalized an upgrade");
+        Ok(())
     }
 
     fn make_controller_new(&mut self, old: usize) -> Result<()> {

@@ -16,7 +16,12 @@ pub(super) async fn switch_format(catalog: &Catalog, shard: &Shard, is_active: b
     if is_due(&catalog.image(), is_active) {
         let switched = catalog.change(|image| {
             let (record, format) = next_format(image);
-            Ok::<_, Infallible>((vec![record], format))
+            let mut records = vec![record];
+            // A new cluster has no release to go back to, so it holds no features back.
+            if image.data_shards == 0 {
+                records.push(CatalogRecord::finalized(Feature::ALL.len()));
+            }
+            Ok::<_, Infallible>((records, format))
         });
         let format = switched.await.map_err(|error| anyhow::anyhow!("{error}"))?;
         tracing::info!(format, "cluster switched format");

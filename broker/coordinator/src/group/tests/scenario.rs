@@ -567,7 +567,7 @@ fn committed(commit_timestamp: i64, expire_timestamp: Option<i64>) -> OffsetComm
 /// Topics with offsets that expire within `ms` milliseconds.
 fn expired(fixture: &ClassicGroupFixture, ms: i64) -> Vec<String> {
     let now = CurrentTime { at: fixture.now.at, wall_ms: fixture.now.wall_ms + ms };
-    fixture.group.expired_offsets(now).into_iter().map(|(topic, _)| topic.to_string()).collect()
+    fixture.group.expired_offsets(&Default::default(), now).into_iter().map(|(topic, _)| topic.to_string()).collect()
 }
 
 const SUBSCRIBED_TO_T: &str = "\0\0\0\0\0\x01\0\x01t\0\0\0\0";

@@ -1,0 +1,184 @@
+//! The cluster-wide settings that each broker has reported, and the features that they hold back.
+//!
+//! Both are stored as hidden broker configs, which earlier releases keep and ignore.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lockgate_common::extensions::SettingValue;
+use lockgate_common::features::Feature;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::CatalogRecord;
+
+const REPORT_PREFIX: &str = "lockgate.settings.";
+const FINALIZED: &str = "lockgate.features.finalized";
+
+/// A reported value with this prefix is a checksum, because the value may be a secret.
+pub const CHECKSUM_PREFIX: &str = "checksum:";
+
+/// The settings of one process of a broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingsReport {
+    pub incarnation: Uuid,
+    /// The number of features that its release has.
+    pub features: usize,
+    /// The values by full name. A setting that is missing here has its default.
+    pub values: BTreeMap<String, String>,
+}
+
+/// A time for which the brokers' settings keep data. The longest one of all brokers applies.
+#[derive(Clone, Copy, Debug)]
+pub enum Retention {
+    DeletedTopics,
+    RestorePoints,
+    Offsets,
+    Logs,
+}
+
+impl Retention {
+    /// Reports always have these, also with their defaults.
+    pub const ALL: [Self; 4] = [Self::DeletedTopics, Self::RestorePoints, Self::Offsets, Self::Logs];
+
+    pub fn setting(self) -> &'static str {
+        match self {
+            Self::DeletedTopics => "topic_deletion_grace_ms",
+            Self::RestorePoints => "cluster.backup_retention_ms",
+            Self::Offsets => "groups.offsets_retention_minutes",
+            Self::Logs => "log.bucket_retention_days",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct BrokerSettings {
+    /// The last report from each address. It outlasts a short absence of its broker.
+    pub reports: BTreeMap<String, SettingsReport>,
+    /// The number of features that the cluster was created or last finalized with.
+    finalized: usize,
+}
+
+impl CatalogRecord {
+    /// The record that stores the report of a broker, or removes it.
+    pub fn settings_of(address: &str, report: Option<&SettingsReport>) -> Self {
+        let value = report.map(|report| serde_json::json!(report).to_string());
+        Self::BrokerConfig { name: format!("{REPORT_PREFIX}{address}"), value }
+    }
+
+    /// The record after which nothing holds back the first `features` of the table.
+    pub fn finalized(features: usize) -> Self {
+        Self::BrokerConfig { name: FINALIZED.to_owned(), value: Some(features.to_string()) }
+    }
+}
+
+impl BrokerSettings {
+    pub(crate) fn is_stored_in(config: &str) -> bool {
+        config == FINALIZED || config.starts_with(REPORT_PREFIX)
+    }
+
+    pub(crate) fn apply(&mut self, config: &str, value: Option<&str>) {
+        let Some(address) = config.strip_prefix(REPORT_PREFIX) else {
+            self.finalized = self.finalized.max(value.and_then(|count| count.parse().ok()).unwrap_or(0));
+            return;
+        };
+        match value.and_then(|value| serde_json::from_str(value).ok()) {
+            Some(report) => self.reports.insert(address.to_owned(), report),
+            None => self.reports.remove(address),
+        };
+    }
+
+    pub(crate) fn snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
+        let reports = self.reports.iter().map(|(address, report)| CatalogRecord::settings_of(address, Some(report)));
+        reports.chain((self.finalized > 0).then(|| CatalogRecord::finalized(self.finalized)))
+    }
+
+    /// The report of this process. A broker of release 0.3.0 has none.
+    pub fn report_of(&self, address: &str, incarnation: Uuid) -> Option<&SettingsReport> {
+        self.reports.get(address).filter(|report| report.incarnation == incarnation)
+    }
+
+    /// The longest of this broker's own value and the reported ones, in the unit of the setting.
+    pub fn longest(&self, retention: Retention, own: u64) -> u64 {
+        let reported = self.reports.values().filter_map(|report| report.values.get(retention.setting())?.parse().ok());
+        reported.fold(own, u64::max)
+    }
+
+    /// Whether the setting `hold_features` can hold this feature back.
+    pub fn awaits_finalization(&self, feature: Feature) -> bool {
+        feature as usize >= self.finalized && feature.is_new()
+    }
+
+    /// Whether the setting of any broker holds this feature back, unless it is active already.
+    pub fn holds(&self, feature: Feature) -> bool {
+        self.awaits_finalization(feature)
+            && self.reports.values().any(|report| report.values.contains_key("hold_features"))
+    }
+
+    /// All values of the settings that differ. `is_present` tells whether a process is still registered.
+    pub fn differences(&self, is_present: impl Fn(Uuid) -> bool) -> Vec<SettingValue> {
+        let settings: BTreeSet<_> = self.reports.values().flat_map(|report| report.values.keys()).collect();
+        let mut differences = Vec::new();
+        for setting in settings {
+            let mut brokers_by_value: BTreeMap<_, Vec<_>> = BTreeMap::new();
+            for (address, report) in &self.reports {
+                let absence = if is_present(report.incarnation) { "" } else { " (absent)" };
+                brokers_by_value.entry(report.values.get(setting)).or_default().push(format!("{address}{absence}"));
+            }
+            if brokers_by_value.len() == 1 {
+                continue;
+            }
+            for (value, brokers) in brokers_by_value {
+                let value = match value {
+                    None => "(default)",
+                    Some(value) if value.starts_with(CHECKSUM_PREFIX) => "(not shown)",
+                    Some(value) => value,
+                };
+                differences.push(SettingValue { setting: setting.clone(), value: value.to_owned(), brokers });
+            }
+        }
+        differences
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::CatalogImage;
+
+    fn report(number: u128, values: &[(&str, &str)]) -> CatalogRecord {
+        let values = values.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let report = SettingsReport { incarnation: Uuid::from_u128(number), features: 1, values };
+        CatalogRecord::settings_of(&format!("b{number}:9094"), Some(&report))
+    }
+
+    #[test]
+    fn reports_are_hidden_configs_that_survive_a_snapshot_and_name_their_differences() {
+        let mut written = CatalogImage::default();
+        written.apply(&report(1, &[("topic_deletion_grace_ms", "5"), ("same", "1"), ("super_users", "checksum:ab")]));
+        written.apply(&report(2, &[("topic_deletion_grace_ms", "70"), ("same", "1")]));
+        written.apply(&CatalogRecord::finalized(12));
+        written.apply(&CatalogRecord::finalized(11));
+        let mut image = CatalogImage::default();
+        for record in written.snapshot() {
+            image.apply(&record);
+        }
+        assert!(image.broker_configs.is_empty() && image.broker_settings == written.broker_settings);
+        assert_eq!(image.broker_settings.finalized, 12);
+        assert_eq!(image.broker_settings.longest(Retention::DeletedTopics, 5), 70);
+
+        let differences = image.broker_settings.differences(|process| process == Uuid::from_u128(1));
+        let rows: Vec<_> =
+            differences.iter().map(|row| format!("{} {} {}", row.setting, row.value, row.brokers.join(","))).collect();
+        let expected = [
+            "super_users (default) b2:9094 (absent)",
+            "super_users (not shown) b1:9094",
+            "topic_deletion_grace_ms 5 b1:9094",
+            "topic_deletion_grace_ms 70 b2:9094 (absent)",
+        ];
+        assert_eq!(rows, expected);
+
+        image.apply(&CatalogRecord::settings_of("b2:9094", None));
+        assert!(image.broker_settings.differences(|_| true).is_empty());
+        assert_eq!(image.broker_settings.longest(Retention::DeletedTopics, 5), 5);
+    }
+}

@@ -1,0 +1,149 @@
+//! Tells the cluster this broker's settings, and learns those of the others, so that no broker deletes what another keeps.
+//!
+//! The reports are in the catalog, so they also outlast a restart of all brokers.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lockgate_catalog::broker_settings::{BrokerSettings, SettingsReport};
+use lockgate_catalog::topic_config::{self, TopicDefaults};
+use lockgate_catalog::{Catalog, CatalogImage, CatalogRecord, Topic};
+use lockgate_cluster_state::{Address, BrokerView, View};
+use lockgate_common::extensions::SettingValue;
+use lockgate_log::LogConfig;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use uuid::Uuid;
+
+use crate::runtime::driver::DriverHandle;
+
+/// Interval at which arrivals and departures of brokers are noticed. Changes of the catalog are noticed at once.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// A registered broker that has not reported within this time is taken for one of release 0.3.0, which never does.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The different sections `[topic_defaults]` of all brokers; `None` until this broker knows them.
+pub(super) type FileDefaults = Option<BTreeSet<BTreeMap<String, String>>>;
+
+pub(super) struct SettingsExchange {
+    pub(super) handle: DriverHandle,
+    pub(super) catalog: Arc<Catalog>,
+    pub(super) address: Address,
+    pub(super) report: SettingsReport,
+    /// The time for which the report of an absent broker still counts.
+    pub(super) max_absence: Duration,
+    pub(super) file_defaults: watch::Sender<FileDefaults>,
+}
+
+impl SettingsExchange {
+    pub(super) async fn run(self) {
+        let mut versions = self.catalog.watch();
+        let mut absent_since = HashMap::new();
+        let mut first_reported = None;
+        loop {
+            let image = self.catalog.image();
+            let view = self.handle.status().borrow().view.clone();
+            let settings = &image.broker_settings;
+            // A new cluster gets its first records from the controller, and has data shards after them.
+            if image.data_shards > 0 && is_registered(&view, self.report.incarnation) {
+                if settings.report_of(&self.address, self.report.incarnation).is_none() {
+                    self.store(|_| vec![CatalogRecord::settings_of(&self.address, Some(&self.report))]).await;
+                } else {
+                    let waited = first_reported.get_or_insert_with(Instant::now).elapsed();
+                    self.publish_defaults(settings, &view, waited);
+                    self.remove_absent(settings, &view, &mut absent_since).await;
+                }
+            }
+            drop(image);
+            _ = timeout(CHECK_INTERVAL, versions.changed()).await;
+        }
+    }
+
+    /// Passes the topic defaults of all brokers on to the shards, from the moment at which they are complete.
+    fn publish_defaults(&self, settings: &BrokerSettings, view: &View, waited: Duration) {
+        let has_reported = |broker: &BrokerView| settings.report_of(&broker.address, broker.incarnation.0).is_some();
+        let is_complete = waited >= REPORT_TIMEOUT || view.brokers.values().all(has_reported);
+        if !is_complete && self.file_defaults.borrow().is_none() {
+            return;
+        }
+        let sections: BTreeSet<_> = settings.reports.values().map(topic_defaults_of).collect();
+        if self.file_defaults.borrow().as_ref() == Some(&sections) {
+            return;
+        }
+        if sections.len() > 1 {
+            tracing::warn!(
+                "topic defaults differ between brokers, so the longest apply: see `lockgate cluster status`"
+            );
+        }
+        self.file_defaults.send_replace(Some(sections));
+    }
+
+    /// Removes the reports of brokers that have been absent for too long.
+    async fn remove_absent(&self, settings: &BrokerSettings, view: &View, absent_since: &mut HashMap<Uuid, Instant>) {
+        let mut absent = HashMap::new();
+        for report in settings.reports.values().filter(|report| !is_registered(view, report.incarnation)) {
+            let since = absent_since.get(&report.incarnation).copied();
+            absent.insert(report.incarnation, since.unwrap_or_else(Instant::now));
+        }
+        *absent_since = absent;
+        let has_expired = |since: &Instant| since.elapsed() >= self.max_absence;
+        if !absent_since.values().any(has_expired) {
+            return;
+        }
+        let removals = |image: &CatalogImage| {
+            let reports = image.broker_settings.reports.iter();
+            let expired = reports.filter(|(_, report)| absent_since.get(&report.incarnation).is_some_and(has_expired));
+            expired.map(|(address, _)| CatalogRecord::settings_of(address, None)).collect()
+        };
+        self.store(removals).await;
+    }
+
+    async fn store(&self, records: impl Fn(&CatalogImage) -> Vec<CatalogRecord> + Send + Sync) {
+        if let Err(error) = self.catalog.change(|image| Ok::<_, Infallible>((records(image), ()))).await {
+            tracing::debug!(%error, "settings of brokers not updated, retrying");
+        }
+    }
+}
+
+fn is_registered(view: &View, incarnation: Uuid) -> bool {
+    view.brokers.values().any(|broker| broker.incarnation.0 == incarnation)
+}
+
+fn topic_defaults_of(report: &SettingsReport) -> BTreeMap<String, String> {
+    let mut defaults = BTreeMap::new();
+    for (setting, value) in &report.values {
+        if let Some(name) = setting.strip_prefix("topic_defaults.") {
+            defaults.insert(name.to_owned(), value.clone());
+        }
+    }
+    defaults
+}
+
+pub(super) fn differences(image: &CatalogImage, view: &View) -> Vec<SettingValue> {
+    image.broker_settings.differences(|incarnation| is_registered(view, incarnation))
+}
+
+/// The log settings of a topic, changed so that they keep all records that any broker would keep.
+pub(super) fn agreed_log_config(topic: &Topic, own: &TopicDefaults, all: &FileDefaults) -> LogConfig {
+    let mut config = topic.log_config(own);
+    let Some(all) = all else { return keep_everything(config) };
+    let longer = |one: i64, other: i64| if one < 0 || other < 0 { -1 } else { one.max(other) };
+    for file in all {
+        let other = topic_config::log_config(&topic.configs, &TopicDefaults { file, ..*own }, false);
+        if other.cleanup != config.cleanup {
+            return keep_everything(config);
+        }
+        config.retention_ms = longer(config.retention_ms, other.retention_ms);
+        config.retention_bytes = longer(config.retention_bytes, other.retention_bytes);
+        config.delete_retention_ms = config.delete_retention_ms.max(other.delete_retention_ms);
+        config.min_compaction_lag_ms = config.min_compaction_lag_ms.max(other.min_compaction_lag_ms);
+    }
+    config
+}
+
+/// The policy itself stays, because it also decides on DeleteRecords and on records without keys.
+fn keep_everything(config: LogConfig) -> LogConfig {
+    LogConfig { retention_ms: -1, retention_bytes: -1, min_compaction_lag_ms: i64::MAX, ..config }
+}

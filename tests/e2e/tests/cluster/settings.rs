@@ -1,0 +1,213 @@
+//! Brokers whose settings differ, and the setting that holds new features back.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use lockgate_harness::broker::{Broker, Options};
+use lockgate_harness::cluster::Cluster;
+use lockgate_harness::command::stdout_of;
+use lockgate_harness::console::ask;
+use lockgate_harness::operator::{Operator, admin_login};
+use lockgate_harness::program::{installed, workspace};
+use lockgate_harness::records::{Record, Sender, encode};
+use lockgate_harness::requests::produce;
+use lockgate_harness::wire::{Connection, Login, tls_config};
+use lockgate_harness::{step, until};
+use serde_json::json;
+
+use super::operating::{done, refused};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const PARTITIONS: i32 = 4;
+const RECORDS_PER_PARTITION: usize = 15;
+const RECORDS: usize = PARTITIONS as usize * RECORDS_PER_PARTITION;
+const KEEP_FOREVER: &str = "topic_defaults.\"retention.ms\" = \"-1\"";
+const GRACE_PERIOD: &str = "topic_deletion_grace_ms = 3600000";
+const COMPACT: &str = "topic_defaults.\"cleanup.policy\" = \"compact\"";
+
+fn options(lines: &[&str]) -> Options {
+    let top = lines.iter().chain(&["maintenance_interval_ms = 200"]).map(|line| (*line).to_owned()).collect();
+    Options { top, ..Options::default() }
+}
+
+fn login(broker: &Broker) -> Result<Connection> {
+    Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(broker)?)
+}
+
+/// Writes records from 1970 to all partitions. They have one key, so retention and compaction would both delete them.
+fn write_old_records(cluster: &Cluster, topic: &str) -> Result<()> {
+    let record = Record { timestamp: 1_000, key: Some("key".into()), value: Some("old".into()), headers: Vec::new() };
+    let batch = encode(&vec![record; RECORDS_PER_PARTITION], Sender::default());
+    for partition in 0..PARTITIONS {
+        let write = |broker| produce(&mut login(broker).ok()?, topic, partition, batch.clone()).ok();
+        until(TIMEOUT, "the leader takes the records", || cluster.brokers.iter().find_map(write))?;
+    }
+    Ok(())
+}
+
+fn count(cluster: &Cluster, through: usize, topic: &str) -> Result<usize> {
+    Ok(cluster.kcat(&cluster.brokers[through].bootstrap())?.read(topic)?.len())
+}
+
+fn wait_until_deleted(cluster: &Cluster, through: usize, topic: &str) -> Result<()> {
+    let what = format!("the records of {topic} are deleted");
+    until(TIMEOUT, &what, || (count(cluster, through, topic).ok()? == 0).then_some(()))
+}
+
+/// Returns when all leaders have finished a whole round of retention and compaction: two rounds have deleted records of
+/// a topic that depends on no default.
+fn wait_for_maintenance(cluster: &Cluster, through: usize) -> Result<()> {
+    for _ in 0..2 {
+        write_old_records(cluster, "short")?;
+        wait_until_deleted(cluster, through, "short")?;
+    }
+    Ok(())
+}
+
+fn create_topics(cluster: &Cluster) -> Result<()> {
+    let operator = Operator::of(&cluster.brokers[0])?;
+    operator.topic("short", PARTITIONS, &[("retention.ms", "1000"), ("cleanup.policy", "delete")])?;
+    operator.topic("old", PARTITIONS, &[("max.compaction.lag.ms", "1000")])?;
+    Ok(())
+}
+
+fn remove_lines(broker: &Broker, lines: &[&str]) -> Result<()> {
+    let mut config = std::fs::read_to_string(broker.config_path())?;
+    for line in lines {
+        config = config.replace(line, "");
+    }
+    Ok(std::fs::write(broker.config_path(), config)?)
+}
+
+#[test]
+fn broker_that_lacks_a_default_deletes_nothing_and_is_named() -> Result<()> {
+    let mut cluster = Cluster::start(2, &options(&[KEEP_FOREVER, GRACE_PERIOD]))?;
+    cluster.settled()?;
+    create_topics(&cluster)?;
+    write_old_records(&cluster, "old")?;
+    ensure!(!done(&cluster.brokers[0], &["cluster", "status"])?.contains("DIFFERING"));
+
+    step("restart one broker from a file without the two lines");
+    cluster.brokers[1].stop()?;
+    remove_lines(&cluster.brokers[1], &[KEEP_FOREVER, GRACE_PERIOD])?;
+    cluster.brokers[1].start_again()?;
+    cluster.settled()?;
+    wait_for_maintenance(&cluster, 1)?;
+    let left = count(&cluster, 1, "old")?;
+    ensure!(left == RECORDS, "{left} of {RECORDS} records are left");
+
+    step("find the difference");
+    let status = done(&cluster.brokers[1], &["cluster", "status"])?;
+    let request = json!({"Page": {"is_post": false, "path": "", "fields": {}}});
+    let overview = ask(&mut login(&cluster.brokers[0])?, &request)?.to_string();
+    let metrics = cluster.brokers[1].metrics()?;
+    ensure!(overview.contains("LockgateSettingsDiffer") && status.contains("(default)"), "{status}");
+    for setting in ["topic_defaults.retention.ms", "topic_deletion_grace_ms"] {
+        ensure!(status.contains(setting) && overview.contains(setting), "{setting} is not named: {status}");
+        ensure!(metrics.contains(&format!("lockgate_setting_differs{{setting=\"{setting}\"}} 1")), "{setting}");
+    }
+    ensure!(metrics.matches("lockgate_setting_differs{").count() == 2, "{status}");
+
+    step("delete a topic through the broker without a grace period");
+    Operator::of(&cluster.brokers[1])?.topic("deleted", 1, &[])?;
+    done(&cluster.brokers[1], &["topic", "delete", "deleted", "--yes"])?;
+    done(&cluster.brokers[1], &["topic", "restore", "deleted"])?;
+
+    step("stop both, and start only the wrong one");
+    cluster.brokers[0].stop()?;
+    cluster.brokers[1].stop()?;
+    cluster.brokers[1].start_again()?;
+    cluster.settled_with(1, 1)?;
+    wait_for_maintenance(&cluster, 1)?;
+    let left = count(&cluster, 1, "old")?;
+    ensure!(left == RECORDS, "{left} of {RECORDS} records are left");
+    ensure!(done(&cluster.brokers[1], &["cluster", "status"])?.contains("(absent)"));
+
+    step("change the other broker too");
+    remove_lines(&cluster.brokers[0], &[KEEP_FOREVER, GRACE_PERIOD])?;
+    cluster.brokers[0].start_again()?;
+    wait_until_deleted(&cluster, 1, "old")?;
+    ensure!(!done(&cluster.brokers[1], &["cluster", "status"])?.contains("DIFFERING"));
+    Ok(())
+}
+
+#[test]
+fn different_policies_neither_delete_nor_compact_until_one_broker_is_gone_for_long() -> Result<()> {
+    let environment = vec![("LOCKGATE_TEST_ROLLBACK_MS", "10000".to_owned())];
+    let policies: [&[&str]; 2] = [&[], &[COMPACT]];
+    let mut cluster = Cluster::of(2, |index| Options { environment: environment.clone(), ..options(policies[index]) })?;
+    cluster.settled()?;
+    create_topics(&cluster)?;
+    write_old_records(&cluster, "old")?;
+    wait_for_maintenance(&cluster, 0)?;
+    let left = count(&cluster, 0, "old")?;
+    ensure!(left == RECORDS, "{left} of {RECORDS} records are left");
+
+    cluster.brokers[1].stop()?;
+    wait_until_deleted(&cluster, 0, "old")?;
+    ensure!(!done(&cluster.brokers[0], &["cluster", "status"])?.contains("DIFFERING"));
+    Ok(())
+}
+
+/// Release 0.2.0 has the first eight features.
+fn holding() -> Options {
+    let variables = [("LOCKGATE_HOLD_FEATURES", "true"), ("LOCKGATE_TEST_PREVIOUS_FEATURES", "8")];
+    let environment = variables.map(|(name, value)| (name, value.to_owned())).into();
+    Options { environment, ..Options::default() }
+}
+
+#[test]
+fn new_features_wait_until_the_upgrade_is_finalized() -> Result<()> {
+    installed("venv")?;
+    let folder = tempfile::tempdir()?;
+    let bucket = folder.path().join("bucket");
+    std::fs::create_dir(&bucket)?;
+    let format = workspace().join("tests/format");
+    let archive = format.join("0.2.0-objects/cluster.tar.zst");
+    stdout_of(Command::new(format.join("tools")).arg("unpack").arg(archive).arg(bucket))?;
+    let schedule = vec!["backup_interval_ms = 3600000".to_owned()];
+    let mut cluster = Cluster::in_folder(folder, 1, |_| Options { cluster: schedule.clone(), ..holding() })?;
+    cluster.settled()?;
+    let broker = &cluster.brokers[0];
+    let held = "streams-groups, backups, namespaces, auto-acknowledge";
+
+    step("the schedule and requests are refused");
+    let is_refused = || broker.log_text().contains("are held back by the setting hold_features").then_some(());
+    until(TIMEOUT, "the scheduled restore point is refused", is_refused)?;
+    let namespace = ["namespace", "create", "team.", "--owner", "User:terraform"];
+    let refusal = refused(broker, &admin_login(broker)?, &namespace)?;
+    ensure!(refusal.contains("lockgate cluster finalize"), "{refusal}");
+    let status = done(broker, &["cluster", "status"])?;
+    ensure!(status.contains(&format!("wait for `lockgate cluster finalize`: {held}\n")), "{status}");
+    ensure!(broker.metrics()?.contains("\nlockgate_features_held 4\n"));
+    ensure!(!broker.log_text().contains("cluster switched format"), "{}", broker.log_tail());
+
+    step("finalize");
+    Operator::of(broker)?.user("reader", "a-long-password")?;
+    let reader = Login { user: "reader".into(), password: "a-long-password".into() };
+    refused(broker, &reader, &["cluster", "finalize"])?;
+    ensure!(done(broker, &["cluster", "finalize"])?.contains(held));
+    ensure!(done(broker, &["cluster", "finalize"])?.contains("No feature was held back"));
+    let log = broker.log_text();
+    log.lines()
+        .find(|line| line.contains("FinalizeUpgrade") && line.contains("User:admin"))
+        .context("no audit entry")?;
+
+    step("it outlasts a restart with the setting");
+    cluster.brokers[0].stop()?;
+    cluster.brokers[0].start_again()?;
+    cluster.settled()?;
+    done(&cluster.brokers[0], &namespace)?;
+    ensure!(cluster.brokers[0].metrics()?.contains("\nlockgate_features_held 0\n"));
+    Ok(())
+}
+
+#[test]
+fn new_cluster_holds_no_features_back() -> Result<()> {
+    let cluster = Cluster::of_folder(1, |_| holding())?;
+    cluster.settled()?;
+    done(&cluster.brokers[0], &["namespace", "create", "team.", "--owner", "User:terraform"])?;
+    ensure!(!done(&cluster.brokers[0], &["cluster", "status"])?.contains("finalize"));
+    Ok(())
+}
