@@ -97,11 +97,26 @@ fn consume_waits_for_a_failover() -> Result<()> {
     Ok(())
 }
 
+/// A takeover that interrupts the creation of a partition leaves its outcome unknown, and rightly warns of that.
+fn wait_until_all_partitions_are_open(cluster: &Cluster) -> Result<()> {
+    let operator = Operator::of(&cluster.brokers[0])?;
+    until(Duration::from_secs(120), "all partitions are open, also those of both coordinators", || {
+        let topics = operator.wait(operator.admin().list_topics()).ok()?;
+        let internal = topics.iter().filter(|topic| topic.name.starts_with("__")).count();
+        let status = operator.wait(operator.admin().cluster_status()).ok()?;
+        let wanted: u64 = status.shards.iter().map(|shard| shard.partitions).sum();
+        let metrics = cluster.brokers.iter().map(|broker| broker.metrics()).collect::<Result<String>>().ok()?;
+        let open = metrics.lines().filter_map(|line| line.strip_prefix("lockgate_partitions ")?.parse::<u64>().ok());
+        (internal >= 2 && status.balanced && open.sum::<u64>() == wanted).then_some(())
+    })
+}
+
 #[test]
 fn takeover_from_a_paused_broker_is_not_logged_as_an_error() -> Result<()> {
     let cluster = Cluster::start(3, &Options::default())?;
     cluster.settled()?;
     create_test_topic(&cluster, 0)?;
+    wait_until_all_partitions_are_open(&cluster)?;
     let flow = SequenceProducer::start(&cluster.kcat(&cluster.bootstrap())?, TOPIC)?;
     let controller = cluster.controller()?;
     let paused = &cluster.brokers[(controller + 1) % 3];
