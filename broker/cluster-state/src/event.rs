@@ -81,6 +81,12 @@ pub enum Event {
         epoch: Epoch,
         since: Option<MonotonicTime>,
     },
+    /// The value for [`Claim::journal_copies`](super::Claim::journal_copies) has changed.
+    JournalCopies {
+        shard: ShardId,
+        epoch: Epoch,
+        copies: u32,
+    },
     /// Result of [`Effect::ReadStoreClock`] (ms since 1970); `None` if the read failed.
     StoreClockRead {
         wall_ms: Option<i64>,

@@ -56,4 +56,4 @@ pub use node::ClusterNode;
 pub use status::ClusterDescription;
 pub use suspicion::SuspicionCause;
 pub use time::{ActiveTime, ClockReading, MonotonicTime};
-pub use timing::{ClusterTiming, OPERATION_REQUESTS, SLOW_BUCKET_MS, UnsafeTiming};
+pub use timing::{ClusterTiming, OPENING_REQUESTS, OPERATION_REQUESTS, SLOW_BUCKET_MS, UnsafeTiming};

@@ -137,6 +137,8 @@ pub struct Claim {
     pub active: bool,
     /// Age of the oldest write that is not durable yet (ms).
     pub undurable_ms: u64,
+    /// The owner and its working journal members. 0 without a journal, and from earlier releases.
+    pub journal_copies: u32,
 }
 
 /// Identifies an order. Brokers follow orders with increasing ids, and each at most once.

@@ -215,6 +215,7 @@ impl ClusterNode {
             | Event::ShardFailed { .. }
             | Event::OwnershipProved { .. }
             | Event::WritesStopped { .. }
+            | Event::JournalCopies { .. }
             | Event::WritesPending { .. } => self.apply_shard_event(at, event, effects),
         }
     }
@@ -259,6 +260,7 @@ impl ClusterNode {
                 }
             }
             Event::WritesPending { shard, epoch, since } => self.ownership.undurable(shard, epoch, since),
+            Event::JournalCopies { shard, epoch, copies } => self.ownership.set_journal_copies(shard, epoch, copies),
             _ => {}
         }
     }

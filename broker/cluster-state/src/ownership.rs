@@ -44,6 +44,7 @@ struct OpenShard {
     late: Option<LateLease>,
     proof_asked: Option<ActiveTime>,
     undurable_since: Option<MonotonicTime>,
+    journal_copies: u32,
 }
 
 impl OpenShard {
@@ -61,6 +62,7 @@ impl OpenShard {
             late: None,
             proof_asked: None,
             undurable_since: None,
+            journal_copies: 0,
         }
     }
 
@@ -245,6 +247,12 @@ impl ShardOwnership {
         }
     }
 
+    pub(super) fn set_journal_copies(&mut self, shard: ShardId, epoch: Epoch, copies: u32) {
+        if let Some(open) = self.open_mut(shard, epoch) {
+            open.journal_copies = copies;
+        }
+    }
+
     /// Takes the controller's confirmation. `proof`: start of the controller's proof for shard 0, on this machine's
     /// clocks. `from`, `lease_ms`: start and length of the lease.
     pub(super) fn granted(
@@ -325,6 +333,7 @@ impl ShardOwnership {
                 epoch: open.epoch,
                 active: open.active,
                 undurable_ms: open.undurable_since.map_or(0, |since| at.now.monotonic.since(since)),
+                journal_copies: open.journal_copies,
             }),
             _ => None,
         };

@@ -6,6 +6,7 @@ use lockgate_common::extensions::{BrokerStatus, ShardStatus};
 
 use super::balance;
 use super::controller::ControllerState;
+use super::journal::describe_copies;
 use super::message::{BrokerId, CATALOG_SHARD, ShardId};
 use super::node::ClusterNode;
 use super::registry::BrokerRegistration;
@@ -36,6 +37,7 @@ impl ClusterNode {
             partitions: 1,
             oldest_write_ms: self.ownership.undurable_ms(&at, CATALOG_SHARD),
             waits_for: Vec::new(),
+            journal_copies: None,
         };
         let mut brokers: Vec<_> =
             state.registry.registered().map(|(id, registration)| describe_broker(id, registration)).collect();
@@ -62,6 +64,7 @@ impl ControllerState {
             partitions: partitions.get(&shard).map_or(0, |count| count.unsigned_abs()),
             oldest_write_ms: claim.map_or(0, |claim| claim.undurable_ms),
             waits_for: Vec::new(),
+            journal_copies: claim.and_then(|claim| describe_copies(self.view(), shard, claim.journal_copies)),
         }
     }
 

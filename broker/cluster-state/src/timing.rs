@@ -11,7 +11,7 @@ const CONTROLLER_GRACE_MS: u64 = 500;
 /// The number of requests to the bucket in a row, with a margin: in a short operation such as reading an epoch, and
 /// (`OPENING_REQUESTS`) in the opening of a shard.
 pub const OPERATION_REQUESTS: u64 = 6;
-pub(super) const OPENING_REQUESTS: u64 = 40;
+pub const OPENING_REQUESTS: u64 = 40;
 /// A bucket counts as slow from this latency on (ms). Opening a shard then takes a quarter of a minute.
 pub const SLOW_BUCKET_MS: u64 = 500;
 

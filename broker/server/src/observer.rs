@@ -31,12 +31,12 @@ const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
 const NO_CONTACT: &str = "no recent contact with the controller";
 
 /// Progress of the start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum StartStage {
     /// Clients are not served yet.
     Starting,
     /// Clients are served, but this is still missing.
-    WaitingFor(&'static str),
+    WaitingFor(String),
     Started,
 }
 
@@ -70,9 +70,10 @@ impl ServerObserver {
         // show the problem.
         let undurable = self.cluster.as_ref().and_then(ClusterObserver::oldest_pending_write);
         let refused = self.requests.as_ref().and_then(|requests| requests.writes_failing_for());
-        let starting = match *self.stage.borrow() {
+        let stage = self.stage.borrow().clone();
+        let starting = match &stage {
             StartStage::Starting => Some("the broker is starting"),
-            StartStage::WaitingFor(missing) => Some(missing),
+            StartStage::WaitingFor(missing) => Some(missing.as_str()),
             StartStage::Started => None,
         };
         let isolation = self.cluster.as_ref().and_then(ClusterObserver::isolation);

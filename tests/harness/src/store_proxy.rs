@@ -11,7 +11,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
-use hyper::header::{CONNECTION, IF_NONE_MATCH, TRANSFER_ENCODING};
+use hyper::header::{AUTHORIZATION, CONNECTION, IF_NONE_MATCH, TRANSFER_ENCODING};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::client::legacy::Client;
@@ -39,6 +39,8 @@ pub struct Faults {
     pub refuses_writes: bool,
     /// Deletions get 403.
     pub refuses_deletes: bool,
+    /// Requests that are signed with this access key id get 403, as when it has expired. The brokers of a cluster have `test`.
+    pub refused_key: Option<&'static str>,
     pub cut: Option<StoreOutage>,
     /// Removes `If-None-Match`: requests that create an object only if absent overwrite it.
     pub overwrites: bool,
@@ -56,6 +58,7 @@ impl fmt::Display for Faults {
             part(self.lost_answers, "answers lost"),
             self.refuses_writes.then(|| "writes refused".to_owned()),
             self.refuses_deletes.then(|| "deletions refused".to_owned()),
+            self.refused_key.map(|key| format!("key {key} refused")),
             self.overwrites.then(|| "overwrites".to_owned()),
         ];
         write!(f, "{}", wrong.into_iter().flatten().collect::<Vec<_>>().join(", "))
@@ -187,6 +190,10 @@ impl Shared {
             tokio::time::sleep(delay).await;
         }
         self.reachable().await?;
+        let signature = parts.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        if faults.refused_key.is_some_and(|key| signature.contains(&format!("Credential={key}/"))) {
+            return Ok(refusal(StatusCode::FORBIDDEN, "InvalidAccessKeyId"));
+        }
         let deletes =
             parts.method == Method::DELETE || parts.uri.query().is_some_and(|query| query.starts_with("delete"));
         if faults.refuses_deletes && deletes {

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use lockgate_common::extensions::JournalCopies;
+
 use super::JournalMember;
-use crate::{BrokerView, Incarnation, ShardId, View};
+use crate::{BrokerView, Feature, Incarnation, ShardId, View};
 
 /// The number of members of a journal. With the owner, a write is in the memory of three machines.
 const MEMBERS: usize = 2;
@@ -42,6 +44,17 @@ pub fn choose_members(
     }
     chosen.sort();
     chosen
+}
+
+/// Compares the copies that the owner of a shard reports with those that it could have. `None` without a journal.
+pub fn describe_copies(view: &View, shard: ShardId, kept: u32) -> Option<JournalCopies> {
+    if kept == 0 || !view.is_active(Feature::Journal) {
+        return None;
+    }
+    let owner = view.shards.get(&shard)?.incarnation;
+    let wanted = 1 + choose_members(view, shard, &[], &[owner]).len() as u32;
+    // A member that has begun to drain counts until it is replaced.
+    Some(JournalCopies { kept, wanted: wanted.max(kept) })
 }
 
 /// Whether some journals have two copies on one machine.
@@ -116,6 +129,19 @@ mod tests {
         let shared = [&["x", "x", "y", "z"][..], &["", "", ""], &["x"], &["x", "x", "y"]]
             .map(|all| copies_share_machines(&on(all)));
         assert_eq!(shared, [false, false, false, true]);
+    }
+
+    #[test]
+    fn copies_are_missing_only_if_other_brokers_could_keep_them() {
+        let wanted = |view: &View, kept| describe_copies(view, 7, kept).map(|copies| copies.wanted);
+        let mut view = view(&["a"; 4]);
+        view.shards.insert(7, crate::ShardView { owner: 1, incarnation: id(1), epoch: 1 });
+        assert_eq!(wanted(&view, 1), None, "not all brokers allow journals yet");
+        view.features = [Feature::Journal].into_iter().collect();
+        assert_eq!([0, 1, 3].map(|kept| wanted(&view, kept)), [None, Some(3), Some(3)]);
+        view.brokers.remove(&4);
+        view.brokers.get_mut(&3).expect("there").draining = true;
+        assert_eq!([2, 3].map(|kept| wanted(&view, kept)), [Some(2), Some(3)]);
     }
 
     #[test]

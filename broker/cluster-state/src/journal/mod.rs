@@ -44,7 +44,7 @@ use super::message::{Address, Incarnation};
 
 pub use forgotten::ForgottenMembers;
 pub use inherited::{InheritedTail, InheritedTails};
-pub use members::{choose_members, copies_share_machines};
+pub use members::{choose_members, copies_share_machines, describe_copies};
 pub use owner::JournalOwner;
 pub use recovery::{SearchStep, TailAnswer, TailSearch};
 pub use row::JournalRow;

@@ -12,6 +12,7 @@ use lockgate_cluster_state::journal::{
     AwaitedMember, JournalMember, JournalRow, MemberReport, MemberState, SearchStep, Sequence, TailAnswer, TailSearch,
 };
 use lockgate_cluster_state::{Epoch, Incarnation, ShardId};
+use lockgate_common::extensions::JournalMemberStatus;
 use lockgate_config::ClusterSettings;
 use lockgate_log::store::StoreError;
 use lockgate_store_bucket::JournalReader;
@@ -186,6 +187,7 @@ impl PeerJournalReader {
     fn remind(&self, request: TailRequest, member: &JournalMember, awaited: Option<&AwaitedMember>, error: &TailError) {
         let until = match awaited.and_then(AwaitedMember::lost_in_ms) {
             _ if matches!(error, TailError::Lost) => format!("`lockgate broker forget {}`", member.address),
+            _ if matches!(error, TailError::Interrupted(_)) => format!("it answers. {}", JournalMemberStatus::WAY_OUT),
             Some(left_ms) => format!("it answers, or {} s have passed", left_ms.div_ceil(1_000)),
             None => format!("it answers, or `lockgate broker forget {}`", member.address),
         };

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use lockgate_cluster_state::journal::{JournalMember, JournalOwner, JournalRow, Sequence};
 use lockgate_cluster_state::{Address, Epoch, Feature, Incarnation, ShardId, View};
+use lockgate_common::tasks::essential;
 use lockgate_store_bucket::{Shard, ShardJournal};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
@@ -71,6 +72,8 @@ struct Follower {
     member: Incarnation,
     address: Address,
     joined: Sequence,
+    /// A member that is tried again may refuse at once, so it counts as a copy only after its first answer.
+    has_answered: bool,
     parts: mpsc::UnboundedSender<JournalPart>,
 }
 
@@ -207,6 +210,9 @@ impl OwnedJournal {
         let acknowledged = {
             let mut state = self.state.lock();
             state.owner.held(member, joined, held);
+            for follower in &mut state.followers {
+                follower.has_answered |= follower.member == member && follower.joined == joined;
+            }
             state.acknowledged()
         };
         self.acknowledge(acknowledged);
@@ -344,9 +350,10 @@ impl ShardJournal for OwnedJournal {
                     member: member.incarnation,
                     address: member.address.clone(),
                     joined: sequence,
+                    has_answered: false,
                     parts,
                 });
-                tokio::spawn(journal.clone().follow(member, sequence, receiver));
+                tokio::spawn(essential("journal follower", journal.clone().follow(member, sequence, receiver)));
             }
         }
     }
@@ -385,6 +392,15 @@ impl ShardJournal for OwnedJournal {
         state.owner.acknowledges() && !state.is_deferring()
     }
 
+    fn copies(&self) -> u32 {
+        let state = self.state.lock();
+        if state.closed || !state.is_needed {
+            return 0;
+        }
+        let durable = state.owner.durable_sequence();
+        1 + state.followers.iter().filter(|follower| follower.has_answered && follower.joined <= durable).count() as u32
+    }
+
     fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
@@ -407,6 +423,7 @@ mod tests {
             member: Incarnation(uuid::Uuid::nil()),
             address: "member:9093".into(),
             joined: 0,
+            has_answered: false,
             parts,
         });
         state.send(writes);
@@ -437,7 +454,13 @@ mod tests {
         let (parts, mut receiver) = mpsc::unbounded_channel();
         let mut state = JournalState { last: 9, ..JournalState::new() };
         state.owner.named(1, std::slice::from_ref(&member));
-        state.followers.push(Follower { member: member.incarnation, address: member.address, joined: 1, parts });
+        state.followers.push(Follower {
+            member: member.incarnation,
+            address: member.address,
+            joined: 1,
+            has_answered: false,
+            parts,
+        });
         state.owner.durable(1);
         state.owner.named(5, &[]);
         for (durable, forgotten) in [(4, None), (5, Some(9))] {

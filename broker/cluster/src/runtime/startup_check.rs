@@ -6,13 +6,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use lockgate_catalog::Catalog;
+use lockgate_cluster_state::journal::MemberState;
 use lockgate_cluster_state::view::Membership;
+use lockgate_cluster_state::{Feature, OPENING_REQUESTS};
+use lockgate_common::extensions::{JournalMemberStatus, NoticedDamage};
 use lockgate_log::LogManager;
 use lockgate_trust::ClusterTrust;
 
+use super::admin::ClusterAdmin;
 use crate::runtime::driver::DriverHandle;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval while a shard waits for a running journal member. It is longer, because each check asks all brokers.
+const MEMBER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// After this time the broker reports ready anyway: one broken shard must not remove all brokers from their load
 /// balancer. A new controller waits 6 s for the owners of shards, and opening shards takes several seconds.
 const TIMEOUT: Duration = Duration::from_secs(25);
@@ -27,20 +33,53 @@ pub struct StartupCheck {
     pub trust: Arc<ClusterTrust>,
     /// `host:port` at which clients connect first to reach this broker.
     pub addresses: Vec<String>,
+    pub(super) admin: Arc<ClusterAdmin>,
 }
 
 impl StartupCheck {
     /// Waits until nothing is missing, and reports what is. No check depends on the readiness of other brokers, which
     /// would block a start of all.
-    pub async fn wait_until_complete(self, report: impl Fn(&'static str)) {
-        let started = Instant::now();
+    pub async fn wait_until_complete(self, report: impl Fn(String)) {
+        let mut since = Instant::now();
         while let Some(missing) = self.missing().await {
-            if started.elapsed() >= TIMEOUT {
+            if let Some(reason) = self.awaited_running_member().await {
+                // The time starts again, because a new controller learns of the wait only with the next opening.
+                since = Instant::now();
+                report(reason);
+                tokio::time::sleep(MEMBER_CHECK_INTERVAL).await;
+                continue;
+            }
+            if since.elapsed() >= self.timeout() {
                 return tracing::warn!(missing, "startup checks timed out");
             }
-            report(missing);
+            report(missing.to_owned());
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
+    }
+
+    /// With journals, the time has to last until an opening has asked the members.
+    fn timeout(&self) -> Duration {
+        let has_journals = self.handle.status().borrow().view.is_active(Feature::Journal);
+        if has_journals { TIMEOUT + Duration::from_millis(OPENING_REQUESTS * self.handle.bucket_ms()) } else { TIMEOUT }
+    }
+
+    /// Says so if a shard waits, or may wait, for a running journal member. No timeout ends this wait: a rollout would go on
+    /// to that member, and lose its records.
+    async fn awaited_running_member(&self) -> Option<String> {
+        let mut members = match self.admin.journal_reader.waits.ask(None).await {
+            Ok(members) => members,
+            Err(error) => return Some(format!("the controller does not answer: {error}")),
+        };
+        members.retain(|awaited| awaited.report.state == MemberState::Running);
+        if members.is_empty() {
+            return None;
+        }
+        // The members of a damaged shard are not asked any more, so their last state stays.
+        let damage = self.admin.damage.ask_all(false).await;
+        let is_damaged = |shard| damage.iter().any(|one| one.shard == shard && one.kind == NoticedDamage::OFFLINE);
+        let report = &members.iter().find(|awaited| !is_damaged(awaited.report.shard))?.report;
+        let way_out = JournalMemberStatus::WAY_OUT;
+        Some(format!("shard {} waits for the journal member {}. {way_out}", report.shard, report.member.address))
     }
 
     async fn missing(&self) -> Option<&'static str> {

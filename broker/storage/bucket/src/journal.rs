@@ -46,6 +46,11 @@ pub trait ShardJournal: Send + Sync + 'static {
     /// Whether writes are acknowledged without the bucket at present, so that it can have them later.
     fn acknowledges(&self) -> bool;
 
+    /// How many brokers get a write before it is acknowledged, this one included. 0 if the shard needs no journal.
+    fn copies(&self) -> u32 {
+        0
+    }
+
     /// Tells the journal that the shard is handed over: from now on, only the bucket acknowledges.
     fn close(&self);
 }
@@ -68,6 +73,11 @@ impl Shard {
     /// Uses a journal from the next write on. Has an effect only once.
     pub fn attach_journal(&self, journal: Arc<dyn ShardJournal>) {
         self.context.attach_journal(journal);
+    }
+
+    /// See [`ShardJournal::copies`].
+    pub fn journal_copies(&self) -> u32 {
+        self.context.journal().map_or(0, |journal| journal.copies())
     }
 
     /// Writes the row with the journal members; `None` deletes it.

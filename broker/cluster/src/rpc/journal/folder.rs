@@ -46,7 +46,7 @@ pub enum JournalFolderError {
 /// The locked journal folder of this broker.
 pub struct JournalFolder {
     path: PathBuf,
-    _lock: File,
+    lock: File,
     origin: Bytes,
     /// This process's newest membership in each shard, and its files. It has none after a failure.
     own: BTreeMap<ShardId, (JournalMembership, Option<TailFiles>)>,
@@ -71,17 +71,7 @@ impl JournalFolder {
     pub(super) fn open_with_origin(parent: &Path, origin: Bytes) -> Result<Self, JournalFolderError> {
         let path = parent.join(PRIVATE_FOLDER);
         let unusable = |error| JournalFolderError::Unusable(path.clone(), error);
-        fs::create_dir_all(&path).map_err(unusable)?;
-        let found = fs::symlink_metadata(&path).map_err(unusable)?;
-        if !found.is_dir() || found.uid() != rustix::process::geteuid().as_raw() {
-            return Err(JournalFolderError::NotPrivate(path));
-        }
-        let lock = File::open(&path).map_err(unusable)?;
-        lock.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => JournalFolderError::Locked(path.clone()),
-            TryLockError::Error(error) => unusable(error),
-        })?;
-        lock.set_permissions(Permissions::from_mode(0o700)).map_err(unusable)?;
+        let lock = create_and_lock(&path)?;
         let mut inherited = InheritedTails::default();
         let mut unrecovered = BTreeSet::new();
         let mut failures = 0;
@@ -102,7 +92,7 @@ impl JournalFolder {
                 }
             }
         }
-        Ok(Self { path, _lock: lock, origin, own: BTreeMap::new(), inherited, unrecovered, failures })
+        Ok(Self { path, lock, origin, own: BTreeMap::new(), inherited, unrecovered, failures })
     }
 
     /// Starts the files of a membership, instead of this process's earlier ones for the shard.
@@ -111,12 +101,29 @@ impl JournalFolder {
         if self.own.get(&shard).is_some_and(|(known, _)| *known == membership) {
             return Ok(());
         }
+        self.create_again().inspect_err(|error| self.fail(membership, error))?;
         let folder = self.folder_of(shard, member);
         delete(&folder);
         let header =
             TailHeader { shard, epoch, member, durable: joined, start: 0, end: 0, origin: self.origin.clone() };
         let files = TailFiles::create(folder, header).inspect_err(|error| self.fail(membership, error))?;
         self.own.insert(shard, (membership, Some(files)));
+        Ok(())
+    }
+
+    /// Creates the folder again if the one at its path is no longer the locked one.
+    fn create_again(&mut self) -> io::Result<()> {
+        let locked = self.lock.metadata()?;
+        if fs::symlink_metadata(&self.path)
+            .is_ok_and(|found| (found.dev(), found.ino()) == (locked.dev(), locked.ino()))
+        {
+            return Ok(());
+        }
+        self.lock = create_and_lock(&self.path).map_err(|error| match error {
+            JournalFolderError::Unusable(_, cause) => cause,
+            error => io::Error::other(error),
+        })?;
+        tracing::warn!(folder = %self.path.display(), "journal folder created again");
         Ok(())
     }
 
@@ -132,13 +139,12 @@ impl JournalFolder {
         kept
     }
 
-    /// Frees the space of the writes that the bucket has.
-    pub(super) fn shrink(&mut self, shard: ShardId) {
-        if let Some(&mut (membership, Some(ref mut files))) = self.own.get_mut(&shard)
-            && let Err(error) = files.shrink()
-        {
-            self.fail(membership, &error);
-        }
+    /// Frees the space of the writes that the bucket has. Fails if the files cannot take further writes.
+    pub(super) fn shrink(&mut self, shard: ShardId) -> io::Result<()> {
+        let Some(&mut (membership, Some(ref mut files))) = self.own.get_mut(&shard) else {
+            return Err(io::Error::other("an earlier write has failed"));
+        };
+        files.shrink().inspect_err(|error| self.fail(membership, error))
     }
 
     /// The owner `epoch` serves the shard, so the files for earlier ones are not needed any more.
@@ -162,6 +168,23 @@ impl JournalFolder {
     fn folder_of(&self, shard: ShardId, member: Incarnation) -> PathBuf {
         self.path.join(format!("{shard}-{}", member.0))
     }
+}
+
+/// Creates the private folder if it is missing, and returns its lock.
+fn create_and_lock(path: &Path) -> Result<File, JournalFolderError> {
+    let unusable = |error| JournalFolderError::Unusable(path.to_owned(), error);
+    fs::create_dir_all(path).map_err(unusable)?;
+    let found = fs::symlink_metadata(path).map_err(unusable)?;
+    if !found.is_dir() || found.uid() != rustix::process::geteuid().as_raw() {
+        return Err(JournalFolderError::NotPrivate(path.to_owned()));
+    }
+    let lock = File::open(path).map_err(unusable)?;
+    lock.try_lock().map_err(|error| match error {
+        TryLockError::WouldBlock => JournalFolderError::Locked(path.to_owned()),
+        TryLockError::Error(error) => unusable(error),
+    })?;
+    lock.set_permissions(Permissions::from_mode(0o700)).map_err(unusable)?;
+    Ok(lock)
 }
 
 fn delete(folder: &Path) {

@@ -17,8 +17,7 @@ use lockgate_cluster_state::journal::{JournalMember, JournalRefusal, JournalTail
 use lockgate_cluster_state::{Epoch, Incarnation, ShardId, View};
 use parking_lot::Mutex;
 use thiserror::Error;
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
 use tonic::{Code, Status, Streaming};
 
 pub use self::folder::JournalFolder;
@@ -48,15 +47,30 @@ pub struct JournalKeeper {
 struct OwnerStream {
     keeper: Arc<JournalKeeper>,
     membership: JournalMembership,
-    /// The task that regularly frees space in the journal folder, if there is such a folder.
-    shrinking: Option<JoinHandle<()>>,
+}
+
+impl OwnerStream {
+    /// Waits for the next request. Meanwhile it frees space in the journal folder, and fails if the folder does, so that the
+    /// owner of an idle shard learns of that too.
+    async fn next_request(
+        &self,
+        requests: &mut Streaming<proto::KeepWritesRequest>,
+        shrinks: &mut Interval,
+    ) -> Result<Option<proto::KeepWritesRequest>, Status> {
+        loop {
+            tokio::select! {
+                request = requests.message() => return request,
+                _ = shrinks.tick(), if self.keeper.has_folder() => {
+                    let shrunk = self.keeper.with_folder(|folder| folder.shrink(self.membership.shard));
+                    shrunk.transpose().map_err(|error| folder_failure(&error))?;
+                }
+            }
+        }
+    }
 }
 
 impl Drop for OwnerStream {
     fn drop(&mut self) {
-        if let Some(task) = &self.shrinking {
-            task.abort();
-        }
         self.keeper.with_folder(|folder| folder.shrink(self.membership.shard));
         let mut memberships = self.keeper.memberships.lock();
         if let Some((newest, ended)) = memberships.get_mut(&self.membership.shard)
@@ -186,7 +200,7 @@ impl JournalKeeper {
         self.with_folder(|folder| folder.join(membership)).transpose().map_err(|error| folder_failure(&error))?;
         memberships.insert(membership.shard, (membership, None));
         drop((tails, memberships));
-        Ok(OwnerStream { keeper: self, membership, shrinking: None })
+        Ok(OwnerStream { keeper: self, membership })
     }
 
     /// Keeps writes, and returns the last one that is kept.
@@ -211,21 +225,15 @@ impl JournalKeeper {
         let first = first.ok_or_else(|| Status::invalid_argument("the first request has no membership"))?;
         wire::check_version(first.version)?;
         let membership = JournalMembership::decode(first).map_err(wire::refusal)?;
-        let mut owner = self.clone().join(membership)?;
-        owner.shrinking = self.has_folder().then(|| tokio::spawn(self.shrink_regularly(membership.shard)));
-        let answers = stream::try_unfold((owner, requests), |(owner, mut requests)| async move {
-            let Some(request) = requests.message().await? else { return Ok(None) };
+        let owner = self.join(membership)?;
+        let mut shrinks = interval_at(Instant::now() + SHRINK_INTERVAL, SHRINK_INTERVAL);
+        shrinks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let answers = stream::try_unfold((owner, requests, shrinks), |(owner, mut requests, mut shrinks)| async move {
+            let Some(request) = owner.next_request(&mut requests, &mut shrinks).await? else { return Ok(None) };
             let held = owner.keeper.keep(&owner.membership, request)?;
-            Ok(Some((proto::KeepWritesResponse { held }, (owner, requests))))
+            Ok(Some((proto::KeepWritesResponse { held }, (owner, requests, shrinks))))
         });
         Ok(answers.boxed())
-    }
-
-    async fn shrink_regularly(self: Arc<Self>, shard: ShardId) {
-        loop {
-            tokio::time::sleep(SHRINK_INTERVAL).await;
-            self.with_folder(|folder| folder.shrink(shard));
-        }
     }
 
     pub(super) fn read_writes(

@@ -50,6 +50,8 @@ struct Segments {
 
 impl TailFiles {
     pub(super) fn create(folder: PathBuf, header: TailHeader) -> io::Result<Self> {
+        // Otherwise a full folder would count as a copy until its first write.
+        check_space(folder.parent().unwrap_or(&folder))?;
         fs::create_dir(&folder)?;
         let header_file = File::create_new(folder.join(HEADER))?;
         header_file.write_all_at(&header.encode(), 0)?;
@@ -95,7 +97,7 @@ impl TailFiles {
         self.write_header()
     }
 
-    /// Deletes the segments that wait for reuse.
+    /// Deletes the segments that wait for reuse, and checks that the folder can take new ones.
     pub(super) fn shrink(&mut self) -> io::Result<()> {
         if self.ends.is_empty() && self.stream.get_mut().current.take().is_some() {
             let next = self.header.end.next_multiple_of(SEGMENT_BYTES);
@@ -106,7 +108,8 @@ impl TailFiles {
         }
         let Segments { folder, oldest, first_needed, .. } = self.stream.get_mut();
         let mut spare = std::mem::replace(oldest, *first_needed)..*first_needed;
-        spare.try_for_each(|number| fs::remove_file(segment(folder, number)))
+        spare.try_for_each(|number| fs::remove_file(segment(folder, number)))?;
+        check_space(&folder.join(HEADER))
     }
 
     /// Stores the header. A segment is free only when the stored header does not need it.
@@ -125,12 +128,7 @@ impl Segments {
             self.oldest += 1;
             return File::options().write(true).open(path);
         }
-        let space = rustix::fs::statvfs(&self.folder)?;
-        let [free, size] = [space.f_bavail, space.f_blocks].map(|blocks| blocks.saturating_mul(space.f_frsize));
-        if free < MAX_RESERVE_BYTES.min(size / 4) {
-            let reason = format!("only {} of {} MiB are free; enlarge the file system", free >> 20, size >> 20);
-            return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
-        }
+        check_space(&self.folder)?;
         File::create_new(path)
     }
 }
@@ -151,6 +149,17 @@ impl Write for Segments {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Fails if the path is gone, or if its file system has only the reserve left.
+fn check_space(path: &Path) -> io::Result<()> {
+    let space = rustix::fs::statvfs(path)?;
+    let [free, size] = [space.f_bavail, space.f_blocks].map(|blocks| blocks.saturating_mul(space.f_frsize));
+    if free < MAX_RESERVE_BYTES.min(size / 4) {
+        let reason = format!("only {} of {} MiB are free; enlarge the file system", free >> 20, size >> 20);
+        return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
+    }
+    Ok(())
 }
 
 fn segment(folder: &Path, number: u64) -> PathBuf {

@@ -185,6 +185,18 @@ fn deleted_files_end_the_membership_until_the_next_row() {
 }
 
 #[test]
+fn deleted_folder_is_noticed_without_writes_and_is_created_and_locked_again() {
+    let folder = tempdir().expect("a folder");
+    let owner = join(&start(&folder, 1), 10);
+    fs::remove_dir_all(folder.path()).expect("removed");
+    assert!(matches!(owner.keeper.with_folder(|folder| folder.shrink(SHARD)), Some(Err(_))));
+    assert_eq!(keep(&join(&owner.keeper, 20), 20, &[write(21, 5)]), Some(21));
+    assert!(matches!(open(&folder, "boot 1"), Err(JournalFolderError::Locked(_))));
+    drop(owner);
+    assert_eq!(read(&start(&folder, 2), 1, OWNER, 20), Some(vec![write(21, 5)]));
+}
+
+#[test]
 fn folder_is_private_and_has_one_process() {
     let folder = tempdir().expect("a folder");
     let linked = tempdir().expect("a folder");

@@ -189,13 +189,13 @@ impl WireFormat for Claim {
     type Proto = proto::Claim;
 
     fn encode(&self) -> proto::Claim {
-        let Self { shard, epoch, active, undurable_ms } = *self;
-        proto::Claim { shard, epoch, active, undurable_ms }
+        let Self { shard, epoch, active, undurable_ms, journal_copies } = *self;
+        proto::Claim { shard, epoch, active, undurable_ms, journal_copies }
     }
 
     fn decode(proto: proto::Claim) -> Result<Self, MalformedMessage> {
-        let proto::Claim { shard, epoch, active, undurable_ms } = proto;
-        Ok(Self { shard, epoch, active, undurable_ms })
+        let proto::Claim { shard, epoch, active, undurable_ms, journal_copies } = proto;
+        Ok(Self { shard, epoch, active, undurable_ms, journal_copies })
     }
 }
 

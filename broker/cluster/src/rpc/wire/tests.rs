@@ -64,6 +64,7 @@ fn heartbeat() -> Heartbeat {
                 epoch: 1 << shard.min(63),
                 active: shard % 2 == 0,
                 undurable_ms: u64::from(shard),
+                journal_copies: shard % 4,
             })
             .collect(),
         shard_lease_ms: Some(2_000),
@@ -158,7 +159,7 @@ fn invalid_fields_are_refused_by_name() {
         change(&mut heartbeat);
         Message::Heartbeat(Box::new(heartbeat))
     };
-    let claim = Claim { shard: 1, epoch: 1, active: false, undurable_ms: 0 };
+    let claim = Claim { shard: 1, epoch: 1, active: false, undurable_ms: 0, journal_copies: 0 };
     let sentence = "x".repeat(limits::PEER_TEXT_BYTES + 1);
     let mut crowd = view();
     crowd.brokers.insert(-1, crowd.brokers[&0].clone());

@@ -175,6 +175,11 @@ impl DriverHandle {
         BUCKET_TIMEOUT + Duration::from_millis(OPERATION_REQUESTS * self.shared.bucket_ms.load(Ordering::Relaxed))
     }
 
+    /// The usual time of a request to the bucket (ms).
+    pub fn bucket_ms(&self) -> u64 {
+        self.shared.bucket_ms.load(Ordering::Relaxed)
+    }
+
     /// Stores the bucket's latency, and returns the previous one.
     pub(super) fn set_bucket_ms(&self, ms: u64) -> u64 {
         self.shared.bucket_ms.swap(ms, Ordering::Relaxed)

@@ -39,6 +39,8 @@ struct OpenShard {
     shard: Arc<Shard>,
     /// Whether the state machine was told of pending writes.
     has_pending_writes: bool,
+    /// The journal's copies that the state machine was last told of.
+    journal_copies: u32,
     /// Number of requested proofs. SlateDB runs one at a time.
     requested_proofs: Arc<AtomicU64>,
     /// Start of the running series of proofs, or of the last proof beside it.
@@ -125,6 +127,7 @@ impl OpenShards {
             OpenShard {
                 shard: opened,
                 has_pending_writes: false,
+                journal_copies: 0,
                 requested_proofs: Arc::default(),
                 proof_began: MonotonicTime::default(),
             },
@@ -213,7 +216,7 @@ impl OpenShards {
         }
     }
 
-    /// Reports the age of pending writes of each shard, where it has changed.
+    /// Reports the age of each shard's pending writes and the number of their copies, where these have changed.
     pub(super) fn pending_writes(&mut self, now: MonotonicTime) -> Vec<Event> {
         let mut events = Vec::new();
         for ((shard, epoch), open) in &mut self.open {
@@ -222,6 +225,10 @@ impl OpenShards {
                 open.has_pending_writes = age.is_some();
                 let since = age.map(|age| now.before(age.as_millis() as u64));
                 events.push(Event::WritesPending { shard: *shard, epoch: *epoch, since });
+            }
+            let copies = open.shard.journal_copies();
+            if std::mem::replace(&mut open.journal_copies, copies) != copies {
+                events.push(Event::JournalCopies { shard: *shard, epoch: *epoch, copies });
             }
         }
         events

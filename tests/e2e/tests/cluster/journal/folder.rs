@@ -16,8 +16,8 @@ use lockgate_harness::until;
 use lockgate_harness::volume::Volume;
 use lockgate_harness::wire::Connection;
 
-use super::members::{kill_all, use_journal};
-use super::{TIMEOUT, TOPIC, leader, record};
+use super::members::{kill_all, status, use_journal};
+use super::{TIMEOUT, TOPIC, leader, record, shard_values};
 
 fn options() -> Options {
     let mut options = Options { journal_folder: true, ..super::options() };
@@ -25,7 +25,7 @@ fn options() -> Options {
     options
 }
 
-fn send(cluster: &Cluster, number: usize) -> Option<i64> {
+pub(super) fn send(cluster: &Cluster, number: usize) -> Option<i64> {
     let mut connection = Connection::plain(cluster.brokers[leader(cluster)?].plaintext_address()).ok()?;
     produce(&mut connection, TOPIC, 0, record(number)).ok()
 }
@@ -50,7 +50,7 @@ fn restart(cluster: &mut Cluster) -> Result<usize> {
     Ok(offset as usize)
 }
 
-fn is_logged(cluster: &Cluster, text: &str) -> bool {
+pub(super) fn is_logged(cluster: &Cluster, text: &str) -> bool {
     cluster.brokers.iter().any(|broker| broker.log_text().contains(text))
 }
 
@@ -110,6 +110,37 @@ fn bucket_that_is_restored_at_its_url_does_not_use_the_files() -> Result<()> {
     Ok(())
 }
 
+/// Waits until the status and the leader's metrics show that the shard has so many copies.
+fn wait_for_copies(cluster: &Cluster, kept: u32) -> Result<()> {
+    let wanted = cluster.brokers.len() as u32;
+    until(TIMEOUT, &format!("the shard has {kept} of {wanted} copies"), || {
+        let owner = &cluster.brokers[leader(cluster)?];
+        let shown = status(owner)?.shards.pop()?.journal_copies?;
+        let is_measured = shard_values(owner, "lockgate_shard_journal_copies")? == [kept]
+            && shard_values(owner, "lockgate_shard_journal_copies_wanted")? == [wanted];
+        (is_measured && shown.kept == kept && shown.wanted == wanted).then_some(())
+    })
+    .with_context(|| cluster.log_tails())
+}
+
+#[test]
+fn deleted_folder_is_created_again_and_is_a_missing_copy_while_that_fails() -> Result<()> {
+    let cluster = Cluster::start(3, &options())?;
+    let (owner, _) = use_journal(&cluster)?;
+    let folder = cluster.brokers[(owner + 1) % 3].journal_folder();
+    // No record is written, so the member has to notice the deletion by itself.
+    fs::remove_dir_all(&folder)?;
+    until(TIMEOUT, "the folder is created again", || folder.join("lockgate-journal").is_dir().then_some(()))?;
+    wait_for_copies(&cluster, 3)?;
+
+    // A file in its place keeps the broker from creating it.
+    fs::remove_dir_all(&folder)?;
+    fs::write(&folder, "")?;
+    wait_for_copies(&cluster, 2)?;
+    fs::remove_file(&folder)?;
+    wait_for_copies(&cluster, 3)
+}
+
 fn free_bytes(folder: &Path) -> Result<u64> {
     let space = rustix::fs::statvfs(folder)?;
     Ok(space.f_bavail * space.f_frsize)
@@ -134,6 +165,11 @@ fn member_with_a_full_folder_leaves_the_acknowledgement_to_the_bucket() -> Resul
     let sent = stored + 5;
     (stored + 1..sent).try_for_each(|number| send(&cluster, number).map(drop)).with_context(|| cluster.log_tails())?;
     ensure!(has_counted(&cluster.brokers[1 - owner], "lockgate_journal_folder_failures"), "{}", cluster.log_tails());
+    // The member is tried again, and must refuse although the shard is idle.
+    let refusals = || cluster.brokers[1 - owner].log_text().matches("journal folder failed").count();
+    let before = refusals();
+    until(TIMEOUT, "the member refuses again", || (refusals() > before).then_some(()))?;
+    wait_for_copies(&cluster, 1)?;
     kill_all(&mut cluster, owner)?;
     let kept = restart(&mut cluster)?;
     ensure!(kept >= sent, "{kept} of {sent} acknowledged records are left");

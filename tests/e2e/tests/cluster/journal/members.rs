@@ -17,13 +17,13 @@ use lockgate_harness::wire::Connection;
 use super::{TIMEOUT, TOPIC, leader, options, record};
 
 /// Options for a cluster with one shard and this additional setting.
-fn options_with(setting: &str) -> Options {
+pub(super) fn options_with(setting: &str) -> Options {
     let mut options = options();
     options.cluster.extend(["shards = 1".to_owned(), setting.to_owned()]);
     options
 }
 
-fn status(through: &Broker) -> Option<ClusterStatus> {
+pub(super) fn status(through: &Broker) -> Option<ClusterStatus> {
     let operator = Operator::plain(through.plaintext_address()).ok()?;
     operator.wait(operator.admin().cluster_status()).ok()
 }
@@ -86,6 +86,26 @@ fn shard_returns_after_the_wait_when_all_brokers_are_replaced() -> Result<()> {
     }
     let shard = status(&cluster.brokers[3]).and_then(|mut status| status.shards.pop()).context("no status")?;
     ensure!(shard.waits_for.is_empty(), "{shard:?}");
+    Ok(())
+}
+
+/// Readiness must not wait for brokers that do not run: they may start only afterwards, or never again.
+#[test]
+fn first_broker_and_the_replacement_of_all_machines_become_ready_alone() -> Result<()> {
+    let options = options_with("accept_journal_loss = false");
+    let mut cluster = Cluster::of_folder(1, |_| options.clone())?;
+    cluster.join(&options)?;
+    let (owner, sent) = use_journal(&cluster)?;
+    kill_all(&mut cluster, owner)?;
+
+    cluster.join(&options)?;
+    let replacement = &cluster.brokers[2];
+    let member = awaited(replacement, 1)?.remove(0);
+    ensure!(member.state == "silent", "{member:?}");
+    let operator = Operator::plain(replacement.plaintext_address())?;
+    operator.wait(operator.admin().forget_broker(&member.address))?;
+    let stored = until(TIMEOUT, "the partition can be read", || cluster.batches(TOPIC, 0).ok())?;
+    ensure!(stored.len() == sent, "{} of {sent} records are stored", stored.len());
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! A cluster whose brokers keep each other's newest writes until the bucket has them: `cluster.acknowledge = "journal"`.
 
+mod expired_keys;
 mod folder;
 mod members;
 
@@ -159,6 +160,19 @@ fn has_metric(broker: &Broker, line: &str) -> bool {
     broker.metrics().is_ok_and(|metrics| metrics.lines().any(|found| found == line))
 }
 
+/// The values of a metric of the broker's shards.
+fn shard_values(broker: &Broker, metric: &str) -> Option<Vec<u32>> {
+    let metrics = broker.metrics().ok()?;
+    let series = metrics.lines().filter_map(|line| line.strip_prefix(metric)?.strip_prefix('{'));
+    series.map(|series| series.rsplit(' ').next()?.parse().ok()).collect()
+}
+
+/// Whether the bucket has all writes of a broker, and the other of two brokers keeps its next ones.
+fn is_stored_and_journaled(owner: &Broker) -> bool {
+    let copies = shard_values(owner, "lockgate_shard_journal_copies").unwrap_or_default();
+    !copies.is_empty() && copies.iter().all(|copies| *copies == 2) && has_metric(owner, "lockgate_undurable_bytes 0")
+}
+
 /// Whether a coordinator has completed one commit and one abort, and the bucket has all of its writes.
 fn has_stored_both_ends(coordinator: &Broker) -> bool {
     has_metric(coordinator, r#"lockgate_transactions{state="CompleteCommit"} 1"#)
@@ -178,8 +192,10 @@ fn lose_markers() -> Result<bool> {
     let mut committed = begin("committed")?;
     let mut aborted = begin("aborted")?;
     let _running = begin("running")?;
-    // The records have to reach the bucket, and the new cluster has to begin using its journal, which no metric shows while idle.
-    thread::sleep(UNTIL_IN_BUCKET);
+    until(TIMEOUT, "the bucket has the records, and the journal is in use", || {
+        is_stored_and_journaled(&cluster.brokers[owner]).then_some(())
+    })
+    .with_context(|| cluster.log_tails())?;
 
     cluster.proxies[owner].set(Faults { cut: Some(StoreOutage::Refuse), ..Faults::default() });
     committed.end(true)?;
