@@ -284,27 +284,50 @@ impl GroupTimes {
             heartbeat_interval: own(HEARTBEAT_INTERVAL).unwrap_or(self.heartbeat_interval),
         }
     }
+
+    /// `prefix` begins the names of the two configs. `allowed` has the session timeouts (milliseconds).
+    fn validate(self, prefix: &str, allowed: Option<&RangeInclusive<u64>>) -> Result<(), String> {
+        let name = format!("{prefix}.session.timeout.ms");
+        let session = self.session_timeout.as_millis() as u64;
+        if let Some(allowed) = allowed.filter(|allowed| !allowed.contains(&session)) {
+            return Err(format!("{name} must be from {} to {}, but it is {session}", allowed.start(), allowed.end()));
+        }
+        if self.heartbeat_interval >= self.session_timeout {
+            let interval = self.heartbeat_interval.as_millis();
+            return Err(format!("{name} ({session}) must be greater than {prefix}.heartbeat.interval.ms ({interval})"));
+        }
+        Ok(())
+    }
 }
 
 /// Checks configs of a group that depend on each other. `session_timeouts`: the allowed ones (milliseconds).
 pub fn validate_together(
     configs: &BTreeMap<String, String>,
     defaults: GroupTimes,
+    image: &CatalogImage,
     session_timeouts: RangeInclusive<u64>,
 ) -> Result<(), String> {
-    for (times, timeout_name, interval_name) in [
-        (defaults.with(configs), SESSION_TIMEOUT, HEARTBEAT_INTERVAL),
-        (StreamsConfig::new(Some(configs)).times, streams_config::SESSION_TIMEOUT, streams_config::HEARTBEAT_INTERVAL),
-    ] {
-        let session = times.session_timeout.as_millis() as u64;
-        if configs.contains_key(timeout_name) && !session_timeouts.contains(&session) {
-            let (min, max) = session_timeouts.into_inner();
-            return Err(format!("{timeout_name} must be from {min} to {max}, but it is {session}"));
-        }
-        if times.heartbeat_interval >= times.session_timeout {
-            let interval = times.heartbeat_interval.as_millis();
-            return Err(format!("{timeout_name} ({session}) must be greater than {interval_name} ({interval})"));
-        }
+    let if_set = |name| configs.contains_key(name).then_some(&session_timeouts);
+    defaults.with(configs).validate("consumer", if_set(SESSION_TIMEOUT))?;
+    let streams = StreamsConfig::new(Some(configs), &image.broker_configs);
+    streams.times.validate("streams", if_set(streams_config::SESSION_TIMEOUT))
+}
+
+/// Checks new broker configs as the defaults of streams groups, also of those that have only one of the two times.
+pub fn validate_streams_defaults(
+    broker: &BTreeMap<String, String>,
+    image: &CatalogImage,
+    session_timeouts: RangeInclusive<u64>,
+) -> Result<(), String> {
+    let times = StreamsConfig::new(None, broker).times;
+    if times == StreamsConfig::new(None, &image.broker_configs).times {
+        return Ok(());
+    }
+    let allowed = broker.contains_key("group.streams.session.timeout.ms").then_some(&session_timeouts);
+    times.validate("group.streams", allowed)?;
+    for (group, configs) in image.group_configs.iter() {
+        let times = StreamsConfig::new(Some(configs), broker).times;
+        times.validate("streams", None).map_err(|why| format!("in group '{group}', {why}"))?;
     }
     Ok(())
 }
@@ -353,7 +376,7 @@ mod tests {
     fn validate_together_refuses_conflicting_times() {
         let defaults =
             GroupTimes { session_timeout: Duration::from_secs(45), heartbeat_interval: Duration::from_secs(5) };
-        let validate = |configs| validate_together(&configs, defaults, 6_000..=1_800_000);
+        let validate = |configs| validate_together(&configs, defaults, &CatalogImage::default(), 6_000..=1_800_000);
         for good in [("6000", ""), ("", "44999"), ("1800000", "1799999"), ("50000", "15000")] {
             assert_eq!(validate(configs(good.0, good.1)), Ok(()), "{good:?}");
         }

@@ -1,10 +1,11 @@
-//! The configs that apply to a streams group (KIP-1071).
+//! The configs that apply to a streams group (KIP-1071): its own, otherwise the cluster-wide `group.streams.*`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::CatalogImage;
-use super::group_config::{self, GroupTimes};
+use super::group_config::{self, GROUP_CONFIGS, GroupTimes};
+use super::topic_config::ConfigDefinition;
 
 pub(crate) const RECOVERY_LAG: &str = "streams.acceptable.recovery.lag";
 pub(crate) const ASSIGNOR_OFFLOAD: &str = "streams.assignor.offload.enable";
@@ -19,6 +20,11 @@ pub(crate) const WARMUP_REPLICAS: &str = "streams.num.warmup.replicas";
 /// The maximum number of client tags that count for the placement of standby tasks. Kafka Streams has the same limit.
 const MAX_RACK_TAGS: usize = 5;
 
+/// The configs of streams groups. Each has a dynamic broker config as its default.
+pub fn definitions() -> impl Iterator<Item = &'static ConfigDefinition> {
+    GROUP_CONFIGS.iter().filter(|config| config.name.starts_with("streams."))
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamsConfig<'a> {
     pub times: GroupTimes,
@@ -32,13 +38,14 @@ pub struct StreamsConfig<'a> {
 
 impl<'a> StreamsConfig<'a> {
     pub fn of(group: &str, image: &'a CatalogImage) -> Self {
-        Self::new(image.group_configs.get(group))
+        Self::new(image.group_configs.get(group), &image.broker_configs)
     }
 
-    pub(crate) fn new(configs: Option<&'a BTreeMap<String, String>>) -> Self {
+    pub(crate) fn new(configs: Option<&'a BTreeMap<String, String>>, broker: &'a BTreeMap<String, String>) -> Self {
         let text = |name: &str| {
-            let own = configs.and_then(|configs| configs.get(name)).map(|value| value.trim());
-            own.or_else(|| group_config::find(name).map(|config| config.default)).unwrap_or_default()
+            let Some(config) = group_config::find(name) else { return "" };
+            let own = configs.and_then(|configs| configs.get(name));
+            own.or_else(|| broker.get(config.broker_name)).map_or(config.default, |value| value.trim())
         };
         let time = |name| Duration::from_millis(text(name).parse().unwrap_or_default());
         Self {

@@ -1,5 +1,6 @@
 //! Kafka's names for settings of the config file, as DescribeConfigs returns them. Configs that can be changed at
-//! runtime are the defaults of topics, see [`lockgate_catalog::topic_config`], and two of those here, see
+//! runtime are the defaults of [topics](lockgate_catalog::topic_config) and of
+//! [streams groups](lockgate_catalog::streams_config), and two of those here, see
 //! [`lockgate_catalog::share_config::find_broker_config`].
 
 use lockgate_catalog::limits::MAX_OFFSET_METADATA_BYTES;

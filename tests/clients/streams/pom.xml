@@ -5,11 +5,14 @@
   <groupId>io.lockgate.tests</groupId>
   <artifactId>streams-client</artifactId>
   <version>1</version>
+  <properties>
+    <kafka.version>4.3.1</kafka.version>
+  </properties>
   <dependencies>
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka-streams</artifactId>
-      <version>4.3.1</version>
+      <version>${kafka.version}</version>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>

@@ -30,8 +30,17 @@ impl Streams {
     }
 
     pub fn start_with_prefix(&self, prefix: &str, args: &[&str], output: &Path) -> Result<Process> {
+        self.start_with_libraries("lib/*", prefix, args, output)
+    }
+
+    /// Starts a program with Kafka Streams 4.4, the first version that reports the offsets of its tasks.
+    pub fn start_newest(&self, args: &[&str], output: &Path) -> Result<Process> {
+        self.start_with_libraries("newest/*", PREFIX, args, output)
+    }
+
+    fn start_with_libraries(&self, libraries: &str, prefix: &str, args: &[&str], output: &Path) -> Result<Process> {
         let folder = installed("streams")?;
-        let classes = format!("{}:{}", folder.join("classes").display(), folder.join("lib/*").display());
+        let classes = format!("{}:{}", folder.join("classes").display(), folder.join(libraries).display());
         let output = std::fs::File::options().create(true).append(true).open(output)?;
         let mut command = Command::new("java");
         command

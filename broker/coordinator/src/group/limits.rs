@@ -57,7 +57,7 @@ pub const MAX_ZONE_LINKS: usize = 2_500;
 pub const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(20);
 /// Length of a subtopology's id (bytes), which each assignment repeats. Kafka Streams uses numbers.
 pub const MAX_SUBTOPOLOGY_ID_BYTES: usize = 255;
-/// Memory of a topic, config or tag in a streams group, without its text (bytes).
+/// Memory of a topic, config, tag or task offset in a streams group, without its text (bytes).
 pub const TOPOLOGY_ITEM_BYTES: usize = 128;
 /// Characters of an unknown assignor's name that the error message repeats.
 pub const MAX_ASSIGNOR_NAME_CHARS: usize = 100;

@@ -109,8 +109,8 @@ impl Group {
             GroupKind::Share(_) => return Err(ResponseError::GroupIdNotFound),
             GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) if is_anonymous => return Ok(()),
             GroupKind::Classic(classic) => classic,
-            GroupKind::Consumer(consumer) => return consumer.check_commit(identity),
-            GroupKind::Streams(streams) => return streams.check_task_commit(identity, offsets),
+            GroupKind::Consumer(consumer) => return consumer.check_commit(identity, offsets),
+            GroupKind::Streams(streams) => return streams.check_commit(identity, offsets),
         };
         if identity.generation < 0 && classic.state == GroupState::Empty {
             return Ok(());
@@ -158,7 +158,11 @@ impl GroupCoordinator {
     ) -> Result<(), ResponseError> {
         let TransactionalOffsetCommit { member: identity, producer, guard, offsets } = commit;
         check_group_id(&identity.group)?;
-        let entry = self.find_or_create(&identity.group, Some(requester))?;
+        let entry = if identity.generation < 0 {
+            self.find_or_create(&identity.group, Some(requester))?
+        } else {
+            self.runtime.partitions.find(&identity.group)?.ok_or(ResponseError::IllegalGeneration)?
+        };
         let receiver = self.with_group_for(Some(requester), &entry, |group, now| {
             group.check_transactional_commit(&identity, &offsets)?;
             self.place_offsets(&entry, group, now)?;

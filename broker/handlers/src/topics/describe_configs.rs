@@ -14,7 +14,7 @@ use lockgate_catalog::topic_config::{
     ConfigDefinition, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicDefaults, acknowledge, effective_configs,
     min_insync,
 };
-use lockgate_catalog::{CatalogImage, share_config};
+use lockgate_catalog::{CatalogImage, share_config, streams_config};
 use lockgate_config::Config;
 use lockgate_config::kafka_configs;
 use lockgate_config::kafka_configs::FixedConfig;
@@ -89,7 +89,13 @@ fn describe_resource(
     let is_requested = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| &**key == name));
     let file = acknowledgement::file_defaults(config);
     let defaults = TopicDefaults { file: &file, dynamic: &image.broker_configs };
-    let dynamic = TOPIC_CONFIGS.iter().filter(|known| is_requested(known.broker_name) && !known.broker_name.is_empty());
+    let of_streams = streams_config::definitions().filter(|known| {
+        !DESCRIBED_IF_SET.contains(&known.name) || image.broker_configs.contains_key(known.broker_name)
+    });
+    let dynamic = TOPIC_CONFIGS
+        .iter()
+        .chain(of_streams)
+        .filter(|known| is_requested(known.broker_name) && !known.broker_name.is_empty());
     let finish = |described: ConfigDescription| described.into_masked_result(config, image, options);
     Ok(match find_resource(image, node_id, requested.resource_type, &requested.resource_name)? {
         Resource::Topic(topic) => {
@@ -117,9 +123,12 @@ fn describe_resource(
             let file = group_config::from_file(config.groups.consumer_times(), &config.share_groups);
             let defaults = TopicDefaults { file: &file, dynamic: &image.broker_configs };
             let own = image.group_configs.get(&group);
-            let is_hidden =
-                |name: &str| DESCRIBED_IF_SET.contains(&name) && !own.is_some_and(|own| own.contains_key(name));
-            let known = GROUP_CONFIGS.iter().filter(|known| is_requested(known.name) && !is_hidden(known.name));
+            let is_hidden = |known: &ConfigDefinition| {
+                DESCRIBED_IF_SET.contains(&known.name)
+                    && !own.is_some_and(|own| own.contains_key(known.name))
+                    && !image.broker_configs.contains_key(known.broker_name)
+            };
+            let known = GROUP_CONFIGS.iter().filter(|known| is_requested(known.name) && !is_hidden(known));
             known
                 .map(|known| describe_own_config(own, ConfigSource::Group, known, &defaults).into_result(options))
                 .collect()

@@ -28,7 +28,7 @@ const MEMBERS: i16 = 3;
 const ABORTABLE: i16 = 4;
 /// First version whose clients leave adding the group to the broker.
 const IMPLICIT: i16 = 5;
-/// First version with topic ids, and whose clients know STALE_MEMBER_EPOCH.
+/// First version with topic ids, and whose clients know STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND.
 const TOPIC_IDS: i16 = 6;
 
 impl RequestHandler for TxnOffsetCommitRequest {
@@ -121,6 +121,9 @@ async fn verify_and_commit(
             });
         }
         guard = verified;
+    }
+    if context.version >= TOPIC_IDS {
+        services.groups.check_commit_version(&who, true)?;
     }
     let commit = TransactionalOffsetCommit { member: who, producer, guard, offsets };
     match services.groups.commit_transactional_offsets(requester, commit).await {

@@ -11,7 +11,9 @@ use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::Access;
 use lockgate_catalog::acl::CLUSTER_NAME;
 use lockgate_catalog::topic_config::{self, ConfigDefinition, ConfigType, TopicDefaults};
-use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, Topic, TopicName, group_config, share_config};
+use lockgate_catalog::{
+    CatalogImage, CatalogRecord, ChangeError, Topic, TopicName, group_config, share_config, streams_config,
+};
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_config::Config;
 use lockgate_config::kafka_configs;
@@ -262,6 +264,8 @@ fn decide_change(
             let configs = apply_edits(&current, edits, dynamic, in_effect, ResponseError::InvalidRequest)?;
             let next = TopicDefaults { dynamic: &configs, ..defaults };
             topic_config::validate_together(&BTreeMap::new(), &next).map_err(invalid)?;
+            group_config::validate_streams_defaults(&configs, image, config.groups.session_timeouts())
+                .map_err(invalid)?;
             namespaces::check_new_defaults(image, &defaults, &next)?;
             let record = |name, value| CatalogRecord::BrokerConfig { name, value };
             Ok(changed_records(&image.broker_configs, &configs, record))
@@ -274,11 +278,13 @@ fn decide_change(
                 config.ok_or_else(|| invalid(format!("Unknown group config name: {name}")))
             };
             let current = if alteration.replace { &none } else { own };
-            let mut configs =
-                apply_edits(current, edits, known, |config| config.default, ResponseError::InvalidConfig)?;
+            let in_effect = |config: &ConfigDefinition| {
+                current.get(config.name).map_or_else(|| defaults.value_of(config), String::as_str)
+            };
+            let mut configs = apply_edits(current, edits, known, in_effect, ResponseError::InvalidConfig)?;
             let defaults = config.groups.consumer_times();
             let session_timeouts = config.groups.session_timeouts();
-            group_config::validate_together(&configs, defaults, session_timeouts).map_err(invalid)?;
+            group_config::validate_together(&configs, defaults, image, session_timeouts).map_err(invalid)?;
             config.share_groups.validate_change(own, &configs).map_err(invalid)?;
             dead_letters::admit(image, access, edits, &mut configs)?;
             group_limit::admit(image, access, own, &mut configs)?;
@@ -299,9 +305,11 @@ fn invalid(message: String) -> ConfigsError {
     (ResponseError::InvalidConfig, message)
 }
 
-/// A broker config of share groups, or the topic config for which a broker config is the default.
+/// A broker config of share groups, or the config of topics or streams groups for which a broker config is the default.
 fn find_dynamic(name: &str) -> Option<&'static ConfigDefinition> {
-    share_config::find_broker_config(name).or_else(|| topic_config::find_by_broker_name(name))
+    share_config::find_broker_config(name)
+        .or_else(|| topic_config::find_by_broker_name(name))
+        .or_else(|| streams_config::definitions().find(|config| config.broker_name == name))
 }
 
 fn dynamic(name: &str) -> Result<(&'static ConfigDefinition, &'static str), ConfigsError> {

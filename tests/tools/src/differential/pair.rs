@@ -11,7 +11,7 @@ use super::peer::Peer;
 use super::scenarios::topics::make;
 use super::settle;
 use lockgate_harness::broker::{Broker, Options, free_ports};
-use lockgate_harness::kafka::Kafka;
+use lockgate_harness::kafka::{Kafka, KafkaOptions};
 use lockgate_harness::operator::admin_login;
 use lockgate_harness::requests::{committed, init_producer_id};
 use lockgate_harness::until;
@@ -56,11 +56,30 @@ pub struct Pair {
 impl Pair {
     pub fn start() -> Result<Self> {
         // Producer ids are part of the compared batches and output.
-        let kafka = Kafka::unused()?;
+        Self::of(Kafka::unused()?, &[])
+    }
+
+    /// Brokers whose consumer and streams groups have at most two members, and cannot change their protocol.
+    pub fn with_limits() -> Result<Self> {
+        let properties = [
+            "group.initial.rebalance.delay.ms=0",
+            "group.consumer.max.size=2",
+            "group.streams.max.size=2",
+            "group.consumer.migration.policy=disabled",
+        ];
+        let options = KafkaOptions { properties: properties.map(str::to_owned).to_vec(), ..KafkaOptions::default() };
+        Self::of(
+            Kafka::start_quickly(&options)?,
+            &["consumer_max_size = 2", "consumer_migration_policy = \"disabled\""],
+        )
+    }
+
+    /// `groups` are lines for Lockgate's `[groups]`.
+    fn of(kafka: Kafka, groups: &[&str]) -> Result<Self> {
         let [sasl] = free_ports();
         let lockgate = Broker::start(&Options {
             plaintext: true,
-            groups: vec!["initial_rebalance_delay_ms = 0".to_owned()],
+            groups: ["initial_rebalance_delay_ms = 0"].iter().chain(groups).map(|line| line.to_string()).collect(),
             listener: vec![format!(
                 "\n[[listeners]]\nname = \"sasl\"\nbind = \"127.0.0.1:{sasl}\"\nadvertised = \"localhost:{sasl}\"\n\
                  protocol = \"SASL_PLAINTEXT\""

@@ -10,12 +10,12 @@ use lockgate_catalog::CatalogImage;
 use super::embedded;
 use super::member::{ClassicMemberMetadata, ConsumerMember, MemberMetadata};
 use super::{ConsumerGroup, RequestContext};
-use crate::group::CONSUMER_PROTOCOL_TYPE;
 use crate::group::member::{
     JoinError, JoinRequest, JoinResponse, MemberIdentity, SyncRequest, SyncResponse, duration_to_ms, new_member_id,
 };
 use crate::group::modern::{Assignment, GroupError, MemberState, Metadata};
 use crate::group::state::CurrentTime;
+use crate::group::{CONSUMER_PROTOCOL_TYPE, GroupMigrationPolicy};
 
 impl ConsumerGroup {
     /// JoinGroup by a new or existing member. The caller rolls back after an error.
@@ -28,7 +28,13 @@ impl ConsumerGroup {
         let is_new = join.member.is_empty();
         let id = if is_new { new_member_id(join) } else { Arc::clone(&join.member) };
         let refused = |code| JoinError { code, member: Arc::clone(&join.member) };
-        self.check_group_size(&id).map_err(|error| refused(error.code))?;
+        // Members that joined under another policy may stay.
+        let is_known = self.members.get(&id).is_some_and(ConsumerMember::is_classic);
+        if self.consumer_settings().migration == GroupMigrationPolicy::Disabled && !is_known {
+            tracing::info!(group = %self.id, why = "migration is disabled", "classic member cannot join consumer group");
+            return Err(refused(ResponseError::InconsistentGroupProtocol));
+        }
+        self.check_group_size(&id, join.instance.as_ref()).map_err(|error| refused(error.code))?;
         if !self.supports(join) {
             return Err(refused(ResponseError::InconsistentGroupProtocol));
         }

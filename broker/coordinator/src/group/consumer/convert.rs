@@ -52,7 +52,7 @@ impl ConsumerGroup {
                 previous_epoch: epoch,
                 state,
                 assigned: assigned.clone(),
-                revoking: Default::default(),
+                ..Default::default()
             };
             consumer.put(ConsumerRecord::MemberMetadata(Arc::clone(&member.id), Some(metadata)));
             consumer.put(ConsumerRecord::TargetAssignment(Arc::clone(&member.id), Some(assigned)));

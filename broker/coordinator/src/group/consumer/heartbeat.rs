@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
+use lockgate_catalog::CatalogImage;
 use uuid::Uuid;
 
 use super::member::{ConsumerMember, MemberMetadata};
@@ -12,7 +13,9 @@ use super::records::ConsumerRecord;
 use super::{Assignor, ConsumerGroup, ConsumerProtocol, RequestContext, target};
 use crate::group::ConsumerGroupSettings;
 use crate::group::limits::{MAX_ASSIGNOR_NAME_CHARS, MAX_GROUP_BYTES, MAX_NAME_BYTES, MIN_HEARTBEAT_INTERVAL};
-use crate::group::modern::{Assignment, GroupError, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, Protocol};
+use crate::group::modern::{
+    Assignment, GroupError, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, MemberState, Protocol,
+};
 use crate::group::state::CurrentTime;
 
 /// A member's heartbeat. `None` means that a value has not changed.
@@ -142,7 +145,7 @@ impl ConsumerGroup {
         context: &RequestContext,
         now: CurrentTime,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
-        self.check_group_size(&request.member)?;
+        self.check_group_size(&request.member, request.instance.as_ref())?;
         let owned = request.owned.as_ref().map(|owned| owned.iter().copied().collect::<Assignment>());
         let id =
             if request.member.is_empty() { Uuid::new_v4().to_string().into() } else { Arc::clone(&request.member) };
@@ -197,6 +200,8 @@ impl ConsumerGroup {
         if before.as_ref().is_some_and(|before| before.rack != metadata.rack) {
             self.protocol.zone_changes.note_change(now);
         }
+        let changes_assignor = before.as_ref().is_some_and(|before| before.assignor != metadata.assignor);
+        let assignor_before = changes_assignor.then(|| self.preferred_assignor());
         if before.as_ref() != Some(&metadata) {
             self.put(ConsumerRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
             if self.bytes() > MAX_GROUP_BYTES {
@@ -204,13 +209,38 @@ impl ConsumerGroup {
             }
         }
         let matches_changed = self.refresh_regexes(deferred.as_ref(), context, now);
-        self.update_epoch(names_changed || regex_changed || matches_changed, context.image);
+        let assignor_changed = assignor_before.is_some_and(|before| before != self.preferred_assignor());
+        self.update_epoch(names_changed || regex_changed || matches_changed || assignor_changed, context.image);
         if self.follow_zones(context, now) {
             self.update_epoch(true, context.image);
         }
         // A classic member without an assignment would join again and again.
         let is_classic = self.members.get(id).is_some_and(ConsumerMember::is_classic);
         self.update_target_assignment(context, now, is_classic);
+        if names_changed || regex_changed {
+            self.revoke_unsubscribed(id, context.image);
+        }
         Ok(())
+    }
+
+    /// Takes topics away that a member has left, if its reconciliation has to wait for a target assignment or an earlier
+    /// revocation. Clients fail when they are assigned a topic that they do not subscribe to.
+    fn revoke_unsubscribed(&mut self, id: &Arc<str>, image: &CatalogImage) {
+        let (Some(member), Some(target)) = (self.members.get(id), self.target_assignments.get(id)) else { return };
+        if self.epoch.epoch == self.target_assignment_epoch && member.current.state != MemberState::UnrevokedPartitions
+        {
+            return;
+        }
+        let topics = self.topics_of(&member.metadata).filter_map(|name| image.topic(name));
+        let topics: BTreeSet<_> = topics.map(|topic| topic.id).collect();
+        let target = target.partitions().filter(|(topic, _)| topics.contains(topic)).collect();
+        let mut current = member.current.clone();
+        for (topic, partition) in member.current.assigned.partitions().filter(|(topic, _)| !topics.contains(topic)) {
+            current.assigned.remove(topic, partition);
+            current.revoking.insert(topic, partition);
+            current.state = MemberState::UnrevokedPartitions;
+        }
+        self.put(ConsumerRecord::TargetAssignment(Arc::clone(id), Some(target)));
+        self.put(ConsumerRecord::CurrentAssignment(Arc::clone(id), Some(current)));
     }
 }

@@ -26,6 +26,7 @@ use uuid::Uuid;
 use super::ConsumerGroupSettings;
 use super::changes::EncodedRecord;
 use super::modern::{ModernGroup, Protocol};
+use super::records::OffsetCommitValue;
 use super::state::GroupKind;
 pub use assignor::Assignor;
 pub use heartbeat::{ConsumerHeartbeatRequest, ConsumerHeartbeatResponse};
@@ -61,6 +62,7 @@ impl Protocol for ConsumerProtocol {
     type Metadata = MemberMetadata;
     type Record = SubscriptionRecord;
     const NAME: &str = "consumer";
+    const RAISES_EPOCH_AFTER_REVOCATION: bool = false;
 
     fn group(kind: &mut GroupKind) -> Option<&mut ConsumerGroup> {
         match kind {
@@ -80,6 +82,14 @@ impl Protocol for ConsumerProtocol {
 
     fn claims(_: &MemberMetadata, topic: Uuid, partition: i32) -> impl Iterator<Item = Self::Claim> {
         std::iter::once((topic, partition))
+    }
+
+    fn standby_of(_: &Uuid) -> Option<Uuid> {
+        None
+    }
+
+    fn key_of(&self, _: &str, offset: &OffsetCommitValue) -> Option<Uuid> {
+        offset.topic_id
     }
 
     fn apply(&mut self, record: SubscriptionRecord) -> SubscriptionRecord {

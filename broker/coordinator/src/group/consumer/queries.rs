@@ -31,6 +31,7 @@ pub struct ConsumerGroupMemberDescription {
     pub client_host: Arc<str>,
     pub names: Vec<Arc<str>>,
     pub regex: Option<Arc<str>>,
+    /// Includes the partitions that the member has yet to revoke.
     pub assignment: TopicIdPartitions,
     pub target: TopicIdPartitions,
     pub is_classic: bool,
@@ -50,7 +51,7 @@ impl ConsumerGroup {
             client_host: Arc::clone(&member.metadata.client_host),
             names: member.metadata.names.iter().cloned().collect(),
             regex: member.metadata.regex.clone(),
-            assignment: named(&member.current.assigned),
+            assignment: named(&member.current.owned().collect()),
             target: self.target_assignments.get(id).map(named).unwrap_or_default(),
             is_classic: member.is_classic(),
         };

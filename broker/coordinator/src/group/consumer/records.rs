@@ -18,7 +18,9 @@ use uuid::Uuid;
 
 use super::member::{ClassicMemberMetadata, MemberMetadata};
 use crate::group::member::GroupProtocol;
-use crate::group::modern::{Assignment, CurrentAssignment, GroupEpoch, GroupRecord, MemberState};
+use crate::group::modern::{
+    Assignment, AssignmentEpochs, CurrentAssignment, GroupEpoch, GroupRecord, MemberState, Partitions,
+};
 use crate::runtime::records::{RecordError, RecordReader, RecordWriter};
 
 const GROUP: i16 = 3;
@@ -29,9 +31,10 @@ const TARGET: i16 = 7;
 const CURRENT: i16 = 8;
 const REGEX: i16 = 16;
 const VALUE_VERSION: i16 = 0;
-/// Tags of the only tagged field of two values.
+/// Tags of the only tagged field of two values, and of the partitions of a topic or subtopology.
 const METADATA_HASH_TAG: u32 = 0;
 const CLASSIC_METADATA_TAG: u32 = 0;
+const ASSIGNMENT_EPOCHS_TAG: u32 = 0;
 
 pub(in crate::group) type ConsumerRecord = GroupRecord<Uuid, MemberMetadata, SubscriptionRecord>;
 
@@ -142,8 +145,8 @@ fn encode_current_assignment(current: &CurrentAssignment<Uuid>) -> Bytes {
         value.put_i32(current.epoch);
         value.put_i32(current.previous_epoch);
         value.put_i8(current.state as i8);
-        put_assignment(value, &current.assigned);
-        put_assignment(value, &current.revoking);
+        put_topics(value, &current.assigned, Some(current));
+        put_topics(value, &current.revoking, Some(current));
     })
 }
 
@@ -195,15 +198,35 @@ pub(in crate::group) fn put_strings(value: &mut RecordWriter, strings: &BTreeSet
 }
 
 pub(in crate::group) fn put_assignment(value: &mut RecordWriter, assignment: &Assignment) {
+    put_topics(value, assignment, None);
+}
+
+fn put_topics(value: &mut RecordWriter, assignment: &Assignment, current: Option<&CurrentAssignment<Uuid>>) {
     value.put_array_len(assignment.topic_count());
     for (topic, partitions) in assignment.topics() {
         value.put_uuid(topic);
-        value.put_array_len(partitions.len());
-        for partition in partitions {
-            value.put_i32(*partition);
-        }
-        value.put_tagged_fields(&[]);
+        put_partitions(value, &topic, partitions, current);
     }
+}
+
+/// Ends the structure of a topic or subtopology. In a current assignment it has the epochs of the partitions.
+pub(in crate::group) fn put_partitions<K: Clone + Ord>(
+    value: &mut RecordWriter,
+    key: &K,
+    partitions: &BTreeSet<i32>,
+    current: Option<&CurrentAssignment<K>>,
+) {
+    value.put_array_len(partitions.len());
+    for partition in partitions {
+        value.put_i32(*partition);
+    }
+    let Some(current) = current else { return value.put_tagged_fields(&[]) };
+    let mut epochs = RecordWriter::new(true);
+    epochs.put_array_len(partitions.len());
+    for partition in partitions {
+        epochs.put_i32(current.epoch_of(key.clone(), *partition));
+    }
+    value.put_tagged_fields(&[(ASSIGNMENT_EPOCHS_TAG, epochs.finish())]);
 }
 
 /// Decodes a value with `read`, which reads all fields including the tagged ones. A tombstone is `None`.
@@ -283,26 +306,48 @@ pub(in crate::group) fn read_strings(reader: &mut RecordReader) -> Result<BTreeS
 }
 
 pub(in crate::group) fn read_assignment(reader: &mut RecordReader) -> Result<Assignment, RecordError> {
-    let topics = reader.read_array(|reader| {
-        let topic = reader.read_uuid()?;
-        let partitions = reader.read_array(RecordReader::read_i32)?;
-        reader.skip_tagged_fields()?;
-        Ok((topic, partitions))
+    read_partitions(reader, &mut AssignmentEpochs::new(), RecordReader::read_uuid)
+}
+
+/// Reads a list of topics or subtopologies. Adds the epochs of their partitions to `since`, if the record has them.
+pub(in crate::group) fn read_partitions<K: Clone + Ord>(
+    reader: &mut RecordReader,
+    since: &mut AssignmentEpochs<K>,
+    read_key: impl Fn(&mut RecordReader) -> Result<K, RecordError>,
+) -> Result<Partitions<K>, RecordError> {
+    let lists = reader.read_array(|reader| {
+        let key = read_key(reader)?;
+        let partitions = reader.read_array(|reader| Ok((key.clone(), reader.read_i32()?)))?;
+        reader.read_tagged_fields(|tag, field| {
+            if tag == ASSIGNMENT_EPOCHS_TAG {
+                let epochs = RecordReader::new(field, true).read_nullable_array(RecordReader::read_i32)?;
+                since.extend(partitions.iter().cloned().zip(epochs));
+            }
+            Ok(())
+        })?;
+        Ok(partitions)
     })?;
-    let partitions = |(topic, partitions): (Uuid, Vec<i32>)| partitions.into_iter().map(move |index| (topic, index));
-    Ok(topics.into_iter().flat_map(partitions).collect())
+    Ok(lists.into_iter().flatten().collect())
+}
+
+/// Reads the fields of a current assignment. `read` reads the assigned partitions, and then those to revoke.
+pub(in crate::group) fn read_current<K: Ord>(
+    reader: &mut RecordReader,
+    read: impl Fn(&mut RecordReader, &mut AssignmentEpochs<K>) -> Result<Partitions<K>, RecordError>,
+) -> Result<CurrentAssignment<K>, RecordError> {
+    let epoch = reader.read_i32()?;
+    let previous_epoch = reader.read_i32()?;
+    let state = MemberState::from_number(reader.read_i8()?);
+    let mut since = AssignmentEpochs::new();
+    let assigned = read(reader, &mut since)?;
+    let revoking = read(reader, &mut since)?;
+    reader.skip_tagged_fields()?;
+    since.retain(|_, since| *since < epoch);
+    Ok(CurrentAssignment { epoch, previous_epoch, state, assigned, revoking, since })
 }
 
 fn read_current_assignment(reader: &mut RecordReader) -> Result<CurrentAssignment<Uuid>, RecordError> {
-    let current = CurrentAssignment {
-        epoch: reader.read_i32()?,
-        previous_epoch: reader.read_i32()?,
-        state: MemberState::from_number(reader.read_i8()?),
-        assigned: read_assignment(reader)?,
-        revoking: read_assignment(reader)?,
-    };
-    reader.skip_tagged_fields()?;
-    Ok(current)
+    read_current(reader, |reader, since| read_partitions(reader, since, RecordReader::read_uuid))
 }
 
 fn read_resolved_regex(reader: &mut RecordReader) -> Result<ResolvedRegex, RecordError> {
@@ -351,6 +396,7 @@ mod tests {
             state: MemberState::UnrevokedPartitions,
             assigned: assigned.clone(),
             revoking: [(topic, 2)].into_iter().collect(),
+            since: [((topic, 300), 2), ((topic, 2), 4)].into(),
         };
         vec![
             ConsumerRecord::GroupEpoch(Some(GroupEpoch { epoch: 3, metadata_hash: -8 })),
@@ -398,6 +444,20 @@ mod tests {
         assert_eq!(&key[..], b"\0\x07\0\x01g\0\x01m");
         let expected = b"\0\0\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x02\0\0\0\x02\0\0";
         assert_eq!(&value.expect("a value")[..], expected);
+    }
+
+    #[test]
+    fn partitions_without_assignment_epochs_have_the_epoch_of_the_member() {
+        let topic = Uuid::from_u128(1);
+        let value = encode_value(|value| {
+            value.put_i32(5);
+            value.put_i32(4);
+            value.put_i8(1);
+            put_assignment(value, &[(topic, 2)].into_iter().collect());
+            put_assignment(value, &Assignment::default());
+        });
+        let current = decode_value(Some(&value), read_current_assignment).expect("valid").expect("a value");
+        assert_eq!((current.assigned.len(), current.epoch_of(topic, 2)), (1, 5));
     }
 
     #[test]

@@ -90,7 +90,8 @@ impl GroupCoordinator {
         });
     }
 
-    /// Whether the member may commit in this request. `has_member_epoch` is true from OffsetCommit version 9.
+    /// Whether the member may commit in this request. `has_member_epoch` is true from OffsetCommit version 9
+    /// and TxnOffsetCommit version 6.
     pub fn check_commit_version(&self, identity: &MemberIdentity, has_member_epoch: bool) -> Result<(), ResponseError> {
         let found = self.runtime.partitions.find(&identity.group)?;
         let Some(entry) = found else {

@@ -1,5 +1,6 @@
 //! Members: metadata, current assignment and deadlines.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,6 +49,22 @@ pub(in crate::group) struct CurrentAssignment<K> {
     pub(in crate::group) assigned: Partitions<K>,
     /// Owned until the member no longer reports them.
     pub(in crate::group) revoking: Partitions<K>,
+    /// The epochs in which the member got its partitions (KIP-1251), if they are earlier than `epoch`.
+    pub(in crate::group) since: AssignmentEpochs<K>,
+}
+
+pub(in crate::group) type AssignmentEpochs<K> = BTreeMap<(K, i32), i32>;
+
+impl<K: Clone + Ord> CurrentAssignment<K> {
+    /// The partitions that the member owns, including those that it has to revoke.
+    pub(in crate::group) fn owned(&self) -> impl Iterator<Item = (K, i32)> {
+        self.assigned.partitions().chain(self.revoking.partitions())
+    }
+
+    /// The epoch since which the member has a partition. For those of other members it is the member's current one.
+    pub(in crate::group) fn epoch_of(&self, key: K, partition: i32) -> i32 {
+        self.since.get(&(key, partition)).copied().unwrap_or(self.epoch)
+    }
 }
 
 /// What a member says about itself.

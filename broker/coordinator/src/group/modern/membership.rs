@@ -10,6 +10,8 @@ use super::{
     Protocol,
 };
 use crate::group::member::MemberIdentity;
+use crate::group::offsets::TopicPartition;
+use crate::group::records::OffsetCommitValue;
 use crate::group::state::CurrentTime;
 
 type MemberOf<P> = Member<<P as Protocol>::Key, <P as Protocol>::Metadata>;
@@ -34,9 +36,15 @@ impl From<ResponseError> for GroupError {
 }
 
 impl<P: Protocol> ModernGroup<P> {
-    pub(in crate::group) fn check_group_size(&self, member: &str) -> Result<(), GroupError> {
+    /// A static member that returns takes its previous place.
+    pub(in crate::group) fn check_group_size(
+        &self,
+        member: &str,
+        instance: Option<&Arc<str>>,
+    ) -> Result<(), GroupError> {
         let max = self.settings.consumer.max_size;
-        if self.members.len() >= max && !self.members.contains_key(member) {
+        let returns = instance.is_some_and(|instance| self.static_members.contains_key(instance));
+        if self.members.len() >= max && !self.members.contains_key(member) && !returns {
             let message = format!("The {} group has reached its maximum capacity of {max} members.", P::NAME);
             return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
         }
@@ -96,6 +104,7 @@ impl<P: Protocol> ModernGroup<P> {
         let target = self.target_assignments.get(old).cloned().unwrap_or_default();
         member.current.epoch = 0;
         member.current.previous_epoch = 0;
+        member.current.since.clear();
         self.remove(old);
         self.put(GroupRecord::MemberMetadata(Arc::clone(new), Some(member.metadata.clone())));
         self.put(GroupRecord::TargetAssignment(Arc::clone(new), Some(target)));
@@ -124,7 +133,7 @@ impl<P: Protocol> ModernGroup<P> {
         // The member may have used the classic protocol before.
         deadlines.join = None;
         deadlines.sync = None;
-        if has_changed {
+        if has_changed || deadlines.revocation.is_none() {
             deadlines.revocation = (!current.revoking.is_empty()).then_some((current.epoch, now.at + timeout));
         }
         Ok(current)
@@ -150,7 +159,12 @@ impl<P: Protocol> ModernGroup<P> {
         }
         let Some(member) = self.members.get(id) else { return Err(unknown_member(id, &self.id)) };
         if epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH && instance.is_some() {
-            let left = CurrentAssignment { epoch, revoking: Default::default(), ..member.current.clone() };
+            let left = CurrentAssignment {
+                epoch,
+                revoking: Default::default(),
+                since: Default::default(),
+                ..member.current.clone()
+            };
             self.put(GroupRecord::CurrentAssignment(Arc::clone(id), Some(left)));
             self.deadlines_of(id).revocation = None;
         } else {
@@ -166,6 +180,9 @@ impl<P: Protocol> ModernGroup<P> {
             self.remove(id);
         }
         P::on_members_removed(self, image);
+        if self.is_empty() {
+            self.put(GroupRecord::TargetAssignmentEpoch(Some(self.epoch.epoch)));
+        }
     }
 
     fn remove(&mut self, id: &Arc<str>) {
@@ -174,9 +191,22 @@ impl<P: Protocol> ModernGroup<P> {
         self.put(GroupRecord::MemberMetadata(Arc::clone(id), None));
     }
 
-    /// Whether the client may commit offsets. Tools may if the group has no members.
-    pub(in crate::group) fn check_commit(&self, identity: &MemberIdentity) -> Result<(), ResponseError> {
+    /// Whether the client may commit offsets. Tools may if the group has no members. An earlier epoch is accepted for
+    /// partitions that the member has had since then, or each change of the group would abort all transactions.
+    pub(in crate::group) fn check_commit(
+        &self,
+        identity: &MemberIdentity,
+        offsets: &[(TopicPartition, OffsetCommitValue)],
+    ) -> Result<(), ResponseError> {
         if identity.generation < 0 && self.members.is_empty() {
+            return Ok(());
+        }
+        let current = &self.members.get(&identity.member).ok_or(ResponseError::UnknownMemberId)?.current;
+        let has_kept = |((topic, partition), offset): &(TopicPartition, OffsetCommitValue)| {
+            let key = self.protocol.key_of(topic, offset);
+            key.is_some_and(|key| current.epoch_of(key, *partition) <= identity.generation)
+        };
+        if identity.generation < current.epoch && offsets.iter().all(has_kept) {
             return Ok(());
         }
         self.check_epoch_of_member(&identity.member, identity.generation)

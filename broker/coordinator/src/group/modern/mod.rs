@@ -25,11 +25,13 @@ use tokio::time::Instant;
 use super::GroupCoordinatorSettings;
 use super::changes::EncodedRecord;
 use super::limits::{ASSIGNMENT_INTERVAL_PER_ITEM, MAX_ASSIGNMENT_INTERVAL, MAX_IMMEDIATE_ASSIGNMENT};
+use super::records::OffsetCommitValue;
 use super::state::{CurrentTime, GroupKind, GroupState};
 pub(super) use assignment::{Assignment, Partitions};
 use member::MemberDeadlines;
 pub(super) use member::{
-    CurrentAssignment, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, Member, MemberState, Metadata,
+    AssignmentEpochs, CurrentAssignment, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, Member, MemberState,
+    Metadata,
 };
 pub use membership::GroupError;
 pub(super) use membership::unknown_member;
@@ -45,6 +47,8 @@ pub(super) trait Protocol: Debug + Default + Sized + 'static {
     type Record: Clone + Debug;
     /// The type of the group, in messages.
     const NAME: &str;
+    /// Whether a member that has to revoke partitions twice in a row gets a higher epoch in between.
+    const RAISES_EPOCH_AFTER_REVOCATION: bool;
 
     fn group(kind: &mut GroupKind) -> Option<&mut ModernGroup<Self>>;
     fn encode(record: &Record<Self>, group: &str) -> EncodedRecord;
@@ -52,6 +56,10 @@ pub(super) trait Protocol: Debug + Default + Sized + 'static {
     fn times(group: &ModernGroup<Self>, image: &CatalogImage) -> GroupTimes;
     /// What a member has to own to get a partition.
     fn claims(member: &Self::Metadata, key: Self::Key, partition: i32) -> impl Iterator<Item = Self::Claim>;
+    /// The standby for an active task. A member changes between the two without revoking the standby.
+    fn standby_of(key: &Self::Key) -> Option<Self::Key>;
+    /// What a member is assigned that commits this offset.
+    fn key_of(&self, topic: &str, offset: &OffsetCommitValue) -> Option<Self::Key>;
     /// Applies a record. Returns the record that reverts it.
     fn apply(&mut self, record: Self::Record) -> Self::Record;
     fn tombstones(&self) -> Vec<Self::Record>;
@@ -83,13 +91,6 @@ pub(super) struct GroupEpoch {
 }
 
 #[derive(Debug)]
-pub(super) struct Owner {
-    pub(super) member: Arc<str>,
-    /// The member epoch since which it is the owner. Not stored: after a load it is the current one.
-    pub(super) since: i32,
-}
-
-#[derive(Debug)]
 pub(super) struct ModernGroup<P: Protocol> {
     pub(super) id: Arc<str>,
     pub(super) settings: Arc<GroupCoordinatorSettings>,
@@ -102,7 +103,7 @@ pub(super) struct ModernGroup<P: Protocol> {
     /// Member ids by instance id.
     pub(super) static_members: HashMap<Arc<str>, Arc<str>>,
     /// A member owns a partition also while it revokes it. No other member gets it before.
-    pub(super) owners: HashMap<P::Claim, Owner>,
+    pub(super) owners: HashMap<P::Claim, Arc<str>>,
     /// The earliest time for the next target assignment, see [`Self::set_target_assignment`]. `None` after a load.
     pub(super) next_assignment_at: Option<Instant>,
     /// Version of the catalog's image at the last check of the metadata hash. `None` after a load.
@@ -149,7 +150,7 @@ impl<P: Protocol> ModernGroup<P> {
         // Compaction removes records, so the owners cannot be derived from the order of the others.
         self.owners.clear();
         for id in Vec::from_iter(self.members.keys().cloned()) {
-            self.take_claims(&id, HashMap::new());
+            self.take_claims(&id);
         }
         Some(self)
     }
@@ -217,25 +218,21 @@ impl<P: Protocol> ModernGroup<P> {
 
     /// Keeps the owners up to date during a change.
     fn change_member<T>(&mut self, id: &Arc<str>, change: impl FnOnce(&mut Self) -> T) -> T {
-        let mut released = HashMap::new();
         for claim in self.members.get(id).into_iter().flat_map(claims_of::<P>) {
             // During a load, another member's record may already have taken it.
-            if self.owners.get(&claim).is_some_and(|owner| owner.member == *id) {
-                released.extend(self.owners.remove_entry(&claim));
+            if self.owners.get(&claim) == Some(id) {
+                self.owners.remove(&claim);
             }
         }
         let result = change(self);
-        self.take_claims(id, released);
+        self.take_claims(id);
         self.member_changes = self.member_changes.wrapping_add(1);
         result
     }
 
-    fn take_claims(&mut self, id: &Arc<str>, mut kept: HashMap<P::Claim, Owner>) {
-        let Some(member) = self.members.get(id) else { return };
-        for claim in claims_of::<P>(member) {
-            let new = || Owner { member: Arc::clone(id), since: member.current.epoch };
-            let owner = kept.remove(&claim).unwrap_or_else(new);
-            self.owners.insert(claim, owner);
+    fn take_claims(&mut self, id: &Arc<str>) {
+        for claim in self.members.get(id).into_iter().flat_map(claims_of::<P>) {
+            self.owners.insert(claim, Arc::clone(id));
         }
     }
 
@@ -354,6 +351,5 @@ impl<P: Protocol> ModernGroup<P> {
 }
 
 fn claims_of<P: Protocol>(member: &Member<P::Key, P::Metadata>) -> impl Iterator<Item = P::Claim> {
-    let partitions = member.current.assigned.partitions().chain(member.current.revoking.partitions());
-    partitions.flat_map(|(key, partition)| P::claims(&member.metadata, key, partition))
+    member.current.owned().flat_map(|(key, partition)| P::claims(&member.metadata, key, partition))
 }

@@ -22,10 +22,10 @@ impl<P: Protocol> ModernGroup<P> {
         let still_has = |revoking: &Partitions<P::Key>| owned.is_none_or(|owned| owned.overlaps(revoking));
         let next = match current.state {
             MemberState::UnrevokedPartitions if still_has(&current.revoking) => return Ok(()),
-            MemberState::UnrevokedPartitions => {
+            MemberState::UnrevokedPartitions if P::RAISES_EPOCH_AFTER_REVOCATION => {
                 self.next_assignment(id, member, (current.epoch + 1).min(self.target_assignment_epoch), &still_has)
             }
-            MemberState::Stable | MemberState::UnreleasedPartitions => {
+            MemberState::Stable | MemberState::UnrevokedPartitions | MemberState::UnreleasedPartitions => {
                 self.next_assignment(id, member, current.epoch, &still_has)
             }
             MemberState::Unknown if owned.is_none_or(|owned| !owned.is_empty()) => {
@@ -62,20 +62,48 @@ impl<P: Protocol> ModernGroup<P> {
             let stays = target.contains(topic.clone(), partition);
             if stays { &mut assigned } else { &mut revoking }.insert(topic, partition);
         }
-        if !revoking.is_empty() && still_has(&revoking) {
-            let state = MemberState::UnrevokedPartitions;
-            return CurrentAssignment { epoch, previous_epoch: current.epoch, state, assigned, revoking };
+        // A standby that is to become active stays until then. If it were revoked, the member would close its stores.
+        for (key, partition) in target.partitions() {
+            if let Some(standby) = P::standby_of(&key)
+                && revoking.contains(standby.clone(), partition)
+            {
+                revoking.remove(standby.clone(), partition);
+                assigned.insert(standby, partition);
+            }
         }
-        let missing =
-            target.partitions().filter(|(topic, partition)| !current.assigned.contains(topic.clone(), *partition));
-        // What the member itself still owns is revoked by now, such as the standby of a task that becomes active.
-        let is_free = |claim| self.owners.get(&claim).is_none_or(|owner| &*owner.member == id);
-        let (free, unreleased): (Vec<_>, Vec<_>) =
-            missing.partition(|(topic, partition)| P::claims(&member.metadata, topic.clone(), *partition).all(is_free));
-        assigned.extend(free);
-        let state = if unreleased.is_empty() { MemberState::Stable } else { MemberState::UnreleasedPartitions };
-        let epoch = self.target_assignment_epoch;
-        let revoking = Partitions::default();
-        CurrentAssignment { epoch, previous_epoch: current.epoch, state, assigned, revoking }
+        let is_free = |key: &P::Key, partition| {
+            let mut claims = P::claims(&member.metadata, key.clone(), partition);
+            claims.all(|claim| self.owners.get(&claim).is_none_or(|owner| &**owner == id))
+        };
+        let mut next = CurrentAssignment { epoch, previous_epoch: current.epoch, assigned, ..Default::default() };
+        if !revoking.is_empty() && still_has(&revoking) {
+            // An active task becomes a standby in the response that revokes it.
+            for (key, partition) in revoking.partitions() {
+                if let Some(standby) = P::standby_of(&key)
+                    && target.contains(standby.clone(), partition)
+                    && is_free(&standby, partition)
+                {
+                    next.assigned.insert(standby, partition);
+                }
+            }
+            next.state = MemberState::UnrevokedPartitions;
+            next.revoking = revoking;
+        } else {
+            next.epoch = self.target_assignment_epoch;
+            for (key, partition) in target.partitions() {
+                if !next.assigned.contains(key.clone(), partition) && !is_free(&key, partition) {
+                    next.state = MemberState::UnreleasedPartitions;
+                    continue;
+                }
+                if let Some(standby) = P::standby_of(&key) {
+                    next.assigned.remove(standby, partition);
+                }
+                next.assigned.insert(key, partition);
+            }
+        }
+        let kept = next.owned().filter(|(key, partition)| current.assigned.contains(key.clone(), *partition));
+        let epochs = kept.map(|(key, partition)| ((key.clone(), partition), current.epoch_of(key, partition)));
+        next.since = epochs.filter(|(_, since)| *since < next.epoch).collect();
+        next
     }
 }

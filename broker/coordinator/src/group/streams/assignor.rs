@@ -1,9 +1,12 @@
 //! The sticky assignor. The members' numbers of active tasks differ by at most one. Within that, a task stays with its
-//! member or goes to one that has its state. The copies of a task are in different processes, and if possible racks.
+//! member, or goes to one with its standby, or to the process with its newest state on disk.
+//! The copies of a task are in different processes, and if possible racks.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
+
+use lockgate_messages::streams::TaskOffset;
 
 use super::member::{Role, TaskKey, Tasks};
 
@@ -14,6 +17,8 @@ pub(super) struct MemberSpec<'a> {
     /// Its values of the tags in `streams.rack.aware.assignment.tags`.
     pub(super) rack: Vec<Option<&'a str>>,
     pub(super) previous: &'a Tasks,
+    /// The state that it reports. All members of its process can use that.
+    pub(super) offsets: &'a [TaskOffset],
 }
 
 pub(super) struct SubtopologySpec {
@@ -27,6 +32,8 @@ struct Task<'a> {
     partition: i32,
     /// Members that have its state, the active one first.
     previous: Vec<(Role, usize)>,
+    /// Members that report its state, with their offsets, the newest first.
+    stored: Vec<(Reverse<i64>, usize)>,
     /// Members with a copy, the active one first.
     copies: Vec<usize>,
 }
@@ -53,7 +60,14 @@ pub(super) fn assign(members: &[MemberSpec], subtopologies: &[SubtopologySpec]) 
 /// Sorted by partition, so that a member with too many tasks gives up some of each subtopology.
 fn tasks<'a>(members: &[MemberSpec], subtopologies: &'a [SubtopologySpec]) -> Vec<Task<'a>> {
     let mut previous: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let mut stored: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
+        for task in member.offsets {
+            stored
+                .entry((task.subtopology_id.as_str(), task.partition))
+                .or_default()
+                .push((Reverse(task.offset), index));
+        }
         for (key, partition) in member.previous.partitions() {
             previous.entry((key.subtopology, partition)).or_default().push((key.role, index));
         }
@@ -63,7 +77,9 @@ fn tasks<'a>(members: &[MemberSpec], subtopologies: &'a [SubtopologySpec]) -> Ve
         for partition in 0..subtopology.tasks {
             let mut previous = previous.remove(&(Arc::clone(&subtopology.id), partition)).unwrap_or_default();
             previous.sort();
-            tasks.push(Task { subtopology, partition, previous, copies: Vec::new() });
+            let mut stored = stored.remove(&(&*subtopology.id, partition)).unwrap_or_default();
+            stored.sort();
+            tasks.push(Task { subtopology, partition, previous, stored, copies: Vec::new() });
         }
     }
     tasks.sort_by_key(|task| task.partition);
@@ -77,6 +93,19 @@ fn assign_active(tasks: &mut [Task], loads: &mut Loads) {
             let candidates = task.previous.iter().filter(|(had, _)| *had == role).map(|(_, member)| *member);
             if let Some(member) = candidates.min_by_key(|member| loads.of_members[*member])
                 && quota.take(loads.of_members[member])
+            {
+                loads.add(task, member);
+            }
+        }
+    }
+    // An outdated copy must not take the place of another task's newest one.
+    for takes_outdated in [false, true] {
+        for task in tasks.iter_mut().filter(|task| task.copies.is_empty()) {
+            let stored = task.stored.iter().filter(|(offset, _)| takes_outdated || *offset == task.stored[0].0);
+            let mut candidates: Vec<_> =
+                stored.map(|(offset, member)| (*offset, loads.least_loaded_beside(*member))).collect();
+            candidates.sort_by_key(|(offset, member)| (*offset, loads.of_members[*member]));
+            if let Some((_, member)) = candidates.into_iter().find(|(_, member)| quota.take(loads.of_members[*member]))
             {
                 loads.add(task, member);
             }
@@ -102,7 +131,9 @@ fn assign_standbys(tasks: &mut [Task], loads: &mut Loads) {
     let copies = |task: &Task| processes.min(1 + task.subtopology.standbys);
     let mut quota = Quota::new(tasks.iter().map(copies).sum(), &loads.of_members);
     for task in tasks.iter_mut() {
-        for (_, member) in task.previous.clone() {
+        let stored = task.stored.iter().map(|(_, member)| loads.least_loaded_beside(*member));
+        let candidates: Vec<_> = task.previous.iter().map(|(_, member)| *member).chain(stored).collect();
+        for member in candidates {
             let process = loads.process_of[member];
             let is_best = |best| loads.diversity(task, process) >= loads.diversity(task, best);
             if task.copies.len() < copies(task)
@@ -198,6 +229,11 @@ impl<'a> Loads<'a> {
         rack.insert((process.load(), index));
         self.of_members[member] += 1;
         task.copies.push(member);
+    }
+
+    /// The member with the fewest tasks in the process of this one.
+    fn least_loaded_beside(&self, member: usize) -> usize {
+        self.processes[self.process_of[member]].members.first().map_or(member, |(_, least)| *least)
     }
 
     fn has_copy(&self, task: &Task, process: usize) -> bool {

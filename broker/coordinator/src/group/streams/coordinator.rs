@@ -44,11 +44,12 @@ impl GroupCoordinator {
             return Err(ResponseError::CoordinatorNotAvailable.into());
         }
         let image = self.catalog.image();
+        let room = self.memory.room(Some(requester));
         let may_change_kind = heartbeat.is_joining() && group.is_empty();
         match &mut group.kind {
             GroupKind::Streams(streams) => {
-                let result =
-                    self.change_in_memory(requester, streams, |streams| streams.heartbeat(heartbeat, &image, now))?;
+                let result = self
+                    .change_in_memory(requester, streams, |streams| streams.heartbeat(heartbeat, &image, room, now))?;
                 self.append_pending::<StreamsProtocol>(entry, group, now)?;
                 Ok(result)
             }
@@ -57,8 +58,9 @@ impl GroupCoordinator {
                 let mut records = Vec::from_iter(classic.tombstone());
                 let mut streams = Box::new(StreamsGroup::new(Arc::clone(&entry.id), Arc::clone(&self.settings)));
                 streams.start(&image, now);
-                let result = self
-                    .change_in_memory(requester, &mut streams, |streams| streams.heartbeat(heartbeat, &image, now))?;
+                let result = self.change_in_memory(requester, &mut streams, |streams| {
+                    streams.heartbeat(heartbeat, &image, room, now)
+                })?;
                 records.extend(streams.encoded_pending_records());
                 self.append_change(entry, group, records, now)?;
                 streams.clear_pending();

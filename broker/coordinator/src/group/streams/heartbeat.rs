@@ -11,11 +11,12 @@ use lockgate_messages::streams::{Status, TopicInfo};
 use lockgate_messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 
 use super::assignor::{self, MemberSpec, SubtopologySpec};
-use super::member::{MemberMetadata, Role, Tasks};
+use super::member::{MemberMetadata, Role, TaskKey, Tasks};
 use super::records::StreamsRecord;
 use super::topology::StoredTopology;
 use super::{StreamsGroup, StreamsStatus};
 use crate::group::limits::{MAX_GROUP_BYTES, MAX_NAME_BYTES, MIN_HEARTBEAT_INTERVAL};
+use crate::group::memory::MemoryRoom;
 use crate::group::modern::{GroupEpoch, GroupError, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
 use crate::group::state::CurrentTime;
 
@@ -134,6 +135,7 @@ impl StreamsGroup {
         &mut self,
         heartbeat: &StreamsHeartbeat,
         image: &CatalogImage,
+        room: MemoryRoom<'_>,
         now: CurrentTime,
     ) -> Result<StreamsHeartbeatResult, GroupError> {
         let request = heartbeat.request;
@@ -145,7 +147,7 @@ impl StreamsGroup {
                 let response = StreamsGroupHeartbeatResponse { member_id, member_epoch: epoch, ..Default::default() };
                 StreamsHeartbeatResult { response, missing_topics: Vec::new() }
             }
-            _ => self.stay(&id, heartbeat, image, now)?,
+            _ => self.stay(&id, heartbeat, image, room, now)?,
         };
         if request.shutdown_application && !self.is_empty() {
             self.protocol.shutdown_by.get_or_insert(id);
@@ -158,15 +160,15 @@ impl StreamsGroup {
         id: &Arc<str>,
         heartbeat: &StreamsHeartbeat,
         image: &CatalogImage,
+        room: MemoryRoom<'_>,
         now: CurrentTime,
     ) -> Result<StreamsHeartbeatResult, GroupError> {
         let request = heartbeat.request;
-        let owned = heartbeat.owned.as_ref();
+        let owned = heartbeat.owned.as_ref().map(|reported| self.with_promotions(id, reported));
+        let owned = owned.as_ref();
         let config = StreamsConfig::of(&self.id, image);
         let instance = heartbeat.reported.instance.as_ref();
-        // A static member takes the place of its previous one.
-        let place = instance.and_then(|instance| self.static_members.get(instance)).unwrap_or(id);
-        self.check_group_size(place)?;
+        self.check_group_size(id, instance)?;
         if self.epoch.epoch == 0 {
             self.put(StreamsRecord::GroupEpoch(Some(GroupEpoch { epoch: FIRST_EPOCH, metadata_hash: 0 })));
             self.put(StreamsRecord::TargetAssignmentEpoch(Some(FIRST_EPOCH)));
@@ -180,13 +182,17 @@ impl StreamsGroup {
         }
         let metadata = heartbeat.updated_metadata(before.as_ref().map(|member| &member.metadata));
         let has_changed = before.as_ref().is_none_or(|before| before.metadata != metadata);
+        // A static member that returns from another address causes no rebalance.
+        let keeps_tasks =
+            instance.is_some() && before.as_ref().is_some_and(|before| before.metadata.is_assigned_like(&metadata));
         if has_changed {
             self.put(StreamsRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
-            if self.bytes() > MAX_GROUP_BYTES {
+            if self.bytes() - self.protocol.task_offset_bytes() > MAX_GROUP_BYTES {
                 return Err(ResponseError::GroupMaxSizeReached.into());
             }
         }
-        self.update_epoch(has_changed, image);
+        self.note_task_offsets(id, heartbeat, room);
+        self.update_epoch(has_changed && !keeps_tasks, image);
         let delay = self.protocol.delayed_until.filter(|until| now.at < *until).map(|until| until - now.at);
         if delay.is_none() && self.next_assignment_at.is_none_or(|at| at <= now.at) {
             self.update_target_assignment(&config, now);
@@ -195,7 +201,7 @@ impl StreamsGroup {
         // The member may have missed the last response.
         let sends_tasks = request.member_epoch != current.epoch
             || before.is_none_or(|before| before.current.assigned != current.assigned)
-            || owned.is_some_and(|owned| *owned != current.assigned);
+            || heartbeat.owned.as_ref().is_some_and(|owned| *owned != current.assigned);
         let interval = config.times.heartbeat_interval;
         let endpoint_epoch = self.endpoint_epoch();
         let response = StreamsGroupHeartbeatResponse {
@@ -215,6 +221,30 @@ impl StreamsGroup {
         };
         let missing_topics = self.protocol.topics.iter().flat_map(|topics| topics.missing.clone()).collect();
         Ok(StreamsHeartbeatResult { response, missing_topics })
+    }
+
+    /// A standby counts as the active task that it has become, because the member may have missed that response.
+    fn with_promotions(&self, id: &str, reported: &Tasks) -> Tasks {
+        let Some(current) = self.members.get(id).map(|member| &member.current) else { return reported.clone() };
+        let tasks = reported.partitions().map(|(key, partition)| {
+            let active = TaskKey { role: Role::Active, ..key.clone() };
+            let is_promoted = !current.assigned.contains(key.clone(), partition)
+                && [&current.assigned, &current.revoking].iter().any(|tasks| tasks.contains(active.clone(), partition));
+            (if is_promoted { active } else { key }, partition)
+        });
+        tasks.collect()
+    }
+
+    fn note_task_offsets(&mut self, id: &Arc<str>, heartbeat: &StreamsHeartbeat, room: MemoryRoom<'_>) {
+        if heartbeat.is_joining() {
+            self.forget_task_offsets();
+        }
+        if let Some(offsets) = &heartbeat.request.task_offsets {
+            self.protocol.task_offsets.set(id, offsets, room);
+        }
+        if let Some(offsets) = &heartbeat.request.task_end_offsets {
+            self.protocol.task_end_offsets.set(id, offsets, room);
+        }
     }
 
     /// A group without members takes any topology, so that an application can change while it is stopped.
@@ -259,6 +289,7 @@ impl StreamsGroup {
             process: &member.metadata.process,
             rack: config.rack_tags().map(|tag| member.metadata.tags.get(tag).map(AsRef::as_ref)).collect(),
             previous: self.target_assignments.get(id).unwrap_or(&none),
+            offsets: self.protocol.task_offsets.of(id),
         });
         let assigned = assignor::assign(&Vec::from_iter(members), &subtopologies);
         let tasks = assigned.iter().map(Tasks::len).sum();

@@ -71,6 +71,14 @@ pub(in crate::group) struct MemberMetadata {
 }
 
 impl MemberMetadata {
+    /// Whether an assignment for one of the two holds for the other.
+    pub(super) fn is_assigned_like(&self, other: &Self) -> bool {
+        self.process == other.process
+            && self.rack == other.rack
+            && self.tags == other.tags
+            && self.topology_epoch == other.topology_epoch
+    }
+
     pub(super) fn texts(&self) -> impl Iterator<Item = &Arc<str>> {
         let always = [&self.client_id, &self.client_host, &self.process].into_iter();
         let optional = self.instance.iter().chain(&self.rack).chain(self.endpoint.iter().map(|(host, _)| host));

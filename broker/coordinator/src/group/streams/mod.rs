@@ -7,6 +7,7 @@ mod heartbeat;
 mod member;
 mod queries;
 pub(super) mod records;
+mod task_offsets;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -14,7 +15,6 @@ mod topology;
 
 use std::sync::Arc;
 
-use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::group_config::GroupTimes;
 use lockgate_catalog::streams_config::StreamsConfig;
@@ -22,14 +22,13 @@ use tokio::time::Instant;
 
 use super::changes::EncodedRecord;
 use super::consumer::metadata_hash;
-use super::member::MemberIdentity;
 use super::modern::{ModernGroup, Protocol};
-use super::offsets::TopicPartition;
 use super::records::OffsetCommitValue;
 use super::state::{CurrentTime, GroupKind, GroupState};
 pub use heartbeat::{StreamsHeartbeat, StreamsHeartbeatResult};
 use member::{MemberMetadata, Role, TaskKey};
 use records::StreamsRecord;
+use task_offsets::TaskOffsets;
 use topics::ConfiguredTopics;
 pub use topics::StreamsStatus;
 use topology::StoredTopology;
@@ -50,6 +49,14 @@ pub(super) struct StreamsProtocol {
     endpoints: usize,
     /// Where the epoch of the endpoints starts. It differs with each load, so that members get them again.
     first_endpoint_epoch: u32,
+    task_offsets: TaskOffsets,
+    task_end_offsets: TaskOffsets,
+}
+
+impl StreamsProtocol {
+    fn task_offset_bytes(&self) -> usize {
+        self.task_offsets.bytes + self.task_end_offsets.bytes
+    }
 }
 
 /// A task has one active copy, and a process one copy of any role: its threads share their state folder.
@@ -67,6 +74,7 @@ impl Protocol for StreamsProtocol {
     type Metadata = MemberMetadata;
     type Record = Option<Arc<StoredTopology>>;
     const NAME: &str = "streams";
+    const RAISES_EPOCH_AFTER_REVOCATION: bool = true;
 
     fn group(kind: &mut GroupKind) -> Option<&mut StreamsGroup> {
         match kind {
@@ -88,6 +96,15 @@ impl Protocol for StreamsProtocol {
         scopes.map(move |process| TaskClaim { process, subtopology: Arc::clone(&key.subtopology), partition })
     }
 
+    fn standby_of(key: &TaskKey) -> Option<TaskKey> {
+        (key.role == Role::Active).then(|| TaskKey { role: Role::Standby, ..key.clone() })
+    }
+
+    fn key_of(&self, topic: &str, _: &OffsetCommitValue) -> Option<TaskKey> {
+        let subtopology = Arc::clone(self.topology.as_ref()?.readers.get(topic)?);
+        Some(TaskKey { role: Role::Active, subtopology })
+    }
+
     fn apply(&mut self, topology: Self::Record) -> Self::Record {
         self.topics = None;
         std::mem::replace(&mut self.topology, topology)
@@ -98,7 +115,7 @@ impl Protocol for StreamsProtocol {
     }
 
     fn bytes(&self) -> usize {
-        self.topology.as_ref().map_or(0, |topology| topology.bytes)
+        self.topology.as_ref().map_or(0, |topology| topology.bytes) + self.task_offset_bytes()
     }
 
     fn on_metadata_changed(&mut self, before: Option<&MemberMetadata>, after: Option<&MemberMetadata>) {
@@ -110,6 +127,7 @@ impl Protocol for StreamsProtocol {
         if group.is_empty() {
             group.protocol.shutdown_by = None;
         }
+        group.forget_task_offsets();
         group.update_epoch(true, image);
     }
 }
@@ -151,22 +169,10 @@ impl StreamsGroup {
         topology.flat_map(|topology| topology.readers.keys().cloned())
     }
 
-    /// Also accepts an earlier epoch for tasks that the member has had since then. Otherwise each change of the group
-    /// would abort the transactions of all members.
-    pub(super) fn check_task_commit(
-        &self,
-        identity: &MemberIdentity,
-        offsets: &[(TopicPartition, OffsetCommitValue)],
-    ) -> Result<(), ResponseError> {
-        let has_kept = |(topic, partition): &TopicPartition| {
-            let subtopology = Arc::clone(self.protocol.topology.as_ref()?.readers.get(topic)?);
-            let owner = self.owners.get(&TaskClaim { process: None, subtopology, partition: *partition })?;
-            let epochs = owner.since..self.members.get(&identity.member)?.current.epoch;
-            (owner.member == identity.member && epochs.contains(&identity.generation)).then_some(())
-        };
-        match self.check_commit(identity) {
-            Err(ResponseError::StaleMemberEpoch) if offsets.iter().all(|(key, _)| has_kept(key).is_some()) => Ok(()),
-            result => result,
+    /// Drops the offsets of members that have left or were replaced.
+    fn forget_task_offsets(&mut self) {
+        for offsets in [&mut self.protocol.task_offsets, &mut self.protocol.task_end_offsets] {
+            offsets.retain(|member| self.members.contains_key(member));
         }
     }
 }

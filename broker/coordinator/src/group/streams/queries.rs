@@ -68,6 +68,8 @@ impl StreamsGroup {
                 process_id: wire(&metadata.process),
                 user_endpoint: metadata.endpoint.as_ref().map(endpoint),
                 client_tags: metadata.tags.iter().map(tag).collect(),
+                task_offsets: self.protocol.task_offsets.of(id).to_vec(),
+                task_end_offsets: self.protocol.task_end_offsets.of(id).to_vec(),
                 assignment: assignment(&member.current.assigned),
                 target_assignment: self.target_assignments.get(id).map(assignment).unwrap_or_default(),
                 ..Default::default()

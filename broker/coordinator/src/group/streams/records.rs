@@ -16,8 +16,10 @@ use bytes::Bytes;
 use super::member::{MemberMetadata, Role, TaskKey, Tasks};
 use super::topology::StoredTopology;
 use crate::group::changes::EncodedRecord;
-use crate::group::consumer::records::{decode_value, encode_key, encode_value, read_target_assignment_epoch};
-use crate::group::modern::{CurrentAssignment, GroupEpoch, GroupRecord, MemberState};
+use crate::group::consumer::records::{
+    decode_value, encode_key, encode_value, put_partitions, read_current, read_partitions, read_target_assignment_epoch,
+};
+use crate::group::modern::{AssignmentEpochs, CurrentAssignment, GroupEpoch, GroupRecord};
 use crate::runtime::records::{RecordError, RecordReader, RecordWriter};
 
 const GROUP: i16 = 17;
@@ -39,7 +41,9 @@ impl StreamsRecord {
             Self::GroupEpoch(epoch) => (GROUP, None, value(epoch, put_group_epoch)),
             Self::MemberMetadata(id, metadata) => (MEMBER, Some(id), value(metadata, put_metadata)),
             Self::TargetAssignmentEpoch(epoch) => (TARGET_EPOCH, None, value(epoch, |to, epoch| to.put_i32(*epoch))),
-            Self::TargetAssignment(id, tasks) => (TARGET, Some(id), value(tasks, put_tasks)),
+            Self::TargetAssignment(id, tasks) => {
+                (TARGET, Some(id), value(tasks, |to, tasks| put_tasks(to, tasks, None)))
+            }
             Self::CurrentAssignment(id, current) => (CURRENT, Some(id), value(current, put_current)),
             Self::Protocol(topology) => {
                 (TOPOLOGY, None, topology.as_ref().map(|it| [&VALUE_VERSION[..], &it.encoded].concat().into()))
@@ -63,8 +67,11 @@ impl StreamsRecord {
             GROUP => Self::GroupEpoch(decode_value(value, tagged(read_group_epoch))?),
             MEMBER => Self::MemberMetadata(key.read_string()?, decode_value(value, tagged(read_metadata))?),
             TARGET_EPOCH => Self::TargetAssignmentEpoch(decode_value(value, read_target_assignment_epoch)?),
-            TARGET => Self::TargetAssignment(key.read_string()?, decode_value(value, tagged(read_tasks))?),
-            CURRENT => Self::CurrentAssignment(key.read_string()?, decode_value(value, tagged(read_current))?),
+            TARGET => Self::TargetAssignment(key.read_string()?, decode_value(value, tagged(read_target))?),
+            CURRENT => Self::CurrentAssignment(
+                key.read_string()?,
+                decode_value(value, |reader| read_current(reader, read_tasks))?,
+            ),
             _ => Self::Protocol(value.map(|value| decode_topology(value)).transpose()?),
         };
         key.finish()?;
@@ -133,49 +140,39 @@ fn read_metadata(reader: &mut RecordReader) -> Result<MemberMetadata, RecordErro
 }
 
 /// Three lists: active, standby and warm-up tasks.
-fn put_tasks(value: &mut RecordWriter, tasks: &Tasks) {
-    for ids in [tasks.ids(Role::Active), tasks.ids(Role::Standby), Vec::new()] {
-        value.put_array_len(ids.len());
-        for ids in ids {
-            value.put_string(&ids.subtopology_id);
-            value.put_array_len(ids.partitions.len());
-            for partition in &ids.partitions {
-                value.put_i32(*partition);
-            }
-            value.put_tagged_fields(&[]);
+fn put_tasks(value: &mut RecordWriter, tasks: &Tasks, current: Option<&CurrentAssignment<TaskKey>>) {
+    for role in [Role::Active, Role::Standby] {
+        let subtopologies: Vec<_> = tasks.topics().filter(|(key, _)| key.role == role).collect();
+        value.put_array_len(subtopologies.len());
+        for (key, partitions) in subtopologies {
+            value.put_string(&key.subtopology);
+            put_partitions(value, &key, partitions, current);
         }
     }
+    value.put_array_len(0);
 }
 
-fn read_tasks(reader: &mut RecordReader) -> Result<Tasks, RecordError> {
-    let read_ids = tagged(|reader| Ok((reader.read_string()?, reader.read_array(RecordReader::read_i32)?)));
+fn read_tasks(reader: &mut RecordReader, since: &mut AssignmentEpochs<TaskKey>) -> Result<Tasks, RecordError> {
     let mut tasks = Tasks::default();
     // A warm-up task is a standby that is about to become active.
     for role in [Role::Active, Role::Standby, Role::Standby] {
-        for (subtopology, partitions) in reader.read_array(&read_ids)? {
-            let key = TaskKey { role, subtopology };
-            tasks.extend(partitions.into_iter().map(|partition| (key.clone(), partition)));
-        }
+        let of_role =
+            read_partitions(reader, since, |reader| Ok(TaskKey { role, subtopology: reader.read_string()? }))?;
+        tasks.extend(of_role.partitions());
     }
     Ok(tasks)
+}
+
+fn read_target(reader: &mut RecordReader) -> Result<Tasks, RecordError> {
+    read_tasks(reader, &mut AssignmentEpochs::new())
 }
 
 fn put_current(value: &mut RecordWriter, current: &CurrentAssignment<TaskKey>) {
     value.put_i32(current.epoch);
     value.put_i32(current.previous_epoch);
     value.put_i8(current.state as i8);
-    put_tasks(value, &current.assigned);
-    put_tasks(value, &current.revoking);
-}
-
-fn read_current(reader: &mut RecordReader) -> Result<CurrentAssignment<TaskKey>, RecordError> {
-    Ok(CurrentAssignment {
-        epoch: reader.read_i32()?,
-        previous_epoch: reader.read_i32()?,
-        state: MemberState::from_number(reader.read_i8()?),
-        assigned: read_tasks(reader)?,
-        revoking: read_tasks(reader)?,
-    })
+    put_tasks(value, &current.assigned, Some(current));
+    put_tasks(value, &current.revoking, Some(current));
 }
 
 /// Entry point for `fuzz/`: passes bytes to all decoders of streams groups.

@@ -35,7 +35,7 @@ fn owning(request: ConsumerGroupHeartbeatRequest, topic: Uuid, partitions: &[i32
     request.with_topic_partitions(Some(vec![owned]))
 }
 
-fn described(groups: &[&str]) -> ConsumerGroupDescribeRequest {
+pub(super) fn described(groups: &[&str]) -> ConsumerGroupDescribeRequest {
     ConsumerGroupDescribeRequest::default().with_group_ids(groups.iter().map(|group| group_id(group)).collect())
 }
 

@@ -5,19 +5,21 @@ mod acls;
 mod cluster;
 mod configs;
 mod consumer_groups;
+mod consumer_rebalances;
 mod groups;
 mod offsets;
 mod records;
 mod recreated;
 pub(crate) mod share;
 pub(crate) mod streams_groups;
+mod streams_rebalances;
 pub(super) mod topics;
 mod transactions;
 mod users;
 
 use super::Scenario;
 
-/// Every scenario.
+/// The scenarios for [`Pair::start`](super::Pair::start).
 pub const ALL: &[Scenario] = &[
     Scenario { name: "create-topics", play: topics::create },
     Scenario { name: "grow-topics", play: topics::grow },
@@ -49,6 +51,10 @@ pub const ALL: &[Scenario] = &[
     Scenario { name: "consumer-groups", play: consumer_groups::lifecycle },
     Scenario { name: "consumer-groups-refused", play: consumer_groups::refused },
     Scenario { name: "consumer-groups-static", play: consumer_groups::static_members },
+    Scenario { name: "earlier-epochs", play: consumer_rebalances::earlier_epochs },
+    Scenario { name: "assignors", play: consumer_rebalances::assignors },
+    Scenario { name: "subscriptions", play: consumer_rebalances::subscriptions },
+    Scenario { name: "mixed-groups", play: consumer_rebalances::mixed },
     Scenario { name: "transactions", play: transactions::lifecycle },
     Scenario { name: "transactions-refused", play: transactions::refused },
     Scenario { name: "transactions-with-epochs", play: transactions::refused_with_epochs },
@@ -56,10 +62,13 @@ pub const ALL: &[Scenario] = &[
     Scenario { name: "transactions-read", play: transactions::read },
     Scenario { name: "recreated", play: recreated::ids },
     Scenario { name: "recreated-offsets", play: recreated::offsets },
+    Scenario { name: "earlier-epochs-in-transactions", play: consumer_rebalances::transactions },
     Scenario { name: "features", play: cluster::features },
     Scenario { name: "streams-members", play: streams_groups::lifecycle },
     Scenario { name: "streams-refused", play: streams_groups::refused },
     Scenario { name: "streams-settled", play: streams_groups::settled },
+    Scenario { name: "streams-roles", play: streams_rebalances::roles },
+    Scenario { name: "streams-task-offsets", play: streams_rebalances::task_offsets },
     Scenario { name: "streams-access", play: streams_groups::rights },
     Scenario { name: "access", play: access::rights },
     Scenario { name: "share-members", play: share::members::lifecycle },
@@ -78,6 +87,12 @@ pub const ALL: &[Scenario] = &[
     Scenario { name: "share-transactions", play: share::removed::transactions },
     Scenario { name: "share-dead-letters", play: share::dead_letters::written },
     Scenario { name: "share-access", play: share::access::rights },
+];
+
+/// The scenarios for [`Pair::with_limits`](super::Pair::with_limits).
+pub const WITH_LIMITS: &[Scenario] = &[
+    Scenario { name: "consumer-limits", play: consumer_rebalances::limits },
+    Scenario { name: "streams-static", play: streams_rebalances::static_members },
 ];
 
 /// The scenarios of `make test-all`.
@@ -99,6 +114,7 @@ pub const SHORT: &[&str] = &[
     "static-members",
     "offsets-of-members",
     "consumer-groups-refused",
+    "earlier-epochs",
     "transactions-with-epochs",
     "transactions-described",
     "transactions-read",
@@ -106,6 +122,7 @@ pub const SHORT: &[&str] = &[
     "recreated-offsets",
     "streams-refused",
     "streams-access",
+    "streams-task-offsets",
     "access",
     "share-acknowledged",
 ];

@@ -19,14 +19,14 @@ use super::topics::make;
 use super::{consumer_groups, users};
 use crate::differential::Peer;
 
-const GROUP_RESOURCE: i8 = 32;
+pub(super) const GROUP_RESOURCE: i8 = 32;
 const CREATE: i8 = 5;
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The type and name of a resource, and an operation.
 type Right<'a> = (i8, &'a str, i8);
 
-fn described(group: &str) -> StreamsGroupDescribeRequest {
+pub(super) fn described(group: &str) -> StreamsGroupDescribeRequest {
     StreamsGroupDescribeRequest::default().with_group_ids(vec![group_id(group)])
 }
 
@@ -59,7 +59,7 @@ impl Member {
     }
 
     /// Active and standby tasks.
-    fn tasks(&self) -> [BTreeSet<(String, i32)>; 2] {
+    pub(super) fn tasks(&self) -> [BTreeSet<(String, i32)>; 2] {
         let tasks =
             |ids: &TaskIds| Vec::from_iter(ids.partitions.iter().map(|it| (ids.subtopology_id.to_string(), *it)));
         [&self.request.active_tasks, &self.request.standby_tasks]
@@ -79,7 +79,7 @@ pub(crate) fn settle(connection: &mut Connection, members: &mut [Member]) -> Res
 }
 
 /// Makes assignments immediate.
-fn configure(peer: &mut Peer, group: &str, standbys: &str) -> Result<()> {
+pub(super) fn configure(peer: &mut Peer, group: &str, standbys: &str) -> Result<()> {
     let edits = [
         ("streams.initial.rebalance.delay.ms", SET, Some("0")),
         ("streams.assignment.interval.ms", SET, Some("0")),

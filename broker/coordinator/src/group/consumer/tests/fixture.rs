@@ -55,7 +55,7 @@ pub(super) fn stored_state(group: &ConsumerGroup) -> StoredState {
         target_assignments: group.target_assignments.clone(),
         regexes: group.protocol.regexes.clone(),
         static_members: group.static_members.clone().into_iter().collect(),
-        partition_owners: group.owners.iter().map(|(partition, owner)| (*partition, owner.member.clone())).collect(),
+        partition_owners: group.owners.iter().map(|(partition, owner)| (*partition, owner.clone())).collect(),
     }
 }
 

@@ -13,7 +13,10 @@ use crate::group::consumer::records::ConsumerRecord;
 use crate::group::consumer::{RequestContext, embedded};
 use crate::group::member::{GroupProtocol, JoinRequest, MemberIdentity, SyncRequest};
 use crate::group::modern::MemberState;
-use crate::group::{CONSUMER_PROTOCOL_TYPE, ConsumerGroupSettings, GroupCoordinatorSettings, GroupState};
+use crate::group::{
+    CONSUMER_PROTOCOL_TYPE, ConsumerGroupSettings, GroupCoordinatorSettings, GroupMigrationPolicy, GroupState,
+    OffsetCommitValue, TopicPartition,
+};
 
 fn sizes(clients: &[Client]) -> Vec<usize> {
     clients.iter().map(|client| client.owned.len()).collect()
@@ -52,6 +55,18 @@ fn classic(id: &str, topics: &[&str]) -> JoinRequest {
 
 fn identity(id: &str, generation: i32) -> MemberIdentity {
     MemberIdentity { group: "g".into(), generation, member: id.into(), instance: None }
+}
+
+fn offset_of(fixture: &ConsumerGroupFixture, partition: i32) -> [(TopicPartition, OffsetCommitValue); 1] {
+    let value = OffsetCommitValue {
+        offset: 1,
+        leader_epoch: 0,
+        metadata: "".into(),
+        commit_timestamp: 0,
+        expire_timestamp: None,
+        topic_id: Some(fixture.id("t")),
+    };
+    [(("t".into(), partition), value)]
 }
 
 #[test]
@@ -416,17 +431,59 @@ fn failed_appends_change_nothing() {
 #[test]
 fn offset_requests_require_member_epoch() {
     let mut fixture = ConsumerGroupFixture::new(&[("t", 1)]);
-    assert_eq!(fixture.group.check_commit(&identity("", -1)), Ok(()), "tools, in an empty group");
+    let offset = offset_of(&fixture, 0);
+    assert_eq!(fixture.group.check_commit(&identity("", -1), &offset), Ok(()), "tools, in an empty group");
     let mut a = Client::new("a", &["t"]);
     a.heartbeat(&mut fixture).expect("joined");
-    assert_eq!(fixture.group.check_commit(&identity("", -1)), Err(ResponseError::UnknownMemberId));
-    assert_eq!(fixture.group.check_commit(&identity("a", 1)), Ok(()));
-    assert_eq!(fixture.group.check_commit(&identity("a", 0)), Err(ResponseError::StaleMemberEpoch));
+    assert_eq!(fixture.group.check_commit(&identity("", -1), &offset), Err(ResponseError::UnknownMemberId));
+    assert_eq!(fixture.group.check_commit(&identity("a", 1), &offset), Ok(()));
+    assert_eq!(fixture.group.check_commit(&identity("a", 0), &offset), Err(ResponseError::StaleMemberEpoch));
     assert_eq!(fixture.group.check_fetch(None, -1), Ok(()));
     assert_eq!(fixture.group.check_fetch(Some("a"), 1), Ok(()));
     assert_eq!(fixture.group.check_fetch(Some("a"), 2), Err(ResponseError::StaleMemberEpoch));
     assert_eq!(fixture.group.check_fetch(Some("x"), 1), Err(ResponseError::UnknownMemberId));
     assert!(fixture.group.uses_member_epochs("a") && !fixture.group.uses_member_epochs("x"));
+}
+
+#[test]
+fn earlier_epoch_commits_kept_partitions_also_after_a_restart() {
+    let mut fixture = ConsumerGroupFixture::new(&[("t", 4)]);
+    let mut clients = [Client::new("a", &["t"]), Client::new("b", &["t"])];
+    settle(&mut fixture, &mut clients);
+    let kept = Vec::from_iter(clients[0].owned.partitions().map(|(_, partition)| partition));
+    fixture.heartbeat(&clients[1].leaving(-1)).expect("left");
+    settle(&mut fixture, &mut clients[..1]);
+    fixture.restart();
+    let allowed = |epoch| {
+        let commit = |partition| fixture.group.check_commit(&identity("a", epoch), &offset_of(&fixture, partition));
+        Vec::from_iter((0..4).filter(|partition| commit(*partition).is_ok()))
+    };
+    assert_eq!([0, 1, 2, 3, 4].map(allowed), [vec![], kept.clone(), kept, vec![0, 1, 2, 3], vec![]]);
+}
+
+#[test]
+fn topic_that_a_member_has_left_is_revoked_while_the_assignment_is_delayed() {
+    let mut fixture = ConsumerGroupFixture::new(&[("t", 600), ("u", 1)]);
+    let mut a = Client::new("a", &["t", "u"]);
+    a.heartbeat(&mut fixture).expect("joined");
+    a.names = vec!["u".into()];
+    a.heartbeat(&mut fixture).expect("alive");
+    assert_eq!((fixture.group.state(), a.owned.len()), (GroupState::Assigning, 1));
+    assert_eq!(fixture.group.members["a"].current.revoking.len(), 600);
+    a.heartbeat(&mut fixture).expect("revoked");
+    assert_eq!((a.owned.len(), fixture.group.owners.len()), (1, 1));
+}
+
+#[test]
+fn disabled_migration_refuses_only_new_classic_members() {
+    let mut fixture = ConsumerGroupFixture::new(&[("t", 4)]);
+    Client::new("a", &["t"]).heartbeat(&mut fixture).expect("joined");
+    fixture.classic_join(&classic("old", &["t"])).expect("joined");
+    let disabled = ConsumerGroupSettings { migration: GroupMigrationPolicy::Disabled, ..Default::default() };
+    fixture.group.settings = Arc::new(settings(disabled));
+    let refused = fixture.classic_join(&classic("new", &["t"])).expect_err("refused");
+    assert_eq!(refused.code, ResponseError::InconsistentGroupProtocol);
+    fixture.classic_join(&classic("old", &["t"])).expect("joined again");
 }
 
 #[test]

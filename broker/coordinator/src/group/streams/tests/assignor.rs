@@ -1,5 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
+use lockgate_messages::streams::TaskOffset;
 use rand::Rng;
 
 use crate::group::streams::assignor::{MemberSpec, SubtopologySpec, assign};
@@ -13,6 +14,7 @@ fn reassign(members: &mut [(usize, Tasks)], subtopologies: &[SubtopologySpec], h
         process: NAMES[*process],
         rack: Vec::from_iter(has_zones.then_some(Some(NAMES[process / 2]))),
         previous,
+        offsets: &[],
     });
     let assigned = assign(&Vec::from_iter(specs), subtopologies);
     for (member, tasks) in members.iter_mut().zip(assigned) {
@@ -93,6 +95,35 @@ fn tasks_of_a_lost_member_go_to_their_standbys() {
         };
         assert!(active(after).partitions().all(had_state), "{before:?} {after:?}");
     }
+}
+
+#[test]
+fn tasks_go_to_the_process_with_their_newest_state_and_standbys_to_older_state() {
+    let stored = |tasks: &[(i32, i64)]| {
+        let offset =
+            |&(partition, offset)| TaskOffset { subtopology_id: "0".into(), partition, offset, ..Default::default() };
+        Vec::from_iter(tasks.iter().map(offset))
+    };
+    // Only one thread of each process reports.
+    let reports = [
+        stored(&[(4, 9), (5, 9), (0, 1), (1, 1)]),
+        stored(&[(0, 9), (1, 9), (2, 1), (3, 1)]),
+        stored(&[(2, 9), (3, 9), (4, 1), (5, 1)]),
+    ];
+    let none = Tasks::default();
+    let members = (0..6).map(|member| MemberSpec {
+        process: NAMES[member / 2],
+        rack: Vec::new(),
+        previous: &none,
+        offsets: if member % 2 == 0 { &reports[member / 2] } else { &[] },
+    });
+    let assigned = assign(&Vec::from_iter(members), &[spec("0", 6, 1)]);
+    let of = |role, members: &[Tasks]| {
+        let ids = members.iter().flat_map(|tasks| tasks.ids(role));
+        Vec::from_iter(BTreeSet::from_iter(ids.flat_map(|ids| ids.partitions)))
+    };
+    assert_eq!(Vec::from_iter(assigned.chunks(2).map(|it| of(Role::Active, it))), [[4, 5], [0, 1], [2, 3]]);
+    assert_eq!(Vec::from_iter(assigned.chunks(2).map(|it| of(Role::Standby, it))), [[0, 1], [2, 3], [4, 5]]);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::group::changes::EncodedRecord;
+use crate::group::memory::MemoryRoom;
 use crate::group::modern::GroupError;
 use crate::group::state::CurrentTime;
 use crate::group::streams::member::{Role, Tasks, wire};
@@ -127,7 +128,10 @@ impl StreamsGroupFixture {
         request: &StreamsGroupHeartbeatRequest,
     ) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
         let heartbeat = StreamsHeartbeat::new(request, 1, "client".into(), "/::1".into())?;
-        let result = self.group.heartbeat(&heartbeat, &self.image, self.now).inspect_err(|_| self.group.roll_back())?;
+        let result = self
+            .group
+            .heartbeat(&heartbeat, &self.image, MemoryRoom::UNLIMITED, self.now)
+            .inspect_err(|_| self.group.roll_back())?;
         self.write();
         for topic in &result.missing_topics {
             set_topic(&mut self.image, &topic.name, topic.partitions);

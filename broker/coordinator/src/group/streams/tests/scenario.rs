@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
+use lockgate_messages::streams::TaskOffset;
 use lockgate_messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use rand::Rng;
 
@@ -130,10 +131,10 @@ fn earlier_epoch_commits_only_tasks_that_the_member_has_kept() {
             expire_timestamp: None,
             topic_id: None,
         };
-        let commit =
-            |partition| fixture.group.check_task_commit(&identity, &[(("in".into(), partition), value.clone())]);
+        let commit = |partition| fixture.group.check_commit(&identity, &[(("in".into(), partition), value.clone())]);
         Vec::from_iter((0..4).filter(|partition| commit(*partition).is_ok()))
     };
+    fixture.restart();
     assert_eq!(allowed(&fixture, earlier), [0, 1]);
     assert!(allowed(&fixture, clients[0].epoch + 1).is_empty());
     // The other member may have processed the tasks that come back.
@@ -141,6 +142,36 @@ fn earlier_epoch_commits_only_tasks_that_the_member_has_kept() {
     fixture.settle(&mut clients[..1]);
     assert_eq!(allowed(&fixture, earlier), [0, 1]);
     assert_eq!(allowed(&fixture, clients[0].epoch), [0, 1, 2, 3]);
+}
+
+#[test]
+fn tasks_change_their_role_in_one_response() {
+    let (mut fixture, mut clients) = settled(&[1]);
+    let stateful = |client: &Client| client.tasks.partitions().filter(|(key, _)| &*key.subtopology == "1").count();
+    clients.push(Client::new("other", 2));
+    for index in [1, 0, 0, 1, 1] {
+        fixture.beat(&mut clients[index]).expect("a response");
+        assert_eq!(stateful(&clients[0]), 4);
+    }
+    assert_eq!((clients[1].count(Role::Active), clients[1].count(Role::Standby)), (4, 2));
+    fixture.send(&StreamsGroupHeartbeatRequest { member_epoch: -1, ..clients[0].request() }).expect("left");
+    // The first response is lost.
+    fixture.send(&clients[1].request()).expect("a response");
+    fixture.beat(&mut clients[1]).expect("not fenced");
+    assert_eq!((clients[1].count(Role::Active), clients[1].count(Role::Standby)), (8, 0));
+}
+
+#[test]
+fn task_offsets_are_limited_and_leave_with_their_member() {
+    let (mut fixture, clients) = settled(&[1, 2]);
+    let mut report = |count| {
+        let task_offsets = Some(vec![TaskOffset::default(); count]);
+        fixture.send(&StreamsGroupHeartbeatRequest { task_offsets, ..clients[0].request() }).expect("a response");
+        fixture.group.describe().members[0].task_offsets.len()
+    };
+    assert_eq!([report(3), report(70_000), report(2)], [3, 0, 2]);
+    fixture.send(&StreamsGroupHeartbeatRequest { member_epoch: -1, ..clients[0].request() }).expect("left");
+    assert_eq!(fixture.group.protocol.task_offset_bytes(), 0);
 }
 
 #[test]

@@ -1,0 +1,53 @@
+//! The changelog offsets that members report for their tasks, and for other state on their disks. They are not stored:
+//! members repeat them.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use lockgate_messages::streams::TaskOffset;
+
+use super::member::wire;
+use crate::group::limits::{MAX_GROUP_BYTES, TOPOLOGY_ITEM_BYTES};
+use crate::group::memory::MemoryRoom;
+
+#[derive(Debug, Default)]
+pub(super) struct TaskOffsets {
+    by_member: HashMap<Arc<str>, Vec<TaskOffset>>,
+    /// Approximate memory.
+    pub(super) bytes: usize,
+}
+
+impl TaskOffsets {
+    pub(super) fn of(&self, member: &str) -> &[TaskOffset] {
+        self.by_member.get(member).map_or(&[], Vec::as_slice)
+    }
+
+    /// Replaces a member's offsets. They are only a hint, so they are dropped if there is no room for them.
+    pub(super) fn set(&mut self, member: &Arc<str>, offsets: &[TaskOffset], room: MemoryRoom<'_>) {
+        let before = self.bytes;
+        self.bytes -= bytes_of(&self.by_member.remove(member).unwrap_or_default());
+        let after = self.bytes + bytes_of(offsets);
+        if after > MAX_GROUP_BYTES || !room.fits(after.saturating_sub(before)) {
+            return;
+        }
+        // A clone would keep the request in memory.
+        let copies = offsets.iter().map(|task| TaskOffset {
+            subtopology_id: wire(&task.subtopology_id),
+            partition: task.partition,
+            offset: task.offset,
+            ..Default::default()
+        });
+        self.by_member.insert(Arc::clone(member), copies.collect());
+        self.bytes = after;
+    }
+
+    pub(super) fn retain(&mut self, is_member: impl Fn(&str) -> bool) {
+        for (_, offsets) in self.by_member.extract_if(|member, _| !is_member(member)) {
+            self.bytes -= bytes_of(&offsets);
+        }
+    }
+}
+
+fn bytes_of(offsets: &[TaskOffset]) -> usize {
+    offsets.iter().map(|task| TOPOLOGY_ITEM_BYTES + task.subtopology_id.len()).sum()
+}

@@ -1,0 +1,123 @@
+//! Streams groups while their members change. The topology has one stateful task for each partition.
+
+use anyhow::{Context, Result};
+use lockgate_harness::streams::{counting, join};
+use lockgate_harness::wire::Connection;
+use lockgate_messages::streams::{Endpoint, TaskIds, TaskOffset};
+
+use super::groups::text;
+use super::offsets::commit;
+use super::streams_groups::{Member, configure, described, settle};
+use super::topics::make;
+use crate::differential::Peer;
+
+fn member(group: &str, id: &str, topic: &str) -> Member {
+    let mut topology = counting(topic);
+    let stateful = topology.subtopologies.remove(1);
+    topology.subtopologies[0].repartition_sink_topics.clear();
+    topology.subtopologies[0].state_changelog_topics = stateful.state_changelog_topics;
+    Member { request: join(group, id, topology) }
+}
+
+/// Compares the numbers of tasks after a heartbeat, and the epoch counted from `first`.
+fn beat(peer: &mut Peer, connection: &mut Connection, step: &str, member: &mut Member, first: i32) -> Result<()> {
+    member.beat(connection)?;
+    let [active, standby] = member.tasks().map(|tasks| tasks.len());
+    peer.note(step, format!("epoch {}, {active} active, {standby} standby", member.request.member_epoch - first));
+    Ok(())
+}
+
+/// Tasks change between active and standby.
+pub(super) fn roles(peer: &mut Peer) -> Result<()> {
+    let admin = &mut peer.admin()?;
+    let group = peer.own("g");
+    let topic = peer.own("t");
+    make(admin, &topic, 2, &[])?;
+    configure(peer, &group, "1")?;
+    let mut a = member(&group, "a", &topic);
+    let mut b = member(&group, "b", &topic);
+    settle(admin, std::slice::from_mut(&mut a))?;
+    let first = a.request.member_epoch;
+    beat(peer, admin, "b joins", &mut b, first)?;
+    beat(peer, admin, "a task of a becomes a standby", &mut a, first)?;
+    beat(peer, admin, "b waits", &mut b, first)?;
+    beat(peer, admin, "a has revoked", &mut a, first)?;
+    beat(peer, admin, "b gets the task", &mut b, first)?;
+    for (role, tasks) in ["active", "standby"].into_iter().zip(a.tasks()) {
+        let (_, partition) = tasks.first().context("a lacks a task")?;
+        let request = commit(&group, &topic, *partition, 1).with_member_id(text("a"));
+        let response = admin.call(&request.with_generation_id_or_member_epoch(first), 9)?;
+        peer.note(&format!("{role} task committed in an earlier epoch"), response.topics[0].partitions[0].error_code);
+    }
+    a.leave(admin)?;
+    beat(peer, admin, "the standby of b becomes active", &mut b, first)?;
+    beat(peer, admin, "b joins again", &mut member(&group, "b", &topic), first)?;
+    b.request.active_tasks =
+        Some(vec![TaskIds { subtopology_id: text("0"), partitions: vec![7], ..Default::default() }]);
+    peer.note("unknown task", admin.call(&b.request, 0)?.error_code);
+    Ok(())
+}
+
+/// Members start with state on their disks. The source topic is missing until all have joined.
+pub(super) fn task_offsets(peer: &mut Peer) -> Result<()> {
+    let admin = &mut peer.admin()?;
+    let group = peer.own("g");
+    let topic = peer.own("t");
+    configure(peer, &group, "0")?;
+    let offset = |partition, offset| TaskOffset { subtopology_id: text("0"), partition, offset, ..Default::default() };
+    // Kafka drops the offsets in the heartbeat that creates the group.
+    member(&group, "a", &topic).beat(admin)?;
+    let mut members = Vec::new();
+    for (id, partitions) in [("a", [4, 5]), ("b", [0, 1]), ("c", [2, 3])] {
+        let mut member = member(&group, id, &topic);
+        member.request.task_offsets = Some(partitions.map(|partition| offset(partition, 100)).to_vec());
+        member.request.task_end_offsets = Some(vec![offset(partitions[0], 120)]);
+        member.beat(admin)?;
+        member.request.task_offsets = None;
+        member.request.task_end_offsets = None;
+        members.push(member);
+    }
+    make(admin, &topic, 6, &[])?;
+    settle(admin, &mut members)?;
+    peer.note("tasks", Vec::from_iter(members.iter().map(Member::tasks)));
+    members[0].request.task_offsets = Some(vec![offset(4, 110)]);
+    members[0].beat(admin)?;
+    let mut found = admin.call(&described(&group), 0)?.groups.remove(0).members;
+    found.sort_by(|one, other| one.member_id.cmp(&other.member_id));
+    for member in found {
+        for (kind, offsets) in [("offsets", member.task_offsets), ("end offsets", member.task_end_offsets)] {
+            let mut offsets = Vec::from_iter(offsets.iter().map(|task| (task.partition, task.offset)));
+            offsets.sort_unstable();
+            peer.note(&format!("{kind} of {}", member.member_id), offsets);
+        }
+    }
+    Ok(())
+}
+
+/// Needs brokers that allow two members in a group. A static member returns to the full group.
+pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
+    let admin = &mut peer.admin()?;
+    let group = peer.own("g");
+    let topic = peer.own("t");
+    make(admin, &topic, 2, &[])?;
+    configure(peer, &group, "0")?;
+    let instance = |id: &str, process: &str| {
+        let mut member = member(&group, id, &topic);
+        member.request.instance_id = Some(text("one"));
+        member.request.process_id = Some(text(process));
+        member.request.user_endpoint = Some(Endpoint { host: text(id), port: 80, ..Default::default() });
+        member
+    };
+    let mut members = [instance("a", "same"), member(&group, "b", &topic)];
+    settle(admin, &mut members)?;
+    let first = members[0].request.member_epoch;
+    peer.note("one too many", admin.call(&member(&group, "c", &topic).request, 0)?.error_code);
+    beat(peer, admin, "b joins again", &mut member(&group, "b", &topic), first)?;
+    for (id, process) in [("another endpoint", "same"), ("another process", "new")] {
+        members[0].request.member_epoch = -2;
+        members[0].beat(admin)?;
+        members[0] = instance(id, process);
+        beat(peer, admin, &format!("a returns with {id}"), &mut members[0], first)?;
+    }
+    Ok(())
+}
