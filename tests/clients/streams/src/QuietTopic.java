@@ -79,6 +79,8 @@ public final class QuietTopic {
 
         @Override
         public ConsumerRecords<byte[], byte[]> poll(Duration timeout) {
+            // On a busy machine the first fetch would wait for these positions, and ListOffsets would be sent before it.
+            assignment().forEach(this::position);
             var records = super.poll(timeout);
             if (wantsLag) {
                 lagRequested.countDown();
