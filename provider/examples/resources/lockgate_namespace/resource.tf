@@ -5,7 +5,7 @@ resource "lockgate_namespace" "payments" {
 
   topics = {
     name_pattern = "payments\\.[a-z0-9-]+\\.v[0-9]+"
-    exempt       = [".*-(changelog|repartition)"]
+    exempt       = [".*-(changelog|repartition)", ".*-(subscription|SUBSCRIPTION)-.+-topic"]
     configs = {
       "retention.ms"   = { max = 2592000000 }
       "cleanup.policy" = { one_of = ["delete", "compact"] }

@@ -14,8 +14,8 @@ resource "lockgate_namespace" "payments" {
 
   topics = {
     name_pattern = "payments\\.[a-z0-9-]+"
-    # Kafka Streams chooses the names and configs of its internal topics.
-    exempt = [".*-(changelog|repartition)"]
+    # Kafka Streams chooses the names and configs of its internal topics. The second pattern is for foreign key joins.
+    exempt = [".*-(changelog|repartition)", ".*-(subscription|SUBSCRIPTION)-.+-topic"]
     configs = {
       "retention.ms"   = { max = 30 * 24 * 60 * 60 * 1000 }
       "cleanup.policy" = { one_of = ["delete", "compact"] }
