@@ -39,7 +39,7 @@ impl Alert {
 }
 
 /// Each alert with whether it fires. The thresholds are those of `lockgate.rules.yml`.
-fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool); 23] {
+fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool); 24] {
     let mean = |minutes: usize, of: fn(&Sample) -> f64| {
         let count = minutes * 60_000 / SAMPLE_MS as usize;
         history.newest(count).iter().map(of).sum::<f64>() / count as f64
@@ -49,12 +49,14 @@ fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool)
     let (free, total) = state.volume;
     let is_near = |limit: &LimitUsage| limit.max.is_some_and(|max| limit.used as f64 > 0.8 * max as f64);
     let points = cluster.restore_points;
+    let mut copies = cluster.shards.iter().filter_map(|shard| shard.journal_copies);
     let (authority_start, authority_end) = state.authority_validity;
     [
         ("LockgateCatalogUntrusted", !cluster.catalog_trusted),
         ("LockgateShardUnserved", cluster.unserved_shards > 0),
         ("LockgateBucketSlow", cluster.shards.iter().any(|shard| shard.undurable_ms > 5_000)),
         ("LockgateJournalLost", cluster.journals_lost > 0),
+        ("LockgateJournalCopiesMissing", copies.any(|copies| copies.kept < copies.wanted)),
         ("LockgateShardDamaged", cluster.count_damage(NoticedDamage::OFFLINE) > 0),
         ("LockgateObjectsMissing", cluster.count_damage(NoticedDamage::MISSING_OBJECTS) > 0),
         ("LockgateRecordsUnreadable", cluster.count_damage(NoticedDamage::UNREADABLE) > 0),

@@ -8,5 +8,7 @@ mod hanging_transactions;
 mod hostile;
 mod large_requests;
 mod log_output;
+mod memory_limit;
 mod offsets;
+mod restored_partition;
 mod torn_tail;

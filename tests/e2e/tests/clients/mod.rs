@@ -3,8 +3,12 @@
 mod applications;
 mod groups;
 mod java;
+mod leader_moves;
 mod libraries;
 mod quotas;
+mod rebalances;
+mod request_order;
 mod sequences;
 mod streams;
+mod streams_recipes;
 mod transactions;

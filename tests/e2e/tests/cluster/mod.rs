@@ -3,6 +3,7 @@
 mod acknowledgement;
 mod balancing;
 mod bucket;
+mod credentials;
 mod damage;
 mod dead_letters;
 mod failover;
@@ -14,6 +15,7 @@ mod logs;
 mod lost_coordinator;
 mod moves;
 mod operating;
+mod settings;
 mod share_backlog;
 mod slow;
 mod store_proxy;
