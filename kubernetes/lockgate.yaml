@@ -9,7 +9,8 @@ metadata:
     app.kubernetes.io/instance: "lockgate"
 spec:
   maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow
+  # While the bucket is unavailable, no pod is ready, and only the pods have the newest records of the journal.
+  unhealthyPodEvictionPolicy: IfHealthyBudget
   selector:
     matchLabels:
       app.kubernetes.io/name: lockgate

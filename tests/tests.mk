@@ -181,7 +181,7 @@ $(TEST_CACHE)/sarama_transactions: $(wildcard $(CLIENTS)/go/sarama_transactions/
 .PHONY: test-cluster
 test-cluster: test-deps ## Test all clients with three brokers on an S3 emulator while brokers are killed, and Kafka Streams while partitions move
 	$(BUILD)
-	LOCKGATE_BROKERS=3 LOCKGATE_ON_STORE=1 $(LONG_E2E) -E 'test(/^clients::(libraries|groups|java|streams|transactions)::/)'
+	LOCKGATE_BROKERS=3 LOCKGATE_ON_STORE=1 $(LONG_E2E) -E 'test(/^clients::(libraries|groups|java|request_order|streams|streams_recipes|transactions)::/)'
 	LOCKGATE_ON_STORE=1 $(LONG_E2E) --run-ignored only clients::streams::
 	LOCKGATE_BROKERS=3 LOCKGATE_ON_STORE=1 $(LONG_E2E) --run-ignored all clients::rebalances::
 	$(LONG_E2E) --run-ignored only clients::rebalances::

@@ -26,6 +26,12 @@
         fail_msg: >-
           The status of the cluster is unknown, so {{ inventory_hostname }} keeps running. {{ broker_asked.stderr }}
 
+    - name: Refuse to stop a broker whose journal records a shard waits for
+      ansible.builtin.assert:
+        that: not (broker_is_awaited | bool and broker_service.running is truthy)
+        fail_msg: >-
+          {{ inventory_hostname }} keeps journal records that a shard waits for, so it keeps running. See lockgate cluster status
+
     - name: Refuse to stop the last broker of a cluster
       ansible.builtin.assert:
         that: broker_id | int < 0 or broker_count | int > 1

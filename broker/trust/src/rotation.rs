@@ -1,6 +1,8 @@
 //! Replaces the certificate authority and the passwords of the first users while clients stay connected. Every step can
 //! be repeated after an interruption.
 
+use std::time::Duration;
+
 use lockgate_catalog::Catalog;
 use lockgate_common::extensions::{AuthorityProgress, AuthorityStage, AuthorityStep};
 use lockgate_common::pem;
@@ -15,10 +17,8 @@ use super::{
     credential_file, new_password, parse_json, parse_json_at, set_passwords, signed_authority, to_json,
 };
 
-/// Time after which all brokers use a changed authority. A single broker reads the file every 3 s. Brokers in a cluster
-/// read it every 30 s, and their clocks may differ by as much.
+/// Time after which a single broker uses a changed authority. It reads the file every 3 s.
 const SINGLE_BROKER_DELAY_MS: i64 = 10_000;
-const CLUSTER_DELAY_MS: i64 = 90_000;
 
 /// A repeated switch within this time after the rotation is taken for a repetition, and succeeds.
 const REPEAT_WINDOW_MS: i64 = 24 * 3_600 * 1_000;
@@ -39,6 +39,13 @@ struct AuthorityRotation {
 }
 
 impl ClusterTrust {
+    /// The interval at which brokers in a cluster read the authorities, with two requests to the bucket. Tests shorten it in a
+    /// development build.
+    pub fn authority_check_interval() -> Duration {
+        let variable = std::env::var("LOCKGATE_TEST_AUTHORITY_CHECK_MS").ok().filter(|_| cfg!(debug_assertions));
+        Duration::from_millis(variable.and_then(|ms| ms.parse().ok()).unwrap_or(30_000))
+    }
+
     /// Reads the authority again, since another broker may have replaced it. If the file is missing, the broker keeps
     /// the one in use.
     pub async fn refresh_authority(&self) -> Result<(), TrustError> {
@@ -139,7 +146,8 @@ impl ClusterTrust {
     fn remaining_wait_ms(&self, changed_ms: i64) -> i64 {
         let delay_ms = match self.layout {
             TrustStorage::Folder(_) => SINGLE_BROKER_DELAY_MS,
-            TrustStorage::Bucket(_) => CLUSTER_DELAY_MS,
+            // One interval is for the next read, and two are for clocks that differ.
+            TrustStorage::Bucket(_) => 3 * Self::authority_check_interval().as_millis() as i64,
         };
         changed_ms.saturating_add(delay_ms).saturating_sub(self.clock.now_ms()).clamp(0, delay_ms)
     }

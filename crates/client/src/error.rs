@@ -35,8 +35,9 @@ pub enum Error {
     Store { what: &'static str, place: String, reason: String },
     /// No server took a connection; one line of causes.
     #[error(
-        "No server could be reached; tried {}. Check the addresses, that the broker runs, and the firewall.",
-        join(tried)
+        "No server could be reached; tried {}. Check the addresses, that the broker runs, and the firewall.{}",
+        join(tried),
+        closing_advice(tried)
     )]
     Unreachable { tried: Vec<(String, String)> },
     /// The SSH host between us and the brokers cannot be reached or used.
@@ -302,6 +303,16 @@ pub(crate) fn tls_error(server: String, message: &str) -> Error {
 fn sentence(message: &str) -> String {
     let end = if message.contains('\n') { '\n' } else { '.' };
     format!("{}{end}", message.trim_end_matches('.'))
+}
+
+/// A broker without a controller closes connections before TLS, so it cannot give its reason there.
+fn closing_advice(tried: &[(String, String)]) -> &'static str {
+    let is_closed = |reason: &str| reason.starts_with("connection reset") || reason.starts_with("connection closed");
+    if !tried.iter().any(|(_, reason)| is_closed(reason)) {
+        return "";
+    }
+    " A broker of a cluster also closes connections while it has no controller, as in an outage of the bucket; its /readyz \
+     has the reason."
 }
 
 fn join(tried: &[(String, String)]) -> String {

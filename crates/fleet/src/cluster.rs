@@ -26,6 +26,13 @@ pub(crate) struct BrokerStatus {
 pub(crate) struct ShardStatus {
     pub shard: u32,
     pub owner: Option<i32>,
+    #[serde(default)]
+    pub waits_for: Vec<JournalMember>,
+}
+
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+pub(crate) struct JournalMember {
+    pub address: String,
 }
 
 impl ClusterStatus {

@@ -5,6 +5,7 @@ metadata:
   labels: {{- include "lockgate.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow
+  # While the bucket is unavailable, no pod is ready, and only the pods have the newest records of the journal.
+  unhealthyPodEvictionPolicy: IfHealthyBudget
   selector:
     matchLabels: {{- include "lockgate.labels" . | nindent 6 }}

@@ -16,6 +16,8 @@
     broker_count: "{{ broker_answer.brokers | default([]) | length }}"
     broker_id: "{{ broker_own.id | default(-1) }}"
     broker_leads: "{{ broker_own.id is defined and broker_own.id == broker_answer.controller }}"
+    broker_is_awaited: >-
+      {{ broker_address in broker_answer.shards | default([]) | map(attribute='waits_for', default=[]) | flatten | map(attribute='address') }}
   vars:
     broker_answer: "{{ (broker_asked.stdout | from_json) if broker_asked.rc == 0 else {} }}"
     broker_address: "{{ broker_service.running.peer_address | default('') or broker_host | lockgate.cluster.with_port(broker_peer_port) }}"

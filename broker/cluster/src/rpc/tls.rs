@@ -22,8 +22,6 @@ use tokio_util::sync::CancellationToken;
 use super::bucket_check::BucketCheck;
 use super::verifier::{BrokerVerifier, incarnation_of};
 
-/// Interval for reading the authorities, which costs two requests to the bucket.
-const AUTHORITY_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval for comparing the certificate's validity with the clock. Short, because a broker that started while its
 /// clock was ahead is refused by all others until it has a new certificate.
 const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -148,7 +146,7 @@ impl PeerTls {
     pub async fn watch(self: Arc<Self>, stop: CancellationToken) {
         let mut looked = Instant::now();
         while stop.run_until_cancelled(tokio::time::sleep(RENEWAL_CHECK_INTERVAL)).await.is_some() {
-            let reloaded = if looked.elapsed() >= AUTHORITY_CHECK_INTERVAL {
+            let reloaded = if looked.elapsed() >= ClusterTrust::authority_check_interval() {
                 looked = Instant::now();
                 stop.run_until_cancelled(self.reload_if_stale()).await
             } else if self.current.load().use_ms.contains(&self.clock.now_ms()) {

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::admin::{BrokerStatus, ClusterStatus};
+use crate::admin::{BrokerStatus, ClusterStatus, JournalMemberStatus};
+
+/// The controller gives no shards to a broker whose clock differs from its own by more than this (ms).
+const MAX_CLOCK_DIFFERENCE_MS: u64 = 60_000;
 
 /// The state in which a rollout has succeeded: all brokers have this version and revision, and the shards are balanced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,6 +46,10 @@ impl Target {
 
     /// Why the target is not reached, as a sentence; `None` if it is.
     pub fn missing(&self, status: &ClusterStatus) -> Option<String> {
+        // This comes first, because whoever stops that member to get on loses records.
+        if let Some(reason) = awaited_running_member(status) {
+            return Some(reason);
+        }
         let outdated: Vec<String> = self.outdated(status).map(describe_broker).collect();
         if !outdated.is_empty() {
             let count = outdated.len();
@@ -55,7 +62,11 @@ impl Target {
         let accepting = accepting(status);
         let wanted = self.brokers;
         if accepting < wanted {
-            return Some(format!("{accepting} brokers accept shards, but {wanted} are required."));
+            let mut reason = format!("{accepting} brokers accept shards, but {wanted} are required.");
+            for broker in status.brokers.iter().filter(|broker| has_wrong_clock(broker)) {
+                reason += &format!(" Broker {} has a wrong clock ({:+} s).", broker.id, broker.clock_ahead_ms / 1_000);
+            }
+            return Some(reason);
         }
         balance_problem(status)
     }
@@ -71,7 +82,17 @@ impl Target {
 }
 
 fn accepting(status: &ClusterStatus) -> usize {
-    status.brokers.iter().filter(|broker| !broker.draining).count()
+    status.brokers.iter().filter(|broker| !broker.draining && !has_wrong_clock(broker)).count()
+}
+
+fn has_wrong_clock(broker: &BrokerStatus) -> bool {
+    broker.clock_ahead_ms.unsigned_abs() > MAX_CLOCK_DIFFERENCE_MS
+}
+
+fn awaited_running_member(status: &ClusterStatus) -> Option<String> {
+    let mut members = status.shards.iter().flat_map(|shard| &shard.waits_for);
+    let member = members.find(|member| member.state == "running")?;
+    Some(format!("a shard waits for the journal member at {}. {}", member.address, JournalMemberStatus::WAY_OUT))
 }
 
 fn describe_broker(broker: &BrokerStatus) -> String {
@@ -87,6 +108,9 @@ fn balance_problem(status: &ClusterStatus) -> Option<String> {
             "no broker serves shard {unserved} now; `lockgate cluster status` shows the journal members that are waited for."
         )),
         (false, false) => Some(format!("no broker serves shard {unserved} now.")),
+        (false, true) if status.balancer.as_ref().is_some_and(|balancer| balancer.bucket_is_slow) => {
+            Some("the bucket is slow, so no shard moves for balance.".to_owned())
+        }
         (false, true) => Some("a broker sends no heartbeats, or shard moves are pending.".to_owned()),
     }
 }

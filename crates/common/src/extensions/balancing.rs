@@ -9,6 +9,9 @@ pub struct BalancerStatus {
     pub enabled: bool,
     /// A phrase for operators.
     pub state: String,
+    /// The controller's requests to the bucket take so long that no shard moves for balance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub bucket_is_slow: bool,
     /// The brokers' loads in the last poll, sorted by broker id. Empty while loads are not polled.
     pub loads: Vec<BrokerTraffic>,
     pub moves_in_progress: u64,

@@ -72,7 +72,14 @@ impl<'a> Run<'a> {
     }
 
     async fn hand_over(&self, member: &Member, found: &Inspection, status: &ClusterStatus) -> Result<(), FleetError> {
-        let Some(broker) = status.find(&member.peer_addresses(Some(found))) else { return Ok(()) };
+        let addresses = member.peer_addresses(Some(found));
+        // Such a broker is often not registered, and so has nothing to drain.
+        let mut awaited = status.shards.iter().flat_map(|shard| &shard.waits_for);
+        if awaited.any(|awaited| addresses.contains(&awaited.address)) {
+            let reason = "keeps journal records that a shard waits for, so the broker keeps running. See lockgate cluster status";
+            return Err(FleetError::Refused(vec![member.problem(reason)]));
+        }
+        let Some(broker) = status.find(&addresses) else { return Ok(()) };
         if status.brokers.len() == 1 {
             let reason = "is the last broker of its cluster. To stop it and make its topics unavailable, run on the \
                  host: systemctl disable --now lockgate";

@@ -1,4 +1,5 @@
 use super::*;
+use crate::cluster::JournalMember;
 use crate::definition::FleetDefinition;
 use crate::planning::Scope;
 use crate::simulation::{Fault, World, payload, run};
@@ -22,6 +23,20 @@ async fn remove_stops_broker_and_refuses_the_last_one() {
     assert!(error.to_string().starts_with("b: is the last broker of its cluster"), "{error}");
     assert!(world.state.lock().machines["b"].process.is_some());
     run.remove(&members["a"]).await.expect("it is stopped already");
+}
+
+#[tokio::test]
+async fn remove_refuses_an_unregistered_broker_whose_journal_is_awaited() {
+    let (world, definition) = installed("cluster = \"s3://b/k\"\n[hosts]\na = {}\nb = {}\nc = {}").await;
+    let members = world.members(&definition);
+    let address = members["c"].peer_addresses(None).remove(0);
+    world.state.lock().awaited.push(JournalMember { address });
+    world.state.lock().machines.get_mut("c").expect("a machine").fault = Some(Fault::Unregistered);
+    let error = run(&members, &definition).remove(&members["c"]).await.expect_err("its records would be lost");
+    assert!(error.to_string().starts_with("c: keeps journal records that a shard waits for"), "{error}");
+    assert!(world.state.lock().machines["c"].process.is_some());
+    world.state.lock().awaited.clear();
+    run(&members, &definition).remove(&members["c"]).await.expect("no shard needs it");
 }
 
 #[tokio::test]

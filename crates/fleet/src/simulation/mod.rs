@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::cluster::{BrokerStatus, ClusterStatus, ShardStatus};
+use crate::cluster::{BrokerStatus, ClusterStatus, JournalMember, ShardStatus};
 use crate::definition::{FleetDefinition, HostDefinition};
 use crate::error::FleetError;
 use crate::files::{CommonFiles, HostFiles};
@@ -84,6 +84,8 @@ pub(crate) struct State {
     pub violations: Vec<String>,
     clock: u64,
     pub unbalanced_for: u32,
+    /// The journal members that all shards wait for.
+    pub awaited: Vec<JournalMember>,
     /// What connections from one machine to another get from a firewall.
     pub blocked: BTreeMap<(String, String), ProbeResult>,
     /// Names that all machines resolve.
@@ -228,7 +230,11 @@ impl State {
         let brokers: Vec<_> = serving.collect();
         let controller = brokers.iter().find(|broker| !broker.draining).map(|broker| broker.id);
         let shards = brokers.iter().filter(|broker| !broker.draining);
-        let shards = shards.map(|broker| ShardStatus { shard: broker.id.unsigned_abs(), owner: Some(broker.id) });
+        let shards = shards.map(|broker| ShardStatus {
+            shard: broker.id.unsigned_abs(),
+            owner: Some(broker.id),
+            waits_for: self.awaited.clone(),
+        });
         ClusterStatus { controller, balanced: self.unbalanced_for == 0, shards: shards.collect(), brokers }
     }
 

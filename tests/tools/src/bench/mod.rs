@@ -22,7 +22,7 @@ pub mod scaled_down;
 mod scaling;
 pub mod share_groups;
 mod small;
-pub(crate) mod store;
+pub mod store;
 mod sustained;
 mod throughput;
 pub mod transactions;

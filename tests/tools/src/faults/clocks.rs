@@ -5,20 +5,20 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 
 /// The clock of one broker.
-pub(super) struct WallClock {
+pub struct WallClock {
     /// The file with the clock's offset, which the process reads again every second.
     file: PathBuf,
 }
 
 impl WallClock {
-    pub(super) fn new(file: PathBuf, ahead_seconds: i64) -> Result<Self> {
+    pub fn new(file: PathBuf, ahead_seconds: i64) -> Result<Self> {
         let clock = Self { file };
         clock.set(ahead_seconds)?;
         Ok(clock)
     }
 
     /// Sets how far the clock is ahead of the machine's; negative when it is behind. Applied within a second.
-    pub(super) fn set(&self, ahead_seconds: i64) -> Result<()> {
+    pub fn set(&self, ahead_seconds: i64) -> Result<()> {
         // Replaced atomically, so that processes never read a partial file.
         let next = self.file.with_extension("next");
         std::fs::write(&next, format!("{ahead_seconds:+}\n"))?;
@@ -26,7 +26,7 @@ impl WallClock {
     }
 
     /// The environment variables that make a process use it.
-    pub(super) fn environment(&self) -> Result<Vec<(&'static str, String)>> {
+    pub fn environment(&self) -> Result<Vec<(&'static str, String)>> {
         let library = library().context("libfaketime is missing: scripts/requirements test")?;
         Ok(vec![
             ("LD_PRELOAD", library.display().to_string()),

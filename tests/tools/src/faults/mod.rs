@@ -2,7 +2,7 @@
 //! but the processes' timing does not, so a seed does not reproduce a run exactly.
 
 pub mod checker;
-mod clocks;
+pub mod clocks;
 mod fixture;
 pub mod history;
 mod load;

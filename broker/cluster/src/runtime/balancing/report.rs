@@ -6,8 +6,8 @@ use bytes::Bytes;
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::limits::MOVE_HISTORY;
 use lockgate_catalog::moves::{MoveCause, PartitionMove};
-use lockgate_cluster_state::View;
 use lockgate_cluster_state::balancer::{Load, LoadReports, Plan, Reason, Unsettled, Wait};
+use lockgate_cluster_state::{SLOW_BUCKET_MS, View};
 use lockgate_common::extensions::{BalancerStatus, BrokerTraffic, MoveStatus, PlannedMove, RebalancePlan};
 use lockgate_monitoring::metrics::ObservedMoves;
 
@@ -74,6 +74,7 @@ impl Balancing {
         BalancerStatus {
             enabled: self.is_enabled,
             state,
+            bucket_is_slow: self.handle.bucket_ms() >= SLOW_BUCKET_MS,
             loads,
             moves_in_progress: image.moves.running.len() as u64,
             moves_planned: planned as u64,

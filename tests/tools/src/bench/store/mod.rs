@@ -1,5 +1,5 @@
 //! An S3-compatible store on loopback with the latency and bandwidth of a standard storage class. It counts requests and
-//! bytes, and needs so little processor time that it is not the limit of a benchmark. It accepts all credentials.
+//! bytes, and needs so little processor time that it is not the limit of a benchmark. It checks no signatures.
 
 mod counts;
 mod http;
@@ -9,7 +9,7 @@ mod s3;
 use std::io::BufReader;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -29,8 +29,8 @@ pub(super) const PREFIX: &str = "cluster";
 /// Time of a request without its body. Listings take as long as reads, deletions as long as writes.
 #[derive(Clone, Copy, Debug)]
 pub struct Delays {
-    pub(crate) write: Duration,
-    pub(crate) read: Duration,
+    pub write: Duration,
+    pub read: Duration,
 }
 
 impl Delays {
@@ -58,6 +58,8 @@ struct State {
     bodies: BodyFolder,
     delays: Delays,
     data_objects: DataObjects,
+    revoked_key: Mutex<Option<String>>,
+    refusals: AtomicU64,
     is_stopped: AtomicBool,
 }
 
@@ -73,6 +75,8 @@ impl MeteredStore {
             bodies: BodyFolder(folder.path().to_owned()),
             delays,
             data_objects,
+            revoked_key: Mutex::default(),
+            refusals: AtomicU64::new(0),
             is_stopped: AtomicBool::new(false),
         });
         let store = Self { address: listener.local_addr()?, state: state.clone(), _folder: folder };
@@ -110,6 +114,16 @@ impl MeteredStore {
             ("AWS_CHECKSUM_ALGORITHM", "crc64nvme"),
         ];
         variables.map(|(name, value)| (name, value.to_owned())).to_vec()
+    }
+
+    /// Answers requests with this access key id with 403 from now on. `None` accepts all keys again.
+    pub fn revoke_key(&self, id: Option<&str>) {
+        *self.state.revoked_key.lock() = id.map(str::to_owned);
+    }
+
+    /// The number of requests that had a revoked key.
+    pub fn refusals(&self) -> u64 {
+        self.state.refusals.load(Ordering::Relaxed)
     }
 
     /// All requests since the start.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::BufRead;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Result};
 use time::OffsetDateTime;
@@ -17,6 +18,11 @@ const MAX_KEYS: usize = 1_000;
 
 /// Reads the body. The operation takes effect after its latency.
 pub(super) fn handle(state: &State, request: &Request, reader: &mut impl BufRead) -> Result<Response> {
+    if has_revoked_key(state, request) {
+        copy_exactly(reader, request.body_len, &mut std::io::sink())?;
+        state.refusals.fetch_add(1, Ordering::Relaxed);
+        return Ok(Response::error(403, "InvalidAccessKeyId"));
+    }
     let kind = ObjectKind::of(&request.key);
     if request.method == "PUT" && request.header("x-amz-copy-source").is_none() {
         let is_kept = kind != ObjectKind::Records || state.data_objects == DataObjects::Keep;
@@ -60,6 +66,11 @@ pub(super) fn handle(state: &State, request: &Request, reader: &mut impl BufRead
         }
         _ => Ok(Response::error(501, "NotImplemented")),
     }
+}
+
+fn has_revoked_key(state: &State, request: &Request) -> bool {
+    let authorization = request.header("authorization").unwrap_or_default();
+    state.revoked_key.lock().as_ref().is_some_and(|id| authorization.contains(&format!("Credential={id}/")))
 }
 
 fn put(objects: &mut Objects, request: &Request, body: Body) -> Result<Response> {

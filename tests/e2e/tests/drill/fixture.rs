@@ -1,0 +1,327 @@
+//! The cluster of one pair, and what its operator can do.
+
+use std::fmt;
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Error, Result, ensure};
+use lockgate_harness::broker::{Broker, Options, binary, free_ports};
+use lockgate_harness::cluster::Cluster;
+use lockgate_harness::command::Process;
+use lockgate_harness::operator::{Operator, admin_login};
+use lockgate_harness::program::{ProgramEnvironment, needs};
+use lockgate_harness::store_proxy::{Faults, StoreProxy};
+use lockgate_harness::until;
+use lockgate_tools::bench::store::{DataObjects, Delays, MeteredStore};
+use lockgate_tools::faults::clocks::WallClock;
+use tempfile::NamedTempFile;
+
+use super::TIMEOUT;
+use super::faults::Fault;
+use super::installation::Installation;
+use super::load::{Load, PARTITIONS, TOPIC};
+use super::operations::Operation;
+
+const BROKERS: usize = 3;
+pub(super) const AUTHORITY_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+const JOURNAL_WAIT: Duration = Duration::from_secs(6);
+/// An operator gives up on a command only when `cluster.journal_wait_ms` is over, so that a loss by time would have happened.
+const COMMAND_RETRY_TIME: Duration = JOURNAL_WAIT.saturating_add(Duration::from_secs(2));
+/// The same for `/readyz`, whose checks at the start have a time limit of 25 s.
+const READY_RETRY_TIME: Duration = Duration::from_secs(28);
+/// With these, no program looks for a region or for keys anywhere else.
+const AWS_VARIABLES: [(&str, &str); 3] =
+    [("AWS_REGION", "us-east-1"), ("AWS_CONFIG_FILE", "/dev/null"), ("AWS_EC2_METADATA_DISABLED", "true")];
+
+/// The operation has stopped with this message, which names the fault.
+#[derive(Debug)]
+pub(super) struct Stopped(String);
+
+impl fmt::Display for Stopped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the operation has stopped: {}", self.0.trim())
+    }
+}
+
+pub(super) struct Drill {
+    load: Load,
+    pub(super) cluster: Cluster,
+    pub(super) store: MeteredStore,
+    pub(super) installation: Installation,
+    /// The clocks of the first brokers, if one of them is to go wrong.
+    pub(super) clocks: Vec<WallClock>,
+    /// The numbers of the brokers that should run. At first the victim is the last one, so that operations get far.
+    pub(super) in_service: Vec<usize>,
+    /// The broker that a fault of one machine hits.
+    pub(super) victim: usize,
+    /// The fault, from when it is caused until it is mended.
+    pub(super) fault: Option<Fault>,
+    /// The options of all machines, also of those that may be added.
+    machines: Vec<Options>,
+    bucket_faults: Faults,
+    /// The cluster's URL for the operator, who has keys and a proxy of their own.
+    url: String,
+    _operator_proxy: StoreProxy,
+}
+
+fn machine(port: u16, installation: &Installation, journal_folder: bool) -> Options {
+    let mut environment = Vec::from(AWS_VARIABLES.map(|(name, value)| (name, value.to_owned())));
+    environment.push(("LOCKGATE_TEST_AUTHORITY_CHECK_MS", AUTHORITY_CHECK_INTERVAL.as_millis().to_string()));
+    Options {
+        port: Some(port),
+        program: Some(installation.script().display().to_string()),
+        top: vec!["maintenance_interval_ms = 2000".to_owned()],
+        limits: vec!["stop_seconds = 8".to_owned()],
+        // With the catalog's shard, each broker owns one.
+        cluster: vec![
+            "shards = 2".to_owned(),
+            "acknowledge = \"journal\"".to_owned(),
+            format!("journal_wait_ms = {}", JOURNAL_WAIT.as_millis()),
+        ],
+        journal_folder,
+        environment,
+        ..Options::default()
+    }
+}
+
+/// The value of a metric without labels.
+pub(super) fn metric(broker: &Broker, name: &str) -> Option<f64> {
+    let metrics = broker.metrics().ok()?;
+    metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+}
+
+impl Drill {
+    /// Starts three brokers and the load, and waits until the journal keeps records.
+    pub(super) fn start(operation: Operation, fault: Fault) -> Result<Self> {
+        let program = if operation == Operation::Upgrade {
+            let previous = std::env::var_os("LOCKGATE_BASELINE");
+            PathBuf::from(previous.context("LOCKGATE_BASELINE must name the release before: make test-drill")?)
+        } else {
+            binary("lockgate")?
+        };
+        let mut installation = Installation::new(program, fault == Fault::LogIsUnwritable)?;
+        if operation == Operation::NewKeys {
+            installation.use_credentials_file()?;
+        }
+        // Without folders, each stop destroys a copy, which is harder. In an upgrade, the new release has to read the old files.
+        let has_folders = operation == Operation::Upgrade || fault == Fault::FolderIsUnwritable;
+        let ports = free_ports::<{ 2 * BROKERS }>();
+        let mut machines = Vec::from(ports.map(|port| machine(port, &installation, has_folders)));
+        let mut clocks = Vec::new();
+        if fault == Fault::ClockIsWrong {
+            needs("faults");
+            for (number, options) in machines[..BROKERS].iter_mut().enumerate() {
+                let clock = WallClock::new(installation.path(&format!("clock-{number}")), 0)?;
+                options.environment.extend(clock.environment()?);
+                clocks.push(clock);
+            }
+        }
+
+        let delays = Delays { write: Duration::from_millis(10), read: Duration::from_millis(2) };
+        let store = MeteredStore::start(delays, DataObjects::Keep)?;
+        let cluster = Cluster::of_store_at(store.address(), BROKERS, |number| machines[number].clone())?;
+        cluster.settled()?;
+        Operator::of(&cluster.brokers[0])?.topic(TOPIC, PARTITIONS, &[("retention.ms", "3600000")])?;
+        let mut environment =
+            ProgramEnvironment::of_cluster(&cluster, admin_login(&cluster.brokers[0])?, "SCRAM-SHA-512", "");
+        // As through a load balancer, the client also finds the machines that come later.
+        environment.bootstrap = ports.map(|port| format!("localhost:{port}")).join(",");
+        let mut load = Load::new(environment)?;
+        load.start()?;
+        let keeps_records = |broker| metric(broker, "lockgate_journal_bytes") > Some(0.0);
+        until(TIMEOUT, "all brokers are journal members", || cluster.brokers.iter().all(keeps_records).then_some(()))?;
+
+        let victim = cluster.controller()?;
+        let mut in_service = Vec::from_iter(0..BROKERS);
+        in_service.sort_by_key(|number| *number == victim);
+        let (proxy, url) = cluster.restricted_proxy(&["public/", "admin/"])?;
+        Ok(Self {
+            load,
+            cluster,
+            store,
+            installation,
+            clocks,
+            in_service,
+            victim,
+            fault: None,
+            machines,
+            bucket_faults: Faults::default(),
+            url,
+            _operator_proxy: proxy,
+        })
+    }
+
+    /// The brokers that should run.
+    pub(super) fn brokers(&self) -> impl Iterator<Item = &Broker> {
+        self.in_service.iter().map(|number| &self.cluster.brokers[*number])
+    }
+
+    /// The id that the cluster has given to the broker with this number.
+    pub(super) fn id_of(&self, number: usize) -> Result<i32> {
+        let operator = Operator::of(&self.cluster.brokers[number])?;
+        until(TIMEOUT, "the status shows the broker", || {
+            let status = operator.wait(operator.admin().cluster_status()).ok()?;
+            status.brokers.iter().find(|broker| broker.zone == format!("zone-{number}")).map(|broker| broker.id)
+        })
+    }
+
+    /// Applies to all brokers, also to those that are added later.
+    pub(super) fn set_bucket_faults(&mut self, faults: Faults) {
+        for proxy in &self.cluster.proxies {
+            proxy.set(faults.clone());
+        }
+        self.bucket_faults = faults;
+    }
+
+    /// Starts a broker on a new machine, and returns its number.
+    pub(super) fn add_machine(&mut self) -> Result<usize> {
+        let number = self.cluster.brokers.len();
+        self.cluster.launch_another(&self.machines[number])?;
+        self.cluster.proxies[number].set(self.bucket_faults.clone());
+        self.in_service.push(number);
+        Ok(number)
+    }
+
+    /// Sends SIGTERM to these brokers at once, and waits until they have ended.
+    pub(super) fn stop(&mut self, numbers: &[usize]) -> Result<()> {
+        let mut running = numbers.to_vec();
+        running.retain(|number| self.cluster.brokers[*number].is_running());
+        eprintln!("stopping the brokers {running:?}");
+        for number in &running {
+            self.cluster.brokers[*number].terminate()?;
+        }
+        for number in running {
+            until(TIMEOUT, "the broker stops", || self.cluster.brokers[number].ended().ok()?)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove_machines(&mut self, numbers: &[usize]) -> Result<()> {
+        self.in_service.retain(|number| !numbers.contains(number));
+        self.stop(numbers)
+    }
+
+    pub(super) fn restart_client_with_current_ca(&mut self) -> Result<()> {
+        self.load.stop()?;
+        self.copy_ca()?;
+        self.load.start()
+    }
+
+    fn copy_ca(&self) -> Result<()> {
+        Ok(fs::write(self.cluster.brokers[0].ca_path(), self.cluster.object("public/ca.pem")?)?)
+    }
+
+    pub(super) fn wait_for_log(&self, number: usize, text: &str) -> Result<()> {
+        let is_logged = || self.cluster.brokers[number].log_text().contains(text).then_some(());
+        until(TIMEOUT, &format!("broker {number} logs {text:?}"), is_logged)
+    }
+
+    pub(super) fn wait_until_ready(&mut self, number: usize) -> Result<()> {
+        self.repeat(READY_RETRY_TIME, |drill| {
+            Ok(match drill.cluster.brokers[number].health("/readyz") {
+                Ok((200, _)) => None,
+                Ok((_, reason)) => Some(reason),
+                Err(error) => Some(error.to_string()),
+            })
+        })
+    }
+
+    pub(super) fn wait_until_balanced(&mut self) -> Result<()> {
+        self.wait_for_cluster(&["--wait-balanced"])
+    }
+
+    /// Runs `lockgate cluster status` with these options of a wait. If it says to go on, all brokers have to be ready.
+    pub(super) fn wait_for_cluster(&mut self, wait: &[&str]) -> Result<()> {
+        let count = self.in_service.len().to_string();
+        let args = [&["cluster", "status", "--brokers", &count, "--timeout", "4"], wait].concat();
+        self.repeat(COMMAND_RETRY_TIME, |drill| drill.failure_of(&args))?;
+        let is_ready = |broker: &Broker| matches!(broker.health("/readyz"), Ok((200, _)));
+        until(TIMEOUT, "all brokers are ready, as the wait has said", || self.brokers().all(is_ready).then_some(()))
+    }
+
+    /// Runs a command through the broker with this number, or through another one if it is down.
+    pub(super) fn command(&mut self, number: usize, args: &[&str]) -> Result<()> {
+        let is_running = self.cluster.brokers[number].is_running();
+        let server = self.cluster.brokers[if is_running { number } else { self.in_service[0] }].bootstrap();
+        let args = [&["--bootstrap-servers", &server], args].concat();
+        self.repeat(COMMAND_RETRY_TIME, |drill| drill.failure_of(&args))
+    }
+
+    /// Runs `lockgate`, and returns its error output if it fails, with the text of `/readyz` if the error points there.
+    fn failure_of(&self, args: &[&str]) -> Result<Option<String>> {
+        let errors = NamedTempFile::new()?;
+        let mut command = Command::new(binary("lockgate")?);
+        command.args(["--cluster", &self.url]).args(args).envs(AWS_VARIABLES);
+        command.env("AWS_ACCESS_KEY_ID", "operator").env("AWS_SECRET_ACCESS_KEY", "test");
+        let mut process = Process(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(errors.reopen()?).spawn()?);
+        let status = until(TIMEOUT, &format!("{args:?} ends"), || process.0.try_wait().ok()?)?;
+        if status.success() {
+            return Ok(None);
+        }
+        let mut message = fs::read_to_string(errors.path())?;
+        if message.contains("/readyz has the reason") {
+            let answers = self.brokers().filter_map(|broker| broker.health("/readyz").ok());
+            let reasons: Vec<_> = answers.map(|(_, reason)| reason).collect();
+            // If only some brokers have the reason, another one is about to answer.
+            if reasons.iter().all(|reason| *reason == reasons[0]) {
+                message.extend(reasons.into_iter().next());
+            }
+        }
+        Ok(Some(message))
+    }
+
+    /// Repeats a step until it returns no reason to wait. Fails with [`Stopped`] if the reason still names the fault after
+    /// `retry_time`, or if a broker exits because of it.
+    fn repeat(&mut self, retry_time: Duration, attempt: impl Fn(&Self) -> Result<Option<String>>) -> Result<()> {
+        let fault = self.fault;
+        let names_fault = |message: &str| fault.is_some_and(|fault| fault.is_named_in(message));
+        let began = Instant::now();
+        let mut first_named = None;
+        let mut last_reason = String::new();
+        while let Some(reason) = attempt(self)? {
+            if let Some(message) = self.last_line_of_ended_broker()? {
+                ensure!(names_fault(&message), "a broker has exited: {message}");
+                return Err(Error::msg(Stopped(message)));
+            }
+            if names_fault(&reason) && first_named.get_or_insert_with(Instant::now).elapsed() >= retry_time {
+                return Err(Error::msg(Stopped(reason)));
+            }
+            ensure!(began.elapsed() < TIMEOUT, "the operation is stuck, and does not name the cause: {reason}");
+            if reason != last_reason {
+                eprintln!("after {} s: {}", began.elapsed().as_secs(), reason.trim());
+                last_reason = reason;
+            }
+            thread::sleep(Duration::from_millis(500));
+        }
+        Ok(())
+    }
+
+    fn last_line_of_ended_broker(&mut self) -> Result<Option<String>> {
+        for number in &self.in_service {
+            let broker = &mut self.cluster.brokers[*number];
+            if broker.ended()?.is_some() {
+                return Ok(Some(broker.log_text().lines().last().unwrap_or_default().to_owned()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Waits until the cluster serves again, ends the load, and checks every acknowledged record.
+    pub(super) fn check_records(&mut self) -> Result<()> {
+        self.wait_until_balanced()?;
+        // A loss also ends the producer. That error comes last, because the check tells more.
+        let delivered = self.load.wait_for_progress().and_then(|()| self.load.stop());
+        let has_flushed = |broker| metric(broker, "lockgate_undurable_bytes") == Some(0.0);
+        until(TIMEOUT, "the bucket has all records", || self.brokers().all(has_flushed).then_some(()))?;
+        self.copy_ca()?;
+        let servers: Vec<_> = self.brokers().map(Broker::bootstrap).collect();
+        let kcat = self.cluster.kcat(&servers.join(","))?;
+        // kcat gives up if it has no metadata after 5 s.
+        let read = || kcat.read(TOPIC).inspect_err(|error| eprintln!("{error:#}")).ok();
+        self.load.check(&until(TIMEOUT, "the topic is read", read)?)?;
+        delivered
+    }
+}
