@@ -14,6 +14,7 @@ mod console_schemas;
 mod console_sessions;
 mod deleted_topics;
 mod deployment;
+mod drill;
 mod mirror_maker;
 mod mirrors;
 mod one_address;

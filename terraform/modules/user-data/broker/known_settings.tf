@@ -47,6 +47,7 @@ locals {
     "groups.min_session_timeout_ms",
     "groups.offsets_retention_check_interval_ms",
     "groups.offsets_retention_minutes",
+    "hold_features",
     "http.bind",
     "http.console",
     "http.enabled",
