@@ -46,6 +46,7 @@ impl StreamsGroup {
                 inputs.push(TopicPartitions { topic: topic.clone(), partitions, ..Default::default() });
             }
         }
+        inputs.retain(|input| !input.partitions.is_empty());
         inputs
     }
 

@@ -241,6 +241,30 @@ pub(super) fn assignors(peer: &mut Peer) -> Result<()> {
     group.describe("empty")
 }
 
+/// The partitions do not divide evenly, and the uniform assignor leaves the extra ones where they are.
+pub(super) fn kept_partitions(peer: &mut Peer) -> Result<()> {
+    let topic = peer.own("t");
+    make(&mut peer.admin()?, &topic, 7, &[])?;
+    let mut group = Group::new(peer, "g")?;
+    let mut members = Vec::new();
+    for step in ["+c", "+b", "+d", "+a", "+e", "-", "-", "-"] {
+        match step.strip_prefix('+') {
+            Some(id) => members.push(group.member(id, &[&topic])),
+            None => group.leave(&members.remove(0), -1)?,
+        }
+        let before: Vec<_> = members.iter().map(partitions).collect();
+        group.settle(&mut members)?;
+        let mut revoked = 0;
+        for (member, had) in members.iter().zip(before) {
+            revoked += had.iter().filter(|partition| !partitions(member).contains(partition)).count();
+        }
+        let name = format!("{step} with {} members", members.len());
+        group.peer.note(&format!("{name}: revoked partitions"), revoked);
+        group.describe(&name)?;
+    }
+    Ok(())
+}
+
 /// Subscriptions that change, and members that join again with epoch 0.
 pub(super) fn subscriptions(peer: &mut Peer) -> Result<()> {
     let [wide, narrow, doomed] = ["wide", "narrow", "doomed"].map(|name| peer.own(name));
@@ -286,6 +310,10 @@ pub(super) fn mixed(peer: &mut Peer) -> Result<()> {
     group.first_epoch = Some(a.member_epoch);
     let mut b = group.static_member("b", "two", &["nothing"]);
     group.beat("b joins", &mut b)?;
+    let mut malformed = group.classic("three", &topic);
+    malformed.protocols[0].metadata.truncate(3);
+    let refused = group.connection.call(&malformed, 5)?;
+    group.peer.note("malformed subscription", refused.error_code);
     group.leave(&a, -2)?;
     let join = group.classic("one", &topic);
     let first = group.connection.call(&join, 5)?;

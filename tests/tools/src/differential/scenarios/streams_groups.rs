@@ -190,6 +190,12 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
         peer.ask_once(&format!("{step} with another topology"), &join(&group, "b", counting(&topic)), 0)?;
         peer.ask_once(&format!("{step} left"), &beat(&group, "a", -1), 0)?;
     }
+    let many = peer.own("many");
+    configure(peer, &many, "0")?;
+    let absent = ["a", "b", "c", "d", "e"].map(|name| peer.own(name));
+    let response = peer.admin()?.call(&with(&many, reading(&absent.each_ref().map(String::as_str))), 0)?;
+    let status = response.status.iter().flatten().next().context("the response lacks a status")?;
+    peer.note("many missing topics", status.status_detail.as_str());
     peer.ask_once("described: nothing", &described(&peer.own("nothing")), 0)?;
     peer.ask_once("described: no name", &described(""), 0)
 }

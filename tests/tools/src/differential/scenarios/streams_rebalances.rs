@@ -121,3 +121,28 @@ pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
     }
     Ok(())
 }
+
+/// Tasks read two topics of different sizes. Only the endpoint with the first task has a partition of the smaller one.
+pub(super) fn endpoints(peer: &mut Peer) -> Result<()> {
+    let admin = &mut peer.admin()?;
+    let [group, wide, narrow] = ["g", "wide", "narrow"].map(|name| peer.own(name));
+    make(admin, &wide, 4, &[])?;
+    make(admin, &narrow, 1, &[])?;
+    configure(peer, &group, "0")?;
+    let mut members = ["a", "b"].map(|id| member(&group, id, &wide));
+    for Member { request } in &mut members {
+        request.user_endpoint = Some(Endpoint { host: request.member_id.clone(), port: 80, ..Default::default() });
+        request.topology.as_mut().context("no topology")?.subtopologies[0].source_topics.push(text(&narrow));
+    }
+    settle(admin, &mut members)?;
+    members[0].request.endpoint_information_epoch = -1;
+    let response = admin.call(&members[0].request, 0)?;
+    let endpoints = response.partitions_by_user_endpoint.context("the response lacks the endpoints")?;
+    for (name, topic) in [("wide", &wide), ("narrow", &narrow)] {
+        let inputs = endpoints.iter().flat_map(|endpoint| &endpoint.active_partitions);
+        let mut counts = Vec::from_iter(inputs.filter(|it| it.topic.as_str() == topic).map(|it| it.partitions.len()));
+        counts.sort_unstable();
+        peer.note(&format!("partitions of the {name} topic"), format!("{counts:?}"));
+    }
+    Ok(())
+}

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use lockgate_harness::requests::topic_name;
+use lockgate_harness::until;
 use lockgate_messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
@@ -14,10 +15,11 @@ use lockgate_messages::{
 };
 
 use super::members;
-use super::queue::Queue;
+use super::queue::{Queue, TIMEOUT};
 use super::worker::{ACCEPT, RELEASE, Worker};
 use crate::differential::Peer;
 use crate::differential::scenarios::groups::group_id;
+use crate::differential::scenarios::topics::growth;
 
 /// A request for the group's offsets in a topic, or in all of its topics if there is none.
 pub(super) fn described(group: &str, topic: Option<(&str, &[i32])>) -> DescribeShareGroupOffsetsRequest {
@@ -58,6 +60,10 @@ pub(in crate::differential) fn changed(peer: &mut Peer) -> Result<()> {
     }
     peer.ask_once("altered with a member", &altered(&name, &name, 0, 1), 0)?;
     peer.ask_once("deleted with a member", &deleted(&name, &name), 0)?;
+    for (step, group) in [("with a member", &name), ("of an unknown group", &unknown)] {
+        peer.ask_once(&format!("nothing altered {step}"), &altered(group, &name, 0, 1).with_topics(Vec::new()), 0)?;
+        peer.ask_once(&format!("nothing deleted {step}"), &deleted(group, &name).with_topics(Vec::new()), 0)?;
+    }
 
     let mut worker = queue.worker(peer, "a")?;
     worker.fetch(peer, "fetched")?;
@@ -97,4 +103,19 @@ pub(in crate::differential) fn changed(peer: &mut Peer) -> Result<()> {
         peer.ask_once(step, &request, 0)?;
     }
     peer.ask_once("after deleting", &all, 1)
+}
+
+/// A partition that is added to a topic of the group starts at offset 0, even if the group starts at the latest offset.
+pub(in crate::differential) fn added(peer: &mut Peer) -> Result<()> {
+    let Queue { name, mut admin, .. } = Queue::new(peer, "g", &[], &[("share.auto.offset.reset", "latest")])?;
+    admin.call(&growth(&name, 3, None), 3)?;
+    until(TIMEOUT, "the member has the added partition", || {
+        let assignment = admin.call(&members::subscribe(&name, "a", 0, &name), 1).ok()?.assignment?;
+        assignment.topic_partitions.first()?.partitions.contains(&2).then_some(())
+    })?;
+    for partition in [0, 2] {
+        let response = admin.call(&described(&name, Some((&name, &[partition]))), 1)?;
+        peer.note(&format!("start of partition {partition}"), response.groups[0].topics[0].partitions[0].start_offset);
+    }
+    Ok(())
 }
