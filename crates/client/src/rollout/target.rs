@@ -111,6 +111,9 @@ fn balance_problem(status: &ClusterStatus) -> Option<String> {
         (false, true) if status.balancer.as_ref().is_some_and(|balancer| balancer.bucket_is_slow) => {
             Some("the bucket is slow, so no shard moves for balance.".to_owned())
         }
-        (false, true) => Some("a broker sends no heartbeats, or shard moves are pending.".to_owned()),
+        // A controller of an earlier release does not report a slow bucket.
+        (false, true) => {
+            Some("a broker sends no heartbeats, a slow bucket holds moves back, or shard moves are pending.".to_owned())
+        }
     }
 }

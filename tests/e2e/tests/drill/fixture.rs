@@ -61,6 +61,7 @@ pub(super) struct Drill {
     pub(super) fault: Option<Fault>,
     /// The options of all machines, also of those that may be added.
     machines: Vec<Options>,
+    operation: Operation,
     bucket_faults: Faults,
     /// The cluster's URL for the operator, who has keys and a proxy of their own.
     url: String,
@@ -148,6 +149,7 @@ impl Drill {
             victim,
             fault: None,
             machines,
+            operation,
             bucket_faults: Faults::default(),
             url,
             _operator_proxy: proxy,
@@ -277,11 +279,16 @@ impl Drill {
     /// `retry_time`, or if a broker exits because of it.
     fn repeat(&mut self, retry_time: Duration, attempt: impl Fn(&Self) -> Result<Option<String>>) -> Result<()> {
         let fault = self.fault;
-        let names_fault = |message: &str| fault.is_some_and(|fault| fault.is_named_in(message));
+        let operation = self.operation;
+        let names_fault = |message: &str| fault.is_some_and(|fault| fault.is_named_in(message, operation));
         let began = Instant::now();
         let mut first_named = None;
         let mut last_reason = String::new();
-        while let Some(reason) = attempt(self)? {
+        while let Some(mut reason) = attempt(self)? {
+            // The controller knows nothing of a broker that is not registered, unless a shard waits for it. The operator asks it.
+            if reason.contains("brokers accept shards, but") && began.elapsed() >= TIMEOUT / 3 {
+                reason.extend(self.brokers().filter_map(|broker| broker.health("/readyz").ok()).map(|(_, text)| text));
+            }
             if let Some(message) = self.last_line_of_ended_broker()? {
                 ensure!(names_fault(&message), "a broker has exited: {message}");
                 return Err(Error::msg(Stopped(message)));
