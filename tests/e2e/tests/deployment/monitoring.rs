@@ -216,13 +216,18 @@ fn metrics_in_dashboards_and_docs_exist() -> Result<()> {
     let exposed = cluster.brokers[0].metrics()? + &alone.metrics()?;
     let documented = fs::read_to_string(workspace().join("docs/monitoring.md"))?;
     let named = regex::Regex::new(r"`((?:lockgate|process)_[a-z_]+)[`{]")?;
-    // Three metrics are left out. They need a listener with one address, an issuer that is down, and `auto`, whose tests
-    // read them.
+    // These need a listener with one address, an issuer that is down, `auto`, a journal, or settings that differ. The tests
+    // of those features read them.
+    let left_out = [
+        "lockgate_forwarded_bytes_total",
+        "lockgate_token_keys_left_seconds",
+        "lockgate_shard_auto_uses_bucket",
+        "lockgate_shard_journal_copies",
+        "lockgate_shard_journal_copies_wanted",
+        "lockgate_setting_differs",
+    ];
     let named = named.captures_iter(&documented).map(|name| name[1].to_owned());
-    let named = named.filter(|name| {
-        !["lockgate_forwarded_bytes_total", "lockgate_token_keys_left_seconds", "lockgate_shard_auto_uses_bucket"]
-            .contains(&name.as_str())
-    });
+    let named = named.filter(|name| !left_out.contains(&name.as_str()));
     let unknown: Vec<_> = named.filter(|name| !exposed.contains(&format!("\n{name}"))).collect();
     ensure!(unknown.is_empty(), "documented, but not exposed: {unknown:?}");
     Ok(())
