@@ -349,7 +349,7 @@ test-upgrade: $(UPGRADE_FROM) $(TEST_CACHE)/venv.done requirements-kcat ## Test 
 .PHONY: test-drill
 test-drill: $(NEXTEST_BIN) $(UPGRADE_FROM) $(TEST_CACHE)/venv.done requirements-faults requirements-kcat ## Run seven routine operations under load, each with six faults; builds the release before unless BASELINE=path/to/lockgate
 	$(BUILD)
-	LOCKGATE_BASELINE=$(abspath $(UPGRADE_FROM)) $(LONG_E2E) --test-threads 4 --run-ignored all -E 'test(/^drill::/)'
+	NEXTEST_TEST_THREADS=4 LOCKGATE_BASELINE=$(abspath $(UPGRADE_FROM)) $(LONG_E2E) --run-ignored all -E 'test(/^drill::/)'
 
 # Only the program is kept: its build takes gigabytes.
 $(LAST_RELEASE_FOLDER)/lockgate:
