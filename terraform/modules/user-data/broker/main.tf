@@ -17,6 +17,7 @@ locals {
   lines = [
     for key, value in local.settings :
     "${replace(key, "/^topic_defaults\\.(.*)$/", "topic_defaults.\"$1\"")} = ${jsonencode(value)}"
+    if key != "hold_features"
   ]
 
   config = <<-EOT
@@ -85,7 +86,10 @@ locals {
     EOT
   }
 
-  environment = merge(var.environment, var.http_proxy == null ? {} : {
+  # Release 0.3.0 refuses this key in its file and ignores the variable, so a rollback needs no other settings.
+  hold_features = { for key, value in var.settings : "LOCKGATE_HOLD_FEATURES" => tostring(value) if key == "hold_features" }
+
+  environment = merge(var.environment, local.hold_features, var.http_proxy == null ? {} : {
     HTTPS_PROXY = var.http_proxy.url
     NO_PROXY    = join(",", concat(["localhost", "127.0.0.1", "169.254.169.254", "metadata.google.internal"], var.http_proxy.no_proxy))
   })

@@ -45,6 +45,19 @@ run "another_setting" {
   }
 }
 
+run "hold_features_is_a_variable" {
+  command = plan
+
+  variables {
+    settings = { hold_features = true }
+  }
+
+  assert {
+    condition     = strcontains(output.user_data, "LOCKGATE_HOLD_FEATURES=true\n") && !strcontains(output.user_data, "hold_features")
+    error_message = "A broker of release 0.3.0 would refuse its file after a rollback."
+  }
+}
+
 run "another_machine" {
   command = plan
 
