@@ -46,7 +46,7 @@ impl Target {
 
     /// Why the target is not reached, as a sentence; `None` if it is.
     pub fn missing(&self, status: &ClusterStatus) -> Option<String> {
-        // This comes first, because whoever stops that member to get on loses records.
+        // This reason comes first, because stopping that member to continue the rollout loses records.
         if let Some(reason) = awaited_running_member(status) {
             return Some(reason);
         }

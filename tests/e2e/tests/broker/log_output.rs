@@ -1,4 +1,4 @@
-//! A broker serves its clients whatever happens to its standard error, and exits if it has lost an essential task.
+//! A broker serves its clients while its standard error is closed, full or stalled, and exits if an essential task panics.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Write};

@@ -226,7 +226,8 @@ impl ConsumerGroup {
     /// Takes topics away that a member has left, if its reconciliation has to wait for a target assignment or an earlier
     /// revocation. Clients fail when they are assigned a topic that they do not subscribe to.
     fn revoke_unsubscribed(&mut self, id: &Arc<str>, image: &CatalogImage) {
-        let (Some(member), Some(target)) = (self.members.get(id), self.target_assignments.get(id)) else { return };
+        let Some(member) = self.members.get(id) else { return };
+        let Some(target) = self.target_assignments.get(id) else { return };
         if self.epoch.epoch == self.target_assignment_epoch && member.current.state != MemberState::UnrevokedPartitions
         {
             return;
