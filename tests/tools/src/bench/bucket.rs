@@ -1,21 +1,19 @@
-//! A broker whose bucket takes 50 ms or 5 ms for every request (`slow_bucket`, an example of the broker's crate): throughput,
-//! and how long a producer waits with each flush interval.
+//! A broker whose bucket takes 50 ms or 5 ms for every request: throughput, and how long a producer waits with each flush interval.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use bytes::Bytes;
-use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::{CreateTopicsRequest, ProduceRequest};
+use kafka_protocol::messages::ProduceRequest;
 use rand::Rng;
 
 use super::measure::{Cost, Latency, fill_page_cache, mib};
+use super::metered::{MeteredCluster, Setup};
+use super::store::Delays;
 use lockgate_harness::batch::Batch;
-use lockgate_harness::broker::{Broker, Options, free_ports};
-use lockgate_harness::requests::{PRODUCE, produce, produce_request, produced, topic_name};
-use lockgate_harness::until;
-use lockgate_harness::wire::{Connection, check, frame};
+use lockgate_harness::requests::{PRODUCE, produce, produce_request, produced};
+use lockgate_harness::wire::{Connection, frame};
 
 const TOPIC: &str = "bench-bucket";
 const PARTITIONS: i32 = 16;
@@ -27,9 +25,7 @@ const RECORDS: usize = 64;
 const WINDOW: usize = 5;
 /// MiB of records, all producers together.
 pub const MIB: usize = 2048;
-/// Time limit of merging files after the last record, and how long nothing must be written until merging counts as
-/// complete.
-const MERGING: Duration = Duration::from_secs(120);
+/// Merges count as complete when they have written nothing for this long.
 const QUIET: Duration = Duration::from_secs(6);
 /// Measured waits for each flush interval, and the number of concurrent producers.
 const WAITS: usize = 25;
@@ -48,27 +44,13 @@ pub fn run(mib: usize) -> Result<()> {
     Ok(())
 }
 
-fn start(request_ms: u64, flush_interval_ms: u64) -> Result<Broker> {
-    let [port] = free_ports();
-    let cluster = format!(
-        "\n[cluster]\nurl = \"s3://memory\"\nbind = \"127.0.0.1:{port}\"\nadvertised = \"127.0.0.1:{port}\"\nflush_interval_ms = {flush_interval_ms}\n"
-    );
-    let program = Some("examples/slow_bucket".to_owned());
-    let environment = vec![("BUCKET_MS", request_ms.to_string())];
-    let options = Options { plaintext: true, program, tables: vec![cluster], environment, ..Options::default() };
-    let broker = Broker::start(&options)?;
-    let topic = CreatableTopic::default().with_name(topic_name(TOPIC)).with_num_partitions(PARTITIONS);
-    let request =
-        CreateTopicsRequest::default().with_topics(vec![topic.with_replication_factor(-1)]).with_timeout_ms(30_000);
-    let mut connection = Connection::plain(broker.plaintext_address())?;
-    let made = connection.call(&request, 7)?;
-    check(made.topics.first().context("the response lacks the topic")?.error_code, "CreateTopics")?;
-    for partition in 0..PARTITIONS {
-        until(Duration::from_secs(30), "the partition has a leader", || {
-            produce(&mut connection, TOPIC, partition, records(1)).ok()
-        })?;
-    }
-    Ok(broker)
+fn start(request_ms: u64, flush_interval_ms: u64) -> Result<MeteredCluster> {
+    let request = Duration::from_millis(request_ms);
+    let delays = Delays { write: request, read: request };
+    let interval = format!("flush_interval_ms = {flush_interval_ms}");
+    let cluster = MeteredCluster::start(Setup { settings: &[&interval], delays, ..Setup::default() })?;
+    cluster.create_topic(TOPIC, PARTITIONS as usize)?;
+    Ok(cluster)
 }
 
 fn records(count: usize) -> Bytes {
@@ -76,11 +58,12 @@ fn records(count: usize) -> Bytes {
 }
 
 fn throughput(mib_wanted: usize) -> Result<()> {
-    let broker = start(50, 100)?;
+    let cluster = start(50, 100)?;
+    let broker = &cluster.brokers[0];
     let folder = tempfile::tempdir()?;
     fill_page_cache(folder.path())?;
     let total = (mib_wanted << 20) / (RECORDS * RECORD) / PRODUCERS;
-    let (refused, cost) = Cost::of(&broker, || {
+    let (refused, cost) = Cost::of(broker, || {
         let each = |index| {
             let address = broker.plaintext_address();
             move || send(Connection::plain(address)?, index as i32 % PARTITIONS, total)
@@ -96,50 +79,16 @@ fn throughput(mib_wanted: usize) -> Result<()> {
         cost.cpu / (sent / 1024.0),
         mib(broker.usage()?.resident_bytes),
     );
-    let asked = BucketRequests::when_quiet(&broker)?;
+    cluster.wait_for_merges(QUIET)?;
+    let asked = cluster.store.counts().total();
     println!(
         "for each byte of records {:.1} written to the bucket and {:.1} read, for each MiB {:.2} PUT and {:.2} GET",
-        mib(asked.put_bytes) / sent,
-        mib(asked.got_bytes) / sent,
+        mib(asked.written_bytes) / sent,
+        mib(asked.read_bytes) / sent,
         asked.puts as f64 / sent,
         asked.gets as f64 / sent,
     );
     Ok(())
-}
-
-/// Requests to the bucket since the broker started.
-#[derive(Clone, Copy, PartialEq)]
-struct BucketRequests {
-    puts: u64,
-    gets: u64,
-    put_bytes: u64,
-    got_bytes: u64,
-}
-
-impl BucketRequests {
-    fn of(broker: &Broker) -> Result<Self> {
-        let metrics = broker.metrics()?;
-        let total = |name: &str| {
-            let line = metrics.lines().find_map(|line| line.strip_prefix(name)).context("a metric is missing")?;
-            anyhow::Ok(line.trim().parse()?)
-        };
-        Ok(Self {
-            puts: total("lockgate_bucket_requests_total{kind=\"put\"}")?,
-            gets: total("lockgate_bucket_requests_total{kind=\"get\"}")?,
-            put_bytes: total("lockgate_bucket_transferred_bytes_total{kind=\"put\"}")?,
-            got_bytes: total("lockgate_bucket_transferred_bytes_total{kind=\"get\"}")?,
-        })
-    }
-
-    /// The requests after merging has ended. It goes on for a while after the last record.
-    fn when_quiet(broker: &Broker) -> Result<Self> {
-        let mut last = Self::of(broker)?;
-        until(MERGING, "nothing more is written to the bucket", || {
-            thread::sleep(QUIET);
-            let now = Self::of(broker).ok()?;
-            (std::mem::replace(&mut last, now).put_bytes == now.put_bytes).then_some(now)
-        })
-    }
 }
 
 /// Sends batches until all are acknowledged. Returns the number of retries.
@@ -168,7 +117,8 @@ fn send(mut connection: Connection, partition: i32, total: usize) -> Result<usiz
 
 /// How long single records wait that are sent at random times.
 fn waits(request_ms: u64, flush_interval_ms: u64) -> Result<Latency> {
-    let broker = start(request_ms, flush_interval_ms)?;
+    let cluster = start(request_ms, flush_interval_ms)?;
+    let broker = &cluster.brokers[0];
     let each = |index| {
         let address = broker.plaintext_address();
         move || -> Result<Vec<f64>> {
