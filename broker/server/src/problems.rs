@@ -15,6 +15,8 @@ use super::observer::{ServerObserver, StartStage};
 /// A bucket counts as unavailable after this time without a response, and as too slow if a write waits for this time.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The urgent problems are those of a cluster, so a single broker can sleep longer.
+const SINGLE_BROKER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between two log messages with the same problem, and the number of problems that are logged in it.
 const LOG_INTERVAL: Duration = Duration::from_secs(3_600);
 const LOGGED_PROBLEMS: usize = 32;
@@ -71,6 +73,7 @@ impl ServerObserver {
     /// Never returns.
     pub(super) async fn watch_problems(&self) {
         let limiter = LogLimiter::new(LOG_INTERVAL, LOGGED_PROBLEMS);
+        let interval = if self.cluster.is_some() { CHECK_INTERVAL } else { SINGLE_BROKER_CHECK_INTERVAL };
         loop {
             let problems = self.problems();
             for BrokerProblem { kind, message } in &problems {
@@ -79,7 +82,7 @@ impl ServerObserver {
                 }
             }
             *self.services.admin.health.problems.lock() = problems;
-            sleep_about(CHECK_INTERVAL).await;
+            sleep_about(interval).await;
         }
     }
 

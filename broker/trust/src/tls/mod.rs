@@ -24,6 +24,7 @@ use lockgate_auth::mapping::{InvalidMappingRule, MappingRules};
 use lockgate_common::clock::Clock;
 use lockgate_common::pem;
 use lockgate_common::pem::PemError;
+use lockgate_common::ticks::sleep_about;
 use lockgate_common::{crypto, text};
 use lockgate_config::{ClientCertificates, ListenerSettings, TlsVersion};
 use parking_lot::Mutex;
@@ -212,7 +213,7 @@ impl ListenerTls {
 
     /// Checks the certificates at regular intervals until cancelled.
     pub async fn watch(self: Arc<Self>, stop: CancellationToken) {
-        while stop.run_until_cancelled(tokio::time::sleep(RELOAD_INTERVAL)).await.is_some() {
+        while stop.run_until_cancelled(sleep_about(RELOAD_INTERVAL)).await.is_some() {
             let tls = self.clone();
             match tokio::task::spawn_blocking(move || tls.reload_if_stale()).await {
                 Ok(Ok(false)) => {}
