@@ -5,8 +5,8 @@ use std::fmt::Write;
 use super::report::{Measure, Report, Row};
 use crate::bench::decimal;
 
-const WIDTH: usize = 760;
-const LEFT: usize = 330;
+const WIDTH: usize = 850;
+const LEFT: usize = 420;
 const RIGHT: usize = 70;
 const LINE: usize = 26;
 const TOP: usize = 64;

@@ -44,7 +44,7 @@ pub(super) struct Workload {
 
 use Measure::{Cpu, P50, P99, Throughput};
 
-static WORKLOADS: [Workload; 9] = [
+static WORKLOADS: [Workload; 11] = [
     Workload {
         name: "produce-1k",
         title: "produce 1 KiB",
@@ -114,6 +114,24 @@ static WORKLOADS: [Workload; 9] = [
         work: Work::JavaProduce(Pace::Unthrottled),
         record: 1024,
         tls: false,
+        flushed: false,
+        measures: &[Cpu, Throughput],
+    },
+    Workload {
+        name: "java-paced-tls",
+        title: "Java producer, 10,000 records/s, TLS",
+        work: Work::JavaProduce(Pace::Paced(PACE)),
+        record: 1024,
+        tls: true,
+        flushed: false,
+        measures: &[Cpu, P99],
+    },
+    Workload {
+        name: "java-tls",
+        title: "Java producer, unthrottled, TLS",
+        work: Work::JavaProduce(Pace::Unthrottled),
+        record: 1024,
+        tls: true,
         flushed: false,
         measures: &[Cpu, Throughput],
     },
@@ -205,6 +223,8 @@ impl Workload {
     fn compare(&self, fixture: &BenchmarkFixture, mib: usize) -> Result<Vec<Row>> {
         let durabilities: &[Durability] = match (self.flushed, self.work) {
             (true, _) => &[Durability::Fsync],
+            // These show the defaults of both client and broker.
+            (false, Work::JavaProduce(_)) if self.tls => &[Durability::Fsync],
             (false, Work::Consume(_)) => &[Durability::PageCache],
             (false, _) => &[Durability::PageCache, Durability::Fsync],
         };

@@ -289,6 +289,12 @@ fn kafka(size: &Size) -> Result<()> {
         let client = franz_go(nodes[0].plaintext_address(), 300, 500, 1)?;
         measure(name, size, client, || nodes.iter().map(|node| Ok(node.usage()?.cpu_seconds)).sum()).map(drop)
     };
+    with_brokers(1, None, 300, |brokers| {
+        let client = franz_go(brokers[0].plaintext_address(), 300, 500, 1)?;
+        let probed = probe_disk(|| measure("one broker of Lockgate", size, client, || cpu_seconds(brokers)))?;
+        print_figure("one broker of Lockgate: p99 ms of the disk", probed.disk_p99_ms);
+        Ok(())
+    })?;
     let single = Kafka::start(&KafkaOptions { heap: "1G", ..KafkaOptions::default() })?;
     Operator::plain(single.plaintext_address())?.topic(TOPIC, 300, &[])?;
     run("one node", &[single])?;
