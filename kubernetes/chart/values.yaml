@@ -77,7 +77,7 @@ oneAddress:
   annotations: {}
   # Required: networks that may connect.
   sourceRanges: []
-  # Networks of a load balancer that sends version 2 of the PROXY protocol. Pods in them could forge the address of a client.
+  # Networks of a load balancer that sends the PROXY protocol. Pods in them could forge the address of a client.
   proxyProtocolFrom: []
   # Secret of the type kubernetes.io/tls with your own certificate for DOMAIN and *.DOMAIN.
   certificateSecret: ""

@@ -237,7 +237,7 @@ const LISTENER: &[Setting] = &[
     ),
     setting(
         "proxy_protocol_from",
-        "Addresses or subnets of load balancers that send the client's address in version 2 of the \
+        "Addresses or subnets of load balancers that send the client's address in version 1 or 2 of the \
          [PROXY protocol](one-address.md#the-clients-address). Their connections must have this header. Needs TLS.",
     ),
     setting("protocol", "`SASL_SSL`, `SSL`, `SASL_PLAINTEXT` or `PLAINTEXT`."),
