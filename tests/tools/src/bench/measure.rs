@@ -9,6 +9,8 @@ use anyhow::{Context, Result};
 
 use lockgate_harness::broker::{Broker, Usage};
 
+const FILL_STEP_BYTES: u64 = 1 << 30;
+
 /// What the broker used during a measurement.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cost {
@@ -100,12 +102,18 @@ pub(crate) fn fill_page_cache(folder: &Path) -> Result<()> {
         let line = text.lines().find_map(|line| line.strip_prefix("MemFree:")).context("no MemFree")?;
         Ok(line.trim().trim_end_matches(" kB").parse::<u64>()? << 10)
     };
-    // Only what is free now is added: where the kernel reclaims idle pages by itself, the cache never gets full.
-    let wanted = free()?.saturating_sub(500 << 20);
     let mut file = File::options().create(true).truncate(false).read(true).write(true).open(folder.join("filler"))?;
-    let end = file.seek(SeekFrom::End(0))?;
-    file.set_len(end + wanted)?;
     let mut piece = vec![0; 1 << 20];
-    while file.read(&mut piece)? > 0 {}
-    Ok(())
+    loop {
+        let before = free()?;
+        let wanted = before.saturating_sub(500 << 20).min(FILL_STEP_BYTES);
+        let end = file.seek(SeekFrom::End(0))?;
+        file.set_len(end + wanted)?;
+        while file.read(&mut piece)? > 0 {}
+        // Under a memory limit, or where the kernel reclaims idle pages by itself, the cache stops growing while memory is free.
+        let has_grown = before.saturating_sub(free()?) > wanted / 4;
+        if wanted < FILL_STEP_BYTES || !has_grown {
+            return Ok(());
+        }
+    }
 }
