@@ -18,7 +18,8 @@ use kafka_protocol::protocol::Decodable;
 use super::measure::{Cost, Latency, growth, mib};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
-use lockgate_harness::requests::{PRODUCE, topic_name};
+use lockgate_harness::requests::{PRODUCE, produce, topic_name};
+use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, check};
 
 /// Partitions that one request creates.
@@ -30,6 +31,7 @@ const CREATE_TOPICS: i16 = 7;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Size of the record in each partition, so that there is something to recover.
 const RECORD: usize = 1024;
+const WARM_UP_FLUSHES: usize = 250;
 
 /// Prints a table for few large topics, and one for as many topics as partitions. `partitions`: a multiple of a hundred,
 /// or fewer.
@@ -56,6 +58,7 @@ impl TopicShape {
         println!("{title:<34} {:>10} {:>10} {:>8} {:>12}", "ms", "floor ms", "ratio", "CPU s");
         let made = Cost::of(&broker, || self.create(broker.plaintext_address()))?.1;
         line("make them", made, Some(self.bare_creation_time(&broker)?));
+        Self::start_write_ahead_log(&broker)?;
         line("a record to each", Cost::of(&broker, || self.produce(broker.plaintext_address()))?.1, None);
         empty.print_growth("", &broker, self.partitions())?;
         self.metadata(&broker)?;
@@ -65,6 +68,7 @@ impl TopicShape {
         println!("{:<34} {:>10.0}", "clean stop", stopping.elapsed().as_secs_f64() * 1e3);
         for (how, kill) in [("start after a clean stop", false), ("start after SIGKILL", true)] {
             if kill {
+                Self::start_write_ahead_log(&broker)?;
                 // After the clean stop there is nothing to recover.
                 self.produce(broker.plaintext_address())?;
                 broker.kill()?;
@@ -76,6 +80,20 @@ impl TopicShape {
             self.check(&connect(broker.plaintext_address())?.call(&all_topics(), METADATA)?)?;
         }
         println!();
+        Ok(())
+    }
+
+    /// A broker in use has this log, which makes a stop and a recovery longer. A new one creates it after its first flushes.
+    fn start_write_ahead_log(broker: &Broker) -> Result<()> {
+        let mut connection = connect(broker.plaintext_address())?;
+        let batch = Batch::of([vec![7; RECORD]]).encode().freeze();
+        for _ in 0..WARM_UP_FLUSHES {
+            produce(&mut connection, &Self::name(0), 0, batch.clone())?;
+        }
+        until(TIMEOUT, "the write-ahead log has a segment", || {
+            let files = std::fs::read_dir(broker.data().join("wal")).ok()?;
+            files.flatten().find(|file| file.path().extension().is_some_and(|extension| extension == "log"))
+        })?;
         Ok(())
     }
 
