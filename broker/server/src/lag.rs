@@ -25,9 +25,16 @@ const NEAR_RETENTION: f64 = 0.8;
 
 #[derive(Default)]
 pub(super) struct LagRound {
-    partitions: HashMap<(Arc<str>, PartitionId), Progress>,
+    /// One table for all groups would take megabytes from the system in each round, and as much again while it grows.
+    groups: HashMap<Arc<str>, HashMap<PartitionId, Progress>>,
     /// Lost records by group and topic.
     lost: HashMap<(Arc<str>, Arc<str>), i64>,
+}
+
+impl LagRound {
+    fn progress(&self, group: &str, id: PartitionId) -> Option<&Progress> {
+        self.groups.get(group)?.get(&id)
+    }
 }
 
 /// What is known of one group in one partition.
@@ -89,11 +96,12 @@ impl ServerObserver {
         let mut round = LagRound::default();
         let mut keys = Vec::new();
         let mut positions = Vec::new();
-        for GroupSeries { group, offsets, uncommitted, .. } in &groups {
-            for committed in offsets.iter().chain(uncommitted) {
+        for GroupSeries { group, offsets, uncommitted, .. } in groups {
+            let mut partitions = HashMap::with_capacity(offsets.len() + uncommitted.len());
+            for committed in offsets.iter().chain(&uncommitted) {
                 let CommittedOffset { ref topic, partition, offset, .. } = *committed;
-                let key = (group.clone(), partition_id(committed));
-                let mut progress = last.partitions.get(&key).cloned().unwrap_or_default();
+                let id = partition_id(committed);
+                let mut progress = last.progress(&group, id).cloned().unwrap_or_default();
                 let total = round.lost.entry((group.clone(), topic.clone()));
                 let total = total.or_insert_with_key(|key| last.lost.get(key).copied().unwrap_or(0));
                 // A partition that is not open has the bounds 0..0.
@@ -105,19 +113,20 @@ impl ServerObserver {
                     }
                     *total += records;
                     if progress.advance(committed, readable) {
-                        keys.push(key.clone());
+                        keys.push((group.clone(), id));
                         positions.push(ReadPosition { topic: topic.to_string(), partition, offset });
                     }
                 }
-                round.partitions.insert(key, progress);
+                partitions.insert(id, progress);
             }
+            round.groups.insert(group, partitions);
         }
         let mut backlogs = Vec::new();
         for positions in positions.chunks(BacklogQuery::MAX_POSITIONS) {
             backlogs.extend(self.services.backlogs(positions, |_| true).await);
         }
-        for ((key, position), backlog) in keys.into_iter().zip(positions).zip(backlogs) {
-            let progress = round.partitions.entry(key).or_default();
+        for (((group, id), position), backlog) in keys.into_iter().zip(positions).zip(backlogs) {
+            let progress = round.groups.entry(group).or_default().entry(id).or_default();
             progress.seconds = backlog.and_then(|backlog| backlog.seconds);
             let Some(backlog) = backlog else { continue };
             progress.measured.take_if(|(offset, _)| *offset != position.offset);
@@ -143,7 +152,7 @@ impl ServerObserver {
         let mut lags = Vec::new();
         for (index, committed) in series.offsets.iter().chain(&series.uncommitted).enumerate() {
             let Some(readable) = self.readable(committed) else { continue };
-            let progress = round.partitions.get(&(series.group.clone(), partition_id(committed)));
+            let progress = round.progress(&series.group, partition_id(committed));
             let lag = committed.lag(&readable);
             lags.push(PartitionLag {
                 topic: committed.topic.clone(),
