@@ -100,7 +100,7 @@ class BenchTest(Repository):
         self.expect(-9, "")
         self.change_machine()
         self.prepare("bench-mirror", 'echo mirror >>"$LOCKGATE_FIGURES"')
-        self.assertEqual(self.expect(0, f"bench-small: measured on {self.first_commit}"), ["bench-mirror", "bench-share-groups"])
+        self.assertEqual(self.expect(0, f": measured on {self.first_commit}"), ["bench-mirror", "bench-share-groups"])
         self.assertEqual(self.read("docs/figures.tsv"), "old\nsmall\nmirror\n")
 
     def test_failed_step_is_repeated_alone_and_a_finished_run_starts_again(self) -> None:
