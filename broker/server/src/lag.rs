@@ -40,9 +40,16 @@ impl LagRound {
 /// What is known of one group in one partition.
 #[derive(Clone, Default)]
 struct Progress {
-    /// The group's offset and the partition's bounds in the last round.
-    committed: Option<CommittedOffset>,
+    /// The partition's bounds in the last round.
     readable: Range<Offset>,
+    /// Most groups never fall behind, and need no memory for this.
+    delay: Option<Box<Delay>>,
+}
+
+#[derive(Clone, Default)]
+struct Delay {
+    /// The group's offset in the last round.
+    committed: Option<CommittedOffset>,
     /// The offset for which the leader last told the two values below, and when it first did.
     measured: Option<(Offset, Instant)>,
     seconds: Option<u64>,
@@ -50,26 +57,33 @@ struct Progress {
 }
 
 impl Progress {
+    fn seconds(&self) -> Option<u64> {
+        self.delay.as_ref().map_or(Some(0), |delay| delay.seconds)
+    }
+
     /// The unread records that were deleted since the last round.
     fn newly_lost(&self, committed: &CommittedOffset, log_start: Offset) -> i64 {
         // A running consumer that is overtaken resets its offset within seconds, so only its previous offset shows the loss.
-        let committed = self.committed.as_ref().filter(|_| self.retention_used >= NEAR_RETENTION).unwrap_or(committed);
+        let at_risk = self.delay.as_ref().filter(|delay| delay.retention_used >= NEAR_RETENTION);
+        let committed = at_risk.and_then(|delay| delay.committed.as_ref()).unwrap_or(committed);
         if committed.offset < 0 { 0 } else { committed.lag(&(self.readable.start..log_start)) }
     }
 
     /// Takes the values of a new round, and returns whether the leader has to be asked.
     fn advance(&mut self, committed: &CommittedOffset, readable: Range<Offset>) -> bool {
         // A group that has read all that the last round saw is less than a round behind.
-        let earlier_end = if self.committed.is_some() { self.readable.end } else { readable.end };
-        let keeps_up = committed.lag(&(readable.start..earlier_end)) == 0;
-        self.committed = Some(committed.clone());
+        let keeps_up = committed.lag(&(readable.start..self.readable.end)) == 0;
         self.readable = readable;
         if keeps_up {
-            self.seconds = Some(0);
-            self.retention_used = 0.0;
+            if let Some(delay) = &mut self.delay {
+                delay.seconds = Some(0);
+                delay.retention_used = 0.0;
+            }
             return false;
         }
-        self.measured.is_none_or(|(offset, at)| offset == committed.offset || at.elapsed() >= READ_INTERVAL)
+        let delay = self.delay.get_or_insert_default();
+        delay.committed = Some(committed.clone());
+        delay.measured.is_none_or(|(offset, at)| offset == committed.offset || at.elapsed() >= READ_INTERVAL)
     }
 }
 
@@ -101,11 +115,13 @@ impl ServerObserver {
             for committed in offsets.iter().chain(&uncommitted) {
                 let CommittedOffset { ref topic, partition, offset, .. } = *committed;
                 let id = partition_id(committed);
-                let mut progress = last.progress(&group, id).cloned().unwrap_or_default();
+                let mut progress = last.progress(&group, id).cloned();
                 let total = round.lost.entry((group.clone(), topic.clone()));
                 let total = total.or_insert_with_key(|key| last.lost.get(key).copied().unwrap_or(0));
                 // A partition that is not open has the bounds 0..0.
-                if let Some(readable) = self.readable(committed).filter(|it| it.end >= progress.readable.start) {
+                let earlier_start = progress.as_ref().map_or(0, |progress| progress.readable.start);
+                if let Some(readable) = self.readable(committed).filter(|it| it.end >= earlier_start) {
+                    let progress = progress.get_or_insert(Progress { readable: 0..readable.end, delay: None });
                     let records = progress.newly_lost(committed, readable.start);
                     // Only the first partition of a topic is logged in a round.
                     if records > 0 && last.lost.get(&(group.clone(), topic.clone())) == Some(total) {
@@ -117,7 +133,9 @@ impl ServerObserver {
                         positions.push(ReadPosition { topic: topic.to_string(), partition, offset });
                     }
                 }
-                partitions.insert(id, progress);
+                if let Some(progress) = progress {
+                    partitions.insert(id, progress);
+                }
             }
             round.groups.insert(group, partitions);
         }
@@ -127,12 +145,13 @@ impl ServerObserver {
         }
         for (((group, id), position), backlog) in keys.into_iter().zip(positions).zip(backlogs) {
             let progress = round.groups.entry(group).or_default().entry(id).or_default();
-            progress.seconds = backlog.and_then(|backlog| backlog.seconds);
+            let delay = progress.delay.get_or_insert_default();
+            delay.seconds = backlog.and_then(|backlog| backlog.seconds);
             let Some(backlog) = backlog else { continue };
-            progress.measured.take_if(|(offset, _)| *offset != position.offset);
-            progress.measured.get_or_insert((position.offset, Instant::now()));
+            delay.measured.take_if(|(offset, _)| *offset != position.offset);
+            delay.measured.get_or_insert((position.offset, Instant::now()));
             // Without a commit the position is the log start, which is always about to be deleted.
-            progress.retention_used = if position.offset < 0 { 0.0 } else { backlog.retention_used };
+            delay.retention_used = if position.offset < 0 { 0.0 } else { backlog.retention_used };
         }
         round
     }
@@ -153,14 +172,15 @@ impl ServerObserver {
         for (index, committed) in series.offsets.iter().chain(&series.uncommitted).enumerate() {
             let Some(readable) = self.readable(committed) else { continue };
             let progress = round.progress(&series.group, partition_id(committed));
+            let delay = progress.and_then(|progress| progress.delay.as_ref());
             let lag = committed.lag(&readable);
             lags.push(PartitionLag {
                 topic: committed.topic.clone(),
                 partition: committed.partition,
                 lag,
                 is_uncommitted: index >= series.offsets.len(),
-                seconds: if lag == 0 { Some(0) } else { progress.and_then(|progress| progress.seconds) },
-                retention_used: progress.map_or(0.0, |progress| progress.retention_used),
+                seconds: if lag == 0 { Some(0) } else { progress.and_then(Progress::seconds) },
+                retention_used: delay.map_or(0.0, |delay| delay.retention_used),
                 lost: round.lost.get(&(series.group.clone(), committed.topic.clone())).copied(),
             });
         }
@@ -186,7 +206,7 @@ mod tests {
         assert_eq!(progress.newly_lost(&at(10), 50), 40);
         progress.advance(&at(10), 50..100);
         assert_eq!(progress.newly_lost(&at(10), 50), 0);
-        progress.retention_used = 0.99;
+        progress.delay.as_mut().unwrap().retention_used = 0.99;
         assert_eq!(progress.newly_lost(&at(100), 70), 20, "the consumer has reset its offset");
     }
 
@@ -195,8 +215,9 @@ mod tests {
         let mut progress = Progress::default();
         assert!(!progress.advance(&at(100), 0..100));
         assert!(!progress.advance(&at(150), 0..200));
+        assert!(progress.delay.is_none(), "a group that keeps up needs no more memory");
         assert!(progress.advance(&at(160), 0..300));
-        progress.measured = Some((160, Instant::now()));
+        progress.delay.as_mut().unwrap().measured = Some((160, Instant::now()));
         assert!(progress.advance(&at(160), 0..400), "the leader has this timestamp in its cache");
         assert!(!progress.advance(&at(170), 0..500));
         sleep(READ_INTERVAL).await;
