@@ -13,9 +13,33 @@ use super::classic::ClassicGroup;
 /// The causes that a broker keeps, for all its groups together.
 const KEPT_CAUSES: usize = 1_000;
 const CAUSE_CHARACTERS: usize = 600;
+/// The group is locked until its line is written, and thousands of members can join at once.
+const LOGGED_PER_SECOND: usize = 100;
 
 #[derive(Default)]
-pub struct RebalanceCauses(Mutex<VecDeque<Cause>>);
+pub struct RebalanceCauses {
+    kept: Mutex<VecDeque<Cause>>,
+    logged: Mutex<Logged>,
+}
+
+#[derive(Default)]
+struct Logged {
+    since: Option<Instant>,
+    causes: usize,
+}
+
+impl Logged {
+    /// Returns `None` if the line is to be omitted, and otherwise the number of omitted lines before it.
+    fn admit(&mut self, now: Instant) -> Option<usize> {
+        let mut suppressed = 0;
+        if self.since.is_none_or(|since| (now - since).as_secs() >= 1) {
+            suppressed = self.causes.saturating_sub(LOGGED_PER_SECOND);
+            *self = Self { since: Some(now), causes: 0 };
+        }
+        self.causes += 1;
+        (self.causes <= LOGGED_PER_SECOND).then_some(suppressed)
+    }
+}
 
 struct Cause {
     group: Arc<str>,
@@ -26,9 +50,13 @@ struct Cause {
 impl RebalanceCauses {
     pub(super) fn add(&self, group: &Arc<str>, text: &str) {
         let text = printable(text, CAUSE_CHARACTERS);
-        tracing::info!(%group, cause = text, "group rebalances");
-        let mut causes = self.0.lock();
-        causes.push_front(Cause { group: group.clone(), at: Instant::now(), text });
+        let at = Instant::now();
+        let admitted = self.logged.lock().admit(at);
+        if let Some(suppressed) = admitted {
+            tracing::info!(%group, cause = text, suppressed, "group rebalances");
+        }
+        let mut causes = self.kept.lock();
+        causes.push_front(Cause { group: group.clone(), at, text });
         causes.truncate(KEPT_CAUSES);
     }
 
@@ -36,7 +64,7 @@ impl RebalanceCauses {
     pub fn of(&self, group: &str) -> Vec<ClientEvent> {
         let event =
             |cause: &Cause| ClientEvent { seconds_ago: cause.at.elapsed().as_secs(), reason: cause.text.clone() };
-        self.0.lock().iter().filter(|cause| *cause.group == *group).map(event).collect()
+        self.kept.lock().iter().filter(|cause| *cause.group == *group).map(event).collect()
     }
 }
 
@@ -51,5 +79,23 @@ impl ClassicGroup {
             let event = format!("{event}: {reason:.255}");
             self.new_causes.push(describe(id, [&member.client_id, &member.client_host], event.trim_end_matches(": ")));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn causes_beyond_the_limit_are_counted_in_the_next_line() {
+        let mut logged = Logged::default();
+        let start = Instant::now();
+        let lines: Vec<_> = (0..130).filter_map(|_| logged.admit(start)).collect();
+        assert_eq!(lines, [0; 100]);
+        let later = start + Duration::from_secs(1);
+        assert_eq!(logged.admit(later), Some(30));
+        assert_eq!(logged.admit(later), Some(0));
     }
 }
