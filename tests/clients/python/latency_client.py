@@ -1,6 +1,7 @@
 """Prints how long records and commits of transactions take (milliseconds): one JSON object with two lists.
 
-Usage: latency_client.py BOOTSTRAP TOPIC RECORDS TRANSACTIONS
+Usage: latency_client.py SETTINGS TOPIC RECORDS TRANSACTIONS
+SETTINGS is a JSON object with the settings of the connection.
 """
 
 import json
@@ -13,9 +14,9 @@ from confluent_kafka import Producer
 
 
 def main() -> None:
-    bootstrap, topic = sys.argv[1:3]
+    settings, topic = sys.argv[1:3]
     records, transactions = map(int, sys.argv[3:5])
-    common = {"bootstrap.servers": bootstrap, "acks": "all", "linger.ms": 0}
+    common = json.loads(settings) | {"acks": "all", "linger.ms": 0}
 
     producer = Producer(common)
     produced = [waited(lambda: send(producer, topic)) for _ in range(records)]

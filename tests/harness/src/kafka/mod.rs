@@ -189,7 +189,7 @@ impl Kafka {
         local(self.ports.sasl)
     }
 
-    /// The listener with TLS and SCRAM, if there is one.
+    /// The listener with TLS and SCRAM, if there is one. That of a cluster's node also serves replicas, and has no SCRAM.
     pub fn tls_address(&self) -> SocketAddr {
         local(self.ports.tls)
     }
@@ -227,7 +227,7 @@ impl Drop for Kafka {
 /// Writes the settings and formats the data folder. Returns the path of the settings.
 fn format(folder: &Path, ports: Ports, options: &KafkaOptions) -> Result<PathBuf> {
     let Ports { plain: plain_port, sasl: sasl_port, tls: tls_port } = ports;
-    let [replication_port, own_controller_port] = free_ports();
+    let [own_controller_port] = free_ports();
     let controller_port = options.node.as_ref().map_or(own_controller_port, |node| node.controller_port);
     let (tls_listener, tls_advertised, tls_settings) = match &options.tls {
         Some(store) => (
@@ -255,8 +255,7 @@ fn format(folder: &Path, ports: Ports, options: &KafkaOptions) -> Result<PathBuf
         jaas = jaas(),
         data = folder.join("data").display(),
     );
-    text +=
-        &options.node.as_ref().map_or(String::new(), |node| node.properties(plain_port, sasl_port, replication_port));
+    text += &options.node.as_ref().map_or(String::new(), |node| node.properties(plain_port, sasl_port, tls_port));
     for line in &options.properties {
         text += &format!("{line}\n");
     }

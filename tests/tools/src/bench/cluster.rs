@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use lockgate_client::admin::NewTopic;
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::measure::{Latency, fill_page_cache, median, mib};
 use crate::bench_kafka::clients::librdkafka_produces;
@@ -20,7 +21,7 @@ use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options, Usage};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::kafka::{Kafka, KafkaNode, KafkaOptions};
-use lockgate_harness::operator::Operator;
+use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::program::{installed, workspace};
 use lockgate_harness::requests::produce;
 use lockgate_harness::until;
@@ -174,6 +175,29 @@ impl Side {
         ports.iter().map(|port| format!("localhost:{port}")).collect::<Vec<_>>().join(",")
     }
 
+    /// The settings of librdkafka for a connection with TLS. A login adds nothing to the time of a request.
+    fn tls_settings(&self) -> Result<Value> {
+        match self {
+            Self::Kafka(nodes) => Ok(json!({
+                "bootstrap.servers": nodes[0].tls_address().to_string(),
+                "security.protocol": "SSL",
+                "enable.ssl.certificate.verification": false,
+            })),
+            Self::Lockgate(cluster) => {
+                let broker = &cluster.brokers[0];
+                let login = admin_login(broker)?;
+                Ok(json!({
+                    "bootstrap.servers": format!("localhost:{}", broker.address().port()),
+                    "security.protocol": "SASL_SSL",
+                    "ssl.ca.location": broker.ca_path(),
+                    "sasl.mechanism": "SCRAM-SHA-256",
+                    "sasl.username": login.user,
+                    "sasl.password": login.password,
+                }))
+            }
+        }
+    }
+
     fn usage(&self) -> Result<Vec<Usage>> {
         match self {
             Self::Kafka(nodes) => nodes.iter().map(Kafka::usage).collect(),
@@ -188,7 +212,7 @@ impl Side {
     fn measure(&self, mib_wanted: usize) -> Result<Figures> {
         let output = Command::new(installed("venv/bin/python")?)
             .arg(workspace().join("tests/clients/python/latency_client.py"))
-            .args([&self.bootstrap(), TOPIC, &RECORDS.to_string(), &TRANSACTIONS.to_string()])
+            .args([&self.tls_settings()?.to_string(), TOPIC, &RECORDS.to_string(), &TRANSACTIONS.to_string()])
             .output()?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let Waited { produced, committed } = serde_json::from_slice(&output.stdout)?;
