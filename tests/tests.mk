@@ -679,7 +679,7 @@ bench-kafka-write: kafka-deps tools-deps $(RDKAFKA_PERFORMANCE) ## Run all workl
 	$(TUNED) target/release/bench kafka --write $(MIB)
 
 .PHONY: bench-write
-bench-write: ## Measure all figures of the README and the manual, and write their tables; takes three hours, needs root, and continues an interrupted run
+bench-write: ## Measure all figures of the README and the manual, and write their tables; takes two hours, needs root, and continues an interrupted run
 	@scripts/bench-write
 
 .PHONY: differential

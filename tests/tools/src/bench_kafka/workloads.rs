@@ -203,8 +203,8 @@ pub(super) fn measure(fixture: &BenchmarkFixture, mib: usize, workloads: &[&Work
         let row = Row {
             workload: title.to_owned(),
             measure,
-            reference: of(fixture.reference(Durability::Fsync))?,
-            lockgate: of(Side::Lockgate(Durability::Fsync))?,
+            reference: of(fixture.reference(Durability::PageCache))?,
+            lockgate: of(Side::Lockgate(Durability::PageCache))?,
             disk_p99_ms: None,
         };
         println!("{row}");
