@@ -39,7 +39,7 @@ impl Size {
             Cloud::Azure => &[("disks", 6), ("load balancer", 18), ("jump host", 50), ("private endpoint", 8)],
             Cloud::Gcp => &[("disks", 5), ("load balancer", 18), ("jump host", 11)],
         };
-        let costs = [&[("three brokers", 3 * price)], others, &[("bucket, with its restore points", 8)]].concat();
+        let costs = [&[("three brokers", 3 * price)], others, &[("bucket, with its restore points", 11)]].concat();
         let settings = self.settings().iter().map(line).collect();
         let total = costs.iter().map(|(_, cost)| cost).sum();
         SizeChoice { name: self, machine_type, settings, costs, total }

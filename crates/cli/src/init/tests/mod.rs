@@ -61,7 +61,7 @@ fn size_chooses_machines_limits_and_acknowledgement() {
             .concat()
     };
     let small = render(Cloud::Aws, Some(Size::Small), "arm64");
-    for text in [r#"default     = "t4g.micro""#, r#""worker_threads"         = 1"#, "| **total** | **70** |"] {
+    for text in [r#"default     = "t4g.micro""#, r#""worker_threads"         = 1"#, "| **total** | **73** |"] {
         assert!(small.contains(text), "{text}");
     }
     for cloud in Cloud::value_variants() {
