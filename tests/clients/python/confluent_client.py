@@ -6,6 +6,7 @@ import confluent_kafka as ck
 from confluent_kafka import admin as ca
 
 import scenarios as s
+from leaders import ask_leaders
 
 
 def settings(bootstrap=s.BOOTSTRAP, **extra):
@@ -25,7 +26,7 @@ def read(topic, count):
             if message.error():
                 raise ck.KafkaException(message.error())
             messages.append(message)
-    _, high = consumer.get_watermark_offsets(ck.TopicPartition(topic, 0), timeout=10)
+    _, high = ask_leaders(lambda: consumer.get_watermark_offsets(ck.TopicPartition(topic, 0), timeout=10))
     consumer.close()
     return messages, high
 
@@ -139,10 +140,10 @@ def admin():
         producer.produce(topic, str(i).encode(), partition=0)
     assert producer.flush(s.DEADLINE) == 0
     partition = ck.TopicPartition(topic, 0)
-    latest = client.list_offsets({partition: ca.OffsetSpec.latest()})[partition].result(20)
+    latest = ask_leaders(lambda: client.list_offsets({partition: ca.OffsetSpec.latest()})[partition].result(20))
     assert latest.offset == 10, latest.offset
     cut = ck.TopicPartition(topic, 0, 4)
-    deleted = client.delete_records([cut])[cut].result(20)
+    deleted = ask_leaders(lambda: client.delete_records([cut])[cut].result(20))
     assert deleted.low_watermark == 4, deleted.low_watermark
 
     binding = ca.AclBinding(

@@ -10,6 +10,7 @@ import confluent_kafka as ck
 import confluent_kafka.admin
 
 import scenarios as s
+from leaders import ask_leaders
 
 # Exactly-once: inputs, and workers that transform them.
 LONGER = int(os.environ.get("LG_LONGER", "1"))
@@ -292,7 +293,8 @@ def decided(topic):
         return {place.partition: future.result().offset for place, future in found.items()}
 
     def gaps():
-        stable, end = ends(ck.IsolationLevel.READ_COMMITTED), ends(ck.IsolationLevel.READ_UNCOMMITTED)
+        stable = ask_leaders(lambda: ends(ck.IsolationLevel.READ_COMMITTED))
+        end = ask_leaders(lambda: ends(ck.IsolationLevel.READ_UNCOMMITTED))
         return {index: (stable[index], end[index]) for index in end if stable[index] != end[index]}
 
     s.wait_until(lambda: not gaps(), lambda: f"{topic} is stable: {gaps()}")
@@ -347,7 +349,7 @@ def settled_offsets():
     decided(sink)
     consumer = ck.Consumer(settings(group_id=s.PREFIX + "eos", isolation_level="read_committed"))
     places = [ck.TopicPartition(source, index) for index in consumer.list_topics(source, 20).topics[source].partitions]
-    ends = {place.partition: consumer.get_watermark_offsets(place, 20)[1] for place in places}
+    ends = ask_leaders(lambda: {place.partition: consumer.get_watermark_offsets(place, 20)[1] for place in places})
 
     def behind():
         # A partition without records has no offset.
