@@ -172,7 +172,7 @@ test-backups: $(NEXTEST_BIN) test-deps $(TEST_CACHE)/google ## Restore 50 points
 	$(LONG_E2E) --run-ignored only backups::
 
 .PHONY: test-one-address
-test-one-address: $(NEXTEST_BIN) test-deps $(TEST_CACHE)/sarama_transactions ## Test four clients behind HAProxy while brokers come and go, logins, and the cost of forwarding; needs root and haproxy
+test-one-address: $(NEXTEST_BIN) test-deps requirements-haproxy $(TEST_CACHE)/sarama_transactions ## Test four clients behind HAProxy while brokers come and go, logins, and the cost of forwarding; needs root
 	$(BUILD)
 	LOCKGATE_LONGER=3 $(LONG_E2E) --run-ignored only one_address::
 
