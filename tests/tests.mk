@@ -104,7 +104,7 @@ screenshots: $(TEST_CACHE)/browser.done ## Test the console in a browser, with p
 	for image in docs/images/*.png; do cp target/screenshots/$${image##*/} $$image || exit 1; done
 
 .PHONY: test-console-proxy
-test-console-proxy: $(TEST_CACHE)/browser.done requirements-nginx ## Test the console in a browser behind nginx, with TLS and under a sub-path
+test-console-proxy: $(TEST_CACHE)/browser.done requirements-nginx requirements-ssh ## Test the console in a browser behind nginx, with TLS and under a sub-path
 	$(BUILD)
 	$(LONG_E2E) --run-ignored only -E 'test(/^console::pages_work_behind/)'
 
@@ -361,7 +361,7 @@ test-drill: $(NEXTEST_BIN) $(UPGRADE_FROM) $(TEST_CACHE)/venv.done requirements-
 	NEXTEST_TEST_THREADS=4 LOCKGATE_BASELINE=$(abspath $(UPGRADE_FROM)) $(LONG_E2E) --run-ignored all -E 'test(/^drill::/)'
 
 .PHONY: test-incidents
-test-incidents: $(NEXTEST_BIN) need-java $(UPGRADE_FROM) $(TEST_CACHE)/venv.done requirements-faults requirements-kcat requirements-prometheus requirements-alertmanager ## Cause incidents beside Prometheus and Alertmanager, and follow the first alert's runbook; builds the release before unless BASELINE=path/to/lockgate
+test-incidents: $(NEXTEST_BIN) need-java $(UPGRADE_FROM) $(TEST_CACHE)/venv.done requirements-faults requirements-kcat requirements-prometheus requirements-alertmanager requirements-terraform ## Cause incidents beside Prometheus and Alertmanager, and follow the first alert's runbook; builds the release before unless BASELINE=path/to/lockgate
 	$(BUILD)
 	NEXTEST_TEST_THREADS=3 LOCKGATE_BASELINE=$(abspath $(UPGRADE_FROM)) $(LONG_E2E) --run-ignored all -E 'test(/^incidents::/)'
 
@@ -374,7 +374,7 @@ $(LAST_RELEASE_FOLDER)/lockgate:
 		cp $$source/target/debug/lockgate $@
 
 .PHONY: provider-access
-provider-access: requirements-terraform ## Run the provider's tests with each kind of access to the cluster; in make test-all only the lifecycle test does
+provider-access: requirements-terraform requirements-kcat requirements-ssh kafka-deps ## Run the provider's tests with each kind of access to the cluster; in make test-all only the lifecycle test does
 	$(BUILD)
 	for access in password certificate tunnel; do \
 		LOCKGATE_ACCESS=$$access $(E2E) -E 'test(/^provider::/) - test(/^provider::(examples|export|fleet_resource|interrupted_apply|migration|size)::/)' || exit 1; \
@@ -426,7 +426,7 @@ $(IMAGE)/base.qcow2: packer/base | requirements-image
 	$< $@
 
 .PHONY: lab-deps
-lab-deps: requirements-lab providers $(LAB)/repository.done $(ANSIBLE)/done $(CONNECT)/done $(CONNECT)-3.9/done $(TEST_CACHE)/venv.done $(AZURITE)/$(AZURITE_VERSION).done $(TEST_CACHE)/google
+lab-deps: requirements-lab providers kafka-deps $(LAB)/repository.done $(ANSIBLE)/done $(CONNECT)/done $(CONNECT)-3.9/done $(TEST_CACHE)/venv.done $(AZURITE)/$(AZURITE_VERSION).done $(TEST_CACHE)/google
 
 $(LAB)/base.done: tests/lab/base | requirements-lab
 	$< $(LAB)/base
@@ -467,14 +467,14 @@ $(CONNECT)-3.9/done: tests/connect/3.9/pom.xml | requirements-java
 	@touch $@
 
 .PHONY: test-connect
-test-connect: $(NEXTEST_BIN) $(CONNECT)/done $(TEST_CACHE)/terraform-versions/terraform-1.15.5.done ## Test lockgate_connector with a worker of Apache's Kafka Connect
+test-connect: $(NEXTEST_BIN) requirements-terraform requirements-ssh requirements-openssl $(CONNECT)/done $(TEST_CACHE)/terraform-versions/terraform-1.15.5.done ## Test lockgate_connector with a worker of Apache's Kafka Connect
 	$(BUILD)
 	$(LONG_E2E) --run-ignored all provider::connector::
 
 TERRAFORM_VERSIONS := $(TEST_CACHE)/terraform-versions
 
 .PHONY: test-terraform-versions
-test-terraform-versions: $(NEXTEST_BIN) $(TERRAFORM_VERSIONS)/terraform-1.15.5.done $(TERRAFORM_VERSIONS)/opentofu-1.11.5.done ## Test terraform query, identities and OpenTofu with conda-forge's programs
+test-terraform-versions: $(NEXTEST_BIN) requirements-terraform $(TERRAFORM_VERSIONS)/terraform-1.15.5.done $(TERRAFORM_VERSIONS)/opentofu-1.11.5.done ## Test terraform query, identities and OpenTofu with conda-forge's programs
 	$(BUILD)
 	$(LONG_E2E) --run-ignored all provider::coverage::
 
