@@ -254,9 +254,9 @@ impl Suite for Librdkafka {
     fn setting(&self, test: &str) -> BrokerSetup {
         match test {
             test if NO_AUTO_CREATE_TESTS.contains(&test) => BrokerSetup::TopicsMadeFirst,
-            test if PLAINTEXT.contains(&test) => BrokerSetup::AnonymousByAcl,
             // Its records date from 1970, so the first check of the retention deletes them.
             "0052_msg_timestamps" => BrokerSetup::LateRetention,
+            test if PLAINTEXT.contains(&test) => BrokerSetup::AnonymousByAcl,
             "0142_reauthentication" => BrokerSetup::Reauthentication,
             // It waits for each of its records, which would take hours with a bucket.
             "0174_share_consumer_concurrency" => BrokerSetup::Journal,
@@ -335,6 +335,12 @@ fn skip_reason(output: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn test_of_timestamps_gets_the_late_retention_although_it_is_anonymous() {
+        let suite = Librdkafka { folder: PathBuf::new(), protocol: GroupProtocol::Classic };
+        assert_eq!(suite.setting("0052_msg_timestamps"), BrokerSetup::LateRetention);
+    }
 
     #[test]
     fn failure_reason_is_line_below_location() {
