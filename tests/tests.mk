@@ -505,26 +505,28 @@ KAFKA_PYTHON_VERSION := 3.0.12
 # For librdkafka's `configure`; .ci/run sets this. They are part of a file name, so that benchmarks get an optimized build afterwards.
 LIBRDKAFKA_FLAGS ?=
 LIBRDKAFKA := $(SUITES)/librdkafka$(subst $() ,,$(LIBRDKAFKA_FLAGS)).done
+# Most of their tests wait for timeouts, so several run at once.
+CONFORMANCE = target/debug/suite conformance --jobs $(JOBS)
 
 .PHONY: conformance
 conformance: conformance-deps ## Run the test suites of other projects, and compare the results with the lists
 	$(BUILD)
-	target/debug/suite conformance
-	target/debug/suite conformance --brokers 3 --suite librdkafka-share-groups
+	$(CONFORMANCE)
+	$(CONFORMANCE) --brokers 3 --suite librdkafka-share-groups
 
 .PHONY: conformance-cluster
 conformance-cluster: conformance-deps $(TEST_CACHE)/venv.done ## Run the test suites with three brokers on a bucket
 	$(BUILD)
-	LOCKGATE_ON_STORE=1 target/debug/suite conformance --brokers 3 --suite kafka-python
+	LOCKGATE_ON_STORE=1 $(CONFORMANCE) --brokers 3 --suite kafka-python
 	for suite in librdkafka librdkafka-consumer-protocol librdkafka-share-groups; do \
-		LOCKGATE_ON_STORE=1 target/debug/suite conformance --brokers 3 --suite $$suite \
+		LOCKGATE_ON_STORE=1 $(CONFORMANCE) --brokers 3 --suite $$suite \
 			$$(sed -n 's/^passed //p' $(SUITE_FILES)/cluster/$$suite.txt) || exit 1; \
 	done
 
 .PHONY: conformance-write
 conformance-write: conformance-deps ## Run the test suites, and write the results to the lists
 	$(BUILD)
-	target/debug/suite conformance --write
+	$(CONFORMANCE) --write
 
 .PHONY: conformance-deps
 conformance-deps: $(LIBRDKAFKA) $(SUITES)/kafka-python.done kafka-deps

@@ -7,12 +7,15 @@ pub mod kafka_python;
 pub mod librdkafka;
 pub mod process;
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::thread;
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
+use parking_lot::Mutex;
 
 use expectations::{Expectations, ExpectedOutcome};
 use fixture::{BrokerSetup, ConformanceFixture};
@@ -29,7 +32,7 @@ pub enum TestOutcome {
 }
 
 /// A third-party suite, built, with a name for each of its tests.
-pub trait Suite {
+pub trait Suite: Sync {
     /// The name of the suite, of its list and of its output folder.
     fn name(&self) -> &'static str;
     /// Every test there is, in the suite's order.
@@ -47,6 +50,8 @@ pub trait Suite {
 pub struct Selection {
     /// Number of brokers. Several share a bucket.
     pub brokers: usize,
+    /// Number of tests that run at once.
+    pub jobs: NonZeroUsize,
     /// Only tests that [match](is_match) one of these texts run. All run if there are none.
     pub patterns: Vec<String>,
     /// Writes the outcomes into the list instead of only comparing them.
@@ -67,7 +72,7 @@ pub struct Summary {
 
 impl Default for Selection {
     fn default() -> Self {
-        Self { brokers: 1, patterns: Vec::new(), write: false }
+        Self { brokers: 1, jobs: NonZeroUsize::MIN, patterns: Vec::new(), write: false }
     }
 }
 
@@ -82,7 +87,7 @@ pub fn list_path(suite: &str, brokers: usize) -> PathBuf {
     workspace().join("tests/conformance").join(list)
 }
 
-/// Runs the selected tests one after the other and compares each with the list, saying so line by line.
+/// Runs the selected tests and compares each with the list, saying so line by line.
 pub fn run_and_check(suite: &dyn Suite, selection: &Selection) -> Result<Summary> {
     let path = list_path(suite.name(), selection.brokers);
     let list = Expectations::read(&path)?;
@@ -92,31 +97,63 @@ pub fn run_and_check(suite: &dyn Suite, selection: &Selection) -> Result<Summary
     let chosen = |test: &&String| {
         selection.patterns.is_empty() || selection.patterns.iter().any(|pattern| is_match(test, pattern))
     };
-    let mut stages = BTreeMap::new();
     let mut summary = Summary::default();
+    let mut waiting = VecDeque::new();
     for test in tests.iter().filter(chosen) {
         if matches!(list.get(test), Some(ExpectedOutcome::NotApplicable(_))) {
             summary.not_applicable += 1;
-            continue;
-        }
-        let setting = suite.setting(test);
-        let fixture = match stages.entry(setting) {
-            Entry::Occupied(fixture) => fixture.into_mut(),
-            Entry::Vacant(place) => place.insert(ConformanceFixture::start(setting, selection.brokers)?),
-        };
-        let began = Instant::now();
-        let outcome = suite.run(test, fixture)?;
-        let seconds = began.elapsed().as_secs();
-        ensure!(fixture.cluster.is_running(), "a broker exited during {test}\n{}", fixture.cluster.log_tails());
-        summary.take(test, &outcome, list.get(test), seconds);
-        if selection.write {
-            // The list is read again, because a concurrent run may have written it.
-            let mut now = Expectations::read(&path)?;
-            now.learn(test, &outcome);
-            now.write(&path)?;
+        } else {
+            waiting.push_back(test.as_str());
         }
     }
-    Ok(summary)
+    let run = Run { suite, selection, list, waiting: Mutex::new(waiting), summary: Mutex::new(summary) };
+    thread::scope(|scope| {
+        let jobs: Vec<_> = (0..selection.jobs.get()).map(|_| scope.spawn(|| run.work())).collect();
+        for job in jobs {
+            job.join().map_err(|_| anyhow!("a job panicked"))??;
+        }
+        anyhow::Ok(())
+    })?;
+    Ok(run.summary.into_inner())
+}
+
+/// What the jobs of a suite share.
+struct Run<'a> {
+    suite: &'a dyn Suite,
+    selection: &'a Selection,
+    list: Expectations,
+    waiting: Mutex<VecDeque<&'a str>>,
+    summary: Mutex<Summary>,
+}
+
+impl Run<'_> {
+    /// Runs tests until none is waiting. Each job has its own brokers, because some tests change ACLs or list all topics.
+    fn work(&self) -> Result<()> {
+        let mut fixtures = BTreeMap::new();
+        loop {
+            let Some(test) = self.waiting.lock().pop_front() else {
+                return Ok(());
+            };
+            let setting = self.suite.setting(test);
+            let fixture = match fixtures.entry(setting) {
+                Entry::Occupied(fixture) => fixture.into_mut(),
+                Entry::Vacant(place) => place.insert(ConformanceFixture::start(setting, self.selection.brokers)?),
+            };
+            let began = Instant::now();
+            let outcome = self.suite.run(test, fixture)?;
+            let seconds = began.elapsed().as_secs();
+            ensure!(fixture.cluster.is_running(), "a broker exited during {test}\n{}", fixture.cluster.log_tails());
+            // The lock also keeps the other jobs from writing the list.
+            let mut summary = self.summary.lock();
+            summary.take(test, &outcome, self.list.get(test), seconds);
+            if self.selection.write {
+                let path = list_path(self.suite.name(), self.selection.brokers);
+                let mut now = Expectations::read(&path)?;
+                now.learn(test, &outcome);
+                now.write(&path)?;
+            }
+        }
+    }
 }
 
 impl Summary {

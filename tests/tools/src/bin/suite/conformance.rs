@@ -1,7 +1,7 @@
 //! `make conformance`: third-party suites against the broker, compared with the lists in `tests/conformance`.
 //!
-//! Usage: `suite conformance [--brokers NUMBER] [--write] [--suite NAME] [PART OF A TEST'S NAME]…`. With `--write` the outcomes go
-//! into the lists.
+//! Usage: `suite conformance [--brokers NUMBER] [--jobs NUMBER] [--write] [--suite NAME] [PART OF A TEST'S NAME]…`. With `--write`
+//! the outcomes go into the lists.
 
 use anyhow::{Context, Result, bail};
 use lockgate_tools::conformance::kafka_python::KafkaPython;
@@ -16,9 +16,10 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
         match arg.as_str() {
             "--write" => selection.write = true,
             "--brokers" => selection.brokers = args.next().context("--brokers needs a number")?.parse()?,
+            "--jobs" => selection.jobs = args.next().context("--jobs needs a number")?.parse()?,
             "--suite" => only = Some(args.next().context("--suite needs a name")?),
             option if option.starts_with('-') => {
-                bail!("unknown option {option}; expected --brokers, --write or --suite")
+                bail!("unknown option {option}; expected --brokers, --jobs, --write or --suite")
             }
             _ => selection.patterns.push(arg),
         }
