@@ -222,7 +222,13 @@ impl ShardStore for Shard {
         options: PartitionOptions,
         placement: PartitionPlacement,
     ) -> BoxFuture<'_, Result<OpenPartition, StoreError>> {
-        Box::pin(self.open_partition(id, options, placement))
+        Box::pin(async move {
+            match self.open_partition(id, options, placement).await {
+                // The partition is not offline: the shard's next owner opens it.
+                Err(StoreError::Unknown(reason)) if self.is_ending() => Err(StoreError::NotOwner(reason)),
+                opened => opened,
+            }
+        })
     }
 
     fn seal<'a>(

@@ -187,6 +187,11 @@ impl Shard {
         self.context.failed()
     }
 
+    /// Whether the shard has failed, or moves to another broker.
+    pub fn is_ending(&self) -> bool {
+        self.context.is_ending()
+    }
+
     /// How long the oldest record that is not durable has been waiting. More than a few seconds mean that the store stalls.
     pub fn undurable_age(&self) -> Option<Duration> {
         self.context.memory.undurable_age()

@@ -97,7 +97,7 @@ fn consume_waits_for_a_failover() -> Result<()> {
     Ok(())
 }
 
-/// A takeover that interrupts the creation of a partition leaves its outcome unknown, and rightly warns of that.
+/// Only then does a takeover include the coordinators' partitions.
 fn wait_until_all_partitions_are_open(cluster: &Cluster) -> Result<()> {
     let operator = Operator::of(&cluster.brokers[0])?;
     until(Duration::from_secs(120), "all partitions are open, also those of both coordinators", || {

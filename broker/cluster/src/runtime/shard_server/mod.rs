@@ -245,9 +245,11 @@ impl ShardServer {
                 }
             }
         }
-        // Only the first failure is logged, because all partitions fail when their shard does.
+        // Only the first failure is logged, because the others usually have the same cause.
         let Some((topic, partition, error)) = first_failure else { return is_complete };
-        tracing::warn!(topic = %topic.name.as_str(), partition, partitions, %error, "partition not opened, retrying");
+        if !shard.is_ending() {
+            tracing::warn!(topic = %topic.name.as_str(), partition, partitions, %error, "partition not opened, retrying");
+        }
         false
     }
 

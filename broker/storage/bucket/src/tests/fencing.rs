@@ -5,9 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use lockgate_bucket::Bucket;
 use lockgate_log::store::conformance::{append, batch, new_id, options, read_all, wait_durable};
-use lockgate_log::store::{FlushTiming, LoadedLog, Offset, PartitionId, PartitionStore, Store, StoreError};
+use lockgate_log::store::{
+    FlushTiming, LoadedLog, Offset, PartitionId, PartitionPlacement, PartitionStore, ShardStore, Store, StoreError,
+};
 
 use super::super::requests::count_requests;
 use super::super::testing::{ConditionalWrites, TestStore};
@@ -54,6 +57,21 @@ async fn old_owner_is_fenced_when_another_opens_the_shard() {
     append(&*handle, &record(1, 2), FlushTiming::Now).expect("appended");
     wait_durable(&*handle, 2).await;
     new_store.close().await.expect("closed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partition_whose_shard_is_released_while_it_opens_has_another_owner() {
+    let test_store = TestStore::new(ConditionalWrites::Honored);
+    let shard = open(&bucket_on(test_store.clone())).await;
+    let (id, handle) = created(&store_of(shard.clone())).await;
+    test_store.hold(true);
+    append(&*handle, &record(0, 1), FlushTiming::Now).expect("appended");
+    let mut opening = ShardStore::open(&*shard, id, options(1 << 20), PartitionPlacement::default());
+    assert!((&mut opening).now_or_never().is_none(), "it waits until the batch is durable");
+    shard.abort();
+    test_store.hold(false);
+    let error = opening.await.err();
+    assert!(matches!(error, Some(StoreError::NotOwner(_))), "{error:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
