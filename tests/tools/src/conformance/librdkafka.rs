@@ -263,6 +263,12 @@ impl Suite for Librdkafka {
             _ => BrokerSetup::TopicsOnDemand,
         }
     }
+
+    fn retries(&self, test: &str) -> usize {
+        // Its closed consumer may still fetch a topic that it deletes. It then creates the topic again by asking for its
+        // leader, and the next round finds one topic too many.
+        if test == "0033_regex_subscribe" { 2 } else { 0 }
+    }
 }
 
 /// A test's name in the suite's report, and the selected subtest.

@@ -43,6 +43,10 @@ pub trait Suite: Sync {
     fn setting(&self, _test: &str) -> BrokerSetup {
         BrokerSetup::TopicsOnDemand
     }
+    /// How often the test is repeated if it fails. Only a known race within the test itself is a reason for that.
+    fn retries(&self, _test: &str) -> usize {
+        0
+    }
 }
 
 /// Which tests to run, and what to do with the outcome.
@@ -140,7 +144,7 @@ impl Run<'_> {
                 Entry::Vacant(place) => place.insert(ConformanceFixture::start(setting, self.selection.brokers)?),
             };
             let began = Instant::now();
-            let outcome = self.suite.run(test, fixture)?;
+            let outcome = self.run_with_retries(test, fixture)?;
             let seconds = began.elapsed().as_secs();
             ensure!(fixture.cluster.is_running(), "a broker exited during {test}\n{}", fixture.cluster.log_tails());
             // The lock also keeps the other jobs from writing the list.
@@ -153,6 +157,19 @@ impl Run<'_> {
                 now.write(&path)?;
             }
         }
+    }
+
+    fn run_with_retries(&self, test: &str, fixture: &mut ConformanceFixture) -> Result<TestOutcome> {
+        for _ in 0..self.suite.retries(test) {
+            match self.suite.run(test, fixture)? {
+                TestOutcome::Failed(why) if fixture.cluster.is_running() => {
+                    println!("{test} is repeated with new brokers: {why}");
+                    *fixture = ConformanceFixture::start(self.suite.setting(test), self.selection.brokers)?;
+                }
+                outcome => return Ok(outcome),
+            }
+        }
+        self.suite.run(test, fixture)
     }
 }
 
