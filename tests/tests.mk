@@ -160,10 +160,14 @@ test-long: test-deps ## Test exactly-once, compaction and schema ids while broke
 	LOCKGATE_LONGER=$(LONGER) $(LONG_E2E) clients::transactions:: broker::compaction:: schema_registry::
 	$(LONG_E2E) --run-ignored only cluster::bucket::
 
+# These wait for minutes and hardly compute, so they run at once.
+SLOW_FAILOVERS := test(/^cluster::slow::(failovers_end|stopped_cluster)/)
+
 .PHONY: test-damage
-test-damage: $(NEXTEST_BIN) test-deps ## Test damaged and slow buckets, little CPU, and a crash of all processes; takes half an hour and needs root
+test-damage: $(NEXTEST_BIN) test-deps ## Test damaged and slow buckets, little CPU, and a crash of all processes; takes a quarter of an hour and needs root
 	$(BUILD)
-	$(LONG_E2E) --run-ignored only cluster::damage:: cluster::slow:: cluster::journal::folder:: broker::memory_limit::
+	$(LONG_E2E) --run-ignored only -E 'not $(SLOW_FAILOVERS)' cluster::damage:: cluster::slow:: cluster::journal::folder:: broker::memory_limit::
+	NEXTEST_TEST_THREADS=5 $(LONG_E2E) --run-ignored only -E '$(SLOW_FAILOVERS)'
 
 .PHONY: test-backups
 test-backups: $(NEXTEST_BIN) test-deps $(TEST_CACHE)/google ## Restore 50 points that were created under load, and copy large ones; takes half an hour

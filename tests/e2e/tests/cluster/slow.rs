@@ -181,38 +181,46 @@ fn repeated_kills_on_a_fast_store_are_all_noticed_at_once() -> Result<()> {
     Ok(())
 }
 
-/// A control group whose processes share a twentieth of a core.
-struct CpuLimit(PathBuf);
+/// A control group whose processes share a part of a core.
+struct CpuLimit {
+    folder: PathBuf,
+    quota_file: &'static str,
+}
 
 impl CpuLimit {
     fn new() -> Result<Self> {
-        let (root, file) = if Path::new("/sys/fs/cgroup/cpu").exists() {
+        let (root, quota_file) = if Path::new("/sys/fs/cgroup/cpu").exists() {
             ("/sys/fs/cgroup/cpu", "cpu.cfs_quota_us")
         } else {
             ("/sys/fs/cgroup", "cpu.max")
         };
-        let group = Self(Path::new(root).join(format!("lockgate-test-{}", std::process::id())));
-        std::fs::create_dir(&group.0).context("creating a control group needs root")?;
+        let folder = Path::new(root).join(format!("lockgate-test-{}", std::process::id()));
+        std::fs::create_dir(&folder).context("creating a control group needs root")?;
+        Ok(Self { folder, quota_file })
+    }
+
+    fn set_percent(&self, percent: u32) -> Result<()> {
         // The quota is in microseconds for each period of 100 ms.
-        std::fs::write(group.0.join(file), "5000")?;
-        Ok(group)
+        std::fs::write(self.folder.join(self.quota_file), (percent * 1_000).to_string())?;
+        Ok(())
     }
 }
 
 impl Drop for CpuLimit {
     fn drop(&mut self) {
-        let _ = std::fs::remove_dir(&self.0);
+        let _ = std::fs::remove_dir(&self.folder);
     }
 }
 
 #[test]
-#[ignore = "needs root, and takes 3 minutes; `make test-damage` runs it"]
+#[ignore = "needs root, and takes 6 minutes; `make test-damage` runs it"]
 fn failovers_end_with_a_twentieth_of_a_core() -> Result<()> {
     let limit = CpuLimit::new()?;
     for (after_controller, when) in [(1, "after a broker is killed"), (0, "after the controller is killed")] {
         let mut cluster = start(3)?;
+        limit.set_percent(5)?;
         for broker in &cluster.brokers {
-            std::fs::write(limit.0.join("cgroup.procs"), broker.process_id()?.to_string())?;
+            std::fs::write(limit.folder.join("cgroup.procs"), broker.process_id()?.to_string())?;
         }
         let kcat = cluster.kcat(&cluster.bootstrap())?;
         let producer = start_producer(&cluster)?;
@@ -222,6 +230,8 @@ fn failovers_end_with_a_twentieth_of_a_core() -> Result<()> {
         cluster.brokers[killed].kill()?;
         consumer.gets_new_records(&cluster, FAILOVER_TIMEOUT, when)?;
         let count = producer.finish()?;
+        // kcat waits only 5 s for its login and the metadata.
+        limit.set_percent(100)?;
         each_once(&kcat.read(TOPIC)?, count)?;
     }
     Ok(())
