@@ -23,7 +23,7 @@ screenshots test-console-proxy bench-console interfaces test-long test-cluster t
 
 # These draw a new seed for each run; all other targets use a fixed one. A failed test prints the command that repeats it.
 NEW_SEED := $(shell od -An -N4 -tu4 /dev/urandom | tr -d ' ')
-test-long test-cluster test-share-faults test-mirrors test-backups simulate simulate-shards lab: export LOCKGATE_SEED ?= $(NEW_SEED)
+test-long test-cluster test-share-faults test-mirrors test-backups simulate simulate-shards lab lab-terraform: export LOCKGATE_SEED ?= $(NEW_SEED)
 
 .PHONY: repeat
 repeat: $(NEXTEST_BIN) ## Run the test NAME, also a long one, with its output; LOCKGATE_SEED=7 sets the seed
@@ -413,7 +413,12 @@ CONNECT := $(TEST_CACHE)/connect
 .PHONY: lab
 lab: lab-deps ## Test the Ansible playbooks and lockgate fleet on machines with systemd while clients are connected
 	$(BUILD)
-	$(LONG_E2E) --run-ignored all --no-capture deployment::playbooks:: deployment::fleet:: deployment::clouds:: provider::fleet_resource::
+	$(LONG_E2E) --run-ignored all --no-capture -E 'not test(/^deployment::playbooks::modules::/)' deployment::playbooks:: deployment::fleet::
+
+.PHONY: lab-terraform
+lab-terraform: $(NEXTEST_BIN) lab-deps ## Test the modules' user data and the resource lockgate_fleet on machines with systemd
+	$(BUILD)
+	$(LONG_E2E) --run-ignored all --no-capture deployment::clouds:: provider::fleet_resource::
 
 # Disk image with Debian, from which machine images are built.
 IMAGE := $(TEST_CACHE)/image

@@ -161,7 +161,7 @@ fn is_running(machine: &Machine) -> Result<bool> {
 }
 
 #[test]
-#[ignore = "minutes: make lab"]
+#[ignore = "minutes: make lab-terraform"]
 fn fleet_resource_creates_and_operates_cluster() -> Result<()> {
     step("create the fleet");
     let Some(lab) = Lab::boot(&["b1", "b2", "b3"])? else { return Ok(()) };

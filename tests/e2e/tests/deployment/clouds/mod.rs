@@ -168,7 +168,7 @@ fn end(place: &CloudMachines, machine: &Machine) -> Result<()> {
 }
 
 #[test]
-#[ignore = "minutes: make lab"]
+#[ignore = "minutes: make lab-terraform"]
 fn aws_machines_form_cluster() -> Result<()> {
     let Some(lab) = boot()? else { return Ok(()) };
     let store = lab.store()?;
@@ -185,7 +185,7 @@ fn aws_machines_form_cluster() -> Result<()> {
 }
 
 #[test]
-#[ignore = "minutes: make lab"]
+#[ignore = "minutes: make lab-terraform"]
 fn azure_machines_form_cluster() -> Result<()> {
     let Some(lab) = boot()? else { return Ok(()) };
     let store = Emulator::of_azure(HOST)?;
@@ -199,7 +199,7 @@ fn azure_machines_form_cluster() -> Result<()> {
 }
 
 #[test]
-#[ignore = "minutes: make lab"]
+#[ignore = "minutes: make lab-terraform"]
 fn google_machines_form_cluster() -> Result<()> {
     let Some(lab) = boot()? else { return Ok(()) };
     let store = Emulator::of_google(HOST)?;
