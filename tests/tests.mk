@@ -16,6 +16,8 @@ QUICK_GO_BUILD := GOGC=400 go build -gcflags='all=-N -l -dwarf=false' -ldflags=-
 E2E = $(NEXTEST) --test e2e
 # Without time limits, and with the output of each test.
 LONG_E2E = $(E2E) --profile long
+# For long tests that mostly wait, and measure nothing.
+THREE_AT_ONCE := NEXTEST_TEST_THREADS=3
 STORE_TESTS = $(NEXTEST) --lib --run-ignored only -E 'package(lockgate-store-bucket) & test(conforms_at_a_url)'
 
 screenshots test-console-proxy bench-console interfaces test-long test-cluster test-azure test-google test-s3 test-seaweedfs simulate provider-access lab \
@@ -157,8 +159,8 @@ LONGER ?= 10
 .PHONY: test-long
 test-long: test-deps ## Test exactly-once, compaction and schema ids while brokers are killed, and a long outage of the bucket; takes many minutes
 	$(BUILD)
-	LOCKGATE_LONGER=$(LONGER) $(LONG_E2E) clients::transactions:: broker::compaction:: schema_registry::
-	$(LONG_E2E) --run-ignored only cluster::bucket::
+	$(THREE_AT_ONCE) LOCKGATE_LONGER=$(LONGER) $(LONG_E2E) --run-ignored all \
+		cluster::bucket::ten_minutes clients::transactions:: broker::compaction:: schema_registry::
 
 # These wait for minutes and hardly compute, so they run at once.
 SLOW_FAILOVERS := test(/^cluster::slow::(failovers_end|stopped_cluster)/)
@@ -322,7 +324,7 @@ simulate: ## Test the cluster's logic with simulated time and networks, 10,000 s
 test-seeds: LONGER = 4
 test-seeds: $(NEXTEST_BIN) $(TEST_CACHE)/venv.done ## Run the slowest random tests of make test-all with LONGER=4 times their seeds, and count the bytes of merges
 	$(BUILD)
-	LOCKGATE_LONGER=$(LONGER) $(NEXTEST) --profile long --run-ignored all \
+	$(THREE_AT_ONCE) LOCKGATE_LONGER=$(LONGER) $(NEXTEST) --profile long --run-ignored all \
 		-E 'test(/^crash_tests::|random_schedules|simulation::scenarios::|^cluster::faults::|^bench::scaled_down/)'
 
 .PHONY: simulate-shards
@@ -367,7 +369,7 @@ test-drill: $(NEXTEST_BIN) $(UPGRADE_FROM) $(TEST_CACHE)/venv.done requirements-
 .PHONY: test-incidents
 test-incidents: $(NEXTEST_BIN) need-java $(UPGRADE_FROM) $(TEST_CACHE)/venv.done requirements-faults requirements-kcat requirements-prometheus requirements-alertmanager requirements-terraform ## Cause incidents beside Prometheus and Alertmanager, and follow the first alert's runbook; builds the release before unless BASELINE=path/to/lockgate
 	$(BUILD)
-	NEXTEST_TEST_THREADS=3 LOCKGATE_BASELINE=$(abspath $(UPGRADE_FROM)) $(LONG_E2E) --run-ignored all -E 'test(/^incidents::/)'
+	$(THREE_AT_ONCE) LOCKGATE_BASELINE=$(abspath $(UPGRADE_FROM)) $(LONG_E2E) --run-ignored all -E 'test(/^incidents::/)'
 
 # Only the program is kept: its build takes gigabytes.
 $(LAST_RELEASE_FOLDER)/lockgate:
@@ -584,7 +586,7 @@ $(KAFKA)/2.8.done: tests/kafka/2.8/pom.xml | requirements-java
 .PHONY: test-mirrors
 test-mirrors: $(NEXTEST_BIN) test-deps $(KAFKA)/2.8.done ## Test mirrors of Apache Kafka 4.4 and 2.8, and move Kafka Streams while brokers of both sides are killed; LONGER=1 for a short run
 	$(BUILD)
-	LOCKGATE_LONGER=$(LONGER) $(LONG_E2E) --run-ignored all -E 'test(/^mirrors::/)'
+	$(THREE_AT_ONCE) LOCKGATE_LONGER=$(LONGER) $(LONG_E2E) --run-ignored all -E 'test(/^mirrors::/)'
 
 APPLICATIONS := $(TEST_CACHE)/applications
 
