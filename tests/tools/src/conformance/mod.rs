@@ -18,7 +18,7 @@ use anyhow::{Result, anyhow, ensure};
 use parking_lot::Mutex;
 
 use expectations::{Expectations, ExpectedOutcome};
-use fixture::{BrokerSetup, ConformanceFixture};
+use fixture::{BrokerSetup, ConformanceFixture, output_folder};
 use lockgate_harness::program::workspace;
 
 /// The result of a single test.
@@ -160,10 +160,13 @@ impl Run<'_> {
     }
 
     fn run_with_retries(&self, test: &str, fixture: &mut ConformanceFixture) -> Result<TestOutcome> {
-        for _ in 0..self.suite.retries(test) {
+        for attempt in 1..=self.suite.retries(test) {
             match self.suite.run(test, fixture)? {
                 TestOutcome::Failed(why) if fixture.cluster.is_running() => {
-                    println!("{test} is repeated with new brokers: {why}");
+                    let folder = output_folder(self.suite.name())?;
+                    let kept = folder.join(format!("{test}.attempt-{attempt}.log"));
+                    std::fs::rename(folder.join(format!("{test}.log")), &kept)?;
+                    println!("{test} is repeated with new brokers: {why}; its output is in {}", kept.display());
                     *fixture = ConformanceFixture::start(self.suite.setting(test), self.selection.brokers)?;
                 }
                 outcome => return Ok(outcome),
