@@ -172,10 +172,11 @@ test-damage: $(NEXTEST_BIN) test-deps ## Test damaged and slow buckets, little C
 	NEXTEST_TEST_THREADS=5 $(LONG_E2E) --run-ignored only -E '$(SLOW_FAILOVERS)'
 
 .PHONY: test-backups
-test-backups: $(NEXTEST_BIN) test-deps $(TEST_CACHE)/google ## Restore 50 points that were created under load, and copy large ones; takes half an hour
+test-backups: $(NEXTEST_BIN) test-deps $(TEST_CACHE)/google ## Restore 50 points that were created under load, and copy large ones; takes a quarter of an hour
 	@$(MAKE) $(AZURITE)/$(AZURITE_VERSION).done
 	$(BUILD)
-	$(LONG_E2E) --run-ignored only backups::
+	$(THREE_AT_ONCE) $(LONG_E2E) --run-ignored only -E 'not test(copy_keeps_up)' backups::
+	$(LONG_E2E) --run-ignored only backups::stores::copy_keeps_up
 
 .PHONY: test-one-address
 test-one-address: $(NEXTEST_BIN) test-deps requirements-haproxy $(TEST_CACHE)/sarama_transactions ## Test four clients behind HAProxy while brokers come and go, logins, and the cost of forwarding; needs root

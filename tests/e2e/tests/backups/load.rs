@@ -26,6 +26,8 @@ const QUIET_POINTS: usize = 5;
 /// Kafka Streams runs during this many of the last points.
 const STREAMS_POINTS: usize = 4;
 const POINTS_PER_KILL: usize = 6;
+/// Checking a restored cluster is mostly waiting.
+const PARALLEL_RESTORES: usize = 5;
 const PARTITIONS: i32 = 6;
 const WRITERS: [&str; 2] = ["a", "b"];
 
@@ -44,7 +46,7 @@ struct Acknowledged {
 }
 
 #[test]
-#[ignore = "a quarter of an hour: make test-backups"]
+#[ignore = "minutes: make test-backups"]
 fn each_point_under_load_is_restored_complete_and_consistent() -> Result<()> {
     let lines = ["shards = 4", "garbage_age_ms = 2000", "balance = false", "acknowledge = 'journal'"];
     let busy = Options { top: vec!["maintenance_interval_ms = 500".into()], ..options(&lines) };
@@ -70,15 +72,24 @@ fn each_point_under_load_is_restored_complete_and_consistent() -> Result<()> {
     println!("longest wait of a record during a point: {:?} ms", waits.map(|one| one.at_ms - one.sent_ms).max());
     cluster.brokers.iter_mut().try_for_each(|broker| broker.kill())?;
 
-    for (index, point) in points.iter().enumerate() {
+    let restore_and_check = |index: usize| {
+        let point = &points[index];
         let restore = format!("lockgate backup restore {} --to $NEW --disable-retention", point.id);
         let new = restored(&prompt, &restore, &Options::default())?;
         check(&new, point, &acknowledged).with_context(|| format!("point {index}\n{}", new.log_tails()))?;
         if index == POINTS - 2 {
             continue_streams(&new).with_context(|| new.log_tails())?;
         }
-    }
-    Ok(())
+        anyhow::Ok(())
+    };
+    std::thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for first in 0..PARALLEL_RESTORES {
+            let mut indexes = (first..POINTS).step_by(PARALLEL_RESTORES);
+            threads.push(scope.spawn(move || indexes.try_for_each(restore_and_check)));
+        }
+        threads.into_iter().try_for_each(|thread| thread.join().expect("a restore has panicked"))
+    })
 }
 
 fn streams_of(cluster: &Cluster) -> Result<Streams> {
