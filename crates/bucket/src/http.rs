@@ -47,6 +47,10 @@ const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug)]
 pub struct BackgroundRequest;
 
+/// Marks one of many uploads that fill the link. Its response is late for that reason, so it is not repeated early.
+#[derive(Clone)]
+pub struct BulkUpload;
+
 /// Makes clients for object_store.
 #[derive(Debug)]
 pub struct StoreHttpConnector;
@@ -180,8 +184,9 @@ impl HttpService for StoreHttpService {
         add_source(&mut request)?;
         let is_repeatable = matches!(*request.method(), Method::GET | Method::HEAD | Method::PUT);
         let is_small = is_repeatable && request.body().content_length() < SMALL_REQUEST && !is_copy(request.headers());
+        let is_bulk = request.extensions().get::<BulkUpload>().is_some();
         let response = match &self.unpooled {
-            Some(unpooled) if is_small => self.send_small(unpooled, request).await?,
+            Some(unpooled) if is_small && !is_bulk => self.send_small(unpooled, request).await?,
             _ => send(self.pooled(&request), request).await?,
         };
         if response.status() == StatusCode::TOO_MANY_REQUESTS {

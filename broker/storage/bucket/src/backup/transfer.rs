@@ -5,11 +5,12 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use lockgate_bucket::http::BulkUpload;
 use lockgate_bucket::{Bucket, StoreCopier};
 use lockgate_common::extensions::{CopiedObjects, TransferProgress};
 use lockgate_log::store::StoreError;
 use object_store::path::Path;
-use object_store::{Error, MultipartUpload, ObjectMeta, ObjectStoreExt};
+use object_store::{Error, MultipartUpload, ObjectMeta, ObjectStoreExt, PutOptions};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
@@ -250,7 +251,9 @@ impl Job {
                 return Err(differs(&to));
             }
             if is_wanted(fault) {
-                put(&self.target, &to, bytes).await?;
+                let mut options = PutOptions::default();
+                options.extensions.insert(BulkUpload);
+                self.target.store.put_opts(&to, bytes.into(), options).await.map_err(not_written)?;
             }
             fault
         };
