@@ -54,7 +54,9 @@ for program in ("dpkg", "systemctl"):
     (folder / program).chmod(0o755)
 (folder / "ssh_host_ed25519_key.pub").write_text("ssh-ed25519 AAAA jump\n")
 
-package, broker, jump = one("aws_s3_object"), one("aws_iam_role", ".broker"), one("aws_instance", "jump_host[0].aws_instance.this")
+package = one("aws_s3_object")
+broker = one("aws_iam_role", ".broker[0]")
+jump = one("aws_instance", "jump_host[0].aws_instance.this")
 s3 = boto3.client("s3")
 stored = lambda key: s3.get_object(Bucket=package["bucket"], Key=key)["Body"].read()
 
