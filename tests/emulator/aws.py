@@ -9,6 +9,7 @@ import os
 import re
 import sys
 import tempfile
+import threading
 from pathlib import Path
 
 IMAGES = [
@@ -146,6 +147,20 @@ def metadata(request, url, headers):
     return 200, {}, json.dumps(credentials, indent=2, separators=(",", " : "))
 
 
+def one_at_a_time(application):
+    """The emulator is not thread-safe: a request fails if another one changes what it iterates over."""
+    lock = threading.Lock()
+
+    def wrapped(environment, respond):
+        # The metadata service sends a request to the emulator itself.
+        if environment["PATH_INFO"].startswith("/latest/"):
+            return application(environment, respond)
+        with lock:
+            return application(environment, respond)
+
+    return wrapped
+
+
 def client(service):
     url = f"http://127.0.0.1:{port}"
     return boto3.client(service, endpoint_url=url, region_name="eu-central-1", aws_access_key_id="test", aws_secret_access_key="test")
@@ -185,6 +200,7 @@ SecurityGroupRule.description = property(lambda rule: (rule.ip_range or rule.sou
 port = int(sys.argv[1])
 server = ThreadedMotoServer(ip_address="127.0.0.1", port=port, verbose=False)
 server.start()
+server._server.app = one_at_a_time(server._server.app)
 if "ACTIONS_FILE" in os.environ:
     server._server.app = actions.recording(server._server.app, Path(os.environ["ACTIONS_FILE"]))
 print(*(image["ami_id"] for image in IMAGES[:2]), flush=True)
