@@ -23,7 +23,15 @@ pub fn build(folder: &Path) -> Result<Packages> {
 
 /// Builds only the deb, with this version or that of the sources. The rpm takes much longer.
 pub fn deb(folder: &Path, version: Option<&str>) -> Result<PathBuf> {
-    stdout_of(command(folder)?.env("RPM", "no").envs(version.map(|version| ("PACKAGE_VERSION", version))))?;
+    let mut command = command(folder)?;
+    command.env("RPM", "no").env("DEB_COMPRESSOR", "zstd").env("COMPRESSION", "1");
+    stdout_of(command.envs(version.map(|version| ("PACKAGE_VERSION", version))))?;
+    find(folder, "deb")
+}
+
+/// Builds a deb with the compression of a release, which is much slower to build and to install.
+pub fn deb_with_xz(folder: &Path) -> Result<PathBuf> {
+    stdout_of(command(folder)?.env("RPM", "no"))?;
     find(folder, "deb")
 }
 

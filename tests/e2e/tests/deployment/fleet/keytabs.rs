@@ -24,7 +24,7 @@ fn both_tools_install_and_replace_a_keytab() -> Result<()> {
     let service = format!("kafka/{}", machine.address);
     let keytab = kdc.add_principal(&service)?;
     kdc.add_principal("alice")?;
-    let package = packages::deb(folder.path(), None)?;
+    let package = packages::deb_with_xz(folder.path())?;
     let variables = json!({"broker_package": package, "broker_keytab": keytab, "hardening_enabled": false});
     lab.inventory(&["kafka-1"], &[], &variables)?;
     lab.play("site", &[])?;
