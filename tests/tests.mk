@@ -111,9 +111,9 @@ test-console-proxy: $(TEST_CACHE)/browser.done requirements-nginx requirements-s
 	$(LONG_E2E) --run-ignored only -E 'test(/^console::pages_work_behind/)'
 
 .PHONY: bench-console
-bench-console: ## Measure the console's pages with 10,000 topics
-	$(BUILD_DIST) --package lockgate --bin lockgate
-	LOCKGATE_BIN=$(CURDIR)/target/release $(LONG_E2E) --run-ignored only -E 'test(/^console::pages_with_ten/)'
+bench-console: ## Measure the console's pages with 10,000 topics; UNOPTIMIZED=1 saves the release build
+	$(if $(UNOPTIMIZED),$(BUILD),$(BUILD_DIST) --package lockgate --bin lockgate)
+	LOCKGATE_BIN=$(CURDIR)/target/$(if $(UNOPTIMIZED),debug,release) $(LONG_E2E) --run-ignored only -E 'test(/^console::pages_with_ten/)'
 
 # Serializers that use the schema registry.
 SERIALIZERS := $(TEST_CACHE)/serializers
@@ -412,16 +412,18 @@ fuzz: ## Feed random input to all parsers; FUZZ_SECONDS=60 for each, needs the n
 LAB := $(TEST_CACHE)/lab
 ANSIBLE := $(TEST_CACHE)/ansible
 CONNECT := $(TEST_CACHE)/connect
+# Runs each test in a network namespace of its own.
+LAB_E2E = $(LONG_E2E) --run-ignored all --config 'target.$(HOST).runner="tests/lab/isolated"'
 
 .PHONY: lab
 lab: lab-deps ## Test the Ansible playbooks and lockgate fleet on machines with systemd while clients are connected
 	$(BUILD)
-	$(LONG_E2E) --run-ignored all --no-capture -E 'not test(/^deployment::playbooks::modules::/)' deployment::playbooks:: deployment::fleet::
+	NEXTEST_TEST_THREADS=2 $(LAB_E2E) -E 'not test(/^deployment::playbooks::modules::/)' deployment::playbooks:: deployment::fleet::
 
 .PHONY: lab-terraform
 lab-terraform: $(NEXTEST_BIN) lab-deps ## Test the modules' user data and the resource lockgate_fleet on machines with systemd
 	$(BUILD)
-	$(LONG_E2E) --run-ignored all --no-capture deployment::clouds:: provider::fleet_resource::
+	NEXTEST_TEST_THREADS=4 $(LAB_E2E) deployment::clouds:: provider::fleet_resource::
 
 # Disk image with Debian, from which machine images are built.
 IMAGE := $(TEST_CACHE)/image

@@ -4,6 +4,7 @@
 use std::fmt::Write;
 use std::fs::File;
 use std::net::Ipv4Addr;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -20,14 +21,16 @@ use crate::until;
 const BRIDGE: &str = "lockgate0";
 /// Address of the host in the network of the machines.
 pub const HOST: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
-/// Prefix of the labs' folders.
-const FOLDERS: &str = "lockgate-lab-";
+/// Prefix of the names of the labs' locks, folders and control groups.
+const PREFIX: &str = "lockgate-lab-";
 const BOOT: Duration = Duration::from_secs(60);
 const SHUTDOWN: Duration = Duration::from_secs(20);
 
 pub struct Lab {
     machines: Vec<Machine>,
-    /// A host has only one such network, so labs wait for each other.
+    /// Differs between network namespaces.
+    name: String,
+    /// All labs use the same addresses, so those in one network namespace wait for each other.
     _turn: File,
     /// Contains SSH keys, the inventory, and the machines' disks.
     folder: tempfile::TempDir,
@@ -64,13 +67,17 @@ impl Lab {
             println!("SKIPPED: creating machines needs root");
             return Ok(None);
         }
-        let turn = File::create(installed("lab")?.join("turn"))?;
+        let locks = installed("lab")?;
+        remove_killed_labs(&locks)?;
+        let namespace = std::fs::metadata("/proc/self/ns/net")?.ino();
+        let name = format!("{PREFIX}{namespace}");
+        let turn = File::create(locks.join(&name))?;
         turn.lock()?;
-        remove_leftovers();
-        let folder = tempfile::Builder::new().prefix(FOLDERS).tempdir()?;
+        let _ = ip(&["link", "delete", BRIDGE]);
+        let folder = tempfile::Builder::new().prefix(&name).tempdir()?;
         let key = folder.path().join("key");
         stdout_of(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&key))?;
-        let mut lab = Self { machines: Vec::new(), _turn: turn, folder };
+        let mut lab = Self { machines: Vec::new(), name, _turn: turn, folder };
         // The network may exist already.
         let _ = ip(&["link", "add", BRIDGE, "type", "bridge"]);
         let _ = ip(&["address", "add", &format!("{HOST}/24"), "dev", BRIDGE]);
@@ -230,7 +237,8 @@ impl Drop for Lab {
             machine.power_off();
         }
         self.machines.clear();
-        remove_leftovers();
+        let _ = ip(&["link", "delete", BRIDGE]);
+        remove_leftovers(&self.name);
     }
 }
 
@@ -294,14 +302,28 @@ impl Drop for Machine {
     }
 }
 
-/// Removes resources of machines, also those of killed tests: only one lab runs at a time.
-fn remove_leftovers() {
-    let _ = ip(&["link", "delete", BRIDGE]);
+/// A lab holds its lock in this folder for as long as it runs.
+fn remove_killed_labs(locks: &Path) -> Result<()> {
+    for entry in std::fs::read_dir(locks)? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if !name.starts_with(PREFIX) {
+            continue;
+        }
+        let lock = File::open(locks.join(&name))?;
+        if lock.try_lock().is_ok() {
+            remove_leftovers(&name);
+        }
+    }
+    Ok(())
+}
+
+/// Removes the control groups and folders of the lab with this name.
+fn remove_leftovers(name: &str) {
     // Control groups: the kernel removes their files.
-    let groups = ["/sys/fs/cgroup", "-depth", "-type", "d", "-path", "*/lab-*", "-delete"];
+    let groups = ["/sys/fs/cgroup", "-depth", "-type", "d", "-path", &format!("*/{name}*"), "-delete"];
     let _ = Command::new("find").args(groups).stderr(Stdio::null()).status();
     for entry in std::fs::read_dir(std::env::temp_dir()).into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().starts_with(FOLDERS) {
+        if entry.file_name().to_string_lossy().starts_with(name) {
             let _ = std::fs::remove_dir_all(entry.path());
         }
     }
