@@ -142,7 +142,7 @@ $(SERIALIZERS)/java.done: $(wildcard $(CLIENTS)/serializers/java/*) | requiremen
 	$(JAVAC) -nowarn --release 17 -cp '$(SERIALIZERS)/java/lib/*' -d $(SERIALIZERS)/java/classes $(CLIENTS)/serializers/java/*.java
 	@touch $@
 
-TYPED_SCRIPTS := scripts/bench-write scripts/figures scripts/manual scripts/size scripts/test-needs scripts/test-release scripts/test-totals tests/stores/free-ports
+TYPED_SCRIPTS := scripts/bench-write scripts/figures scripts/manual scripts/test-needs scripts/test-release scripts/test-totals tests/stores/free-ports
 
 .PHONY: lint-python
 lint-python: $(SERIALIZERS)/python.done ## Lint the Python programs of the tests
@@ -352,7 +352,7 @@ test-share-faults: $(NEXTEST_BIN) ## Kill workers of a share group and brokers a
 	LOCKGATE_LONGER=$(LONGER) $(LONG_E2E) --run-ignored all share_workers::faults::
 
 # The commit of the release before this one, and its program.
-LAST_RELEASE := 3a1b8161
+LAST_RELEASE := 27753ea8
 LAST_RELEASE_FOLDER := $(TEST_CACHE)/releases/$(LAST_RELEASE)
 UPGRADE_FROM := $(or $(BASELINE),$(LAST_RELEASE_FOLDER)/lockgate)
 
