@@ -15,7 +15,6 @@ use lockgate_auth::quota::ConnectionRateLimiter;
 use lockgate_auth::sasl;
 use lockgate_cluster_state::ListenerAddress;
 use lockgate_common::clock::Clock;
-use lockgate_common::lane::in_lane;
 use lockgate_common::limits;
 use lockgate_config::{ListenerSettings, SaslMechanism, SecurityProtocol, Subnet};
 use lockgate_connection as connection;
@@ -260,12 +259,12 @@ impl Admission {
         let admitted = if is_proxy || is_broker { self.limiter.admit_unknown() } else { self.limiter.admit(peer) };
         let Some(permit) = self.permit(admitted, peer) else { return };
         let admission = self.clone();
-        connections.spawn(in_lane(async move {
+        connections.spawn(async move {
             lockgate_common::tasks::panic_in_test("connection");
             if let Err(error) = admission.serve(stream, peer, is_proxy, permit).await {
                 tracing::debug!(host = %peer, listener = &*admission.name, %error, "connection lost");
             }
-        }));
+        });
     }
 
     fn permit(&self, admitted: Result<ConnectionPermit, ConnectionLimit>, host: IpAddr) -> Option<ConnectionPermit> {

@@ -206,9 +206,6 @@ async fn serve(
     let components = Components { clock: Arc::new(SystemClock), file_system: Arc::new(RealFs), bucket: None };
     let file_limit = raise_file_limit();
     let mut panics = panics::watch();
-    if tokio::runtime::Handle::current().metrics().num_workers() > 1 {
-        lockgate_common::lane::start();
-    }
     systemd::start_watchdog();
     let start = async {
         let instance = instance::resolve_auto_settings(&mut config).await?;

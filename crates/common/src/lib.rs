@@ -8,7 +8,6 @@ pub mod extensions;
 pub mod features;
 pub mod hcl;
 pub mod holdings;
-pub mod lane;
 pub mod limits;
 pub mod names;
 pub mod pem;

@@ -21,7 +21,6 @@ use lockgate_catalog::CatalogError;
 use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
 use lockgate_cluster_state::journal::{AwaitedMember, MemberReport};
 use lockgate_cluster_state::{Address, Incarnation, Message};
-use lockgate_common::lane::in_lane;
 use lockgate_common::limits;
 use lockgate_coordinator::txn::{
     FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
@@ -225,7 +224,7 @@ async fn serve_connection(
     _permit: OwnedSemaphorePermit,
 ) {
     if !service.heartbeats_only && stream.get_ref().1.alpn_protocol() == Some(JOURNAL_FRAMES) {
-        let serving = in_lane(run_member(stream, service.handler.journal_keeper()));
+        let serving = run_member(stream, service.handler.journal_keeper());
         if let Some(Err(error)) = stop.run_until_cancelled(serving).await {
             tracing::debug!(%error, "peer connection closed");
         }

@@ -11,7 +11,6 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either, select};
 use lockgate_bucket::Bucket;
 use lockgate_common::features::Feature;
-use lockgate_common::lane::in_lane;
 use lockgate_log::store::StoreError;
 use object_store::path::Path;
 use slatedb::compactor::CompactorBuilder;
@@ -154,8 +153,8 @@ impl Shard {
         let span = Self::span(number);
         let spawn =
             |task: BoxFuture<'static, ()>| tasks.spawn(fail_on_panic(context.clone(), task).instrument(span.clone()));
-        spawn(in_lane(run_acknowledger(context.clone(), db.subscribe(), pending).instrument(span.clone())));
-        spawn(in_lane(writer.run(commands, hold_requests, stop.clone()).instrument(span.clone())));
+        spawn(Box::pin(run_acknowledger(context.clone(), db.subscribe(), pending)));
+        spawn(Box::pin(writer.run(commands, hold_requests, stop.clone())));
         spawn(Box::pin(run_committer(context.clone(), groups, stop.clone())));
         spawn(Box::pin(run_flusher(context.clone(), stop.clone())));
         spawn(Box::pin(run_memtable_flusher(context.clone(), memtable_interval, stop.clone())));

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use lockgate_cluster_state::journal::{JournalMember, Sequence};
-use lockgate_common::lane::in_lane;
 use lockgate_common::tasks::essential;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -31,7 +30,7 @@ impl RemoteBroker {
                 return Ok(None);
             }
             let (link, new_streams) = mpsc::unbounded_channel();
-            let running = trusted.run_until_cancelled_owned(in_lane(run_owner(stream, new_streams)));
+            let running = trusted.run_until_cancelled_owned(run_owner(stream, new_streams));
             connector
                 .tasks
                 .spawn(essential("journal connection", connector.stop.clone().run_until_cancelled_owned(running)));
