@@ -22,8 +22,13 @@ ROOT = Path(__file__).resolve().parents[2]
 LOCKGATE = (ROOT / os.environ.get("LOCKGATE_BIN", "target/debug") / "lockgate").resolve()
 CLOSED_PORT = "127.0.0.1:1"
 
-# Requests that only a failure causes.
-RARE = [Request("broker", "abort_upload", f"{NAME}/shards/1/compacted/1.sst"), Request("operator", "list", f"{NAME}/admin/")]
+# Requests that only a failure or a changed credentials file causes.
+RARE = [
+    Request("broker", "abort_upload", f"{NAME}/shards/1/compacted/1.sst"),
+    Request("operator", "list", f"{NAME}/admin/"),
+    Request("broker", "list", f"{NAME}/probe/"),
+    *(Request("broker", operation, f"{NAME}/probe/credentials-1", exists=True) for operation in ("put", "get", "delete", "delete_objects")),
+]
 FORBIDDEN = [
     *(Request("broker", operation, f"{NAME}.backup/private/1", bucket=BACKUP_BUCKET) for operation in ("get", "list", "put", "delete")),
     *(Request("backup", operation, f"{NAME}/shards/1") for operation in ("put", "delete")),

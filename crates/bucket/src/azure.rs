@@ -10,6 +10,7 @@ use url::Url;
 
 use super::azure_deletions::{BlobDeleter, SingleDeletionStore};
 use super::credentials::files::with_current_credentials;
+use super::credentials::rights::RightsCheck;
 use super::credentials::{CredentialChain, Variables, terraform};
 use super::http::SharedHttpConnector;
 use super::url::OpenError;
@@ -40,15 +41,30 @@ pub(super) async fn open(
     if let Some(endpoint) = endpoint {
         builder = builder.with_endpoint(endpoint.to_owned()).with_allow_http(is_http(endpoint));
     }
+
+    let container_url = container_url(&builder, account, container, variables)?;
+    let account = account.to_owned();
+    let open_store = move |builder| build(builder, &connector, &account, &container_url);
     let builder = match chain {
-        CredentialChain::Standard => with_current_credentials(builder, variables, prefix).await?,
+        CredentialChain::Standard(user) => {
+            with_current_credentials(builder, variables, RightsCheck::new(user, prefix), open_store.clone()).await?
+        }
         CredentialChain::Terraform => builder.with_credentials(terraform::azure::credentials(variables).await?),
     };
+    Ok(open_store(builder)?)
+}
+
+fn build(
+    builder: MicrosoftAzureBuilder,
+    connector: &SharedHttpConnector,
+    account: &str,
+    container_url: &Url,
+) -> Result<Arc<dyn ObjectStore>> {
     let store = builder.clone().build().map_err(setup_error)?;
     let deleter = BlobDeleter {
         client: connector.connect(&ClientOptions::default()).map_err(setup_error)?,
         account: account.to_owned(),
-        container_url: container_url(&builder, account, container, variables)?,
+        container_url: container_url.clone(),
         credentials: (!is_enabled(&builder, AzureConfigKey::SkipSignature)).then(|| store.credentials().clone()),
     };
     Ok(Arc::new(SingleDeletionStore { store, deleter: Arc::new(deleter) }))

@@ -7,10 +7,11 @@ use object_store::ObjectStore;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 
 use super::credentials::files::with_current_credentials;
+use super::credentials::rights::RightsCheck;
 use super::credentials::{CredentialChain, Variables, google, terraform};
 use super::http::StoreHttpConnector;
 use super::url::OpenError;
-use super::{retry_config, setup_error};
+use super::{SetupError, retry_config, setup_error};
 
 pub(super) async fn open(
     bucket: &str,
@@ -36,11 +37,17 @@ pub(super) async fn open(
         builder = builder.with_base_url(endpoint);
     }
     let builder = match chain {
-        CredentialChain::Standard => with_current_credentials(builder, variables, prefix).await?,
+        CredentialChain::Standard(user) => {
+            with_current_credentials(builder, variables, RightsCheck::new(user, prefix), build).await?
+        }
         CredentialChain::Terraform => {
             let credentials = terraform::google::credentials(&builder, variables).await?;
             builder.with_credentials(credentials)
         }
     };
+    Ok(build(builder)?)
+}
+
+fn build(builder: GoogleCloudStorageBuilder) -> Result<Arc<dyn ObjectStore>, SetupError> {
     Ok(Arc::new(builder.build().map_err(setup_error)?))
 }

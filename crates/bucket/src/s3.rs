@@ -9,11 +9,12 @@ use object_store::path::Path;
 use reqwest::StatusCode;
 
 use super::credentials::files::with_current_credentials;
+use super::credentials::rights::{RightsCheck, StoreUser};
 use super::credentials::{Variables, terraform};
 use super::http::{SharedHttpConnector, client};
 use super::s3_payloads::{UnsignedPayloadStore, may_be_unsigned};
 use super::url::OpenError;
-use super::{AwsIdentity, is_http, retry_config, setup_error};
+use super::{AwsIdentity, SetupError, is_http, retry_config, setup_error};
 
 const REGION_HEADER: &str = "x-amz-bucket-region";
 /// The region for stores that know no regions.
@@ -25,9 +26,9 @@ pub(super) fn open(
     builder: AmazonS3Builder,
     prefix: &Path,
     variables: &Variables,
-) -> Result<Arc<dyn ObjectStore>, OpenError> {
+) -> Result<Arc<dyn ObjectStore>, SetupError> {
     if may_be_unsigned(&builder, variables) {
-        return Ok(UnsignedPayloadStore::open(builder, prefix).map_err(setup_error)?);
+        return UnsignedPayloadStore::open(builder, prefix).map_err(setup_error);
     }
     Ok(Arc::new(builder.build().map_err(setup_error)?))
 }
@@ -53,6 +54,7 @@ pub(super) async fn configure(
     endpoint: Option<&str>,
     prefix: &Path,
     variables: &Variables,
+    user: StoreUser,
     identity: Option<&AwsIdentity>,
 ) -> Result<AmazonS3Builder, OpenError> {
     let mut builder = AmazonS3Builder::new();
@@ -78,7 +80,13 @@ pub(super) async fn configure(
     };
     let builder = builder.with_region(region);
     Ok(match identity {
-        None => with_current_credentials(builder, variables, prefix).await?,
+        None => {
+            let check = RightsCheck::new(user, prefix);
+            let prefix = prefix.clone();
+            let settings = variables.clone();
+            with_current_credentials(builder, variables, check, move |builder| open(builder, &prefix, &settings))
+                .await?
+        }
         Some(identity) => {
             let credentials = terraform::aws::credentials(&builder, identity, variables).await?;
             builder.with_credentials(credentials)

@@ -1,4 +1,4 @@
-//! The cluster URL: `s3://bucket/prefix[?region=…&endpoint=…]`, `az://account/container/prefix[?endpoint=…]`,
+//! The cluster URL: `s3://bucket/prefix[?region=…&endpoint=…&env_prefix=…]`, `az://account/container/prefix[?endpoint=…]`,
 //! `gs://bucket/prefix[?endpoint=…]` or `file:///path`.
 
 use std::fmt;
@@ -17,6 +17,7 @@ use thiserror::Error;
 use url::Url;
 
 use super::copier::{AZURE_HEADER, CopySource, GOOGLE_HEADER, StoreCopier};
+use super::credentials::rights::StoreUser;
 use super::credentials::{CredentialChain, Variables, terraform};
 use super::{AwsIdentity, Bucket, ReadError, azure, google, s3, setup_error};
 
@@ -55,7 +56,7 @@ pub struct ClusterUrl {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum StoreLocation {
-    S3 { bucket: String, region: Option<String>, endpoint: Option<String> },
+    S3 { bucket: String, region: Option<String>, endpoint: Option<String>, env_prefix: Option<String> },
     Azure { account: String, container: String, endpoint: Option<String> },
     Google { bucket: String, endpoint: Option<String> },
     File { path: PathBuf },
@@ -128,10 +129,16 @@ fn parse(text: &str) -> Result<(StoreLocation, Path), &'static str> {
     match url.scheme() {
         "s3" if host.is_empty() => Err("the bucket is missing; write s3://bucket/prefix"),
         "s3" => Ok((
-            StoreLocation::S3 { bucket: host, region: options.region, endpoint: options.endpoint },
+            StoreLocation::S3 {
+                bucket: host,
+                region: options.region,
+                endpoint: options.endpoint,
+                env_prefix: options.env_prefix,
+            },
             parse_prefix(path)?,
         )),
         _ if options.region.is_some() => Err("only s3:// has a region; leave it out"),
+        _ if options.env_prefix.is_some() => Err("only s3:// has an env_prefix; leave it out"),
         "gs" if host.is_empty() => Err("the bucket is missing; write gs://bucket/prefix"),
         "gs" => Ok((StoreLocation::Google { bucket: host, endpoint: options.endpoint }, parse_prefix(path)?)),
         "az" => {
@@ -161,6 +168,7 @@ fn parse_prefix(path: &str) -> Result<Path, &'static str> {
 struct UrlOptions {
     region: Option<String>,
     endpoint: Option<String>,
+    env_prefix: Option<String>,
 }
 
 impl UrlOptions {
@@ -170,7 +178,8 @@ impl UrlOptions {
             let option = match &*key {
                 "region" => &mut options.region,
                 "endpoint" => &mut options.endpoint,
-                _ => return Err("the only supported query parameters are region and endpoint"),
+                "env_prefix" => &mut options.env_prefix,
+                _ => return Err("the only supported query parameters are region, endpoint and env_prefix"),
             };
             if value.is_empty() || option.replace(value.into_owned()).is_some() {
                 return Err("a query parameter is empty or repeated");
@@ -185,8 +194,20 @@ impl UrlOptions {
                 return Err(wrong);
             }
         }
+        if options.env_prefix.as_deref().is_some_and(|prefix| !is_env_prefix(prefix)) {
+            return Err(
+                "env_prefix must be the start of a variable's name in capitals and end with _, such as BACKUP_",
+            );
+        }
         Ok(options)
     }
+}
+
+/// No key has this form, so one that was pasted here by mistake does not reach a log.
+fn is_env_prefix(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_uppercase())
+        && text.ends_with('_')
+        && text.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_')
 }
 
 impl ClusterUrl {
@@ -195,9 +216,10 @@ impl ClusterUrl {
         Self { aws: (identity != AwsIdentity::default()).then(|| Arc::new(identity)), ..self }
     }
 
-    /// Prepares the store for a broker, with the standard credentials. Makes nothing there.
+    /// Prepares the store for a broker, with the standard credentials. Makes nothing there, except for a probe object when
+    /// the credentials' files change.
     pub async fn open(&self) -> Result<Bucket, UrlError> {
-        self.open_with(&Variables::of_process(), CredentialChain::Standard).await
+        self.open_with(&Variables::of_process(), CredentialChain::Standard(StoreUser::Broker)).await
     }
 
     /// Prepares the store for the command line or the provider. They use Terraform's credentials if there are no standard ones,
@@ -207,7 +229,7 @@ impl ClusterUrl {
     }
 
     pub(super) async fn open_as_client_with(&self, name: &str, variables: &Variables) -> Result<Bucket, UrlError> {
-        let standard = self.open_with(variables, CredentialChain::Standard).await;
+        let standard = self.open_with(variables, CredentialChain::Standard(StoreUser::Client)).await;
         if !self.has_terraform_credentials(variables) {
             return standard;
         }
@@ -241,12 +263,23 @@ impl ClusterUrl {
     }
 
     pub(super) async fn open_with(&self, variables: &Variables, chain: CredentialChain) -> Result<Bucket, UrlError> {
+        let variables = &self.own_variables(variables)?;
         let store: Result<Arc<dyn ObjectStore>, OpenError> = match &self.location {
-            StoreLocation::S3 { bucket, region, endpoint } => {
-                let identity = self.aws.as_deref().filter(|_| chain == CredentialChain::Terraform);
-                let builder =
-                    s3::configure(bucket, region.as_deref(), endpoint.as_deref(), &self.prefix, variables, identity);
-                builder.await.and_then(|builder| s3::open(builder, &self.prefix, variables))
+            StoreLocation::S3 { bucket, region, endpoint, .. } => {
+                let (user, identity) = match chain {
+                    CredentialChain::Standard(user) => (user, None),
+                    CredentialChain::Terraform => (StoreUser::Client, self.aws.as_deref()),
+                };
+                let builder = s3::configure(
+                    bucket,
+                    region.as_deref(),
+                    endpoint.as_deref(),
+                    &self.prefix,
+                    variables,
+                    user,
+                    identity,
+                );
+                builder.await.and_then(|builder| Ok(s3::open(builder, &self.prefix, variables)?))
             }
             StoreLocation::Azure { account, container, endpoint } => {
                 azure::open(account, container, endpoint.as_deref(), &self.prefix, variables, chain).await
@@ -258,20 +291,51 @@ impl ClusterUrl {
         };
         let store = store.map_err(|error| match error {
             OpenError::Missing(reason) => self.error(reason, true),
-            OpenError::Permanent(reason) => self.error(reason, false),
+            OpenError::Permanent(reason) => match self.env_prefix() {
+                Some(prefix) => self.error(format!("{reason}; this URL reads {prefix}AWS_… in place of AWS_…"), false),
+                None => self.error(reason, false),
+            },
         })?;
         let local = matches!(self.location, StoreLocation::File { .. });
         Ok(Bucket { store, prefix: self.prefix.clone(), url: self.text.clone(), local })
     }
 
+    fn env_prefix(&self) -> Option<&str> {
+        match &self.location {
+            StoreLocation::S3 { env_prefix, .. } => env_prefix.as_deref(),
+            StoreLocation::Azure { .. } | StoreLocation::Google { .. } | StoreLocation::File { .. } => None,
+        }
+    }
+
+    /// The variables as this URL's store sees them.
+    fn own_variables(&self, variables: &Variables) -> Result<Variables, UrlError> {
+        match self.env_prefix() {
+            Some(prefix) => variables.with_aws_prefix(prefix).map_err(|error| self.error(error.to_string(), false)),
+            None => Ok(variables.clone()),
+        }
+    }
+
     /// Prepares copies from `source` to `target`, the bucket of this URL, if one service has both.
     pub async fn copier(&self, target: &Bucket, source: &Self) -> Option<StoreCopier> {
         use StoreLocation::{Azure, Google, S3};
+
+        // A store copies with one identity. Other variables may also name another service, which has a bucket of the same name.
+        if self.env_prefix() != source.env_prefix() {
+            return None;
+        }
+
         let source = match (&source.location, &self.location) {
-            (S3 { bucket: from, endpoint: other, .. }, S3 { bucket, region, endpoint }) if endpoint == other => {
-                let variables = Variables::of_process();
-                let builder =
-                    s3::configure(bucket, region.as_deref(), endpoint.as_deref(), &self.prefix, &variables, None);
+            (S3 { bucket: from, endpoint: other, .. }, S3 { bucket, region, endpoint, .. }) if endpoint == other => {
+                let variables = self.own_variables(&Variables::of_process()).ok()?;
+                let builder = s3::configure(
+                    bucket,
+                    region.as_deref(),
+                    endpoint.as_deref(),
+                    &self.prefix,
+                    &variables,
+                    StoreUser::Client,
+                    None,
+                );
                 return Some(StoreCopier { store: s3::open_copier(builder.await.ok()?, from)?, source: None });
             }
             (Google { bucket, endpoint: other }, Google { endpoint, .. }) if endpoint == other => {
@@ -327,6 +391,7 @@ mod tests {
             bucket: "logs".into(),
             region: region.map(Into::into),
             endpoint: endpoint.map(Into::into),
+            env_prefix: None,
         };
         assert_eq!(parsed("s3://logs/a/b"), (s3(None, None), "a/b".into()));
         assert_eq!(parsed("s3://logs"), (s3(None, None), String::new()));
@@ -357,9 +422,11 @@ mod tests {
             ("/var/lib/lockgate", "as in file:///path"),
             ("s3://my logs/a", "bucket's name"),
             ("az://my account/box", "account's name"),
-            ("s3://logs/a?zone=1", "parameters are region and endpoint"),
+            ("s3://logs/a?zone=1", "parameters are region, endpoint and env_prefix"),
             ("s3://logs/a?region=", "empty"),
             ("s3://logs/a?region=a&region=b", "repeated"),
+            ("gs://logs/a?env_prefix=BACKUP_", "leave it out"),
+            ("s3://logs/a?env_prefix=BACKUP", "end with _"),
             ("gs://logs/a?region=x", "leave it out"),
             ("file:///a?endpoint=http://b", "leave it out"),
             ("s3://logs/a?endpoint=ftp://b", "must be an http://"),
@@ -379,8 +446,12 @@ mod tests {
             ("s3://key:secret@logs/a", "environment"),
             ("s3://key:p@secret@logs/a", "environment"),
             ("key:secret@logs/a", "must begin with s3://"),
-            ("https://acc.blob.core.windows.net/box?sv=2024&sig=secret", "parameters are region and endpoint"),
-            ("az://acc/box?sig=secret", "parameters are region and endpoint"),
+            (
+                "https://acc.blob.core.windows.net/box?sv=2024&sig=secret",
+                "parameters are region, endpoint and env_prefix",
+            ),
+            ("s3://logs/a?env_prefix=secret_", "such as BACKUP_"),
+            ("az://acc/box?sig=secret", "parameters are region, endpoint and env_prefix"),
             ("s3://logs/a?endpoint=https://key:secret@b", "must be an http://"),
         ] {
             let error = text.parse::<ClusterUrl>().expect_err("refused").to_string();
@@ -398,7 +469,7 @@ mod tests {
         ]);
         for text in ["s3://b/p?region=eu-west-1", "az://acc/box/p", "gs://b/p", "s3://b/p?endpoint=http://[::1]:1"] {
             let url = text.parse::<ClusterUrl>().expect("parsed");
-            let opened = url.open_with(&variables, CredentialChain::Standard).await;
+            let opened = url.open_with(&variables, CredentialChain::Standard(StoreUser::Client)).await;
             assert!(opened.is_ok_and(|bucket| bucket.prefix.to_string() == "p" && !bucket.local), "{text}");
         }
     }

@@ -41,6 +41,8 @@ pub struct Faults {
     pub refuses_deletes: bool,
     /// Requests that are signed with this access key id get 403, as when it has expired. The brokers of a cluster have `test`.
     pub refused_key: Option<&'static str>,
+    /// Writes and deletions that are signed with this access key id get 403.
+    pub read_only_key: Option<&'static str>,
     pub cut: Option<StoreOutage>,
     /// Removes `If-None-Match`: requests that create an object only if absent overwrite it.
     pub overwrites: bool,
@@ -59,6 +61,7 @@ impl fmt::Display for Faults {
             self.refuses_writes.then(|| "writes refused".to_owned()),
             self.refuses_deletes.then(|| "deletions refused".to_owned()),
             self.refused_key.map(|key| format!("key {key} refused")),
+            self.read_only_key.map(|key| format!("key {key} read-only")),
             self.overwrites.then(|| "overwrites".to_owned()),
         ];
         write!(f, "{}", wrong.into_iter().flatten().collect::<Vec<_>>().join(", "))
@@ -200,6 +203,9 @@ impl Shared {
             return Ok(refusal(StatusCode::FORBIDDEN, "AccessDenied"));
         }
         let reads = matches!(parts.method, Method::GET | Method::HEAD);
+        if !reads && faults.read_only_key.is_some_and(|key| signature.contains(&format!("Credential={key}/"))) {
+            return Ok(refusal(StatusCode::FORBIDDEN, "AccessDenied"));
+        }
         if with_probability(faults.slow_down) || faults.refuses_writes && !reads {
             return Ok(refusal(StatusCode::SERVICE_UNAVAILABLE, "SlowDown"));
         }

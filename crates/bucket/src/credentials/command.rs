@@ -36,6 +36,13 @@ pub(super) async fn run_shell(variables: &Variables, line: &str) -> Result<Strin
 }
 
 async fn output(variables: &Variables, mut command: Command) -> Result<String, CommandError> {
+    // The program must not inherit the variables of another store, which `env_prefix` has left out.
+    for (name, _) in std::env::vars_os() {
+        if name.as_encoded_bytes().starts_with(b"AWS_") {
+            command.env_remove(name);
+        }
+    }
+
     command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).envs(&*variables.0);
     let running = command.spawn().map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => CommandError::NotInstalled,

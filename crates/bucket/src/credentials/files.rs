@@ -7,17 +7,16 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
-use futures_util::TryStreamExt;
 use lockgate_common::Backoff;
 use lockgate_common::tasks::essential;
 use object_store::aws::{AmazonS3Builder, AwsCredential};
 use object_store::azure::{AzureCredential, MicrosoftAzureBuilder};
 use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder};
-use object_store::path::Path;
 use object_store::{CredentialProvider, ObjectStore};
 use tokio::sync::RwLock;
 use tokio::time::sleep;
 
+use super::rights::RightsCheck;
 use super::{Variables, aws, azure, google};
 use crate::error::Result;
 use crate::setup_error;
@@ -25,6 +24,7 @@ use crate::setup_error;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 type Provider<C> = Arc<dyn CredentialProvider<Credential = C>>;
+type OpenStore<B> = Box<dyn Fn(B) -> Result<Arc<dyn ObjectStore>> + Send + Sync>;
 
 /// The files that credentials were read from, each with its version from just before that.
 #[derive(Default, PartialEq)]
@@ -52,18 +52,13 @@ impl CredentialFiles {
     }
 }
 
-pub(crate) struct BuiltStore<C> {
-    store: Box<dyn ObjectStore>,
-    provider: Provider<C>,
-}
-
 /// What object_store's builders for the three clouds have in common.
 #[async_trait]
 pub(crate) trait StoreBuilder: Clone + Send + Sync + 'static {
     type Credential: Send + Sync + 'static;
 
     async fn find_credentials(self, variables: &Variables, files: &mut CredentialFiles) -> Result<Self>;
-    fn build_store(self) -> Result<BuiltStore<Self::Credential>>;
+    fn build_provider(self) -> Result<Provider<Self::Credential>>;
     fn with_provider(self, provider: Provider<Self::Credential>) -> Self;
 }
 
@@ -77,10 +72,9 @@ macro_rules! store_builder {
                 $cloud::with_credentials(self, variables, files).await
             }
 
-            fn build_store(self) -> Result<BuiltStore<$credential>> {
+            fn build_provider(self) -> Result<Provider<$credential>> {
                 let store = self.build().map_err(setup_error)?;
-                let provider = store.credentials().clone();
-                Ok(BuiltStore { store: Box::new(store), provider })
+                Ok(store.credentials().clone())
             }
 
             fn with_provider(self, provider: Provider<$credential>) -> Self {
@@ -95,19 +89,22 @@ store_builder!(azure, MicrosoftAzureBuilder, AzureCredential);
 store_builder!(google, GoogleCloudStorageBuilder, GcpCredential);
 
 /// Adds the standard credentials. If they come from files, a task follows those for as long as the store is in use.
+///
+/// `open` has to build the same kind of store as the caller does: other kinds send requests that need other rights.
 pub(crate) async fn with_current_credentials<B: StoreBuilder>(
     builder: B,
     variables: &Variables,
-    prefix: &Path,
+    check: RightsCheck,
+    open: impl Fn(B) -> Result<Arc<dyn ObjectStore>> + Send + Sync + 'static,
 ) -> Result<B> {
     let mut files = CredentialFiles::default();
     let first = builder.clone().find_credentials(variables, &mut files).await?;
     if files.paths.is_empty() {
         return Ok(first);
     }
-    let provider = first.clone().build_store()?.provider;
+    let provider = first.clone().build_provider()?;
     let current = Arc::new(CurrentProvider(RwLock::new(provider)));
-    let reloader = Reloader { builder, variables: variables.clone(), folder: prefix.clone().join("public"), files };
+    let reloader = Reloader { builder, variables: variables.clone(), check, open: Box::new(open), files };
     tokio::spawn(essential("credentials", reloader.run(Arc::downgrade(&current))));
     Ok(first.with_provider(current))
 }
@@ -133,8 +130,8 @@ impl<C: Send + Sync + 'static> CredentialProvider for CurrentProvider<C> {
 struct Reloader<B> {
     builder: B,
     variables: Variables,
-    /// A folder that every user of the cluster may list.
-    folder: Path,
+    check: RightsCheck,
+    open: OpenStore<B>,
     files: CredentialFiles,
 }
 
@@ -148,7 +145,7 @@ impl<B: StoreBuilder> Reloader<B> {
             if CredentialFiles::of(&self.files.paths) == self.files {
                 continue;
             }
-            match self.reload().await {
+            match self.reload(current.clone()).await {
                 Ok(provider) => {
                     *current.0.write().await = provider;
                     tracing::info!(files = ?self.files.paths, "bucket credentials reloaded");
@@ -167,15 +164,19 @@ impl<B: StoreBuilder> Reloader<B> {
         }
     }
 
-    async fn reload(&mut self) -> Result<Provider<B::Credential>> {
+    async fn reload(&mut self, current: Provider<B::Credential>) -> Result<Provider<B::Credential>> {
         let mut files = CredentialFiles::default();
         let builder = self.builder.clone().find_credentials(&self.variables, &mut files).await?;
         if files.paths != self.files.paths {
             return Err("the files are missing or have no credentials".into());
         }
+
         // Only the store can tell a whole key from a part of one, and new keys may take a while to become valid.
-        let BuiltStore { store, provider } = builder.build_store()?;
-        store.list(Some(&self.folder)).try_next().await?;
+        let provider = builder.clone().build_provider()?;
+        let new = (self.open)(builder.clone().with_provider(provider.clone()))?;
+        let old = (self.open)(builder.with_provider(current))?;
+        self.check.run(&*new, &*old).await?;
+
         self.files = files;
         Ok(provider)
     }

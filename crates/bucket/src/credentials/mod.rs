@@ -13,6 +13,7 @@ pub(super) mod identity;
 mod metadata;
 mod profile;
 mod renewing;
+pub(super) mod rights;
 pub(super) mod terraform;
 mod token_service;
 
@@ -21,13 +22,24 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 
+use self::rights::StoreUser;
 use crate::SetupError;
+
+/// Variables that describe the machine and not a store, and so also apply to a URL with `env_prefix`.
+const SHARED_AWS_VARIABLES: [&str; 6] = [
+    "AWS_CA_BUNDLE",
+    "AWS_CONFIG_FILE",
+    "AWS_SHARED_CREDENTIALS_FILE",
+    "AWS_EC2_METADATA_DISABLED",
+    "AWS_EC2_METADATA_SERVICE_ENDPOINT",
+    "AWS_METADATA_ENDPOINT",
+];
 
 /// Where credentials are looked for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CredentialChain {
     /// The places where the clouds' own commands and libraries look.
-    Standard,
+    Standard(StoreUser),
     /// The settings that [`terraform`] reads.
     Terraform,
 }
@@ -70,6 +82,33 @@ impl Variables {
         let mut variables = (*self.0).clone();
         variables.insert(name.to_owned(), value.to_owned());
         Self(Arc::new(variables))
+    }
+
+    /// The variables for a URL with `env_prefix`, where `<prefix>AWS_…` stand for `AWS_…`. The plain ones are left out, or one
+    /// store would get the session token or the endpoint of the other.
+    pub(super) fn with_aws_prefix(&self, prefix: &str) -> Result<Self, SetupError> {
+        let mut variables = BTreeMap::new();
+        for (name, value) in self.0.iter() {
+            if let Some(plain) = name.strip_prefix(prefix)
+                && plain.starts_with("AWS_")
+                && self.has(name)
+            {
+                variables.insert(plain.to_owned(), value.clone());
+            }
+        }
+        if variables.is_empty() {
+            return Err(SetupError::Invalid(format!(
+                "no environment variable begins with {prefix}AWS_; set {prefix}AWS_ACCESS_KEY_ID and \
+                 {prefix}AWS_SECRET_ACCESS_KEY, or {prefix}AWS_PROFILE"
+            )));
+        }
+
+        for (name, value) in self.0.iter() {
+            if !name.starts_with("AWS_") || SHARED_AWS_VARIABLES.contains(&name.as_str()) {
+                variables.entry(name.clone()).or_insert_with(|| value.clone());
+            }
+        }
+        Ok(Self(Arc::new(variables)))
     }
 
     /// What object_store takes from variables that begin with `prefix`.

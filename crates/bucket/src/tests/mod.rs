@@ -3,6 +3,7 @@
 mod connections;
 mod credentials;
 mod deletions;
+mod env_prefix;
 mod identity;
 mod payloads;
 mod reading;
@@ -16,6 +17,7 @@ use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
+use super::credentials::rights::StoreUser;
 use super::credentials::{CredentialChain, Variables};
 use super::{Bucket, ClusterUrl};
 
@@ -95,6 +97,10 @@ fn is_complete(request: &str) -> bool {
 }
 
 async fn open(url: &str, variables: &Variables) -> Result<Bucket, String> {
+    open_as(StoreUser::Client, url, variables).await
+}
+
+async fn open_as(user: StoreUser, url: &str, variables: &Variables) -> Result<Bucket, String> {
     let url: ClusterUrl = url.parse().expect("a URL");
-    url.open_with(variables, CredentialChain::Standard).await.map_err(|error| error.to_string())
+    url.open_with(variables, CredentialChain::Standard(user)).await.map_err(|error| error.to_string())
 }

@@ -84,33 +84,81 @@ async fn until(what: &str, condition: impl AsyncFn() -> bool) {
 }
 
 /// What happens to the file before it has the new key.
+#[derive(Clone, Copy)]
 enum Mishap {
     Missing,
     HalfWritten,
     RefusedKey,
+    /// The key has all rights except for this one.
+    KeyWithout(Right),
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Right {
+    List,
+    Read,
+    Write,
+    Delete,
+}
+
+/// `None` for other requests, such as Azure's Blob Batch, which the modules' policies do not allow.
+fn needed_right(request: &str) -> Option<Right> {
+    let (method, target) = request.lines().next()?.split_once(' ')?;
+    match method {
+        "GET" if target.contains("prefix=") => Some(Right::List),
+        "GET" => Some(Right::Read),
+        "PUT" => Some(Right::Write),
+        "DELETE" => Some(Right::Delete),
+        "POST" if target.contains("?delete") => Some(Right::Delete),
+        _ => None,
+    }
+}
+
+/// A store of any cloud that answers the requests that `allows` accepts.
+async fn store_with_policy(allows: impl Fn(&str, Right) -> bool + Send + Sync + 'static) -> MockServer {
+    MockServer::start(move |request| {
+        let body = match needed_right(request).filter(|right| allows(request, *right)) {
+            None => return ("403 Forbidden".to_owned(), String::new()),
+            Some(Right::List) => {
+                "<List><Blobs></Blobs><Contents><Key>p/public/first</Key><Size>4</Size>\
+                 <LastModified>2026-01-01T00:00:00Z</LastModified></Contents></List>"
+            }
+            Some(Right::Delete) => "<DeleteResult><Deleted><Key>probe</Key></Deleted></DeleteResult>",
+            Some(Right::Read | Right::Write) => "text",
+        };
+        (OBJECT.to_owned(), body.to_owned())
+    })
+    .await
 }
 
 /// Checks that the old key stays in use during the mishap, and that the new one replaces it. `variable` names the file.
 async fn check(url: &str, variable: &str, more: &[(&str, &str)], content: fn(&str) -> String, mishap: Mishap) {
+    check_as(StoreUser::Broker, url, variable, more, content, mishap).await;
+}
+
+/// Checks like [`check`], and returns the store's requests.
+async fn check_as(
+    user: StoreUser,
+    url: &str,
+    variable: &str,
+    more: &[(&str, &str)],
+    content: fn(&str) -> String,
+    mishap: Mishap,
+) -> Vec<String> {
     let warnings = Arc::new(AtomicUsize::new(0));
     let _log = tracing::subscriber::set_default(WarningCounter(warnings.clone()));
-    let store = MockServer::start(|request| {
-        if !has_key(request, OLD) && !has_key(request, NEW) {
-            ("403 Forbidden".to_owned(), String::new())
-        } else if request.contains("prefix=p%2Fpublic%2F") {
-            ("200 OK".to_owned(), "<List><Blobs></Blobs></List>".to_owned())
-        } else {
-            (OBJECT.to_owned(), "text".to_owned())
-        }
+    let store = store_with_policy(move |request, right| match mishap {
+        Mishap::KeyWithout(missing) if has_key(request, REFUSED) => right != missing,
+        _ => has_key(request, OLD) || has_key(request, NEW),
     })
     .await;
     let home = TestHome::new().file("keys", &content(OLD));
     let file = home.path().join("keys");
     let variables = home.variables(&[more, &[(variable, file.to_str().expect("text"))]].concat());
-    let bucket = open(&format!("{url}?endpoint={}", store.address), &variables).await.expect("opened");
+    let bucket = open_as(user, &format!("{url}?endpoint={}", store.address), &variables).await.expect("opened");
     let uses = async |key| {
         assert_eq!(bucket.text("public/ca.pem").await, Ok("text".to_owned()));
-        has_key(store.requests().iter().rfind(|request| !request.contains("prefix=")).expect("a request"), key)
+        has_key(store.requests().iter().rfind(|request| request.contains("pem HTTP")).expect("a request"), key)
     };
     assert!(uses(OLD).await);
 
@@ -118,7 +166,7 @@ async fn check(url: &str, variable: &str, more: &[(&str, &str)], content: fn(&st
     match mishap {
         Mishap::Missing => std::fs::remove_file(&file),
         Mishap::HalfWritten => std::fs::write(&file, &whole[..whole.len() / 2]),
-        Mishap::RefusedKey => std::fs::write(&file, content(REFUSED)),
+        Mishap::RefusedKey | Mishap::KeyWithout(_) => std::fs::write(&file, content(REFUSED)),
     }
     .expect("changed");
     until("a warning", async || warnings.load(Ordering::SeqCst) > 0).await;
@@ -126,6 +174,7 @@ async fn check(url: &str, variable: &str, more: &[(&str, &str)], content: fn(&st
 
     std::fs::write(&file, whole).expect("written");
     until("the new key is in use", async || uses(NEW).await).await;
+    store.requests()
 }
 
 fn profile(key: &str) -> String {
@@ -166,7 +215,8 @@ async fn azure_follows_the_federated_token() {
     let service = token_service().await;
     let more =
         [("AZURE_CLIENT_ID", "client"), ("AZURE_TENANT_ID", "tenant"), ("AZURE_AUTHORITY_HOST", &*service.address)];
-    check("az://acc/box/p", "AZURE_FEDERATED_TOKEN_FILE", &more, str::to_owned, Mishap::RefusedKey).await;
+    check("az://acc/box/p", "AZURE_FEDERATED_TOKEN_FILE", &more, str::to_owned, Mishap::KeyWithout(Right::Delete))
+        .await;
 }
 
 #[tokio::test]
@@ -177,4 +227,45 @@ async fn google_follows_the_application_default_credentials() {
 #[tokio::test]
 async fn google_follows_the_service_account_file() {
     check("gs://b/p", "GOOGLE_SERVICE_ACCOUNT", &[], service_account, Mishap::Missing).await;
+}
+
+#[tokio::test]
+async fn broker_keeps_its_key_if_the_new_one_cannot_list() {
+    check("s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, Mishap::KeyWithout(Right::List)).await;
+}
+
+#[tokio::test]
+async fn broker_keeps_its_key_if_the_new_one_cannot_read() {
+    check("s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, Mishap::KeyWithout(Right::Read)).await;
+}
+
+#[tokio::test]
+async fn broker_keeps_its_key_if_the_new_one_cannot_write() {
+    check("s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, Mishap::KeyWithout(Right::Write)).await;
+}
+
+#[tokio::test]
+async fn broker_keeps_its_key_if_the_new_one_cannot_delete() {
+    check("s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, Mishap::KeyWithout(Right::Delete)).await;
+}
+
+#[tokio::test]
+async fn client_needs_a_key_that_reads_and_writes_nothing() {
+    let mishap = Mishap::KeyWithout(Right::Read);
+    let requests = check_as(StoreUser::Client, "s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, mishap).await;
+    assert!(requests.iter().all(|request| request.starts_with("GET ")), "{requests:?}");
+}
+
+#[tokio::test]
+async fn key_that_cannot_delete_replaces_an_expired_one_with_a_warning() {
+    let warnings = Arc::new(AtomicUsize::new(0));
+    let _log = tracing::subscriber::set_default(WarningCounter(warnings.clone()));
+    let store = store_with_policy(|request, right| has_key(request, NEW) && right != Right::Delete).await;
+    let home = TestHome::new().file(".aws/credentials", &profile("expired"));
+    let url = format!("s3://b/p?endpoint={}", store.address);
+    let bucket = open_as(StoreUser::Broker, &url, &home.variables(&[])).await.expect("opened");
+
+    let _home = home.file(".aws/credentials", &profile(NEW));
+    until("the new key is in use", async || bucket.text("public/ca.pem").await.is_ok()).await;
+    assert_eq!(warnings.load(Ordering::SeqCst), 1);
 }

@@ -38,6 +38,18 @@ fn credentials(secret: &str) -> Value {
     json!({"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": secret})
 }
 
+/// The backup's store has keys of its own.
+fn backup_url(store: &Bucket) -> String {
+    format!("{}&env_prefix=BACKUP_", url(store))
+}
+
+fn copy_credentials() -> Value {
+    let mut variables = credentials(COPY_SECRET);
+    variables["BACKUP_AWS_ACCESS_KEY_ID"] = "test".into();
+    variables["BACKUP_AWS_SECRET_ACCESS_KEY"] = COPY_SECRET.into();
+    variables
+}
+
 /// The block of at most three commands in a page that contains `part`.
 fn commands(page: &str, part: &str) -> Result<String> {
     let text = std::fs::read_to_string(workspace().join("docs").join(page))?;
@@ -53,7 +65,10 @@ impl Site {
         let folder = tempfile::tempdir()?;
         std::os::unix::fs::symlink(lab.inventory_path(), folder.path().join("inventory.yml"))?;
         std::os::unix::fs::symlink(binary("lockgate")?, folder.path().join("lockgate"))?;
-        let variables = format!("AWS_ACCESS_KEY_ID=test\nAWS_SECRET_ACCESS_KEY={COPY_SECRET}\n");
+        let variables = format!(
+            "AWS_ACCESS_KEY_ID=test\nAWS_SECRET_ACCESS_KEY={COPY_SECRET}\n\
+             BACKUP_AWS_ACCESS_KEY_ID=test\nBACKUP_AWS_SECRET_ACCESS_KEY={COPY_SECRET}\n"
+        );
         std::fs::write(folder.path().join("backup.env"), variables)?;
         Ok(Some(Self { original: lab.store()?, backup: lab.store()?, new: lab.store()?, lab, folder }))
     }
@@ -64,8 +79,10 @@ impl Site {
             ("PATH", format!("{}:{}:{}", self.folder.path().display(), ansible.display(), std::env::var("PATH")?)),
             ("AWS_ACCESS_KEY_ID", "test".to_owned()),
             ("AWS_SECRET_ACCESS_KEY", "test".to_owned()),
+            ("BACKUP_AWS_ACCESS_KEY_ID", "test".to_owned()),
+            ("BACKUP_AWS_SECRET_ACCESS_KEY", "test".to_owned()),
             ("ORIGINAL", url(&self.original)),
-            ("BACKUP", url(&self.backup)),
+            ("BACKUP", backup_url(&self.backup)),
             ("NEW", url(&self.new)),
         ])
     }
@@ -85,7 +102,7 @@ impl Site {
     }
 
     fn backup_section(&self, host: &str) -> String {
-        let url = url(&self.backup);
+        let url = backup_url(&self.backup);
         format!("[backup]\nurl = {url:?}\nhost = {host:?}\nenvironment_file = 'backup.env'\ncopy_seconds = 10\n")
     }
 
@@ -169,9 +186,9 @@ fn playbooks_bring_back_a_lost_bucket() -> Result<()> {
     let mut vars = json!({
         "broker_cluster_url": url(&site.original),
         "broker_environment": credentials(SECRET),
-        "broker_backup_url": url(&site.backup),
+        "broker_backup_url": backup_url(&site.backup),
         "broker_backup_host": "kafka-1",
-        "broker_backup_environment": credentials(COPY_SECRET),
+        "broker_backup_environment": copy_credentials(),
         "broker_backup_copy_seconds": 10,
     });
     lab.inventory(&HOSTS, &[], &vars)?;
@@ -202,9 +219,9 @@ fn terraform_brings_back_a_lost_bucket() -> Result<()> {
     let Some(site) = Site::boot(&HOSTS)? else { return Ok(()) };
     let [first, second] = HOSTS.map(|name| site.lab.machine(name).address);
     let key = site.lab.key();
-    let backup = url(&site.backup);
+    let backup = backup_url(&site.backup);
     let environment = credentials(SECRET);
-    let backup_environment = credentials(COPY_SECRET);
+    let backup_environment = copy_credentials();
     let config = |cluster: String, more: &str| {
         format!(
             r#"
