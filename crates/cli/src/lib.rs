@@ -242,7 +242,7 @@ async fn run_client_command(global: GlobalArgs, command: Command, bucket: &dyn B
             Command::Transaction(command) => transaction::run(command, connection, output).await,
             Command::Config(command) => config::run(command, connection, output).await,
             Command::Schema(command) => schema::run(command, connection, output).await,
-            Command::Mirror(command) => mirror::run(command, connection, output).await,
+            Command::Mirror(command) => mirror::run(command, connection, bucket, output).await,
             Command::Backup(command) => backup::run(command, connection, bucket, output).await,
             Command::Export(command) => export::run(command, connection, output).await,
             _ => Ok(()),

@@ -63,6 +63,11 @@ pub async fn bootstrap_servers(url: &ClusterUrl) -> Result<Vec<String>> {
     Ok(read_description(&url.open_as_client(CLUSTER).await?).await?.bootstrap_servers)
 }
 
+/// The cluster's id. Needs the right to `public/` alone.
+pub async fn cluster_id(url: &ClusterUrl) -> Result<String> {
+    Ok(read_description(&url.open_as_client(CLUSTER).await?).await?.cluster_id)
+}
+
 /// The SSH host key of the cluster's own jump host, if there is one and it can be read.
 pub(crate) async fn jump_host_key(url: &ClusterUrl) -> Option<String> {
     url.open_as_client(JUMP_HOST_KEY).await.ok()?.text(JUMP_HOST_KEY).await.ok()

@@ -14,6 +14,7 @@ use lockgate_common::clock::{Clock, SystemClock};
 use self::options::{MirrorOptions, Setting};
 use self::source::SourceArgs;
 use self::wait::{Goal, TimeoutArgs};
+use super::BucketAccess;
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
 use super::input::confirm;
@@ -129,10 +130,19 @@ pub struct EndArgs {
     yes: bool,
 }
 
-pub(super) async fn run(command: MirrorCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
+pub(super) async fn run(
+    command: MirrorCommand,
+    connection: &ConnectionArgs,
+    bucket: &dyn BucketAccess,
+    output: Output,
+) -> CliResult {
     match command {
-        MirrorCommand::Create { name, dry_run, settings } => create(name, &settings, dry_run, connection, output).await,
-        MirrorCommand::Alter { name, clear, settings } => alter(name, &settings, &clear, connection, output).await,
+        MirrorCommand::Create { name, dry_run, settings } => {
+            create(name, &settings, dry_run, connection, bucket, output).await
+        }
+        MirrorCommand::Alter { name, clear, settings } => {
+            alter(name, &settings, &clear, connection, bucket, output).await
+        }
         MirrorCommand::List => {
             let mirrors = connection.admin().await?.list_mirrors().await?;
             output.print(&mirrors, || view::list(&mirrors))
@@ -184,6 +194,7 @@ async fn create(
     settings: &SettingsArgs,
     dry_run: bool,
     connection: &ConnectionArgs,
+    bucket: &dyn BucketAccess,
     output: Output,
 ) -> CliResult {
     let mut spec = MirrorSpec::default();
@@ -196,7 +207,7 @@ async fn create(
         return Err(CliError::Usage(needed.to_owned()));
     }
     let admin = connection.admin().await?;
-    let (source, secrets) = settings.source.resolve(MirrorSource::default(), &admin).await?;
+    let (source, secrets) = settings.source.resolve(MirrorSource::default(), &admin, connection, bucket).await?;
     if source.sasl.is_some() && secrets.password.is_none() {
         return Err(source::missing_password_error());
     }
@@ -211,6 +222,7 @@ async fn alter(
     settings: &SettingsArgs,
     clear: &[Setting],
     connection: &ConnectionArgs,
+    bucket: &dyn BucketAccess,
     output: Output,
 ) -> CliResult {
     let admin = connection.admin().await?;
@@ -219,7 +231,7 @@ async fn alter(
         setting.clear(&mut spec);
     }
     settings.options.apply(&mut spec, SystemClock.now_ms());
-    let (source, secrets) = settings.source.resolve(spec.source.clone(), &admin).await?;
+    let (source, secrets) = settings.source.resolve(spec.source.clone(), &admin, connection, bucket).await?;
     spec.source = source;
     let status = admin.change_mirror(&MirrorRequest::Update { name, spec, secrets }).await?;
     output.print(&status, || format!("Altered the mirror {}.\n{}", status.name, view::notes(&status)))

@@ -11,6 +11,7 @@ mod old_formats;
 mod page;
 mod pair;
 mod problems;
+mod restored_copy;
 mod share_groups;
 mod sources;
 mod standby;

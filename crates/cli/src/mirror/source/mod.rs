@@ -1,5 +1,7 @@
 //! The flags that name a mirror's source. Files are read here: the brokers get only texts.
 
+mod own_brokers;
+
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -14,6 +16,7 @@ use super::options::replace_list;
 use crate::config::key_value;
 use crate::failure::{CliError, CliResult};
 use crate::password::read_password;
+use crate::{BucketAccess, ConnectionArgs};
 
 const PASSWORD_VARIABLE: &str = "LOCKGATE_MIRROR_PASSWORD";
 const OAUTH: &str = "OAUTHBEARER";
@@ -81,7 +84,13 @@ impl SourceArgs {
     }
 
     /// `current` with the changes of these flags, and the secrets that they bring. `target` is the mirror's cluster.
-    pub(super) async fn resolve(&self, current: MirrorSource, target: &Admin) -> CliResult<Source> {
+    pub(super) async fn resolve(
+        &self,
+        current: MirrorSource,
+        target: &Admin,
+        connection: &ConnectionArgs,
+        bucket: &dyn BucketAccess,
+    ) -> CliResult<Source> {
         if let Some(name) = &self.source_credential {
             return Ok((MirrorSource { credential: Some(name.clone()), ..<_>::default() }, MirrorSecrets::default()));
         }
@@ -96,6 +105,11 @@ impl SourceArgs {
         };
         let variable = std::env::var(PASSWORD_VARIABLE).ok();
         self.flags.apply(&mut source, &mut secrets, variable.as_deref())?;
+
+        if let Some(url) = self.from.as_deref().filter(|from| from.contains("://")) {
+            own_brokers::check(url, &source.bootstrap_servers, target, connection, bucket).await?;
+        }
+
         let user = source.sasl.as_ref().map(|sasl| sasl.username.as_str()).filter(|_| secrets.password.is_some());
         if let Some(user) = user.filter(|user| self.from.is_some() && FIRST_USERS.contains(user)) {
             eprintln!(
