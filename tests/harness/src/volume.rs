@@ -106,6 +106,11 @@ impl NestedVolumes {
         self.outer.freeze()
     }
 
+    /// From now on even writes to the inner disk's page cache wait.
+    pub fn hold_writes(&self) -> Result<FrozenVolume> {
+        self.inner.freeze()
+    }
+
     /// Kills the broker, and replaces the inner disk by its state after a power failure at this moment. The broker uses
     /// it at its next start.
     pub fn cut_power(&mut self, broker: &mut Broker, frozen: FrozenVolume) -> Result<()> {

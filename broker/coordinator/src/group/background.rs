@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_common::ticks::sleep_about;
 use lockgate_log::LogError;
-use parking_lot::Mutex;
+use lockgate_log::append_lock::AppendLock;
 use tokio::time::Instant;
 
 use super::coordinator::{GroupCoordinator, GroupEntry};
@@ -22,13 +22,13 @@ const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const LEASE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 impl Coordinator for GroupCoordinator {
-    type State = Mutex<Group>;
+    type State = AppendLock<Group>;
 
-    fn runtime(&self) -> &CoordinatorRuntime<Mutex<Group>> {
+    fn runtime(&self) -> &CoordinatorRuntime<AppendLock<Group>> {
         &self.runtime
     }
 
-    fn read_partition(&self, index: i32) -> BoxFuture<'_, Result<LoadedState<Mutex<Group>>, LogError>> {
+    fn read_partition(&self, index: i32) -> BoxFuture<'_, Result<LoadedState<AppendLock<Group>>, LogError>> {
         Box::pin(async move {
             let mut loaded = LoadedPartition::read(&*self.runtime.log, index).await?;
             let mut holders = std::mem::take(&mut loaded.holders);
@@ -37,7 +37,7 @@ impl Coordinator for GroupCoordinator {
                 group.holder = self.runtime.loaded_holder(&mut holders, &group.id);
             }
             self.runtime.remove_unused_holders(index, holders, self.clock.now_ms());
-            Ok(groups.into_iter().map(|group| (Arc::clone(&group.id), Mutex::new(group))).collect())
+            Ok(groups.into_iter().map(|group| (Arc::clone(&group.id), AppendLock::new(group))).collect())
         })
     }
 

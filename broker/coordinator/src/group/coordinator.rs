@@ -8,6 +8,7 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::Catalog;
 use lockgate_catalog::acl::ResourceType;
 use lockgate_common::clock::Clock;
+use lockgate_log::append_lock::AppendLock;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -24,13 +25,13 @@ use super::{GroupCoordinatorSettings, ShardZoneSource};
 use crate::runtime::{CoordinatorEntry, CoordinatorRuntime, Requester, StateLog};
 
 /// A group and its lock. The lock is never held across an await, nor while the partition's lock is taken.
-pub(super) type GroupEntry = CoordinatorEntry<Mutex<Group>>;
+pub(super) type GroupEntry = CoordinatorEntry<AppendLock<Group>>;
 
 /// Coordinates the groups of this broker's partitions while [`crate::runtime::Coordinator::run`] runs.
 pub struct GroupCoordinator {
     pub(super) settings: Arc<GroupCoordinatorSettings>,
     pub(super) clock: Arc<dyn Clock>,
-    pub(super) runtime: CoordinatorRuntime<Mutex<Group>>,
+    pub(super) runtime: CoordinatorRuntime<AppendLock<Group>>,
     /// Has the topics whose partitions consumer groups assign.
     pub(super) catalog: Arc<Catalog>,
     /// The zones that members with a rack are matched with.
@@ -263,7 +264,7 @@ impl GroupCoordinator {
             if let Some(requester) = requester {
                 created.note_use(requester);
             }
-            Ok(Mutex::new(created))
+            Ok(AppendLock::new(created))
         })?;
         self.runtime.store_holder(&entry, entry.lock().holder.as_ref(), now.wall_ms);
         Ok(entry)

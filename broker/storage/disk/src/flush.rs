@@ -5,7 +5,7 @@
 //!
 //! The first request starts a round at once. Appends during a round are flushed by the next one. If flushes are brief,
 //! the requesting thread flushes itself, because the hand-over to the flusher thread and back takes as long as such a
-//! flush.
+//! flush. [`super::worker_calls`] keeps other requests going if it stalls.
 //!
 //! Invariant: a partition's new durable end is determined before its flush starts.
 
@@ -176,7 +176,7 @@ impl Flusher {
         let round = std::mem::take(&mut queue.dirty);
         queue.begin_round();
         drop(queue);
-        self.run_round(shared, &round);
+        shared.worker_calls.call(|| self.run_round(shared, &round));
         self.end_round();
     }
 

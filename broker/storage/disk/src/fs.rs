@@ -121,12 +121,12 @@ impl FileSystem for RealFs {
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DataFile>> {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
-        Ok(Arc::new(RealFile(Arc::new(file.into()))))
+        Ok(Arc::new(RealFile::new(file)))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DataFile>> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
-        Ok(Arc::new(RealFile(Arc::new(file.into()))))
+        Ok(Arc::new(RealFile::new(file)))
     }
 
     fn open_durable(&self, path: &Path) -> io::Result<Arc<dyn DataFile>> {
@@ -196,6 +196,14 @@ impl Volume for RealVolume {
 }
 
 struct RealFile(Arc<StoredFile>);
+
+impl RealFile {
+    fn new(file: File) -> Self {
+        // A read of cached bytes would otherwise wait for the file system's journal. Only the file's owner may set this.
+        _ = rustix::fs::fcntl_setfl(&file, linux::NO_ACCESS_TIME);
+        Self(Arc::new(file.into()))
+    }
+}
 
 impl ReadFile for RealFile {
     fn size(&self) -> io::Result<u64> {

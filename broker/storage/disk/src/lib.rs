@@ -37,6 +37,7 @@ mod segment;
 mod state;
 mod uncached;
 mod wal;
+mod worker_calls;
 
 #[cfg(test)]
 mod crash_tests;
@@ -61,6 +62,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lockgate_common::clock::Clock;
 use lockgate_common::tasks::run_essential;
+use lockgate_log::append_lock::AppendLock;
 use lockgate_log::descriptors::DescriptorPurpose;
 use lockgate_log::store::{
     OpenPartition, PartitionId, PartitionOptions, PartitionStore, ScrubStatus, StorageSpace, Store, StoreError,
@@ -85,6 +87,7 @@ use self::segment::OpenSegmentCache;
 pub use self::state::fuzz as fuzz_files;
 
 use self::wal::{WalSettings, WriteAheadLog};
+use self::worker_calls::WorkerCalls;
 
 const PARTITIONS_FOLDER: &str = "partitions";
 const STRAYS_FOLDER: &str = "strays";
@@ -125,6 +128,7 @@ struct StoreContext {
     reserve: SpaceReserve,
     ballast: Ballast,
     flusher: Flusher,
+    worker_calls: WorkerCalls,
     segment_cache: OpenSegmentCache,
     leader_epoch: Mutex<StoredEpoch>,
     wal: WriteAheadLog,
@@ -136,7 +140,7 @@ struct StoreContext {
 struct PartitionEntry {
     /// This lock is held while the partition's files are changed, except by appends.
     structure: Mutex<()>,
-    opened: Mutex<LastOpening>,
+    opened: AppendLock<LastOpening>,
 }
 
 #[derive(Default)]
@@ -237,6 +241,7 @@ impl LocalStore {
             reserve: SpaceReserve::new(reserve_bytes),
             ballast,
             flusher: Flusher::default(),
+            worker_calls: WorkerCalls::default(),
             segment_cache: OpenSegmentCache::default(),
             leader_epoch: Mutex::new(leader_epoch),
             wal: WriteAheadLog::new(wal, &path),
@@ -269,6 +274,7 @@ impl LocalStore {
         }
         self.shared.flusher.stop();
         self.shared.wal.stop();
+        self.shared.worker_calls.stop();
     }
 
     fn partitions(&self) -> PathBuf {
@@ -277,6 +283,13 @@ impl LocalStore {
 
     fn folder(&self, id: PartitionId) -> PathBuf {
         self.partitions().join(folder_name(id))
+    }
+
+    /// Forgets a partition whose folder is gone.
+    fn forget(&self, id: PartitionId) {
+        // A flush holds the write-ahead log's lock while it waits for an append.
+        self.shared.worker_calls.call(|| self.shared.wal.forget(id));
+        self.table.lock().remove(&id);
     }
 
     fn entry(&self, id: PartitionId) -> Arc<PartitionEntry> {
@@ -293,6 +306,7 @@ fn start_threads(shared: &Arc<StoreContext>) -> io::Result<Vec<thread::JoinHandl
         start("flush", |shared| shared.flusher.run(shared))?,
         start("checkpoint", |shared| shared.flusher.run_checkpoints())?,
         start("wal", |shared| shared.wal.run(shared))?,
+        start("worker-calls", |shared| shared.worker_calls.run())?,
     ];
     for _ in 0..FLUSH_WORKERS {
         threads
@@ -360,8 +374,7 @@ impl Store for LocalStore {
             })
             .await;
             if matches!(deleted, Ok(()) | Err(StoreError::NotFound)) {
-                self.shared.wal.forget(id);
-                self.table.lock().remove(&id);
+                self.forget(id);
             }
             deleted
         }
@@ -408,8 +421,7 @@ impl Store for LocalStore {
                 Ok(place.display().to_string())
             })
             .await?;
-            self.shared.wal.forget(id);
-            self.table.lock().remove(&id);
+            self.forget(id);
             Ok(place)
         }
         .boxed()

@@ -12,6 +12,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
+use lockgate_log::append_lock::AppendLock;
 use lockgate_log::descriptors::{DescriptorPurpose, are_exhausted, retry_while_exhausted};
 use lockgate_log::store::{
     BatchSlice, CATALOG_PARTITION, DurableEnd, FlushTiming, LogSegment, NewBatch, Offset, PartitionId,
@@ -39,7 +40,7 @@ pub(super) struct LocalPartition {
     pub(super) shared: Arc<StoreContext>,
     pub(super) entry: Arc<PartitionEntry>,
     folder: PathBuf,
-    pub(super) writer: Mutex<LogWriter>,
+    pub(super) writer: AppendLock<LogWriter>,
     pub(super) view: RwLock<LogView>,
     /// End of the flushed log, also when the page cache counts as durable.
     pub(super) synced: watch::Sender<LogPosition>,
@@ -222,7 +223,7 @@ impl LocalPartition {
             shared,
             entry,
             folder,
-            writer: Mutex::new(writer),
+            writer: AppendLock::new(writer),
             view: RwLock::new(LogView { log_start, end, closed, active }),
             synced: watch::Sender::new(synced),
             durable: watch::Sender::new(DurableEnd { end, failed: None }),
@@ -458,7 +459,10 @@ impl PartitionStore for LocalPartition {
     fn append(&self, batch: NewBatch<'_>, flush: FlushTiming) -> Result<(), StoreError> {
         let append = || self.append_locked(&mut self.writer.lock(), &batch);
         // Only the catalog may use the ballast. Committed offsets would use it up, and leave nothing for the deletion of a topic.
-        let result = if self.id == CATALOG_PARTITION { self.shared.ballast.with_room(append) } else { append() };
+        let result = self
+            .shared
+            .worker_calls
+            .call(|| if self.id == CATALOG_PARTITION { self.shared.ballast.with_room(append) } else { append() });
         match result {
             Ok(()) => {}
             Err(StoreError::Unknown(reason)) => {
@@ -549,8 +553,8 @@ impl PartitionStore for LocalPartition {
         let mut writer = self.writer.lock();
         writer.check_open()?;
         if writer.len > 0 {
-            self.roll_locked(&mut writer)
-                .map_err(|error| write_error("starting a new segment", &self.folder, &error))?;
+            let rolled = self.shared.worker_calls.call(|| self.roll_locked(&mut writer));
+            rolled.map_err(|error| write_error("starting a new segment", &self.folder, &error))?;
             drop(writer);
             self.request_flush(FlushUrgency::Soon);
         }

@@ -106,7 +106,9 @@ impl LocalSegment {
         cache: &OpenSegmentCache,
         cached: bool,
     ) -> io::Result<Arc<OpenSegment>> {
-        let mut opened = self.opened.lock();
+        // Another reader holds the lock while it opens the files, which may wait for the disk.
+        let mut opened =
+            if cached { self.opened.try_lock().ok_or(io::ErrorKind::WouldBlock)? } else { self.opened.lock() };
         if let Some(open) = opened.upgrade() {
             return Ok(open);
         }

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::append::{EarlierBatches, RETRY_WINDOW};
+use super::append_lock::AppendLock;
 use super::config::LogConfig;
 use super::header::{BatchHeader, RecordBatches};
 use super::leader_epochs::LeaderEpochCache;
@@ -51,7 +52,7 @@ pub(super) struct PartitionHandle {
     pub(super) log_end: AtomicI64,
     /// The largest high watermark that `bounds` has returned. Only debug assertions use it.
     seen_high_watermark: AtomicI64,
-    pub(super) tail: Mutex<LogTail>,
+    pub(super) tail: AppendLock<LogTail>,
     /// A task that needs both locks takes `tail` first, and then this one.
     pub(super) transactions: Mutex<PartitionTransactions>,
     /// Whether a transaction may be open, or a marker not yet durable. Only then do readers have to lock `transactions`.
@@ -162,7 +163,7 @@ impl PartitionHandle {
             pending_log_start: AtomicI64::new(loaded.log_start),
             log_end: AtomicI64::new(loaded.end),
             seen_high_watermark: AtomicI64::new(i64::MIN),
-            tail: Mutex::new(tail),
+            tail: AppendLock::new(tail),
         })
     }
 

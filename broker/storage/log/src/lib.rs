@@ -4,6 +4,7 @@
 //! Records are visible to consumers only below the high watermark, which is where the log is durable.
 
 mod append;
+pub mod append_lock;
 mod batch_list;
 mod cleaned_transactions;
 mod cleaner;

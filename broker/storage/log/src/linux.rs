@@ -14,6 +14,8 @@ mod calls {
 
     /// Opens a file for reads and writes without the page cache.
     pub const DIRECT: OFlags = OFlags::DIRECT;
+    /// Reads do not update the time of the last access.
+    pub const NO_ACCESS_TIME: OFlags = OFlags::NOATIME;
 
     /// Reads from the page cache only. `AGAIN` if the bytes are not there.
     pub fn read_cached(file: impl AsFd, buffer: &mut [u8], position: u64) -> Result<usize> {
@@ -49,6 +51,7 @@ mod calls {
     use rustix::io::{Errno, Result};
 
     pub const DIRECT: OFlags = OFlags::empty();
+    pub const NO_ACCESS_TIME: OFlags = OFlags::empty();
 
     pub fn read_cached(_: impl AsFd, _: &mut [u8], _: u64) -> Result<usize> {
         Err(Errno::NOSYS)

@@ -11,4 +11,5 @@ mod log_output;
 mod memory_limit;
 mod offsets;
 mod restored_partition;
+mod stalled_disk;
 mod torn_tail;

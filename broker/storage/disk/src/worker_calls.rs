@@ -1,0 +1,92 @@
+//! Keeps the runtime responsive while async workers append and flush.
+//!
+//! These calls usually take less time than a hand-over to another thread, but any of them may stall for seconds. So:
+//!
+//! - The last free worker hands its other tasks to another thread before such a call.
+//! - A thread wakes a free worker while calls are running. Only one of Tokio's workers waits for sockets and timers. When that
+//!   one runs a task, the others sleep on, and would not notice new requests.
+
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+use tokio::runtime::{Handle, RuntimeFlavor};
+
+/// How long a stalled call can delay other requests. A shorter time costs more wake-ups under a light load.
+const WAKE_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Default)]
+pub(super) struct WorkerCalls {
+    state: Mutex<CallState>,
+    wake: Condvar,
+}
+
+#[derive(Default)]
+struct CallState {
+    runtime: Option<Handle>,
+    /// Calls that occupy a worker now.
+    running: usize,
+    /// A call began during this interval. Without one, the thread sleeps until the next call.
+    had_call: bool,
+    is_asleep: bool,
+    stopped: bool,
+}
+
+impl WorkerCalls {
+    /// Runs work that may wait for the disk, on the caller's thread.
+    pub(super) fn call<T>(&self, work: impl FnOnce() -> T) -> T {
+        let runtime = match Handle::try_current() {
+            Ok(runtime) if runtime.runtime_flavor() == RuntimeFlavor::MultiThread => runtime,
+            _ => return work(),
+        };
+        if !self.occupy_worker(runtime) {
+            return tokio::task::block_in_place(work);
+        }
+
+        let result = work();
+        self.state.lock().running -= 1;
+        result
+    }
+
+    /// Counts a call, unless it would leave no worker free.
+    fn occupy_worker(&self, runtime: Handle) -> bool {
+        let workers = runtime.metrics().num_workers();
+        let mut state = self.state.lock();
+        if state.running + 1 >= workers {
+            return false;
+        }
+
+        state.running += 1;
+        state.had_call = true;
+        state.runtime.get_or_insert(runtime);
+        if std::mem::take(&mut state.is_asleep) {
+            self.wake.notify_one();
+        }
+        true
+    }
+
+    /// Runs the thread that wakes a free worker.
+    pub(super) fn run(&self) {
+        let mut state = self.state.lock();
+        while !state.stopped {
+            if state.running == 0 && !state.had_call {
+                state.is_asleep = true;
+                self.wake.wait(&mut state);
+                continue;
+            }
+
+            state.had_call = false;
+            self.wake.wait_for(&mut state, WAKE_INTERVAL);
+            if state.running > 0
+                && let Some(runtime) = &state.runtime
+            {
+                // The worker that runs this task then takes over the queued tasks, the sockets and the timers.
+                runtime.spawn(async {});
+            }
+        }
+    }
+
+    pub(super) fn stop(&self) {
+        self.state.lock().stopped = true;
+        self.wake.notify_all();
+    }
+}

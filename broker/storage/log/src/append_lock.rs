@@ -1,0 +1,27 @@
+//! A lock that is held during appends, and so for as long as a disk stalls.
+
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::append::can_block_in_place;
+
+/// Far longer than an append to the page cache, so that ordinary contention costs no hand-over between threads.
+const BRIEF_WAIT: Duration = Duration::from_millis(2);
+
+/// A mutex whose waiters do not hold up the other tasks of their async workers for long.
+#[derive(Debug, Default)]
+pub struct AppendLock<T>(Mutex<T>);
+
+impl<T> AppendLock<T> {
+    pub fn new(value: T) -> Self {
+        Self(Mutex::new(value))
+    }
+
+    pub fn lock(&self) -> MutexGuard<'_, T> {
+        if let Some(guard) = self.0.try_lock_for(BRIEF_WAIT) {
+            return guard;
+        }
+        if can_block_in_place() { tokio::task::block_in_place(|| self.0.lock()) } else { self.0.lock() }
+    }
+}
