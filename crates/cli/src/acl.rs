@@ -5,6 +5,7 @@ use lockgate_client::Admin;
 use lockgate_client::admin::{
     Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, LiteralStar,
 };
+use lockgate_common::display::shell_quoted;
 
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult, ItemErrors};
@@ -202,15 +203,6 @@ fn literal_star_hint(acl: &Acl) -> Option<String> {
         "{explanation}. You probably meant: lockgate acl create --principal {principal} {flag} {name}{pattern} --operation \
          {operation}{deny}"
     ))
-}
-
-/// The word, quoted for a POSIX shell if necessary.
-fn shell_quoted(word: &str) -> String {
-    if word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:/=,@".contains(letter)) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
 }
 
 async fn create(admin: &Admin, acls: Vec<Acl>, output: Output) -> CliResult {

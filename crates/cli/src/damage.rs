@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use lockgate_client::Error;
+use lockgate_client::transfer::{TopicRestore, TopicRestoreReport};
 use lockgate_common::extensions::{
     CopyOptions, CopyReport, DamageProgress, DamageReport, DamageRequest, DamageTask, DamagedObject, DamagedShard,
     NoticedDamage, RestoreOptions, RestorePointStatus, RestoreReport,
@@ -30,6 +31,14 @@ pub trait BucketAccess {
     fn copy_point<'a>(&self, transfer: &'a Transfer, to: &'a str, options: CopyOptions) -> CliFuture<'a, CopyReport>;
     fn restore<'a>(&self, transfer: &'a Transfer, to: &'a str, options: RestoreOptions)
     -> CliFuture<'a, RestoreReport>;
+    fn restore_topic<'a>(&self, restore: &'a TopicRestore) -> CliFuture<'a, TopicRestoreReport>;
+    /// Says what to do about each of these damaged points. `cluster` is the URL that a backup may be mended from.
+    fn advise<'a>(
+        &self,
+        url: &'a str,
+        damaged: &'a [RestorePointStatus],
+        cluster: Option<&'a str>,
+    ) -> CliFuture<'a, Vec<String>>;
 }
 
 #[derive(Debug, Args)]
@@ -70,8 +79,8 @@ pub(super) async fn check(
         ));
     }
     Err(CliError::Text(format!(
-        "Damage found in {} of {} shards. Restore the objects from earlier versions or a copy, or accept the loss with \
-         `lockgate cluster repair{}`.",
+        "Damage found in {} of {} shards. Restore the objects from earlier versions or a copy, or the cluster with \
+         `lockgate backup restore`, or accept the loss with `lockgate cluster repair{}`.",
         report.damaged.len(),
         report.shards,
         if args.checksums { " --checksums" } else { "" }

@@ -18,6 +18,9 @@ const ADMIN_ROLE: &str = "only operators and brokers may read what is under admi
      with bootstrap_servers, tls and sasl";
 const NOT_STARTED: &str =
     "the broker writes it at its first start; check the cluster URL, and that the broker has started once";
+const NOT_STARTED_OR_GONE: &str = "if a cluster has run there, its objects are gone: put their earlier versions back, or run \
+     `lockgate backup restore`, since `lockgate cluster repair` brings nothing back. Otherwise check the cluster URL, and \
+     that a broker has started once: it writes this file at its first start";
 
 const METRICS_ROLE: &str =
     "only operators, brokers and those granted access to this object may read it; run as one of them";
@@ -119,7 +122,7 @@ async fn read_description(bucket: &Bucket) -> Result<ClusterFile> {
 }
 
 async fn read(bucket: &Bucket, name: &str, what: &'static str, who: &'static str) -> Result<String> {
-    read_with_hint(bucket, name, what, who, NOT_STARTED).await
+    read_with_hint(bucket, name, what, who, NOT_STARTED_OR_GONE).await
 }
 
 /// Reads a text below the cluster's URL. `hint` says why it may be missing.

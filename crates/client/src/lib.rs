@@ -23,6 +23,7 @@ pub mod rollout;
 mod scram;
 mod settings;
 pub mod time_argument;
+pub mod transfer;
 mod tunnel;
 
 pub use admin::Admin;

@@ -18,6 +18,15 @@ pub fn code_name(code: impl std::fmt::Debug) -> String {
     name
 }
 
+/// The word, quoted for a POSIX shell if necessary.
+pub fn shell_quoted(word: &str) -> String {
+    if word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:/=,@".contains(letter)) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
 /// Whether it is a control character, a line separator, or a mark that changes the direction of text.
 pub fn is_unprintable(character: char) -> bool {
     character.is_control()

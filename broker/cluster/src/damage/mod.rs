@@ -16,7 +16,11 @@ pub(crate) use self::report::describe;
 
 #[derive(Debug, thiserror::Error)]
 pub enum DamageError {
-    #[error("there are no shards at {0}; a single broker checks its segments by itself")]
+    #[error(
+        "there are no shards at {0}. If a cluster ran there, its objects are gone: restore it with \
+         `lockgate backup restore`, since `lockgate cluster repair` brings nothing back. Otherwise check the URL; a \
+         single broker checks its segments by itself"
+    )]
     NoShards(String),
     #[error("the check did not finish: {}", reason(.0))]
     Store(#[from] StoreError),

@@ -11,6 +11,9 @@ const CATALOG: &str = "(catalog)";
 const LOST_WRITES: &str = "Writes may be missing, and nothing says which partitions they had. Records after the last stored offset of \
     any partition in the shard may be lost, and their offsets may be used again. Leader epochs rise, so that consumers notice. \
     A transaction whose end is lost may be aborted. Aborted and deleted records may become visible.";
+const LOST_CATALOG: &str = "The cluster's objects are gone: nothing is left of its catalog. Put their earlier versions back, or \
+    restore the cluster with `lockgate backup restore`. After `lockgate cluster repair` it has no topics, users or ACLs, and \
+    its brokers start only with `cluster.create = true`.";
 /// What a loss means for the topics that hold state.
 const STATE_TOPICS: [(&str, &str); 4] = [
     (
@@ -48,6 +51,9 @@ pub(crate) fn describe(bucket: &Bucket, report: &ShardReport, catalog: &CatalogI
         consequences.push(format!(
             "The topics of {partitions} partitions with {offsets} offsets are no longer known. Their records are kept, but not served."
         ));
+    }
+    if report.shard == 0 && report.lacks_writes && report.ends.is_empty() {
+        consequences = vec![LOST_CATALOG.to_owned()];
     }
     DamagedShard { shard: report.shard, objects: objects.collect(), records, consequences, ..DamagedShard::default() }
 }

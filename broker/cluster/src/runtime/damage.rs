@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -11,7 +12,7 @@ use lockgate_bucket::Bucket;
 use lockgate_cluster_state::{CATALOG_SHARD, ShardId};
 use lockgate_common::extensions::{DamageProgress, DamageReport, DamageRequest, DamageTask, NoticedDamage};
 use lockgate_services::control::{ControlError, RepairAudit};
-use lockgate_store_bucket::{BucketStore, ShardEnvironment};
+use lockgate_store_bucket::{BucketStore, ShardEnvironment, has_lost_catalog, is_emptied};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -28,6 +29,14 @@ const MAX_RUNNING_JOBS: usize = 2;
 /// The status waits this long for a broker, which may be dead.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const SAVE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often a broker checks that its bucket was not emptied. Each check is a paid request.
+const WATCH_INTERVAL: Duration = Duration::from_secs(15);
+
+/// These texts are as public as `/readyz`, so they do not name the bucket.
+const EMPTIED: &str = "the cluster's objects are gone from its bucket; put their earlier versions back, or stop the \
+    brokers and run `lockgate backup restore`. `lockgate cluster repair` would leave an empty cluster";
+pub(super) const EMPTY_CATALOG: &str = "the cluster has lost its catalog with all topics, and `cluster.create` is false; stop the \
+    brokers, and run `lockgate backup restore`, or set `cluster.create = true` to begin an empty cluster";
 
 pub(super) struct DamageService {
     pub(super) bucket: Bucket,
@@ -42,12 +51,50 @@ pub(super) struct DamageService {
 type Job = Shared<BoxFuture<'static, Result<DamageReport, ControlError>>>;
 
 impl DamageService {
-    /// Forgets why shards were offline as soon as any broker serves them. Ends with the driver.
+    /// Forgets why shards were offline as soon as any broker serves them, and watches the bucket. Ends with the driver.
     pub(super) async fn follow_view(self: Arc<Self>) {
         let mut status = self.handle.status();
-        while status.changed().await.is_ok() {
-            self.offline_shards();
+        let following = async {
+            while status.changed().await.is_ok() {
+                self.offline_shards();
+            }
+        };
+        tokio::select! {
+            () = following => {}
+            () = self.watch_bucket() => {}
         }
+    }
+
+    /// Notices when the bucket is emptied, which no request of an idle broker would. Never returns.
+    async fn watch_bucket(&self) {
+        let offline = &self.environment.offline;
+        // The bucket of a new cluster is empty until it has a controller.
+        _ = self.handle.status().wait_for(|status| status.view.controller_id.is_some()).await;
+
+        loop {
+            tokio::time::sleep(WATCH_INTERVAL.min(self.environment.settings.garbage_age)).await;
+
+            // An error of the bucket says nothing about its objects, and is reported as an outage.
+            let Ok(is_emptied) = is_emptied(&self.bucket).await else { continue };
+            if is_emptied {
+                if !offline.is_emptied.swap(true, Ordering::Relaxed) {
+                    tracing::error!(url = self.bucket.url, "bucket emptied: {EMPTIED}");
+                }
+            } else if offline.is_emptied.load(Ordering::Relaxed)
+                && matches!(has_lost_catalog(&self.bucket).await, Ok(false))
+            {
+                // A repair writes objects too, so the loss ends only when there is a catalog again.
+                offline.is_emptied.store(false, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Says so if the whole cluster is lost.
+    pub(super) fn loss(&self) -> Option<&'static str> {
+        if self.environment.offline.is_emptied.load(Ordering::Relaxed) {
+            return Some(EMPTIED);
+        }
+        self.store.shard(CATALOG_SHARD)?.has_lost_catalog().then_some(EMPTY_CATALOG)
     }
 
     pub(super) fn offline_shards(&self) -> BTreeMap<ShardId, Arc<str>> {
@@ -63,6 +110,10 @@ impl DamageService {
         let mut add = |shard, kind: &str, count, detail| {
             noticed.push(NoticedDamage { shard, kind: kind.to_owned(), count, detail })
         };
+        let loss = self.loss();
+        if let Some(loss) = loss {
+            add(CATALOG_SHARD, NoticedDamage::MISSING_OBJECTS, 1, loss.to_owned());
+        }
         for (shard, reason) in self.offline_shards() {
             add(shard, NoticedDamage::OFFLINE, 1, reason.to_string());
         }
@@ -70,7 +121,9 @@ impl DamageService {
             let missing = shard.missing_objects();
             let unreadable = shard.unreadable();
             let merges = shard.failing_merges();
-            if let Some(first) = missing.first() {
+            if let Some(first) = missing.first()
+                && loss.is_none()
+            {
                 add(shard.number(), NoticedDamage::MISSING_OBJECTS, missing.len(), first.clone());
             }
             if let Some(reason) = unreadable.first() {

@@ -92,6 +92,10 @@ impl ClusterObserver {
 
     /// Why the cluster has no catalog, if that is damage.
     pub fn catalog_damage(&self) -> Option<String> {
+        if let Some(loss) = self.damage.loss() {
+            return Some(loss.to_owned());
+        }
+
         let stops_catalog = |kind: &str| [NoticedDamage::OFFLINE, NoticedDamage::UNREADABLE].contains(&kind);
         let found =
             self.damage.noticed().into_iter().find(|one| one.shard == CATALOG_SHARD && stops_catalog(&one.kind))?;

@@ -4,6 +4,7 @@
 //! If any step fails, the attempt is *void*, and is repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use futures_util::future::{BoxFuture, join_all, try_join_all};
 use kafka_protocol::ResponseError;
 use lockgate_bucket::Bucket;
 use lockgate_catalog::broker_settings::Retention;
-use lockgate_cluster_state::{Address, Feature};
+use lockgate_catalog::{Catalog, CatalogError, CatalogRecord, ChangeError};
+use lockgate_cluster_state::{Address, CATALOG_SHARD, Feature};
 use lockgate_common::extensions::{BackupRequest, RestorePointStatus};
 use lockgate_config::ClusterSettings;
 use lockgate_log::store::StoreError;
@@ -24,6 +26,7 @@ use lockgate_store_bucket::{BucketStore, CA_KEY, PointStore, RestorePoint, Shard
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
 
 use super::driver::DriverHandle;
 use crate::damage::reason;
@@ -36,6 +39,8 @@ const RETRY_PAUSE_MS: std::ops::Range<u64> = 500..1_500;
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 /// How long a listing searches for damage, which is well within a client's timeout.
 const VERIFY_TIME: Duration = Duration::from_secs(10);
+/// The hidden broker config with a random id of the catalog. Earlier releases keep and ignore it.
+const CATALOG_ID: &str = "lockgate.catalog.id";
 
 /// A step that one broker asks of another.
 #[derive(Clone, Serialize, Deserialize)]
@@ -61,6 +66,8 @@ struct OwnedShards {
     shards: BTreeMap<u32, u64>,
     /// The number of data shards in the broker's catalog.
     data_shards: u32,
+    /// The id of the catalog, which only the controller sends, from release 0.5 on.
+    catalog_id: Option<String>,
 }
 
 /// A broker that owns shards.
@@ -111,6 +118,10 @@ struct UsablePoints {
 impl RestorePoints {
     fn points(&self) -> PointStore {
         PointStore::of_cluster(self.bucket.clone())
+    }
+
+    fn catalog_id(&self) -> Option<String> {
+        self.cluster.catalog.image().broker_configs.get(CATALOG_ID).cloned()
     }
 
     pub(super) async fn respond(&self, request: BackupRequest) -> Result<Vec<RestorePointStatus>, ControlError> {
@@ -174,19 +185,22 @@ impl RestorePoints {
         let held = self.ask_all(&owners, PeerRequest::Hold(id.clone())).await;
         let released = self.ask_all(&owners, PeerRequest::Release(id.clone())).await;
         held?;
-        let manifests = released?;
+        let OwnedShards { shards: manifests, catalog_id, .. } = released?;
         // The first users' passwords have to be those in the catalog.
         if points.trust_files().await? != trust_files {
             return Err(void("a secret is being rotated"));
         }
-        let restored_ms = self.cluster.catalog.image().restored.as_ref().map_or(0, |restored| restored.at_ms);
+        let image = self.cluster.catalog.image();
+        let restored_ms = image.restored.as_ref().map_or(0, |restored| restored.at_ms);
+        // The controller's id counts, because this broker may still have the image of a lost catalog.
+        let catalog_id = catalog_id.or_else(|| self.catalog_id()).unwrap_or_default();
         let point = RestorePoint {
             id,
             created_ms,
             expires_ms: created_ms.saturating_add(retention_ms),
             reason: why.to_owned(),
             cluster_id: self.cluster.id.to_string(),
-            origin: RestorePoint::origin_of(&self.bucket, &self.cluster.id, restored_ms),
+            origin: RestorePoint::origin_of(&self.bucket, &self.cluster.id, restored_ms, &catalog_id),
             manifests,
             trust_files,
             is_verified: false,
@@ -214,14 +228,15 @@ impl RestorePoints {
     }
 
     /// Has all owners do a step at the same time, and combines their shards. Fails unless all shards have answered.
-    async fn ask_all(&self, owners: &BTreeSet<Owner>, request: PeerRequest) -> Result<BTreeMap<u32, u64>, StoreError> {
+    async fn ask_all(&self, owners: &BTreeSet<Owner>, request: PeerRequest) -> Result<OwnedShards, StoreError> {
         let mut asked = Vec::new();
         for owner in owners {
             asked.push(self.ask(owner, &request));
         }
         let mut all = OwnedShards::default();
         for answer in join_all(asked).await {
-            let OwnedShards { shards, data_shards } = answer?;
+            let OwnedShards { shards, data_shards, catalog_id } = answer?;
+            all.catalog_id = all.catalog_id.or(catalog_id);
             all.shards.extend(shards);
             all.data_shards = all.data_shards.max(data_shards);
         }
@@ -231,7 +246,7 @@ impl RestorePoints {
                 return Err(void(format_args!("shard {shard} has no owner")));
             }
         }
-        Ok(all.shards)
+        Ok(all)
     }
 
     async fn ask(&self, owner: &Owner, request: &PeerRequest) -> Result<OwnedShards, StoreError> {
@@ -276,7 +291,16 @@ impl RestorePoints {
                     self.before_join(version).await.map_err(|error| void(error.reason))?
                 }
             }
-            Ok(OwnedShards { shards, data_shards: self.cluster.catalog.image().data_shards })
+
+            let catalog = &self.cluster.catalog;
+            let mut catalog_id = None;
+            if shards.contains_key(&CATALOG_SHARD) {
+                if !catalog.leads() || catalog.image().data_shards == 0 {
+                    return Err(void("the controller has not opened the catalog"));
+                }
+                catalog_id = self.catalog_id();
+            }
+            Ok(OwnedShards { shards, data_shards: catalog.image().data_shards, catalog_id })
         })
     }
 
@@ -380,6 +404,20 @@ impl RestorePoints {
             interval_seconds: self.settings.backup_interval_ms / 1_000,
         }
     }
+}
+
+/// Gives a catalog that begins empty an id, and so its points a new origin. The URL and the cluster id can outlive all
+/// records, and the points of an empty cluster must not displace those of the lost one in a backup.
+pub(super) async fn identify_new_catalog(catalog: &Catalog) -> Result<(), CatalogError> {
+    let changed = catalog.change(|image| {
+        let mut records = Vec::new();
+        if image.data_shards == 0 {
+            let value = Some(Uuid::new_v4().to_string());
+            records.push(CatalogRecord::BrokerConfig { name: CATALOG_ID.to_owned(), value });
+        }
+        Ok::<_, Infallible>((records, ()))
+    });
+    changed.await.map_err(|ChangeError::Catalog(error)| error)
 }
 
 /// Has the controller create a point if this broker begins a rollout. A failure is only logged: the broker starts anyway.

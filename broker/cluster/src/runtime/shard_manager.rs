@@ -108,7 +108,7 @@ impl ShardManager {
             }
             let serving = async {
                 match shard.number() {
-                    CATALOG_SHARD => leader.run(shard.clone(), stopped).await,
+                    CATALOG_SHARD => leader.run(shard.clone(), server.config.cluster.create, stopped).await,
                     _ => server.run(shard.clone(), stopped).await,
                 }
             };

@@ -24,7 +24,7 @@ const MAX_SEARCHES: usize = 5;
 const MAX_NAMED_OBJECTS: usize = 8;
 /// SlateDB takes an object of the write-ahead log for a fence unless it is longer than this.
 const FOOTER_BYTES: u64 = 10;
-const REMEDY: &str = "restore the objects, or accept the loss with `lockgate cluster repair`";
+const REMEDY: &str = "restore the objects, or the cluster with `lockgate backup restore`, or accept the loss with `lockgate cluster repair`";
 
 /// What a shard lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]

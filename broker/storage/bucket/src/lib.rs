@@ -75,8 +75,8 @@ use futures_util::future::{BoxFuture, join_all};
 use parking_lot::RwLock;
 
 pub use self::backup::{
-    CA_KEY, PartitionEnd, PointStore, Restore, RestoreOutcome, RestorePoint, RestoreTarget, ShardHold, Transfers,
-    check_no_restore, check_start,
+    CA_KEY, PartitionEnd, PartitionReader, PointPartition, PointReader, PointStore, Restore, RestoreOutcome,
+    RestorePoint, RestoreTarget, ShardHold, Transfers, check_no_restore, check_start, has_lost_catalog, is_emptied,
 };
 pub use self::check::{Fault, PartitionOffsets, Scope, ShardReport, check, check_scope, read_catalog_batches};
 pub use self::cold::ColdReads;

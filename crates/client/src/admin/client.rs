@@ -202,6 +202,27 @@ impl Admin {
             if self.is_lockgate().await? {
                 return self.call_relayed(broker.id, api, request).await;
             }
+            self.call_directly_raw(broker, api, request).await
+        })
+    }
+
+    /// Sends a request that is not relayed to a broker's advertised address.
+    pub(super) async fn call_directly<R: Request + Sync>(
+        &self,
+        broker: &BrokerAddress,
+        api: Api,
+        request: &R,
+    ) -> Result<R::Response> {
+        self.decode_response(api, self.call_directly_raw(broker, api, request).await?)
+    }
+
+    fn call_directly_raw<'a>(
+        &'a self,
+        broker: &'a BrokerAddress,
+        api: Api,
+        request: &'a dyn AnyRequest,
+    ) -> BoxFuture<'a, Result<RawResponse>> {
+        Box::pin(async move {
             let connection = self.connection_to(&broker.server).await?;
             let version = api.version_for(request.api_key(), &connection)?;
             let response = connection.send(version, request).await;

@@ -6,6 +6,7 @@
 mod acl_scope;
 mod acls;
 mod backup;
+mod batches;
 mod client;
 mod clients;
 mod cluster;
@@ -39,6 +40,7 @@ mod users;
 
 pub use acl_scope::AclScope;
 pub use acls::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, UnknownAcl};
+pub use batches::PartitionLeader;
 pub use client::Admin;
 pub use cluster::{Broker, Cluster};
 pub(crate) use configs::DESCRIBE_BATCH_SIZE;

@@ -211,12 +211,17 @@ fn decode_header(version: i16, frame: &mut Bytes) -> Result<ResponseHeader, Conn
     Ok(header)
 }
 
-/// The pause that a response asks for, in its first field.
+/// The pause that a response asks for, mostly in its first field.
 fn throttle_time(key: i16, version: i16, mut response: &[u8]) -> Duration {
     let first_version = match ApiKey::from_code(key) {
         Some(ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate | ApiKey::WriteTxnMarkers)
         | None => {
             return Duration::ZERO;
+        }
+        // Here it is the last field, in the versions without tagged fields.
+        Some(ApiKey::Produce) => {
+            response = &response[response.len().saturating_sub(4)..];
+            1
         }
         // Here the error code comes first.
         Some(ApiKey::OffsetDelete) => {
@@ -271,6 +276,8 @@ mod tests {
         check(ApiKey::CreateTopics, 2..=7, 2, CreateTopicsResponse::default().with_throttle_time_ms(1500));
         check(ApiKey::Fetch, 4..=12, 1, FetchResponse::default().with_throttle_time_ms(1500));
         check(ApiKey::FindCoordinator, 0..=3, 1, FindCoordinatorResponse::default().with_throttle_time_ms(1500));
+        let produced = kafka_protocol::messages::ProduceResponse::default().with_responses(vec![Default::default()]);
+        check(ApiKey::Produce, 3..=8, 1, produced.with_throttle_time_ms(1500));
         let refused = kafka_protocol::messages::OffsetDeleteResponse::default().with_error_code(16);
         check(ApiKey::OffsetDelete, 0..=0, 0, refused.with_throttle_time_ms(1500));
         check(ApiKey::ListGroups, 0..=5, 1, ListGroupsResponse::default().with_throttle_time_ms(1500));

@@ -103,6 +103,8 @@ pub struct RestoreReport {
     /// Topics that got `retention.ms=-1`.
     pub retention_disabled: Vec<String>,
     pub copied: CopiedObjects,
+    /// The size of the objects that the command reads, because no checksum of the store vouches for their copies.
+    pub bytes_to_read: u64,
     /// `None` in a dry run.
     pub check: Option<DamageReport>,
 }

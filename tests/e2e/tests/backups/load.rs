@@ -18,6 +18,7 @@ use lockgate_harness::program::{ProgramEnvironment, installed, workspace};
 use lockgate_harness::streams::{Streams, check_numbers, output_tail};
 use lockgate_harness::until;
 
+use super::one_topic::content;
 use super::{options, prompt_of, restored};
 
 const POINTS: usize = 50;
@@ -72,11 +73,13 @@ fn each_point_under_load_is_restored_complete_and_consistent() -> Result<()> {
     println!("longest wait of a record during a point: {:?} ms", waits.map(|one| one.at_ms - one.sent_ms).max());
     cluster.brokers.iter_mut().try_for_each(|broker| broker.kill())?;
 
+    let cluster_url = format!("file://{}", cluster.bucket().display());
     let restore_and_check = |index: usize| {
         let point = &points[index];
         let restore = format!("lockgate backup restore {} --to $NEW --disable-retention", point.id);
         let new = restored(&prompt, &restore, &Options::default())?;
         check(&new, point, &acknowledged).with_context(|| format!("point {index}\n{}", new.log_tails()))?;
+        compare_single_topic(&new, point, &cluster_url).with_context(|| format!("point {index}"))?;
         if index == POINTS - 2 {
             continue_streams(&new).with_context(|| new.log_tails())?;
         }
@@ -236,6 +239,14 @@ fn check(cluster: &Cluster, point: &Point, acknowledged: &[Acknowledged]) -> Res
         transactions.len(),
         brief.len()
     );
+    Ok(())
+}
+
+/// `lockgate backup restore-topic` brings back the same transactions as the restore of the whole cluster.
+fn compare_single_topic(restored: &Cluster, point: &Point, from: &str) -> Result<()> {
+    let prompt = prompt_of(restored)?;
+    prompt.run(&format!("lockgate backup restore-topic ledger {} --from {from}", point.id))?;
+    ensure!(content(&prompt, "restored.ledger")? == content(&prompt, "ledger")?, "the single topic differs");
     Ok(())
 }
 

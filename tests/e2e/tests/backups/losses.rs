@@ -2,38 +2,26 @@
 
 use std::path::Path;
 
-use anyhow::{Result, ensure};
-use lockgate_harness::broker::{Broker, Options, free_ports};
+use anyhow::{Context, Result, ensure};
+use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::cluster::Cluster;
-use lockgate_harness::guide::Prompt;
 use lockgate_harness::mirrors::TIMEOUT;
 use lockgate_harness::{step, until};
 
-use super::{options, prompt_of, restored};
+use super::stores::{new_store, prompt_with_store, url};
+use super::{copied_cluster, options, prompt_of, restored};
 
 const COUNT: &str = "lockgate consume orders -b -e -f '%o\n' | wc -l";
 
-/// A cluster with 10 records in each of two shards, whose point is copied to `BACKUP`.
-fn copied_cluster() -> Result<(Cluster, Prompt)> {
-    let cluster = Cluster::of_folder(1, |_| options(&["shards = 2", "balance = false"]))?;
-    let mut prompt = prompt_of(&cluster)?;
-    prompt.setup += &format!(" BACKUP=file://$PWD/backup BUCKET={}", cluster.bucket().display());
-    prompt.run(
-        "lockgate topic create orders --partitions 2
-        for partition in 0 1; do seq -f order-%g 10 | lockgate produce orders --partition $partition; done
-        lockgate backup create; lockgate backup copy --to $BACKUP",
-    )?;
-    Ok((cluster, prompt))
-}
-
 /// A broker on the bucket in this folder ends with the status 1 and this reason, and creates no cluster.
 fn refuses_start(folder: &Path, setting: &str, reason: &str) -> Result<()> {
+    let had_files = folder.join("public").exists();
     let [port] = free_ports();
     let table = format!("[cluster]\nurl = 'file://{}'\nbind = '127.0.0.1:{port}'\n{setting}", folder.display());
     let mut broker = Broker::launched(&Options { tables: vec![table], ..Options::default() })?;
     let status = until(TIMEOUT, "the broker ends", || broker.ended().ok().flatten())?;
     ensure!(status.code() == Some(1) && broker.log_text().contains(reason), "{status}: {}", broker.log_text());
-    ensure!(!folder.join("public").exists(), "the broker has begun a cluster");
+    ensure!(folder.join("public").exists() == had_files, "the broker has begun a cluster");
     Ok(())
 }
 
@@ -51,6 +39,138 @@ fn empty_cluster_displaces_no_point_of_the_lost_one() -> Result<()> {
     ensure!(refusal.contains(&id), "{refusal}");
     let dry_run = format!("lockgate backup restore {id} --from $BACKUP --to file://$PWD/new --dry-run");
     prompt.prints(&dry_run, "orders: end offsets 10,10; newest record 20").map(drop)
+}
+
+/// Prints how many intact points each origin has in the backup.
+const POINTS_BY_ORIGIN: &str = "lockgate --json backup verify --from $BACKUP --checksums >points
+    jq -c 'group_by(.origin) | map(length) | sort' points";
+const CREATE_AND_COPY: &str = "lockgate backup create; lockgate backup copy --to $BACKUP --keep 2";
+
+#[test]
+fn cluster_that_a_repair_has_left_empty_displaces_no_point() -> Result<()> {
+    let (mut cluster, prompt) = copied_cluster()?;
+    prompt.run(CREATE_AND_COPY)?;
+    let copied = prompt.run("lockgate --json backup list | jq -j '.[-1].id'")?;
+    let uncopied = prompt.run("lockgate --json backup create | jq -j .id")?;
+
+    step("lose the shards, and repair instead of restoring");
+    cluster.brokers[0].kill()?;
+    prompt.run("rm -r $BUCKET/shards")?;
+    names_restore_first(&prompt.prints("lockgate cluster repair --direct", "objects are gone")?)?;
+    refuses_start(&cluster.bucket(), "create = false", "has lost its catalog")?;
+
+    step("begin an empty cluster, whose manifests reach the numbers of the lost ones");
+    cluster.brokers[0].start_again()?;
+    prompt.run(&[CREATE_AND_COPY; 4].join("\n"))?;
+    prompt.fails(&format!("lockgate backup copy {uncopied} --to $BACKUP --keep 1"), "has begun again")?;
+    prompt.fails(&format!("lockgate backup restore {uncopied} --to file://$PWD/new --dry-run"), "has begun again")?;
+
+    prompt.prints(POINTS_BY_ORIGIN, "[2,2]")?;
+    prompt.run(&format!("lockgate backup restore-topic orders {copied} --from $BACKUP --as orders"))?;
+    prompt.prints(COUNT, "20").map(drop)
+}
+
+#[test]
+fn cluster_keeps_its_origin_when_it_restarts() -> Result<()> {
+    let (mut cluster, prompt) = copied_cluster()?;
+    cluster.brokers[0].stop()?;
+    cluster.join(&options(&["shards = 2", "create = false"]))?;
+    prompt.run(&[CREATE_AND_COPY; 2].join("\n"))?;
+    prompt.prints(POINTS_BY_ORIGIN, "[2]").map(drop)
+}
+
+#[test]
+#[ignore = "make test-backups"]
+fn upgrade_and_rollback_keep_the_origin_and_the_backups() -> Result<()> {
+    let earlier = std::env::var("LOCKGATE_BASELINE").context("LOCKGATE_BASELINE must name the release before")?;
+    let current = binary("lockgate")?.display().to_string();
+    let top = vec!["hold_features = true".to_owned()];
+    let held = Options { program: Some(earlier.clone()), top, ..options(&["shards = 2"]) };
+    let mut cluster = Cluster::of_folder(2, |_| held.clone())?;
+    let store = new_store()?;
+    let mut prompt = prompt_with_store(&cluster)?;
+    prompt.setup += &format!(" BACKUP='{}'", url(&store, "backup"));
+    prompt.run("lockgate topic create orders; seq 20 | lockgate produce orders")?;
+    prompt.run(&CREATE_AND_COPY.replace("lockgate", &earlier))?;
+
+    for (round, program) in [&current, &current, &earlier, &earlier].into_iter().enumerate() {
+        step(&format!("replace a broker with {program}"));
+        let broker = &mut cluster.brokers[round % 2];
+        broker.stop()?;
+        broker.use_program(program);
+        broker.start_again()?;
+
+        prompt.run(&CREATE_AND_COPY.replace("lockgate", program))?;
+        for (name, reader) in [("earlier", &earlier), ("current", &current)] {
+            prompt.prints(&POINTS_BY_ORIGIN.replace("lockgate", reader), "[2]")?;
+            let new = url(&store, &format!("{name}-{round}"));
+            prompt.prints(&format!("{reader} backup restore --from $BACKUP --to '{new}'"), "end offsets 20")?;
+        }
+        prompt.prints(&format!("lockgate backup restore-topic orders --from $BACKUP --as t{round}"), "all 20")?;
+    }
+    Ok(())
+}
+
+fn names_restore_first(message: &str) -> Result<()> {
+    let restore = message.find("lockgate backup restore").with_context(|| message.to_owned())?;
+    let repair = message.find("lockgate cluster repair").with_context(|| message.to_owned())?;
+    ensure!(restore < repair, "{message}");
+    Ok(())
+}
+
+/// Waits until `/readyz` fails for this reason, and returns its text.
+fn wait_until_unready(broker: &Broker, reason: &str) -> Result<String> {
+    until(TIMEOUT, reason, || match broker.health("/readyz") {
+        Ok((503, text)) if text.contains(reason) => Some(text),
+        _ => None,
+    })
+    .with_context(|| broker.log_tail())
+}
+
+#[test]
+fn bucket_that_is_emptied_under_a_running_broker_is_named() -> Result<()> {
+    const GONE: &str = "objects are gone";
+    let cluster = Cluster::of_folder(1, |_| options(&["shards = 1", "garbage_age_ms = 1000"]))?;
+    let broker = &cluster.brokers[0];
+    let prompt = prompt_of(&cluster)?;
+    let bucket = cluster.bucket().display().to_string();
+
+    step("take all objects away");
+    prompt.run(&format!("mkdir {bucket}.lost; mv {bucket}/* {bucket}.lost"))?;
+    names_restore_first(&wait_until_unready(broker, GONE)?)?;
+    until(TIMEOUT, "the log names it", || broker.log_text().contains("bucket emptied").then_some(()))?;
+    names_restore_first(&prompt.fails("lockgate cluster status", GONE)?)?;
+    names_restore_first(&prompt.fails("lockgate cluster check --direct", GONE)?)?;
+
+    step("put them back");
+    broker.pause()?;
+    prompt.run(&format!("rm -rf {bucket}/*; mv {bucket}.lost/* {bucket}"))?;
+    broker.resume()?;
+    until(TIMEOUT, "the broker is ready", || broker.health("/readyz").ok().filter(|(status, _)| *status == 200))
+        .map(drop)
+}
+
+#[test]
+fn running_broker_begins_no_empty_catalog_after_a_repair() -> Result<()> {
+    let mut cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
+    cluster.brokers[0].stop()?;
+    std::fs::remove_dir_all(cluster.bucket().join("shards/0"))?;
+    cluster.launch_another(&options(&["shards = 1", "create = false"]))?;
+    let broker = &cluster.brokers[1];
+    let prompt = prompt_of(&cluster)?;
+
+    names_restore_first(&wait_until_unready(broker, "is missing manifest/")?)?;
+    prompt.run("lockgate cluster repair --direct")?;
+    wait_until_unready(broker, "`cluster.create` is false").map(drop)
+}
+
+#[test]
+fn backup_below_the_url_of_its_cluster_gets_a_warning() -> Result<()> {
+    let (_cluster, prompt) = copied_cluster()?;
+    prompt.prints("lockgate backup copy --to $LOCKGATE_CLUSTER/backup 2>&1", "warning: the backup is below")?;
+    let beside = prompt.run("lockgate backup copy --to $LOCKGATE_CLUSTER-backup 2>&1")?;
+    ensure!(!beside.contains("warning"), "{beside}");
+    Ok(())
 }
 
 #[test]

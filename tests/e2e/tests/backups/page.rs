@@ -87,7 +87,9 @@ fn commands_of_the_page_restore_a_cluster_beside_the_original() -> Result<()> {
     at_new.fails(&format!("{} backup create", alice(&new.brokers[0])), "Alter")?;
 
     step("get the deleted topic back into the original");
-    prompt.run(&format!("NEW=file://{}\n{}", new.bucket().display(), block("### One topic")?))?;
+    prompt.prints(&block("### One topic")?, "Restored all 100 records")?;
+    prompt.prints("lockgate consume orders-again -b -e | wc -l", "100")?;
+    prompt.run(&format!("NEW=file://{}\n{}", new.bucket().display(), block("### One topic with its offsets")?))?;
     prompt.prints("lockgate consume restored.orders -b -e | wc -l", "100")?;
 
     step("write to the restored cluster");

@@ -10,6 +10,7 @@ use lockgate_bucket::Bucket;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::emulator::Emulator;
 use lockgate_harness::guide::Prompt;
+use lockgate_harness::step;
 use lockgate_log::store::conformance::batch;
 use lockgate_store_bucket::testing::write_sample_point;
 use lockgate_tools::bench::store::{DataObjects, Delays, MeteredStore, ObjectKind};
@@ -20,12 +21,21 @@ use super::{options, prompt_of, restored};
 
 const SMALL_OBJECT_BYTES: usize = 460 << 10;
 
-fn new_store() -> Result<MeteredStore> {
+pub(super) fn new_store() -> Result<MeteredStore> {
     MeteredStore::start(Delays::S3, DataObjects::Keep)
 }
 
-fn url(store: &MeteredStore, prefix: &str) -> String {
+pub(super) fn url(store: &MeteredStore, prefix: &str) -> String {
     format!("s3://bucket/{prefix}?region=us-east-1&endpoint=http://{}", store.address())
+}
+
+/// A prompt that also has the keys of the stores.
+pub(super) fn prompt_with_store(cluster: &Cluster) -> Result<Prompt> {
+    let mut prompt = prompt_of(cluster)?;
+    for (name, value) in MeteredStore::environment() {
+        prompt.setup += &format!(" {name}={value}");
+    }
+    Ok(prompt)
 }
 
 /// A store with a point below `cluster/`.
@@ -66,6 +76,59 @@ fn store_copies_by_itself_and_the_result_is_read() -> Result<()> {
     let traffic = store.counts().total();
     ensure!(traffic.written_bytes < 1 << 16 && traffic.read_bytes > 10 << 20, "{traffic:?}");
     Ok(())
+}
+
+#[test]
+fn restore_reads_only_the_objects_without_a_matching_checksum() -> Result<()> {
+    const BYTES: u64 = 20 * 900_000;
+    let cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
+    let store = new_store()?;
+    let prompt = prompt_with_store(&cluster)?;
+    let first = url(&store, "first");
+    let backup = url(&store, "backup");
+    let restore = |to: &str| format!("lockgate backup restore --from '{backup}' --to '{}'", url(&store, to));
+    let bytes_read_by = |command: &str| {
+        let before = store.counts();
+        prompt.run(command).map(|_| store.counts().since(&before).total().read_bytes)
+    };
+    let announced_bytes = || -> Result<u64> {
+        Ok(prompt.run(&format!("{} --dry-run --json | jq -j .bytes_to_read", restore("none")))?.parse()?)
+    };
+    prompt.run(&format!(
+        "lockgate topic create large; printf '%0900000d\n' $(seq 20) | lockgate produce large
+        lockgate backup create; lockgate backup copy --to '{first}'"
+    ))?;
+
+    step("a backup reads each object once, and merges many lists of checksums");
+    let copy = format!("lockgate backup copy --from '{first}' --to '{backup}' --keep 1");
+    let read = bytes_read_by(&copy)?;
+    ensure!((BYTES..BYTES + BYTES / 10).contains(&read), "{read}");
+    let (object, mut content) = store.last_object("backup/private/backup/clusters/")?;
+    let (shard, _) = object.split_once("/records/").context("no data object")?;
+    for number in 0..40 {
+        store.insert(&format!("{shard}/checksums/z{number}"), "a list that is corrupt".into());
+    }
+    prompt.run(&copy)?;
+    ensure!(store.last_object(&format!("{shard}/checksums/z")).is_err());
+
+    step("a restore reads next to nothing");
+    ensure!(announced_bytes()? < BYTES / 100);
+    let read = bytes_read_by(&restore("new"))?;
+    ensure!(read < BYTES / 100, "{read}");
+    prompt.run(&format!("lockgate --cluster '{}' cluster check --direct --checksums", url(&store, "new")))?;
+
+    step("an object that has changed is read");
+    content[1_000] ^= 1;
+    store.insert(&object, content.clone().into());
+    ensure!(announced_bytes()? >= content.len() as u64);
+    prompt.fails(&restore("damaged"), "corrupt")?;
+
+    step("a store that refuses to copy says why");
+    store.refuse_copies();
+    let other = url(&store, "other");
+    prompt
+        .prints(&format!("lockgate backup copy --from '{first}' --to '{other}' 2>&1"), "machine: AccessDenied")
+        .map(drop)
 }
 
 #[test]

@@ -20,7 +20,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use self::format::switch_format;
+use super::damage::EMPTY_CATALOG;
 use super::moves::Mover;
+use super::restore_points::identify_new_catalog;
 use crate::runtime::driver::{DriverHandle, DriverStatus};
 
 /// Published addresses are written again after this time, in case their object was deleted.
@@ -49,14 +51,14 @@ pub(super) struct CatalogLeader {
 }
 
 impl CatalogLeader {
-    /// Runs the catalog until `stop`, or until the shard fails.
-    pub(super) async fn run(&self, shard: Arc<Shard>, stop: CancellationToken) {
+    /// Runs the catalog until `stop`, or until the shard fails. `may_create` is the setting `cluster.create`.
+    pub(super) async fn run(&self, shard: Arc<Shard>, may_create: bool, stop: CancellationToken) {
         self.store.insert(shard.clone());
         let mut failed = shard.failed();
         tokio::select! {
             () = stop.cancelled() => {}
             _ = failed.wait_for(Option::is_some) => {}
-            () = self.lead(&shard) => {}
+            () = self.lead(&shard, may_create) => {}
         }
         self.catalog.stop_leading();
         self.logs.release(&[CATALOG_PARTITION]);
@@ -65,8 +67,8 @@ impl CatalogLeader {
         }
     }
 
-    async fn lead(&self, shard: &Shard) {
-        while let Err(error) = self.open_catalog(shard).await {
+    async fn lead(&self, shard: &Shard, may_create: bool) {
+        while let Err(error) = self.open_catalog(shard, may_create).await {
             tracing::warn!(%error, "catalog not opened by the new controller, retrying");
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -128,9 +130,15 @@ impl CatalogLeader {
         }
     }
 
-    async fn open_catalog(&self, shard: &Shard) -> anyhow::Result<()> {
+    async fn open_catalog(&self, shard: &Shard, may_create: bool) -> anyhow::Result<()> {
         // Only an empty shard gets a new catalog.
         let first = shard.partitions().is_empty();
+        if first && !may_create && shard.check_for_lost_catalog().await? {
+            tracing::error!("catalog not created: {EMPTY_CATALOG}");
+            // No retry would help. The broker keeps the shard, so that `/readyz` shows the reason.
+            return std::future::pending().await;
+        }
+
         self.logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), first).await?;
         let log = Box::new(PartitionCatalogLog::new(self.logs.clone(), self.clock.clone()));
         let version = self.catalog.lead(log, self.replication.clone()).await?;
@@ -142,6 +150,7 @@ impl CatalogLeader {
         // Brokers accept clients as soon as there are data shards, so the format and the first users come before.
         switch_format(&self.catalog, shard, false).await?;
         self.trust.install_users(&self.catalog).await?;
+        identify_new_catalog(&self.catalog).await?;
         self.catalog.add_data_shards(self.data_shards).await?;
         Ok(())
     }

@@ -14,7 +14,7 @@ use super::inventory::{Inventory, file_ids, needed_objects};
 use super::lock::Locks;
 use super::plan::{Listings, ShardPlan};
 use super::transfer::{CorruptObjects, Transfers, differs};
-use super::{BACKUP, PARALLEL_SHARDS, PointStore, RestorePoint, delete_all, failed, put};
+use super::{BACKUP, PARALLEL_SHARDS, PointStore, RestorePoint, delete_all, failed, put, store_checksums};
 use crate::check::snapshot::{Snapshot, get, list, stem};
 use crate::integrity::has_objects;
 use crate::validation::has_valid_checksum;
@@ -88,6 +88,7 @@ impl PointStore {
         let plan_shard = |(number, manifest)| async move {
             let mut listed = Listings::read(source, target, number).await?;
             let shard = listed.source.snapshot(source, number, manifest).await?;
+            from.check_manifest(point, &shard)?;
             let mut verified = Snapshot::empty(target, number);
             if shard.is_manifest_lost {
                 return Ok((ShardPlan::empty(shard.into(), target), listed.target));
@@ -112,11 +113,19 @@ impl PointStore {
         transfers.run(&plans, CorruptObjects::Skip).await?;
         if let Some(first) = from.status_after(point, &plans).await?.damaged_objects.first() {
             return Err(corrupt(format_args!(
-                "the restore point {} was not copied: {} is {} in the source. Restore an earlier version of it, or use \
-                 another point; `lockgate backup verify --checksums` names all damage",
-                point.id, first.name, first.state
+                "the restore point {0} was not copied: {1} is {2} in the source. Restore an earlier version of it, or use \
+                 another point; `lockgate backup verify {0} --from {3} --checksums` names all damage",
+                point.id,
+                first.name,
+                first.state,
+                from.quoted_url()
             )));
         }
+
+        for plan in &plans {
+            plan.checksums.write_verified(target, plan.source.number).await?;
+        }
+
         // The record comes last, so that the backup lists only complete points.
         let verified = RestorePoint { is_verified: true, ..point.clone() };
         if same != Some(&verified) {
@@ -179,7 +188,8 @@ impl Unused {
         }
         let records = folders.folder("records");
         let objects = self.listed.objects.into_entries().map(move |(name, _)| name.path(&records));
-        delete_all(data, objects.chain(files.into_keys()).chain(manifests.into_keys())).await
+        delete_all(data, objects.chain(files.into_keys()).chain(manifests.into_keys())).await?;
+        store_checksums::prune(data, number, kept.is_empty()).await
     }
 }
 

@@ -9,6 +9,8 @@
 //! | those that a target lacks are copied, read back and verified | [`plan`], [`transfer`], [`window`], [`checksums`] |
 //! | in a backup they get the point's record | [`copy`], [`lock`] |
 //! | in a new cluster they get new manifests | [`restore`], [`target`] |
+//! | the store's own checksums spare a restore the reading | [`store_checksums`] |
+//! | single partitions are read where they are | [`reader`] |
 //!
 //! Invariant: the holds overlap, so a point is a state that a crash of all brokers could have left.
 
@@ -19,7 +21,9 @@ mod inventory;
 mod lock;
 pub(super) mod pinned;
 mod plan;
+mod reader;
 mod restore;
+mod store_checksums;
 mod target;
 #[cfg(any(test, feature = "testing"))]
 pub(super) mod testing;
@@ -35,6 +39,7 @@ use std::sync::Arc;
 use chrono::{DateTime, Datelike, Timelike};
 use futures_util::{StreamExt, stream};
 use lockgate_bucket::{Bucket, store_error_reason};
+use lockgate_common::display::shell_quoted;
 use lockgate_common::extensions::{DamagedObject, RestorePointStatus};
 use lockgate_log::store::StoreError;
 use object_store::memory::InMemory;
@@ -43,10 +48,12 @@ use object_store::{Error, ObjectStoreExt};
 use serde::{Deserialize, Serialize};
 
 pub use self::hold::ShardHold;
+use self::pinned::PointCheckpoint;
+pub use self::reader::{PartitionReader, PointPartition, PointReader};
 pub use self::restore::{PartitionEnd, Restore};
-pub use self::target::{RestoreOutcome, RestoreTarget, check_no_restore, check_start};
+pub use self::target::{RestoreOutcome, RestoreTarget, check_no_restore, check_start, has_lost_catalog, is_emptied};
 pub use self::transfer::Transfers;
-use super::check::snapshot::{get, list};
+use super::check::snapshot::{Snapshot, get, list};
 use super::integrity::{has_objects, read_manifest};
 use super::{corrupt, rejected, unknown};
 
@@ -111,9 +118,10 @@ impl RestorePoint {
         format!("{}{day:04}-{clock:06}-{:03}", time.year(), time.timestamp_subsec_millis())
     }
 
-    /// Computes a cluster's `origin`. `restored_ms` is the time when the cluster was restored, or 0.
-    pub fn origin_of(bucket: &Bucket, cluster_id: &str, restored_ms: i64) -> u32 {
-        crc32c::crc32c(format!("{} {cluster_id} {restored_ms}", bucket.object_url("")).as_bytes())
+    /// Computes a cluster's `origin`. `restored_ms` is the time when the cluster was restored, or 0. `catalog_id` is empty
+    /// for a catalog that release 0.4 or an earlier one has begun, which so keeps its origin.
+    pub fn origin_of(bucket: &Bucket, cluster_id: &str, restored_ms: i64, catalog_id: &str) -> u32 {
+        crc32c::crc32c(format!("{} {cluster_id} {restored_ms}{catalog_id}", bucket.object_url("")).as_bytes())
     }
 
     pub fn status(&self) -> RestorePointStatus {
@@ -152,6 +160,33 @@ impl PointStore {
         self.is_backup
     }
 
+    /// The URL as a word of a command that a message advises.
+    pub fn quoted_url(&self) -> String {
+        shell_quoted(&self.bucket.url)
+    }
+
+    /// The command that deletes a point here.
+    pub fn delete_command(&self, id: &str) -> String {
+        let flag = if self.is_backup { "--from" } else { "--cluster" };
+        format!("lockgate backup delete {} {flag} {}", shell_quoted(id), self.quoted_url())
+    }
+
+    /// Fails if the shard's manifest is not the point's. A shard that has begun again uses the numbers of its lost
+    /// manifests again, while the records of its points remain.
+    fn check_manifest(&self, point: &RestorePoint, shard: &Snapshot) -> Result<(), StoreError> {
+        let Some(manifest) = &shard.manifest else { return Ok(()) };
+        if self.is_backup || PointCheckpoint::all(manifest).iter().any(|checkpoint| checkpoint.point == point.id) {
+            return Ok(());
+        }
+
+        Err(corrupt(format_args!(
+            "the restore point {} is lost at {}: shard {} has begun again since. Use a backup of it, or a later point",
+            point.id,
+            self.bucket.object_url(""),
+            shard.number
+        )))
+    }
+
     fn folder(&self) -> Path {
         if self.is_backup { self.bucket.path(BACKUP).join("points") } else { self.bucket.path(POINTS) }
     }
@@ -173,7 +208,10 @@ impl PointStore {
         let Some(json) = get(&self.bucket, &path).await? else { return Ok(None) };
         match RestorePoint::parse(&json) {
             Some(point) => Ok(Some(point)),
-            None => Err(corrupt(format_args!("{path} is not a valid restore point; delete it"))),
+            None => Err(corrupt(format_args!(
+                "{path} is not a valid restore point; delete it with `{}`",
+                self.delete_command(id)
+            ))),
         }
     }
 
@@ -189,7 +227,8 @@ impl PointStore {
 
     fn not_found(&self, id: &str) -> StoreError {
         let url = self.bucket.object_url("");
-        rejected(format_args!("restore point {id:?} does not exist at {url}; see `lockgate backup list`"))
+        let from = self.quoted_url();
+        rejected(format_args!("restore point {id:?} does not exist at {url}; see `lockgate backup list --from {from}`"))
     }
 
     /// Reads the point with this id, or else the newest. If a backup has several origins, the newest may be that of an
@@ -224,7 +263,7 @@ impl PointStore {
     }
 
     /// Reads the points whose records are not corrupt, oldest first.
-    async fn read_valid(&self) -> Result<Vec<RestorePoint>, StoreError> {
+    pub async fn read_valid(&self) -> Result<Vec<RestorePoint>, StoreError> {
         self.read_each().await?.into_iter().filter(|read| !matches!(read, Err(StoreError::Corrupt(_)))).collect()
     }
 
@@ -274,7 +313,11 @@ impl PointStore {
     pub async fn delete(&self, id: &str) -> Result<(), StoreError> {
         let path = self.folder().join(id);
         if get(&self.bucket, &path).await?.is_none() {
-            return Err(self.not_found(id));
+            if self.is_backup {
+                return Err(self.not_found(id));
+            }
+            // A broker's client may have no rights on the bucket.
+            return Err(rejected(format_args!("restore point {id:?} does not exist; see `lockgate backup list`")));
         }
         delete(&self.bucket, &path).await
     }

@@ -11,6 +11,7 @@ use lockgate_log::store::StoreError;
 use object_store::ObjectMeta;
 
 use super::inventory::{Inventory, ObjectSizes, file_ids, needed_objects};
+use super::store_checksums::StoreChecksums;
 use crate::check::Fault;
 use crate::check::snapshot::{Snapshot, StoredFile, file_path};
 use crate::objects::layout::ObjectName;
@@ -35,6 +36,7 @@ pub(super) struct ShardPlan {
     pub(super) bytes: u64,
     /// The number of objects with which nothing has to be done.
     pub(super) skipped: u64,
+    pub(super) checksums: Arc<StoreChecksums>,
 }
 
 /// The listings of one shard on both sides.
@@ -52,7 +54,15 @@ impl Listings {
 
 impl ShardPlan {
     pub(super) fn empty(source: Arc<Snapshot>, target: &Bucket) -> Self {
-        Self { source, target: target.clone(), files: Vec::new(), objects: BTreeMap::new(), bytes: 0, skipped: 0 }
+        Self {
+            source,
+            target: target.clone(),
+            files: Vec::new(),
+            objects: BTreeMap::new(),
+            bytes: 0,
+            skipped: 0,
+            checksums: Arc::default(),
+        }
     }
 
     /// Plans a copy. `verified` is the target's shard at a verified point, or an empty one. The target's listing is left

@@ -17,6 +17,7 @@ use slatedb::PrefixExtractor;
 use tokio::sync::watch;
 
 use super::plan::{Listings, ShardPlan};
+use super::store_checksums::StoreChecksums;
 use super::transfer::{CorruptObjects, Transfers};
 use super::{
     CA_KEY, PARALLEL_SHARDS, PointStore, RestorePoint, RestoreTarget, TRUST_FILES, delete, memory_bucket, put,
@@ -70,6 +71,10 @@ impl Restore {
             |(number, manifest)| plan(source, if number == 0 { memory } else { target.bucket }, number, manifest);
         let planned = stream::iter(point.manifests.clone()).map(plan_shard).buffered(PARALLEL_SHARDS);
         let plans: Vec<_> = planned.try_collect().await?;
+        for plan in &plans {
+            from.check_manifest(&point, &plan.source)?;
+        }
+
         let first = plans.first().filter(|plan| plan.source.number == 0 && !plan.files.is_empty());
         let first = first.ok_or_else(|| corrupt("the restore point has lost its catalog, shard 0; use another one"))?;
         let time_ms = write_catalog(first, 0).await?;
@@ -86,6 +91,19 @@ impl Restore {
         let store = BucketStore::new(Arc::new(|_| Some(0)));
         store.insert(catalog.clone());
         Ok(Self { from: from.clone(), point, plans, catalog, catalog_damage, store, clock })
+    }
+
+    /// Loads the store's checksums that the backup has recorded. Returns the size of the objects that still have to be read.
+    pub async fn load_checksums(&mut self, transfers: &Transfers) -> Result<u64, StoreError> {
+        let mut bytes: u64 = self.plans.iter().map(|plan| plan.bytes).sum();
+        if self.from.is_backup && self.point.is_verified && transfers.has_copier() {
+            for plan in &mut self.plans[1..] {
+                let (checksums, covered_bytes) = StoreChecksums::load(plan).await?;
+                plan.checksums = Arc::new(checksums);
+                bytes -= covered_bytes;
+            }
+        }
+        Ok(bytes)
     }
 
     pub async fn partition_ends(&self) -> Result<BTreeMap<PartitionId, PartitionEnd>, StoreError> {

@@ -1,5 +1,6 @@
 //! Who may write at a URL: a restore, or brokers. Each writes its first object and then looks for the other's.
 
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt};
 use lockgate_bucket::Bucket;
 use lockgate_common::extensions::{DamageReport, RestorePointStatus};
@@ -8,8 +9,10 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{BACKUP, CA_KEY, POINTS, RestorePoint, delete, delete_all, put};
-use crate::check::snapshot::{get, list};
-use crate::integrity::has_objects;
+use crate::check::retry;
+use crate::check::snapshot::{Snapshot, get, list};
+use crate::integrity::{has_objects, read_manifest};
+use crate::keys::SegmentPrefix;
 use crate::rejected;
 
 /// The object that names the point while a restore runs, so that the same command can continue it.
@@ -18,6 +21,9 @@ const MARKER: &str = "shards/0/restoring";
 const OUTCOME: &str = "private/restored.json";
 /// The folder that has objects once brokers have served the cluster.
 const CONTROLLERS: &str = "controller";
+const ADMIN_CREDENTIAL: &str = "admin/admin.json";
+/// The fence of the first controller, which is written once, and which garbage collection keeps.
+const FIRST_FENCE: &str = "shards/0/wal/00000000000000000001.sst";
 
 /// How a restore has ended. A repeated command reports the same.
 #[derive(Serialize, Deserialize)]
@@ -55,15 +61,62 @@ pub async fn check_start(bucket: &Bucket, may_create: bool) -> Result<(), StoreE
     if may_create {
         return Ok(());
     }
-    // Brokers that outlive their bucket can write shards again, but none of these files.
-    let has_secrets = has_object(bucket, CA_KEY).await? || has_object(bucket, "admin/admin.json").await?;
-    if !has_secrets || !has_folder(bucket, "shards").await? {
+
+    if !has_secrets(bucket).await? || !has_folder(bucket, "shards").await? {
         return Err(rejected(format_args!(
             "there is no cluster at {url}, and `cluster.create` is false; check `cluster.url`, or restore the cluster \
-             there with `lockgate backup restore`"
+             with `lockgate backup restore`, which needs an empty URL"
+        )));
+    }
+    if has_lost_catalog(bucket).await? {
+        return Err(rejected(format_args!(
+            "the cluster at {url} has lost its catalog with all topics, and `cluster.create` is false; restore it to \
+             a new URL with `lockgate backup restore`, or set `cluster.create = true` to begin an empty cluster"
         )));
     }
     Ok(())
+}
+
+/// Brokers that outlive their bucket can write shards again, but none of these files.
+async fn has_secrets(bucket: &Bucket) -> Result<bool, StoreError> {
+    Ok(has_object(bucket, CA_KEY).await? || has_object(bucket, ADMIN_CREDENTIAL).await?)
+}
+
+/// Whether a controller would begin an empty catalog, although the cluster has had one.
+pub fn has_lost_catalog(bucket: &Bucket) -> BoxFuture<'_, Result<bool, StoreError>> {
+    Box::pin(retry(move || async move {
+        // The credential is pending until the first catalog has it, so it has to be read before the shard.
+        if let Some(json) = get(bucket, &bucket.path(ADMIN_CREDENTIAL)).await?
+            && serde_json::from_slice::<serde_json::Value>(&json).is_ok_and(|credential| credential["pending"] == true)
+        {
+            return Ok(false);
+        }
+
+        // Mostly the manifest shows that there are records, which spares reading the write-ahead log.
+        let is_record = |key: &[u8]| SegmentPrefix::parse(key) != Some(SegmentPrefix::META);
+        if let Ok(Some(manifest)) = read_manifest(bucket, 0).await
+            && manifest.segments().iter().any(|segment| is_record(segment.prefix()))
+        {
+            return Ok(false);
+        }
+
+        // A damaged shard stays offline, and brokers report why.
+        let shard = match Snapshot::read(bucket, 0).await {
+            Err(StoreError::Corrupt(_)) => return Ok(false),
+            read => read?,
+        };
+        let has_records = shard.wal.keys().any(|key| is_record(key))
+            || shard.files.keys().any(|prefix| *prefix != SegmentPrefix::META);
+        Ok(!has_records && shard.damaged.into_inner().is_empty())
+    }))
+}
+
+/// Whether the objects of a cluster that has run are gone. In an intact bucket, this is one request.
+pub async fn is_emptied(bucket: &Bucket) -> Result<bool, StoreError> {
+    if has_object(bucket, FIRST_FENCE).await? {
+        return Ok(false);
+    }
+    Ok(!has_secrets(bucket).await? || !has_folder(bucket, "shards/0/manifest").await?)
 }
 
 /// Fails while a restore to this URL is unfinished.

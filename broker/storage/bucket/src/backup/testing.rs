@@ -5,13 +5,15 @@ use bytes::Bytes;
 use lockgate_bucket::Bucket;
 use lockgate_log::store::StoreError;
 use slatedb::PrefixExtractor;
+use uuid::Uuid;
 
+use super::pinned::PointCheckpoint;
 use super::{CA_KEY, PointStore, RestorePoint, put};
 use crate::check::snapshot::Snapshot;
 use crate::keys::{self, RetentionClass, SegmentPrefix, SegmentPrefixExtractor};
 use crate::objects::layout::{ObjectId, ObjectName, ObjectRow, ObjectRun};
 use crate::repair::files::FileWriter;
-use crate::repair::manifest::Manifest;
+use crate::repair::manifest::{Checkpoint, Manifest};
 use crate::validation::with_checksum;
 use crate::writer::WriteOp;
 
@@ -52,10 +54,13 @@ pub async fn write_sample_point(
         }
         manifest.trees.entry(prefix.to_bytes()).or_default().l0.extend(files.finish().await?);
     }
+    let id = RestorePoint::id_at(0);
+    let name = PointCheckpoint::name(&id, ObjectId { epoch: 1, counter: objects });
+    manifest.checkpoints.push(Checkpoint { id: Uuid::new_v4(), manifest_id: 1, created_seconds: 0, name });
     let path = shard.numbered("manifest", 1);
     put(bucket, &path, with_checksum(&path, manifest.encode(SegmentPrefixExtractor.name()).into())).await?;
     let point = RestorePoint {
-        id: RestorePoint::id_at(0),
+        id,
         manifests: [(0, 1)].into(),
         trust_files: [(CA_KEY.to_owned(), "key".to_owned())].into(),
         ..RestorePoint::default()

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lockgate_bucket::http::BulkUpload;
-use lockgate_bucket::{Bucket, StoreCopier};
+use lockgate_bucket::{Bucket, StoreCopier, store_error_reason};
 use lockgate_common::extensions::{CopiedObjects, TransferProgress};
 use lockgate_log::store::StoreError;
 use object_store::path::Path;
@@ -17,9 +17,10 @@ use tokio::task::JoinSet;
 use super::checksums::{FileCheck, matches_pointers, matches_row, may_replace};
 use super::pinned::ObjectRows;
 use super::plan::{Action, ShardPlan};
+use super::store_checksums::{Fingerprint, StoreChecksums};
 use super::window::Window;
 use super::{failed, memory_bucket, put};
-use crate::check::snapshot::{Snapshot, StoredFile, file_path, get};
+use crate::check::snapshot::{Snapshot, StoredFile, file_path};
 use crate::check::{Fault, retry};
 use crate::objects::layout::{ObjectName, ObjectRow};
 use crate::shard::shard_path;
@@ -41,6 +42,8 @@ pub struct Transfers {
     copier: Option<StoreCopier>,
     /// Whether the store has copied the first intact object.
     copier_works: OnceLock<bool>,
+    /// Why the store does not copy, once that is known.
+    copy_refusal: watch::Sender<Option<String>>,
     pub(super) progress: watch::Sender<TransferProgress>,
 }
 
@@ -62,6 +65,7 @@ struct Job {
     transfers: Arc<Transfers>,
     source: Arc<Snapshot>,
     target: Bucket,
+    checksums: Arc<StoreChecksums>,
     corrupt_objects: CorruptObjects,
     object: Object,
     size: u64,
@@ -73,6 +77,13 @@ struct Found {
     /// The content, which is empty for a large file.
     bytes: Bytes,
     fault: Option<Fault>,
+    fingerprint: Option<Fingerprint>,
+}
+
+impl Found {
+    fn missing() -> Self {
+        Self { bytes: Bytes::new(), fault: Some(Fault::Missing), fingerprint: None }
+    }
 }
 
 impl Transfers {
@@ -85,12 +96,22 @@ impl Transfers {
             large_files: Semaphore::new(window_mib.div_ceil((PART_BYTES >> 20) as usize).max(1)),
             copier,
             copier_works: OnceLock::new(),
+            copy_refusal: watch::Sender::default(),
             progress,
         })
     }
 
     pub fn copied(&self) -> CopiedObjects {
         self.progress.borrow().copied
+    }
+
+    pub(super) fn has_copier(&self) -> bool {
+        self.copier.is_some()
+    }
+
+    /// Gets the reason when it turns out that the store does not copy by itself.
+    pub fn copy_refusal(&self) -> watch::Receiver<Option<String>> {
+        self.copy_refusal.subscribe()
     }
 
     pub(super) async fn run(
@@ -110,6 +131,7 @@ impl Transfers {
                 transfers: self.clone(),
                 source: plan.source.clone(),
                 target: plan.target.clone(),
+                checksums: plan.checksums.clone(),
                 corrupt_objects,
                 object,
                 size,
@@ -190,7 +212,7 @@ impl Job {
             Action::Verify => return Ok(self.read(&self.source.bucket).await?.fault),
             Action::Copy => self.copy().await?,
             Action::Mend => {
-                let old = self.read(&self.target).await?;
+                let old = self.check_target().await?;
                 if old.fault.is_none() {
                     progress.send_modify(|progress| progress.copied.skipped += 1);
                     return Ok(None);
@@ -211,21 +233,74 @@ impl Job {
     /// Lets the store copy the object, if it can.
     async fn copy(&self) -> Result<Option<Fault>, StoreError> {
         let works = &self.transfers.copier_works;
-        if let Some(copier) = &self.transfers.copier
-            && works.get() != Some(&false)
-        {
-            // Only the result counts: stores also answer a failed copy with 200, or take it for an empty upload.
-            _ = copier.copy(&self.path(&self.source.bucket), &self.path(&self.target)).await;
-            if self.read(&self.target).await?.fault.is_none() {
-                _ = works.set(true);
-                return Ok(None);
-            }
+        let copier = match &self.transfers.copier {
+            Some(copier) if works.get() != Some(&false) => copier,
+            _ => return self.pass_through(&[]).await,
+        };
+
+        // Only the result counts: stores also answer a failed copy with 200, or take it for an empty upload.
+        let answer = copier.copy(&self.path(&self.source.bucket), &self.path(&self.target)).await;
+        if self.is_intact_copy().await? {
+            _ = works.set(true);
+            return Ok(None);
         }
+
         let fault = self.pass_through(&[]).await?;
-        if fault.is_none() {
-            _ = works.set(false);
+        if fault.is_none() && works.set(false).is_ok() {
+            let reason = match answer {
+                Ok(()) => "it reported a copy that was missing or differed".to_owned(),
+                Err(error) => store_error_reason(&error),
+            };
+            self.transfers.copy_refusal.send_replace(Some(reason));
         }
         Ok(fault)
+    }
+
+    /// Whether this is a backup's job. Only a restore copies corrupt objects.
+    fn fills_backup(&self) -> bool {
+        self.corrupt_objects == CorruptObjects::Skip
+    }
+
+    /// Verifies what the store has copied. A backup may be in another region, so the source is read in its place if the
+    /// store has the same checksum for both.
+    async fn is_intact_copy(&self) -> Result<bool, StoreError> {
+        if self.fills_backup() {
+            let (original, copy) =
+                tokio::try_join!(self.fingerprint(&self.source.bucket), self.fingerprint(&self.target))?;
+            if let Some(fingerprint) = copy
+                && original == copy
+            {
+                let found = self.read(&self.source.bucket).await?;
+                if found.fault.is_none() && found.fingerprint == copy {
+                    self.checksums.add_verified(fingerprint);
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(self.check_target().await?.fault.is_none())
+    }
+
+    /// Verifies the target's object: by a checksum that the backup has recorded, or else by reading it.
+    async fn check_target(&self) -> Result<Found, StoreError> {
+        if self.checksums.has_recorded()
+            && let Some(fingerprint) = self.fingerprint(&self.target).await?
+            && self.checksums.is_recorded(fingerprint)
+        {
+            return Ok(Found { bytes: Bytes::new(), fault: None, fingerprint: Some(fingerprint) });
+        }
+
+        let found = self.read(&self.target).await?;
+        if let Some(fingerprint) = found.fingerprint
+            && found.fault.is_none()
+            && self.fills_backup()
+        {
+            self.checksums.add_verified(fingerprint);
+        }
+        Ok(found)
+    }
+
+    async fn fingerprint(&self, bucket: &Bucket) -> Result<Option<Fingerprint>, StoreError> {
+        Ok(head(bucket, &self.path(bucket)).await?.as_ref().and_then(Fingerprint::of))
     }
 
     /// Reads the source's object, writes it in place of `old`, and reads it back.
@@ -238,14 +313,14 @@ impl Job {
         let fault = if let Some(file) = self.large_file() {
             let mut upload = self.target.store.put_multipart(&to).await.map_err(not_written)?;
             let read = self.stream(&self.source.bucket, file, Some(&mut upload)).await;
-            if read.as_ref().is_ok_and(|fault| is_wanted(*fault)) {
+            if read.as_ref().is_ok_and(|found| is_wanted(found.fault)) {
                 upload.complete().await.map_err(not_written)?;
             } else {
                 _ = upload.abort().await;
             }
-            read?
+            read?.fault
         } else {
-            let Found { bytes, fault } = self.read(&self.source.bucket).await?;
+            let Found { bytes, fault, .. } = self.read(&self.source.bucket).await?;
             let replaces_batches = matches!(self.object, Object::Data(..)) && !old.is_empty();
             if replaces_batches && fault.is_none() && !may_replace(&bytes, old) {
                 return Err(differs(&to));
@@ -257,7 +332,7 @@ impl Job {
             }
             fault
         };
-        if fault.is_none() && self.read(&self.target).await?.fault.is_some() {
+        if fault.is_none() && self.check_target().await?.fault.is_some() {
             return Err(unknown(format_args!("{to} differs from what was written")));
         }
         Ok(fault)
@@ -266,15 +341,17 @@ impl Job {
     /// Reads the object on one side, and verifies it.
     async fn read(&self, bucket: &Bucket) -> Result<Found, StoreError> {
         if let Some(file) = self.large_file() {
-            return Ok(Found { bytes: Bytes::new(), fault: self.stream(bucket, file, None).await? });
+            return self.stream(bucket, file, None).await;
         }
-        let Some(bytes) = self.load(bucket).await? else {
-            return Ok(Found { bytes: Bytes::new(), fault: Some(Fault::Missing) });
-        };
+        let Some((meta, bytes)) = self.load(bucket).await? else { return Ok(Found::missing()) };
+        let mut fingerprint = Fingerprint::of(&meta);
         let is_intact = match &self.object {
+            Object::Data(_, row) if matches_row(&bytes, row) => true,
             Object::Data(name, row) => {
+                // Other points may need the rest of it, so no checksum may vouch for the whole object.
+                fingerprint = None;
                 let has_size = bytes.len() as u64 >= row.bytes();
-                matches_row(&bytes, row) || (has_size && matches_pointers(&bytes, &self.source, *name, row).await?)
+                has_size && matches_pointers(&bytes, &self.source, *name, row).await?
             }
             Object::File(file) => {
                 let memory = memory_bucket();
@@ -285,25 +362,31 @@ impl Job {
                 check.is_intact()
             }
         };
-        Ok(Found { bytes, fault: (!is_intact).then_some(Fault::Corrupt) })
+        Ok(Found { bytes, fault: (!is_intact).then_some(Fault::Corrupt), fingerprint })
     }
 
     async fn begin_check(&self, bucket: &Bucket, file: &StoredFile, meta: ObjectMeta) -> Result<FileCheck, StoreError> {
         FileCheck::begin(&Snapshot::empty(bucket, self.source.number), &StoredFile { meta, ..file.clone() }).await
     }
 
-    async fn load(&self, bucket: &Bucket) -> Result<Option<Bytes>, StoreError> {
+    async fn load(&self, bucket: &Bucket) -> Result<Option<(ObjectMeta, Bytes)>, StoreError> {
         let path = self.path(bucket);
         // Full data objects are a little larger than a part.
         if self.size <= 2 * PART_BYTES {
-            return get(bucket, &path).await;
+            let response = match bucket.store.get(&path).await {
+                Err(Error::NotFound { .. }) => return Ok(None),
+                response => response.map_err(|error| failed("reading", &path, &error))?,
+            };
+            let meta = response.meta.clone();
+            let bytes = response.bytes().await.map_err(|error| failed("reading", &path, &error))?;
+            return Ok(Some((meta, bytes)));
         }
         let Some(meta) = head(bucket, &path).await? else { return Ok(None) };
         let mut bytes = Vec::with_capacity(meta.size as usize);
         for range in parts(meta.size) {
             bytes.extend_from_slice(&read_range(bucket, &path, range).await?);
         }
-        Ok(Some(bytes.into()))
+        Ok(Some((meta, bytes.into())))
     }
 
     /// Reads a file in parts, verifies it, and adds the parts to an upload.
@@ -312,9 +395,10 @@ impl Job {
         bucket: &Bucket,
         file: &StoredFile,
         mut upload: Option<&mut Box<dyn MultipartUpload>>,
-    ) -> Result<Option<Fault>, StoreError> {
+    ) -> Result<Found, StoreError> {
         let path = &self.path(bucket);
-        let Some(meta) = head(bucket, path).await? else { return Ok(Some(Fault::Missing)) };
+        let Some(meta) = head(bucket, path).await? else { return Ok(Found::missing()) };
+        let fingerprint = Fingerprint::of(&meta);
         // Parts are reserved in order, so none waits for memory that a later one holds.
         let reserve = |range| async move { (range, self.transfers.window.reserve(PART_BYTES).await) };
         let read = |(range, reserved)| async move { read_range(bucket, path, range).await.map(|it| (it, reserved)) };
@@ -333,7 +417,7 @@ impl Job {
             }
         }
         join_until(&mut writes, 0).await?;
-        Ok((!check.is_intact()).then_some(Fault::Corrupt))
+        Ok(Found { bytes: Bytes::new(), fault: (!check.is_intact()).then_some(Fault::Corrupt), fingerprint })
     }
 }
 
@@ -352,7 +436,7 @@ async fn head(bucket: &Bucket, path: &Path) -> Result<Option<ObjectMeta>, StoreE
     }
 }
 
-async fn read_range(bucket: &Bucket, path: &Path, range: Range<u64>) -> Result<Bytes, StoreError> {
+pub(super) async fn read_range(bucket: &Bucket, path: &Path, range: Range<u64>) -> Result<Bytes, StoreError> {
     retry(|| async { bucket.store.get_range(path, range.clone()).await.map_err(|it| failed("reading", path, &it)) })
         .await
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use parking_lot::Mutex;
 use slatedb::config::ScanOptions;
 use tokio::time::Instant;
 
+use super::super::backup::has_lost_catalog;
 use super::super::integrity::find_missing;
 use super::super::keys::{self, PartitionNumber, SegmentPrefix, ShardKey};
 use super::super::objects::layout::{ObjectId, ObjectName, ObjectRow};
@@ -31,9 +33,14 @@ const SEARCH_ROUNDS: u32 = 12;
 /// Pause before a damaged shard is opened again. An attempt may write a manifest and a fence.
 const REOPEN_PAUSE: Duration = Duration::from_secs(10);
 
-/// The shards that a broker could not open because they are damaged, with the reason and the time of the attempt.
+/// The shards that a broker could not open because they are damaged.
 #[derive(Default)]
-pub struct OfflineShards(Mutex<BTreeMap<u32, (Arc<str>, Instant)>>);
+pub struct OfflineShards {
+    /// The reason for each, and the time of the attempt.
+    failures: Mutex<BTreeMap<u32, (Arc<str>, Instant)>>,
+    /// Whether none could be opened any more, because the bucket was emptied.
+    pub is_emptied: AtomicBool,
+}
 
 impl OfflineShards {
     /// Runs a step of opening a shard, unless one has just met damage.
@@ -42,20 +49,20 @@ impl OfflineShards {
         shard: u32,
         step: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
-        if let Some((reason, _)) = self.0.lock().get(&shard).filter(|(_, at)| at.elapsed() < REOPEN_PAUSE) {
+        if let Some((reason, _)) = self.failures.lock().get(&shard).filter(|(_, at)| at.elapsed() < REOPEN_PAUSE) {
             return Err(StoreError::Corrupt(reason.clone()));
         }
         let result = step.await;
         if let Err(error @ StoreError::Corrupt(reason)) = &result {
             tracing::error!(shard, %error, "shard offline: see `lockgate cluster check`");
-            self.0.lock().insert(shard, (reason.clone(), Instant::now()));
+            self.failures.lock().insert(shard, (reason.clone(), Instant::now()));
         }
         result
     }
 
     /// Forgets the shards that are served, and returns the others.
     pub fn without(&self, is_served: impl Fn(u32) -> bool) -> BTreeMap<u32, Arc<str>> {
-        let mut shards = self.0.lock();
+        let mut shards = self.failures.lock();
         shards.retain(|shard, _| !is_served(*shard));
         shards.iter().map(|(shard, (reason, _))| (*shard, reason.clone())).collect()
     }
@@ -64,6 +71,7 @@ impl OfflineShards {
 #[derive(Default)]
 pub(crate) struct ShardHealth {
     missing: Mutex<BTreeSet<String>>,
+    has_lost_catalog: AtomicBool,
     /// Where the last failed read of each partition began, and its error.
     unreadable: Mutex<BTreeMap<PartitionNumber, (Offset, Arc<str>)>>,
 }
@@ -112,6 +120,18 @@ impl Shard {
     /// The missing objects that the last search has found.
     pub fn missing_objects(&self) -> BTreeSet<String> {
         self.context.health.missing.lock().clone()
+    }
+
+    /// Finds out whether this shard 0 is empty although the cluster has had a catalog.
+    pub async fn check_for_lost_catalog(&self) -> Result<bool, StoreError> {
+        let is_lost = has_lost_catalog(&self.context.moves.bucket).await?;
+        self.context.health.has_lost_catalog.store(is_lost, Ordering::Relaxed);
+        Ok(is_lost)
+    }
+
+    /// What [`Self::check_for_lost_catalog`] has found.
+    pub fn has_lost_catalog(&self) -> bool {
+        self.context.health.has_lost_catalog.load(Ordering::Relaxed)
     }
 
     /// Searches for missing objects at intervals. Never returns.

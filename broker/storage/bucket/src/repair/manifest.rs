@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use flatbuffers::{FlatBufferBuilder, UnionWIPOffset, WIPOffset, field_index_to_field_offset};
+use slatedb::VersionedManifest;
 use slatedb::manifest::{SsTableHandle, SsTableView};
-use slatedb::{Checkpoint, VersionedManifest};
+use uuid::Uuid;
 
 /// The format version of both objects, and of the files that all releases write.
 const VERSION: u16 = 2;
@@ -32,6 +33,13 @@ pub(crate) struct Manifest {
     pub(crate) checkpoints: Vec<Checkpoint>,
 }
 
+pub(crate) struct Checkpoint {
+    pub(crate) id: Uuid,
+    pub(crate) manifest_id: u64,
+    pub(crate) created_seconds: u32,
+    pub(crate) name: String,
+}
+
 enum Value {
     Byte(u8),
     U16(u16),
@@ -51,6 +59,15 @@ impl Manifest {
             let runs = segment.compacted().iter().map(|run| (run.id, run.sst_views().to_vec())).collect();
             (segment.prefix().clone(), Tree { l0: segment.l0().iter().cloned().collect(), runs })
         });
+
+        let mut checkpoints = Vec::new();
+        for one in stored.checkpoints() {
+            if let Some(name) = one.name.clone() {
+                let created_seconds = one.create_time.timestamp() as u32;
+                checkpoints.push(Checkpoint { id: one.id, manifest_id: one.manifest_id, created_seconds, name });
+            }
+        }
+
         Self {
             writer_epoch: stored.writer_epoch(),
             compactor_epoch: stored.compactor_epoch(),
@@ -58,7 +75,7 @@ impl Manifest {
             last_wal: stored.next_wal_sst_id().saturating_sub(1),
             last_write: stored.last_l0_seq(),
             trees: trees.collect(),
-            checkpoints: stored.checkpoints().iter().filter(|one| one.name.is_some()).cloned().collect(),
+            checkpoints,
         }
     }
 
@@ -100,9 +117,9 @@ fn ulid(bits: u128) -> Value {
     Table(vec![(0, U64((bits >> 64) as u64)), (1, U64(bits as u64))])
 }
 
-fn checkpoint(Checkpoint { id, manifest_id, create_time, name, .. }: &Checkpoint) -> Value {
-    let created = U32(create_time.timestamp() as u32);
-    let name = Text(name.clone().unwrap_or_default());
+fn checkpoint(Checkpoint { id, manifest_id, created_seconds, name }: &Checkpoint) -> Value {
+    let created = U32(*created_seconds);
+    let name = Text(name.clone());
     Table(vec![(0, ulid(id.as_u128())), (1, U64(*manifest_id)), (3, created), (6, name)])
 }
 

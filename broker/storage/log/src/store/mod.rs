@@ -6,6 +6,7 @@
 //! There are two stores, which pass the same tests in `conformance`: `lockgate-store-disk` has segment files on one machine,
 //! `lockgate-store-bucket` has one database per shard on object storage.
 
+pub mod committed;
 #[cfg(any(test, feature = "testing"))]
 pub mod conformance;
 pub mod header;

@@ -65,6 +65,7 @@ struct State {
     data_objects: DataObjects,
     revoked_key: Mutex<Option<String>>,
     refusals: AtomicU64,
+    refuses_copies: AtomicBool,
     is_stopped: AtomicBool,
 }
 
@@ -81,6 +82,7 @@ impl MeteredStore {
             delays,
             link: Link::default(),
             data_objects,
+            refuses_copies: AtomicBool::new(false),
             revoked_key: Mutex::default(),
             refusals: AtomicU64::new(0),
             is_stopped: AtomicBool::new(false),
@@ -152,6 +154,11 @@ impl MeteredStore {
     /// Answers requests with this access key id with 403 from now on. `None` accepts all keys again.
     pub fn revoke_key(&self, id: Option<&str>) {
         *self.state.revoked_key.lock() = id.map(str::to_owned);
+    }
+
+    /// Answers requests to copy an object with 403 from now on.
+    pub fn refuse_copies(&self) {
+        self.state.refuses_copies.store(true, Ordering::Relaxed);
     }
 
     /// The number of requests that had a revoked key.

@@ -37,6 +37,7 @@ pub(super) fn handle(state: &State, request: &Request, reader: &mut impl BufRead
     copy_exactly(reader, request.body_len, &mut body)?;
     request.wait(0);
     match (&*request.method, request.parameter("uploadId")) {
+        ("PUT", None) if state.refuses_copies.load(Ordering::Relaxed) => Ok(Response::error(403, "AccessDenied")),
         ("PUT", None) => {
             let (_, source) =
                 request.header("x-amz-copy-source").and_then(|it| it.split_once('/')).context("no source")?;

@@ -1,18 +1,23 @@
 //! `lockgate backup`.
 
+mod restore_topic;
+
 use std::fmt::Write;
 use std::slice;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use lockgate_client::Admin;
 use lockgate_client::time_argument::TimeArgument;
+pub use lockgate_client::transfer::Transfer;
+use lockgate_client::{Admin, Settings};
+use lockgate_common::display::{self, shell_quoted};
 use lockgate_common::extensions::{
     BackupRequest, CopiedObjects, CopyOptions, RestoreOptions, RestorePointStatus, RestoreReport, TransferProgress,
 };
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::restore_topic::RestoreTopicArgs;
 use crate::damage::{self, BucketAccess};
 use crate::input::confirm;
 use crate::logs::line::{format_time, printable};
@@ -100,6 +105,11 @@ pub enum BackupCommand {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Bring the committed records of one topic back from a restore point, into a new topic of a running cluster
+    ///
+    /// Reads the point with your credentials, and writes nothing there. Partitions, keys, headers and timestamps stay;
+    /// offsets may differ. The new topic has unlimited retention. Repeat the command to continue after an interruption.
+    RestoreTopic(RestoreTopicArgs),
 }
 
 #[derive(Debug, Args)]
@@ -112,14 +122,6 @@ pub struct PointArgs {
     /// Memory for transfers, which decides how many run at once
     #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u16).range(32..))]
     memory: u16,
-}
-
-/// A restore point that a command reads.
-pub struct Transfer {
-    pub id: Option<String>,
-    pub from: String,
-    pub memory_mib: usize,
-    pub progress: watch::Sender<TransferProgress>,
 }
 
 fn duration_ms(text: &str) -> Result<u64, &'static str> {
@@ -140,14 +142,14 @@ pub(super) async fn run(
             let mut settings = connection.resolved()?;
             settings.request_timeout.get_or_insert(CREATE_TIMEOUT);
             let request = BackupRequest::Create { retention_ms: retention };
-            let point = Admin::open(settings).await?.restore_points(&request).await?.pop().unwrap_or_default();
+            let point = ask_broker(settings, &request).await?.pop().unwrap_or_default();
             let until = or_dash(point.expires_ms.map(format_time));
             output.print_line(&point, &format!("Created the restore point {}. It is kept until {until}.", point.id))
         }
         BackupCommand::List { from } => {
             let points = match &from {
                 Some(url) => bucket.list_points(url).await?,
-                None => connection.admin().await?.restore_points(&BackupRequest::List).await?,
+                None => ask_broker(connection.resolved()?, &BackupRequest::List).await?,
             };
             output.print(&points, || table(&points))
         }
@@ -155,31 +157,32 @@ pub(super) async fn run(
             confirm(&format!("Delete the restore point {id}?"), yes)?;
             match &from {
                 Some(url) => bucket.delete_copy(url, &id).await?,
-                None => _ = connection.admin().await?.restore_points(&BackupRequest::Delete { id: id.clone() }).await?,
+                None => _ = ask_broker(connection.resolved()?, &BackupRequest::Delete { id: id.clone() }).await?,
             }
             output.print_line(&serde_json::json!({"deleted": id}), &format!("Deleted the restore point {id}."))
         }
         BackupCommand::Verify { point, checksums } => {
             let transfer = point.resolve(connection)?;
-            let points = transfer.with_notices(bucket.verify_points(&transfer, checksums)).await?;
+            let points = with_notices(&transfer, bucket.verify_points(&transfer, checksums)).await?;
             if points.is_empty() {
                 return Err(CliError::Text(format!("there is no restore point at {}", transfer.from)));
             }
             let hint = if checksums { "" } else { "The content of objects was not verified; --checksums does that.\n" };
             let printed = output.print(&points, || format!("{}{}{hint}", table(&points), damage::points_text(&points)));
-            if points.iter().any(RestorePointStatus::is_damaged) {
-                return Err(CliError::Text(
-                    "Damage found. Restore the objects from earlier versions, or mend a backup from its source with \
-                     `lockgate backup copy --checksums`."
-                        .to_owned(),
-                ));
+            let damaged = Vec::from_iter(points.into_iter().filter(RestorePointStatus::is_damaged));
+            if damaged.is_empty() {
+                return printed;
             }
-            printed
+
+            let cluster = connection.resolved().ok().and_then(|settings| settings.cluster);
+            let mut lines = vec!["Damage found.".to_owned()];
+            lines.extend(bucket.advise(&transfer.from, &damaged, cluster.as_deref()).await?);
+            Err(CliError::Items(lines))
         }
         BackupCommand::Copy { point, to, keep, checksums, notify_cluster } => {
             let transfer = point.resolve(connection)?;
             let options = CopyOptions { keep: keep.map(|keep| keep as usize), checksums, notify_cluster };
-            let report = transfer.with_notices(bucket.copy_point(&transfer, &to, options)).await?;
+            let report = with_notices(&transfer, bucket.copy_point(&transfer, &to, options)).await?;
             let mut line = format!("Copied the restore point {}: {}.", report.point.id, counts(report.copied));
             if !report.deleted.is_empty() {
                 line += &format!(" Deleted in the backup: {}.", report.deleted.join(", "));
@@ -189,7 +192,7 @@ pub(super) async fn run(
         BackupCommand::Restore { point, to, disable_retention, dry_run } => {
             let transfer = point.resolve(connection)?;
             let options = RestoreOptions { dry_run, disable_retention };
-            let report = transfer.with_notices(bucket.restore(&transfer, &to, options)).await?;
+            let report = with_notices(&transfer, bucket.restore(&transfer, &to, options)).await?;
             let printed = output.print(&report, || restore_text(&report, options));
             if !report.point.is_damaged() {
                 return printed;
@@ -205,12 +208,28 @@ pub(super) async fn run(
             }
             for shard in report.check.iter().flat_map(|check| &check.damaged) {
                 if let Some(error) = &shard.error {
-                    lines.push(format!("Shard {} still needs `lockgate cluster repair`: {error}", shard.shard));
+                    let repair =
+                        format!("lockgate cluster repair --cluster {} --direct --checksums", shell_quoted(&to));
+                    lines.push(format!("Shard {} still needs `{repair}`: {error}", shard.shard));
                 }
             }
             Err(CliError::Items(lines))
         }
+        BackupCommand::RestoreTopic(args) => restore_topic::run(args, connection, bucket, output).await,
     }
+}
+
+/// Sends a request. The commands that a refusal advises get the cluster's URL, so that they reach the same cluster.
+async fn ask_broker(settings: Settings, request: &BackupRequest) -> CliResult<Vec<RestorePointStatus>> {
+    let url = settings.cluster.clone();
+    let error = match Admin::open(settings).await?.restore_points(request).await {
+        Ok(points) => return Ok(points),
+        Err(error) => error,
+    };
+
+    let Some(url) = url else { return Err(error.into()) };
+    let with_url = format!("see `lockgate --cluster {} ", shell_quoted(&url));
+    Err(CliError::Text(error.to_string().replace("see `lockgate ", &with_url)))
 }
 
 impl PointArgs {
@@ -224,23 +243,21 @@ impl PointArgs {
     }
 }
 
-impl Transfer {
-    async fn with_notices<T>(&self, work: impl Future<Output = T>) -> T {
-        let notices = async {
-            let mut began = Instant::now();
-            loop {
-                tokio::time::sleep(NOTICE_INTERVAL).await;
-                let progress = *self.progress.borrow();
-                if progress.total_bytes == 0 {
-                    began = Instant::now();
-                }
-                eprintln!("{}", notice(progress, began.elapsed()));
+async fn with_notices<T>(transfer: &Transfer, work: impl Future<Output = T>) -> T {
+    let notices = async {
+        let mut began = Instant::now();
+        loop {
+            tokio::time::sleep(NOTICE_INTERVAL).await;
+            let progress = *transfer.progress.borrow();
+            if progress.total_bytes == 0 {
+                began = Instant::now();
             }
-        };
-        tokio::select! {
-            result = work => result,
-            result = notices => result,
+            eprintln!("{}", notice(progress, began.elapsed()));
         }
+    };
+    tokio::select! {
+        result = work => result,
+        result = notices => result,
     }
 }
 
@@ -330,7 +347,10 @@ fn restore_text(report: &RestoreReport, options: RestoreOptions) -> String {
     if !options.disable_retention {
         text += "The new cluster deletes records that are past their retention when it starts; --disable-retention keeps them.\n";
     }
-    if !options.dry_run {
+    if options.dry_run {
+        let bytes = display::bytes(report.bytes_to_read as f64);
+        let _ = writeln!(text, "This machine would read at least {bytes} to verify the copies.");
+    } else {
         let _ = writeln!(text, "\n{}.", counts(report.copied));
     }
     text + &damage

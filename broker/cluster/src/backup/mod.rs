@@ -1,5 +1,7 @@
 //! `lockgate backup copy` and `restore`, which run in the command line. The store copies the objects; this changes the catalog.
 
+mod topic;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,6 +23,7 @@ use lockgate_store_bucket::{PartitionEnd, Restore, RestoreOutcome, RestorePoint,
 pub use lockgate_store_bucket::{PointStore, Transfers};
 use x509_parser::pem::Pem;
 
+pub use self::topic::{PointTopic, SourcePartition};
 use crate::damage::{self, reason};
 use crate::limits::{RESTORE_EPOCH_MARGIN, RESTORE_SCHEMA_ID_MARGIN};
 
@@ -75,7 +78,7 @@ pub fn restore<'a>(
         if !options.dry_run {
             target.begin().await?;
         }
-        let restore = Restore::open(from, &target).await?;
+        let mut restore = Restore::open(from, &target).await?;
         let unusable = |error: &dyn std::error::Error| BackupError::Catalog(error.to_string());
         // The catalog is changed in memory, so that a dry run can report the changes.
         let logs = LogManager::new(restore.store.clone(), restore.clock.clone());
@@ -87,12 +90,13 @@ pub fn restore<'a>(
         let mut report = changed.map_err(|ChangeError::Catalog(error)| unusable(&error))?;
         let ends = restore.partition_ends().await?;
         report.topic_ends = topic_ends(&catalog.image(), &ends);
+        report.bytes_to_read = restore.load_checksums(transfers).await?;
         if options.dry_run {
             return Ok(RestoreReport { point: restore.status().await?, ..report });
         }
         restore.write(&target, RESTORE_EPOCH_MARGIN + seconds_since(&point, now_ms), transfers).await?;
         let status = restore.status().await?;
-        // Each object was read back and verified, so only the damaged prefixes are read again.
+        // Each object was verified, so only the damaged prefixes are read again.
         let mut check = DamageReport { shards: point.manifests.len(), ..DamageReport::default() };
         if !status.missing_shards.is_empty() {
             let task = DamageTask { repair: true, checksums: true };

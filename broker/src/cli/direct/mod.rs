@@ -1,10 +1,14 @@
 //! Checks, repairs, copies and restores, which use buckets without a broker.
 
+mod advice;
+mod restore_topic;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use lockgate_bucket::{Bucket, ClusterUrl};
 use lockgate_cli::{BucketAccess, CliError, CliFuture, CliResult, Transfer};
+use lockgate_client::transfer::{TopicRestore, TopicRestoreReport};
 use lockgate_cluster::backup::{self, BackupError, PointStore, Transfers};
 use lockgate_cluster::damage;
 use lockgate_common::clock::{Clock, SystemClock};
@@ -44,6 +48,25 @@ fn failed(error: impl Into<BackupError>) -> CliError {
     CliError::Text(error.into().to_string())
 }
 
+/// Runs a copy or a restore, and says at once if the store refuses to copy, because that can add days.
+async fn warn_of_refusal<T>(transfers: &Transfers, mut work: impl Future<Output = T> + Unpin) -> T {
+    let mut refusal = transfers.copy_refusal();
+    let result = tokio::select! {
+        result = &mut work => Some(result),
+        _ = refusal.wait_for(Option::is_some) => None,
+    };
+
+    if let Some(reason) = &*refusal.borrow() {
+        eprintln!(
+            "lockgate: warning: the store does not copy by itself, so all bytes pass through this machine: {reason}"
+        );
+    }
+    match result {
+        Some(result) => result,
+        None => work.await,
+    }
+}
+
 impl BucketAccess for DirectAccess {
     fn fingerprint<'a>(&self, url: &'a str) -> CliFuture<'a, String> {
         Box::pin(async move {
@@ -77,7 +100,8 @@ impl BucketAccess for DirectAccess {
         Box::pin(async move {
             let points = open_points(url).await?;
             if !points.is_backup() {
-                return Err(CliError::Text("--from is not a backup; for a cluster, use --cluster instead.".to_owned()));
+                let command = points.delete_command(id);
+                return Err(CliError::Text(format!("--from is not a backup; for a cluster, run `{command}`.")));
             }
             points.delete_copy(id).await.map_err(failed)
         })
@@ -95,7 +119,15 @@ impl BucketAccess for DirectAccess {
         Box::pin(async move {
             let from = open_points(&transfer.from).await?;
             let (to, transfers) = open_target(to, transfer).await?;
-            backup::copy(&from, transfer.id.as_deref(), to, options, &transfers).await.map_err(failed)
+            if advice::is_below(&to.url, &transfer.from) {
+                eprintln!(
+                    "lockgate: warning: the backup is below the URL of its source, so it is lost together with that; \
+                     use another bucket, best in another account"
+                );
+            }
+
+            let copying = backup::copy(&from, transfer.id.as_deref(), to, options, &transfers);
+            warn_of_refusal(&transfers, copying).await.map_err(failed)
         })
     }
 
@@ -110,7 +142,8 @@ impl BucketAccess for DirectAccess {
             let (to, transfers) = open_target(to, transfer).await?;
             let id = transfer.id.as_deref();
             let now_ms = SystemClock.now_ms();
-            let report = backup::restore(&from, id, &to, options, now_ms, &transfers).await.map_err(failed)?;
+            let restoring = backup::restore(&from, id, &to, options, now_ms, &transfers);
+            let report = warn_of_refusal(&transfers, restoring).await.map_err(failed)?;
             if !options.dry_run && !report.repeated {
                 let resource = format!("RestorePoint:{}", report.point.id);
                 if let Err(error) = audit_direct_change(to, now_ms, "RestoreCluster", resource).await {
@@ -119,5 +152,18 @@ impl BucketAccess for DirectAccess {
             }
             Ok(report)
         })
+    }
+
+    fn restore_topic<'a>(&self, restore: &'a TopicRestore) -> CliFuture<'a, TopicRestoreReport> {
+        Box::pin(restore_topic::run(restore))
+    }
+
+    fn advise<'a>(
+        &self,
+        url: &'a str,
+        damaged: &'a [RestorePointStatus],
+        cluster: Option<&'a str>,
+    ) -> CliFuture<'a, Vec<String>> {
+        Box::pin(advice::for_damaged_points(url, damaged, cluster))
     }
 }

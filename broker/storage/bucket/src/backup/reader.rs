@@ -1,0 +1,260 @@
+//! Reads the batches of single partitions from a restore point's objects, without opening a shard. It writes nothing.
+//!
+//! Invariant: a reader never skips a batch. It fails at the first offset that damage may have taken.
+
+use std::collections::BTreeMap;
+use std::slice;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use lockgate_log::store::{Offset, PartitionId, StateEntry, StoreError};
+
+use super::transfer::read_range;
+use super::{PARALLEL_READS, PARALLEL_SHARDS, PointStore, RestorePoint};
+use crate::check::cursor::Cursor;
+use crate::check::headers::{Headers, StoredPartition};
+use crate::check::retry;
+use crate::check::segments::{batch_len, first_offset};
+use crate::check::snapshot::{Snapshot, list};
+use crate::corrupt;
+use crate::keys::{self, PartitionNumber, RetentionClass, SegmentPrefix, ShardKey};
+use crate::objects::layout::{BatchPointer, ObjectName};
+use crate::partition::BucketSegment;
+use crate::rows::{SegmentHome, StateRow};
+use crate::shard::shard_path;
+
+/// A reader returns batches of about this size together (bytes).
+const CHUNK_BYTES: u64 = 4 << 20;
+
+/// The headers of all shards at a point.
+pub struct PointReader {
+    shards: BTreeMap<u32, PointShard>,
+    /// The newest row of each partition. One that has moved also has rows in its earlier shards.
+    rows: BTreeMap<PartitionId, (SegmentHome, StoredPartition)>,
+}
+
+struct PointShard {
+    snapshot: Snapshot,
+    /// The rows with the state of its partitions, among others.
+    state: BTreeMap<Bytes, Bytes>,
+}
+
+/// A partition at a point.
+pub struct PointPartition {
+    pub log_start: Offset,
+    /// The state at the log end, because appends store it with their batches.
+    pub state: Vec<StateEntry>,
+    home: SegmentHome,
+    /// The segments that have batches from the log start on.
+    segments: Vec<BucketSegment>,
+}
+
+impl PointPartition {
+    pub fn end(&self) -> Offset {
+        self.segments.last().map_or(self.log_start, |segment| segment.row.end)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.row.bytes).sum()
+    }
+}
+
+impl PointReader {
+    pub fn open<'a>(from: &'a PointStore, point: &'a RestorePoint) -> BoxFuture<'a, Result<Self, StoreError>> {
+        Box::pin(async move {
+            let data = &from.data(point);
+            let reads = stream::iter(point.manifests.clone()).map(|(number, manifest)| {
+                retry(move || async move {
+                    let files = list(&*data.store, &shard_path(data, number).join("compacted")).await?;
+                    let snapshot = Snapshot::of_listing(data, number, manifest, files).await?;
+                    from.check_manifest(point, &snapshot)?;
+                    let headers = Headers::read(&snapshot).await?;
+                    Ok((snapshot, headers))
+                })
+            });
+            let mut reads = reads.buffered(PARALLEL_SHARDS);
+
+            let mut reader = Self { shards: BTreeMap::new(), rows: BTreeMap::new() };
+            while let Some((snapshot, headers)) = reads.try_next().await? {
+                for (number, partition) in headers.partitions {
+                    let row = partition.row;
+                    let known = reader.rows.get(&row.id);
+                    if !row.aside && known.is_none_or(|(_, known)| known.row.moves.made_by <= row.moves.made_by) {
+                        reader.rows.insert(row.id, (SegmentHome { shard: snapshot.number, number }, partition));
+                    }
+                }
+                reader.shards.insert(snapshot.number, PointShard { snapshot, state: headers.others });
+            }
+            Ok(reader)
+        })
+    }
+
+    /// Returns a shard, unless its manifest or its headers are damaged.
+    fn shard(&self, number: u32) -> Result<&PointShard, StoreError> {
+        let shard = self.shards.get(&number).ok_or_else(|| corrupt(format_args!("the point lacks shard {number}")))?;
+        check_prefix(&shard.snapshot, SegmentPrefix::META)?;
+        Ok(shard)
+    }
+
+    /// Finds a partition that the catalog has in `shard`. It is empty if that shard had not created it yet.
+    pub fn partition(&self, id: PartitionId, shard: u32) -> Result<PointPartition, StoreError> {
+        self.shard(shard)?;
+        let Some((home, StoredPartition { row, segments })) = self.rows.get(&id) else {
+            let home = SegmentHome { shard, number: 0 };
+            return Ok(PointPartition { log_start: 0, state: Vec::new(), home, segments: Vec::new() });
+        };
+
+        // A sealed row is complete only until the move's target has imported it.
+        if let Some(seal) = row.moves.seal {
+            self.shard(seal.target)?;
+            if seal.is_imported {
+                return Err(corrupt(format_args!("shard {} lacks a partition that has moved there", seal.target)));
+            }
+        }
+
+        let mut state = Vec::new();
+        for (key, value) in self.shard(home.shard)?.state.range(keys::state_range(home.number)) {
+            let stored = StateRow::decode(value).ok_or_else(|| corrupt("the partition's state cannot be decoded"))?;
+            state.push(StateEntry { key: key.slice(keys::STATE_PREFIX_LEN..), value: stored.value });
+        }
+
+        let mut segments = segments.clone();
+        segments.retain(|segment| segment.row.end > row.log_start && segment.row.bytes > 0);
+        Ok(PointPartition { log_start: row.log_start, state, home: *home, segments })
+    }
+
+    pub fn read<'a>(&'a self, partition: &'a PointPartition) -> PartitionReader<'a> {
+        PartitionReader { point: self, partition, segments: partition.segments.iter(), current: None }
+    }
+}
+
+/// Fails with the name of a damaged object that may have had rows of this prefix.
+fn check_prefix(shard: &Snapshot, prefix: SegmentPrefix) -> Result<(), StoreError> {
+    match shard.damaged.lock().iter().find(|(_, (_, damaged))| *damaged == Some(prefix)) {
+        Some((path, _)) => Err(corrupt(format_args!("{path} is missing or corrupt"))),
+        None => Ok(()),
+    }
+}
+
+pub struct PartitionReader<'a> {
+    point: &'a PointReader,
+    partition: &'a PointPartition,
+    segments: slice::Iter<'a, BucketSegment>,
+    current: Option<SegmentReader<'a>>,
+}
+
+impl PartitionReader<'_> {
+    /// Returns the next batches, whose checksums are verified. The first batch may begin below the log start.
+    pub fn next_batches(&mut self) -> BoxFuture<'_, Result<Option<Vec<Bytes>>, StoreError>> {
+        Box::pin(async move {
+            loop {
+                if let Some(current) = &mut self.current {
+                    let batches = current.next_batches().await?;
+                    if !batches.is_empty() {
+                        return Ok(Some(batches));
+                    }
+                    current.check_complete(self.partition.log_start)?;
+                }
+
+                let Some(&segment) = self.segments.next() else { return Ok(None) };
+                let SegmentHome { shard, number } = segment.row.home.unwrap_or(self.partition.home);
+                let shard = &self.point.shard(shard)?.snapshot;
+                let next = segment.start.max(self.partition.log_start);
+                let cursor = Cursor::new(shard, segment.row.prefix, keys::batch(segment.row.prefix, number, next));
+                self.current = Some(SegmentReader { shard, number, segment, cursor, next, bytes: 0 });
+            }
+        })
+    }
+}
+
+struct SegmentReader<'a> {
+    shard: &'a Snapshot,
+    number: PartitionNumber,
+    segment: BucketSegment,
+    cursor: Cursor<'a>,
+    /// The offset after the batches so far, and their size.
+    next: Offset,
+    bytes: u64,
+}
+
+/// A batch or a pointer to it.
+struct BatchRow {
+    last: Offset,
+    value: Bytes,
+    pointer: Option<BatchPointer>,
+}
+
+impl BatchRow {
+    /// Whether one request can read both batches.
+    fn adjoins(&self, next: &Self) -> bool {
+        match (self.pointer, next.pointer) {
+            (Some(own), Some(next)) => own.object == next.object && own.range().end == next.range().start,
+            _ => false,
+        }
+    }
+}
+
+impl SegmentReader<'_> {
+    async fn next_batches(&mut self) -> Result<Vec<Bytes>, StoreError> {
+        let prefix = self.segment.row.prefix;
+        let keys = keys::batch_range(prefix, self.number, self.next..self.segment.row.end);
+        let limit = self.bytes + CHUNK_BYTES;
+        let mut rows = Vec::new();
+        while self.bytes < limit
+            && let Some((key, value)) = self.cursor.next(&keys).await?
+        {
+            let Some(ShardKey::Batch(_, _, last)) = ShardKey::parse(&key) else { continue };
+            self.bytes += batch_len(&value);
+            rows.push(BatchRow { last, pointer: BatchPointer::decode(&value), value });
+        }
+
+        let mut reads = Vec::new();
+        for run in rows.chunk_by(BatchRow::adjoins) {
+            reads.push(read_run(self.shard, prefix, run));
+        }
+        let batches: Vec<Bytes> = stream::iter(reads).buffered(PARALLEL_READS).try_concat().await?;
+
+        for (row, batch) in rows.iter().zip(&batches) {
+            let Some(first) = first_offset(batch, row.last) else {
+                let place = match row.pointer {
+                    Some(pointer) => ObjectName { prefix, id: pointer.object }.path(&self.shard.folder("records")),
+                    None => self.shard.folder("compacted"),
+                };
+                return Err(corrupt(format_args!("the batch with offset {} in {place} is corrupt", row.last)));
+            };
+            // Files are shared with other topics, so their damage counts only at a hole. After a compaction, it can
+            // also bring removed batches back.
+            if first > self.next || prefix.class == RetentionClass::COMPACTED {
+                check_prefix(self.shard, prefix)?;
+            }
+            self.next = row.last + 1;
+        }
+        Ok(batches)
+    }
+
+    fn check_complete(&self, log_start: Offset) -> Result<(), StoreError> {
+        let BucketSegment { start, row } = self.segment;
+        if self.next < row.end {
+            check_prefix(self.shard, row.prefix)?;
+        }
+        if start >= log_start && self.bytes < row.bytes {
+            let path = &self.shard.path;
+            return Err(corrupt(format_args!("{path} lacks batches of the offsets {start}-{}", row.end - 1)));
+        }
+        Ok(())
+    }
+}
+
+/// Returns a batch for each row of a run, which is one batch, or pointers that adjoin.
+async fn read_run(shard: &Snapshot, prefix: SegmentPrefix, run: &[BatchRow]) -> Result<Vec<Bytes>, StoreError> {
+    let Some(first) = run[0].pointer else { return Ok(vec![run[0].value.clone()]) };
+    let path = ObjectName { prefix, id: first.object }.path(&shard.folder("records"));
+    let start = first.range().start;
+    let len: u64 = run.iter().map(|row| batch_len(&row.value)).sum();
+    let mut bytes = read_range(&shard.bucket, &path, start..start + len).await?;
+    if bytes.len() as u64 != len {
+        return Err(corrupt(format_args!("{path} is truncated")));
+    }
+    Ok(run.iter().map(|row| bytes.split_to(batch_len(&row.value) as usize)).collect())
+}

@@ -1,0 +1,159 @@
+//! The checksums that a backup's store reported for its objects when they were verified. A copy for which the store
+//! reports the same checksum does not have to be read.
+//!
+//! Each copy adds an object to a shard's `checksums/`, which is a list of [`Fingerprint`]s.
+//!
+//! Invariant: these lists are only a shortcut. An entry that is lost or corrupt matches no object, which is then read.
+
+use std::collections::BTreeMap;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use lockgate_bucket::Bucket;
+use lockgate_log::store::StoreError;
+use object_store::ObjectMeta;
+use object_store::path::Path;
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use super::plan::ShardPlan;
+use super::{PARALLEL_READS, delete_all, failed, put};
+use crate::check::retry;
+use crate::check::snapshot::{get, list};
+use crate::objects::layout::ObjectName;
+use crate::shard::shard_path;
+
+const FOLDER: &str = "checksums";
+/// More lists of a shard are merged. That needs a listing of the shard, so not every copy does it.
+const MAX_LISTS: usize = 32;
+/// The most entries of a list, so that it has at most 8 MiB, like the other requests of a copy.
+const MAX_ENTRIES: usize = 1 << 19;
+
+/// An object's checksum combined with its name, so that one intact object cannot stand in for another.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Fingerprint(u128);
+
+impl Fingerprint {
+    /// Returns `None` unless the ETag has the form of an MD5, as on S3 and Google Cloud. An ETag that only looks like one
+    /// differs between an object and its copy.
+    pub(super) fn of(object: &ObjectMeta) -> Option<Self> {
+        let digits = object.e_tag.as_deref()?.trim_matches('"');
+        if digits.len() != 32 {
+            return None;
+        }
+
+        let checksum = u128::from_str_radix(digits, 16).ok()?;
+        let name = format!("{} {}", object.location.filename()?, object.size);
+        Some(Self(checksum ^ u128::from(crc32c::crc32c(name.as_bytes()))))
+    }
+}
+
+/// The fingerprints of one shard during a command.
+#[derive(Default)]
+pub(super) struct StoreChecksums {
+    /// Those that the backup has recorded, and that its objects still have, in order.
+    recorded: Vec<Fingerprint>,
+    /// Those of the copies that this command has verified.
+    verified: Mutex<Vec<Fingerprint>>,
+}
+
+impl StoreChecksums {
+    /// Reads the checksums for a restore. Also returns the size of the planned objects that have one.
+    pub(super) async fn load(plan: &ShardPlan) -> Result<(Self, u64), StoreError> {
+        let shard = &plan.source;
+        let records = shard.folder("records");
+        let files = BTreeMap::from_iter(plan.files.iter().map(|(file, _)| (&file.meta.location, file.meta.size)));
+        let mut recorded = Vec::new();
+        let mut bytes = 0;
+        let lists = list_names(&shard.bucket, shard.number).await?;
+        visit_unchanged(&shard.bucket, shard.number, lists, &mut |object, fingerprint| {
+            let planned_size = match ObjectName::parse(&records, &object.location) {
+                Some(name) => plan.objects.values().find_map(|objects| objects.get(name)),
+                None => files.get(&object.location).copied(),
+            };
+            if planned_size == Some(object.size) {
+                recorded.push(fingerprint);
+                bytes += object.size;
+            }
+        })
+        .await?;
+
+        recorded.sort_unstable();
+        Ok((Self { recorded, ..Self::default() }, bytes))
+    }
+
+    pub(super) fn has_recorded(&self) -> bool {
+        !self.recorded.is_empty()
+    }
+
+    pub(super) fn is_recorded(&self, fingerprint: Fingerprint) -> bool {
+        self.recorded.binary_search(&fingerprint).is_ok()
+    }
+
+    pub(super) fn add_verified(&self, fingerprint: Fingerprint) {
+        self.verified.lock().push(fingerprint);
+    }
+
+    pub(super) async fn write_verified(&self, backup: &Bucket, shard: u32) -> Result<(), StoreError> {
+        let verified = std::mem::take(&mut *self.verified.lock());
+        write(backup, shard, &verified).await
+    }
+}
+
+/// Removes the entries of deleted objects, if there are many lists or no point is left.
+pub(super) async fn prune(backup: &Bucket, shard: u32, is_unused: bool) -> Result<(), StoreError> {
+    let lists = list_names(backup, shard).await?;
+    if lists.len() <= MAX_LISTS && !is_unused {
+        return Ok(());
+    }
+
+    let mut kept = Vec::new();
+    visit_unchanged(backup, shard, lists.clone(), &mut |_, fingerprint| kept.push(fingerprint)).await?;
+    write(backup, shard, &kept).await?;
+    delete_all(backup, lists.into_iter()).await
+}
+
+async fn list_names(backup: &Bucket, shard: u32) -> Result<Vec<Path>, StoreError> {
+    let folder = shard_path(backup, shard).join(FOLDER);
+    Ok(retry(|| list(&*backup.store, &folder)).await?.into_keys().collect())
+}
+
+async fn write(backup: &Bucket, shard: u32, fingerprints: &[Fingerprint]) -> Result<(), StoreError> {
+    for entries in fingerprints.chunks(MAX_ENTRIES) {
+        let path = shard_path(backup, shard).join(FOLDER).join(Uuid::new_v4().to_string());
+        let bytes = Vec::from_iter(entries.iter().flat_map(|entry| entry.0.to_be_bytes()));
+        retry(|| put(backup, &path, bytes.clone())).await?;
+    }
+    Ok(())
+}
+
+/// Visits the shard's objects whose fingerprints are in one of the lists.
+async fn visit_unchanged(
+    backup: &Bucket,
+    shard: u32,
+    lists: Vec<Path>,
+    visit: &mut (dyn FnMut(&ObjectMeta, Fingerprint) + Send),
+) -> Result<(), StoreError> {
+    let reads = stream::iter(lists).map(|path| async move { retry(|| get(backup, &path)).await });
+    let mut reads = reads.buffer_unordered(PARALLEL_READS);
+    let mut recorded = Vec::new();
+    while let Some(bytes) = reads.try_next().await? {
+        for entry in bytes.unwrap_or_default().as_chunks().0 {
+            recorded.push(Fingerprint(u128::from_be_bytes(*entry)));
+        }
+    }
+    if recorded.is_empty() {
+        return Ok(());
+    }
+    recorded.sort_unstable();
+
+    let folder = shard_path(backup, shard);
+    let mut listing = backup.store.list(Some(&folder));
+    while let Some(object) = listing.try_next().await.map_err(|error| failed("listing", &folder, &error))? {
+        if let Some(fingerprint) = Fingerprint::of(&object)
+            && recorded.binary_search(&fingerprint).is_ok()
+        {
+            visit(&object, fingerprint);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,113 @@
+//! Turns the stored batches of a partition into batches that a producer may send, with only the committed records.
+
+use std::collections::BTreeMap;
+
+use crate::codec::{self, Codec};
+use crate::header::{Attributes, BatchHeader, NO_TIMESTAMP};
+use crate::producer_state::ProducerStateManager;
+use crate::records::{self, RecordError, RecordView};
+use crate::store::{Offset, StateEntry, StoreError};
+use crate::transactions::PartitionTransactions;
+
+/// The aborted and open transactions of a partition.
+pub struct Uncommitted {
+    /// The end of each, by its producer and its first offset. That of an open one is `Offset::MAX`.
+    ends: BTreeMap<(i64, Offset), Offset>,
+}
+
+impl Uncommitted {
+    /// Reads a partition's stored state, which has to be that of its log end.
+    pub fn from_state(state: &[StateEntry]) -> Result<Self, StoreError> {
+        let corrupt = |reason: String| StoreError::Corrupt(reason.into());
+        let mut producers = ProducerStateManager::default();
+        let mut transactions = PartitionTransactions::default();
+        for entry in state {
+            producers.restore(entry).map_err(corrupt)?;
+            transactions.restore(entry).map_err(corrupt)?;
+        }
+
+        let mut ends = BTreeMap::new();
+        for open in producers.open_transactions() {
+            ends.insert(open, Offset::MAX);
+        }
+        for aborted in transactions.aborted_transactions_from(0) {
+            ends.insert((aborted.producer_id, aborted.first), aborted.last);
+        }
+        Ok(Self { ends })
+    }
+
+    pub fn has_open_transactions(&self) -> bool {
+        self.ends.values().any(|end| *end == Offset::MAX)
+    }
+
+    /// Counts the producer's open transaction as committed.
+    pub fn commit(&mut self, producer_id: i64) {
+        self.ends.retain(|(producer, _), end| *producer != producer_id || *end != Offset::MAX);
+    }
+
+    pub fn contains(&self, header: &BatchHeader) -> bool {
+        if !header.attributes.transactional() {
+            return false;
+        }
+
+        let mut begun = self.ends.range((header.producer_id, 0)..=(header.producer_id, header.base_offset));
+        begun.next_back().is_some_and(|(_, end)| header.base_offset < *end)
+    }
+}
+
+/// Collects records of stored batches in a new one, with consecutive offsets and their own timestamps.
+pub struct BatchBuilder {
+    header: BatchHeader,
+    records: Vec<u8>,
+}
+
+impl Default for BatchBuilder {
+    fn default() -> Self {
+        let (header, records) = records::build_batch(&[]);
+        Self { header: BatchHeader { max_timestamp: NO_TIMESTAMP, ..header }, records }
+    }
+}
+
+impl BatchBuilder {
+    pub fn count(&self) -> i32 {
+        self.header.count
+    }
+
+    /// Adds a record of the batch `source`. Returns false if it needs another batch, which the first record never does.
+    pub fn try_add(&mut self, source: &BatchHeader, record: &RecordView<'_>, max_bytes: usize) -> bool {
+        let header = &mut self.header;
+        let timestamp = source.timestamp(record.timestamp_delta);
+        if header.count == 0 {
+            header.base_timestamp = timestamp;
+        }
+        let Some(timestamp_delta) = timestamp.checked_sub(header.base_timestamp) else { return false };
+
+        let len = self.records.len();
+        records::encode(&mut self.records, &RecordView { timestamp_delta, offset_delta: header.count, ..*record });
+        if header.count > 0 && self.records.len() > max_bytes {
+            self.records.truncate(len);
+            return false;
+        }
+
+        // The topic's consumers are known to read its codecs.
+        if let Some(codec) = source.attributes.codec()
+            && codec != Codec::None
+        {
+            header.attributes = Attributes::new(codec, false);
+        }
+        header.max_timestamp = header.max_timestamp.max(timestamp);
+        header.last_offset_delta = header.count;
+        header.count += 1;
+        true
+    }
+
+    /// Encodes the batch as an idempotent producer does that has sent this many records before.
+    pub fn finish(self, producer_id: i64, sent: i64) -> Result<Vec<u8>, RecordError> {
+        let base_sequence = (sent & i64::from(i32::MAX)) as i32;
+        let mut header = BatchHeader { producer_id, producer_epoch: 0, base_sequence, ..self.header };
+        let codec = header.attributes.codec().ok_or(RecordError::UnknownCodec)?;
+        let records = codec::compress(codec, &self.records)?;
+        header.seal(&records);
+        Ok([&header.encode()[..], &records].concat())
+    }
+}

@@ -1,0 +1,116 @@
+//! `lockgate backup restore-topic`: its arguments, its progress and its report.
+
+use std::fmt::Write;
+
+use clap::Args;
+use lockgate_client::transfer::{TopicRestore, TopicRestoreReport};
+use lockgate_common::display;
+use lockgate_common::extensions::TransferProgress;
+use lockgate_common::names::TopicName;
+
+use super::{NOTICE_INTERVAL, PointArgs};
+use crate::logs::line::{format_time, printable};
+use crate::output::{Table, or_dash};
+use crate::{BucketAccess, CliError, CliResult, ConnectionArgs, Output};
+
+#[derive(Debug, Args)]
+pub struct RestoreTopicArgs {
+    /// The topic's name in the restore point
+    #[arg(value_parser = TopicName::parse)]
+    topic: TopicName,
+    #[command(flatten)]
+    point: PointArgs,
+    /// Name of the new topic; by default restored.TOPIC
+    #[arg(long = "as", value_name = "NAME", value_parser = TopicName::parse)]
+    name: Option<TopicName>,
+    /// Show which offsets the point has of the topic; write nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(super) async fn run(
+    args: RestoreTopicArgs,
+    connection: &ConnectionArgs,
+    bucket: &dyn BucketAccess,
+    output: Output,
+) -> CliResult {
+    let restore = TopicRestore {
+        transfer: args.point.resolve(connection)?,
+        topic: args.topic.to_string(),
+        new_topic: args.name.map_or_else(|| format!("restored.{}", args.topic), |name| name.to_string()),
+        dry_run: args.dry_run,
+        admin: connection.admin().await?,
+        cluster: connection.resolved()?.cluster,
+    };
+
+    let mut work = bucket.restore_topic(&restore);
+    let report = loop {
+        match tokio::time::timeout(NOTICE_INTERVAL, &mut work).await {
+            Ok(report) => break report?,
+            Err(_) => eprintln!("{}", notice(*restore.transfer.progress.borrow())),
+        }
+    };
+
+    let mut failures = Vec::new();
+    for partition in &report.partitions {
+        if let Some(error) = &partition.error {
+            failures.push(format!("partition {}: {error}", partition.partition));
+        }
+    }
+    let printed = output.print(&report, || text(&report, restore.dry_run));
+    if failures.is_empty() {
+        return printed;
+    }
+
+    let command = restore.command(&report.point.id);
+    failures.push(format!("The restore is incomplete. When the cause is removed, continue it with `{command}`."));
+    Err(CliError::Items(failures))
+}
+
+fn notice(TransferProgress { done_bytes, total_bytes, .. }: TransferProgress) -> String {
+    if total_bytes == 0 {
+        return "Reading the restore point.".to_owned();
+    }
+    format!("So far: {} of {}.", display::bytes(done_bytes as f64), display::bytes(total_bytes as f64))
+}
+
+fn text(report: &TopicRestoreReport, dry_run: bool) -> String {
+    let TopicRestoreReport { point, topic, new_topic, original_configs, partitions } = report;
+    let mut table = Table::new(&["PARTITION", "START", "END", "COMMITTED", "RESTORED"]);
+    for one in partitions {
+        table.add_row(vec![
+            one.partition.to_string(),
+            one.start_offset.to_string(),
+            one.end_offset.to_string(),
+            or_dash(one.records),
+            or_dash(one.restored),
+        ]);
+    }
+
+    let records: i64 = partitions.iter().filter_map(|one| one.restored).sum();
+    let result = if dry_run {
+        "Would restore the committed records".to_owned()
+    } else if partitions.iter().any(|one| one.error.is_some()) {
+        "Did not restore all records".to_owned()
+    } else {
+        format!("Restored all {records} records")
+    };
+    let time = format_time(point.created_ms);
+    let mut text = format!("{table}\n{result} of {topic} into {new_topic}, from the point {} of {time}.\n", point.id);
+
+    let before: i64 = partitions.iter().map(|one| one.restored_before).sum();
+    if before > 0 {
+        let _ = writeln!(text, "{before} records were there already.");
+    }
+    let uncommitted: i64 = partitions.iter().map(|one| one.uncommitted).sum();
+    if uncommitted > 0 {
+        let _ = writeln!(text, "{uncommitted} records of aborted or open transactions were left out.");
+    }
+    if !original_configs.is_empty() {
+        text += "The new topic keeps all records, and does not get the original's configs:\n";
+        for (name, value) in original_configs {
+            let _ = writeln!(text, "  {name}={}", printable(value));
+        }
+    }
+    text
+}

@@ -1,0 +1,104 @@
+//! Produces and fetches encoded batches, for callers that choose the producer id and the sequence numbers themselves.
+
+use std::slice;
+
+use bytes::Bytes;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{FetchRequest, InitProducerIdRequest, ProduceRequest};
+
+use super::client::{Admin, Api, BrokerAddress};
+use super::names::topic_name;
+use super::offsets::TopicPartition;
+use crate::ErrorCode;
+use crate::error::{BrokerError, Error, Result, check_code};
+
+const INIT_PRODUCER_ID: Api = Api::read("InitProducerId", 0, 4);
+/// Version 8 is the last whose response ends with the throttle time, where the connection looks for it.
+const PRODUCE: Api = Api::write("Produce", 3, 8);
+/// Version 12 is the last that names topics and not their ids.
+const FETCH: Api = Api::read("Fetch", 4, 12);
+const ACKS_ALL: i16 = -1;
+
+impl Admin {
+    /// Allocates the id of an idempotent producer, whose epoch is 0.
+    pub async fn new_producer_id(&self) -> Result<i64> {
+        let request = InitProducerIdRequest::default().with_transactional_id(None);
+        let response = self.call(INIT_PRODUCER_ID, &request).await?;
+        check_code(response.error_code, None)?;
+        Ok(response.producer_id.0)
+    }
+}
+
+/// Sends requests to the leader of a partition. It repeats none, but looks the leader up again after an error.
+pub struct PartitionLeader {
+    admin: Admin,
+    partition: TopicPartition,
+    leader: Option<BrokerAddress>,
+}
+
+impl PartitionLeader {
+    pub fn new(admin: Admin, partition: TopicPartition) -> Self {
+        Self { admin, partition, leader: None }
+    }
+
+    /// Appends one batch, and returns its first offset once it is durable.
+    pub async fn produce(&mut self, batch: Bytes) -> Result<i64> {
+        let partition = PartitionProduceData::default().with_index(self.partition.partition).with_records(Some(batch));
+        let topic = TopicProduceData::default()
+            .with_name(topic_name(&self.partition.topic))
+            .with_partition_data(vec![partition]);
+        let request = ProduceRequest::default()
+            .with_acks(ACKS_ALL)
+            .with_timeout_ms(self.admin.broker_timeout_ms())
+            .with_topic_data(vec![topic]);
+
+        let leader = self.take_leader().await?;
+        let response = self.admin.call_directly(&leader, PRODUCE, &request).await?;
+        let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partition_responses);
+        let produced = partitions.next().ok_or_else(no_leader)?;
+        check_code(produced.error_code, produced.error_message)?;
+
+        self.leader = Some(leader);
+        Ok(produced.base_offset)
+    }
+
+    /// Returns the batch that has this offset.
+    pub async fn fetch(&mut self, offset: i64) -> Result<Bytes> {
+        // The first batch of a response is sent whatever its size.
+        let partition = FetchPartition::default()
+            .with_partition(self.partition.partition)
+            .with_fetch_offset(offset)
+            .with_partition_max_bytes(1);
+        let topic =
+            FetchTopic::default().with_topic(topic_name(&self.partition.topic)).with_partitions(vec![partition]);
+        let request = FetchRequest::default()
+            .with_min_bytes(1)
+            .with_max_wait_ms(self.admin.broker_timeout_ms())
+            .with_topics(vec![topic]);
+
+        let leader = self.take_leader().await?;
+        let response = self.admin.call_directly(&leader, FETCH, &request).await?;
+        check_code(response.error_code, None)?;
+        let fetched = response.responses.into_iter().flat_map(|topic| topic.partitions).next().ok_or_else(no_leader)?;
+        check_code(fetched.error_code, None)?;
+
+        self.leader = Some(leader);
+        match fetched.records {
+            Some(batch) if !batch.is_empty() => Ok(batch),
+            // A quota or a slow bucket can leave the response empty.
+            _ => Err(BrokerError { code: ErrorCode::RequestTimedOut, message: None }.into()),
+        }
+    }
+
+    async fn take_leader(&mut self) -> Result<BrokerAddress> {
+        if let Some(leader) = self.leader.take() {
+            return Ok(leader);
+        }
+        self.admin.leaders(slice::from_ref(&self.partition)).await?.into_keys().next().ok_or_else(no_leader)
+    }
+}
+
+fn no_leader() -> Error {
+    BrokerError { code: ErrorCode::LeaderNotAvailable, message: None }.into()
+}
