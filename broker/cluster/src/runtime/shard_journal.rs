@@ -55,6 +55,7 @@ struct JournalState {
     /// Members that the next row names.
     proposed: Option<Vec<JournalMember>>,
     followers: Vec<Follower>,
+    failed: Vec<FailedFollower>,
     last: Sequence,
     /// The newest write that the members do not get, because it or the bucket's backlog is too large. They get what follows
     /// when the bucket has it.
@@ -76,6 +77,12 @@ struct Follower {
     joined: Sequence,
     /// A member that is tried again may refuse at once, so it counts as a copy only after its first answer.
     has_answered: bool,
+    parts: mpsc::UnboundedSender<JournalPart>,
+}
+
+/// A member that gets no more writes. It may be stopping, and then waits to hear that the bucket has those that it got.
+struct FailedFollower {
+    last: Sequence,
     parts: mpsc::UnboundedSender<JournalPart>,
 }
 
@@ -134,7 +141,10 @@ impl OwnedJournal {
             }
         }
         self.close();
-        self.state.lock().followers.clear();
+
+        let mut state = self.state.lock();
+        state.followers.clear();
+        state.failed.clear();
     }
 
     /// Requests flushes while the members do not acknowledge. Ends when one has failed.
@@ -240,6 +250,7 @@ impl JournalState {
             owner: JournalOwner::new(0),
             proposed: None,
             followers: Vec::new(),
+            failed: Vec::new(),
             last: 0,
             skipped: 0,
             deferred: Vec::new(),
@@ -303,7 +314,18 @@ impl JournalState {
     fn fail(&mut self, member: Incarnation, joined: Sequence) {
         self.owner.failed(member, joined);
         self.backing_off.push((member, Instant::now()));
-        self.followers.retain(|follower| (follower.member, follower.joined) != (member, joined));
+        for follower in self.followers.extract_if(.., |follower| follower.member == member && follower.joined == joined)
+        {
+            self.failed.push(FailedFollower { last: self.last, parts: follower.parts });
+        }
+    }
+
+    /// Tells failed members when the bucket has all their writes, which ends their streams.
+    fn dismiss_failed(&mut self) {
+        let durable = self.owner.durable_sequence();
+        for follower in self.failed.extract_if(.., |follower| follower.last <= durable) {
+            let _ = follower.parts.send(JournalPart { durable, writes: Vec::new() });
+        }
     }
 }
 
@@ -363,6 +385,7 @@ impl ShardJournal for OwnedJournal {
             }
             let was_changing = !state.owner.may_change();
             state.owner.durable(sequence);
+            state.dismiss_failed();
             if state.closed {
                 // A member that is stopping waits for this.
                 return state.send(&[]);
@@ -463,6 +486,24 @@ mod tests {
             state.owner.durable(durable);
             state.dismiss_replaced();
             assert_eq!(receiver.try_recv().ok().map(|part| part.durable), forgotten);
+        }
+        assert!(receiver.is_closed());
+    }
+
+    #[test]
+    fn failed_member_learns_when_the_bucket_has_its_writes() {
+        let member = Incarnation(uuid::Uuid::nil());
+        let (parts, mut receiver) = mpsc::unbounded_channel();
+        let mut state = JournalState { last: 9, ..JournalState::new() };
+        state.followers.push(Follower { member, address: "member:9093".into(), joined: 1, has_answered: true, parts });
+
+        state.fail(member, 1);
+        state.send(&[(10, Bytes::new())]);
+
+        for (durable, told) in [(8, None), (9, Some(9))] {
+            state.owner.durable(durable);
+            state.dismiss_failed();
+            assert_eq!(receiver.try_recv().ok().map(|part| part.durable), told);
         }
         assert!(receiver.is_closed());
     }

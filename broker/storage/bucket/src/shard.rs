@@ -4,11 +4,11 @@
 //! in the shard.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Either, select};
+use futures_util::future::{BoxFuture, Either, Shared, select};
 use lockgate_bucket::Bucket;
 use lockgate_common::features::Feature;
 use lockgate_log::store::StoreError;
@@ -63,6 +63,8 @@ pub struct Shard {
     pub(super) context: Arc<ShardContext>,
     pub(super) preloaded: PreloadedState,
     pub(super) holds: mpsc::UnboundedSender<HoldRequest>,
+    /// The work of [`Shard::stop_writes`], which all its callers wait for.
+    last_writes: OnceLock<Shared<BoxFuture<'static, Result<(), StoreError>>>>,
     stop: CancellationToken,
     /// The shard's tasks. They have finished when the database is closed.
     tasks: TaskTracker,
@@ -169,7 +171,15 @@ impl Shard {
             close_database(db, close_timeout).await;
         });
         tasks.close();
-        Ok(Arc::new(Self { number, context, preloaded: PreloadedState::default(), holds, stop, tasks }))
+        Ok(Arc::new(Self {
+            number,
+            context,
+            preloaded: PreloadedState::default(),
+            holds,
+            last_writes: OnceLock::new(),
+            stop,
+            tasks,
+        }))
     }
 
     pub fn number(&self) -> u32 {
@@ -242,29 +252,11 @@ impl Shard {
 
     /// Ends all partition handles, and waits until all accepted appends are durable. Another broker can then open the shard. It
     /// does not have to wait for [`Shard::close`], which can take 4 to 15 s after heavy writes.
+    ///
+    /// A hand-over and the stop of the broker may both call this. Each of them waits, and gets the same result.
     pub async fn stop_writes(&self) -> Result<(), StoreError> {
-        if self.context.are_writes_stopped() {
-            return self.context.check_usable();
-        }
-        let partitions = self.context.registry.all();
-        for partition in &partitions {
-            partition.log.lock().refuse_appends();
-        }
-        let last = match self.context.journal() {
-            Some(journal) => {
-                journal.close();
-                vec![WriteOp::Delete(keys::journal_members())]
-            }
-            None => Vec::new(),
-        };
-        let durable = self.context.write_durably(last, WriteRoute::Journal)?;
-        self.context.stop_writes();
-        durable.await?;
-        let reason: Arc<str> = Arc::from("the shard is released");
-        for partition in &partitions {
-            partition.fail(&reason);
-        }
-        Ok(())
+        let last_writes = self.last_writes.get_or_init(|| store_last_writes(self.context.clone()).boxed().shared());
+        last_writes.clone().await
     }
 
     /// Ends the shard at once. The outcome of pending writes is unknown to their callers. The database is closed in the
@@ -293,6 +285,29 @@ impl Drop for Shard {
     fn drop(&mut self) {
         self.abort();
     }
+}
+
+/// Refuses further writes, and waits until the bucket has all earlier ones and names no journal members.
+async fn store_last_writes(shard: Arc<ShardContext>) -> Result<(), StoreError> {
+    let partitions = shard.registry.all();
+    for partition in &partitions {
+        partition.log.lock().refuse_appends();
+    }
+
+    let mut last = Vec::new();
+    if let Some(journal) = shard.journal() {
+        journal.close();
+        last.push(WriteOp::Delete(keys::journal_members()));
+    }
+    let durable = shard.write_durably(last, WriteRoute::Journal)?;
+    shard.stop_writes();
+    durable.await?;
+
+    let reason: Arc<str> = Arc::from("the shard is released");
+    for partition in &partitions {
+        partition.fail(&reason);
+    }
+    Ok(())
 }
 
 /// Runs a task, and ends the shard if it panics, so that the shard is opened again with new tasks.

@@ -192,7 +192,7 @@ impl OpenShards {
             }
             let event = match open.stop_writes().await {
                 Ok(()) => Event::WritesStopped { shard, epoch },
-                // The final flush has already made these writes durable.
+                // The final flush has waited for the same writes, and has reported their failure.
                 Err(_) if stopping.load(Ordering::Acquire) => return,
                 Err(error) => {
                     tracing::warn!(shard, %error, "shard failed while stopping writes: unacknowledged records may be lost");

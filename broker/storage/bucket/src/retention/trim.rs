@@ -18,7 +18,8 @@ impl BucketPartitionHandle {
             if log_start > end {
                 return Err(rejected(format_args!("the log start cannot move to {log_start}, beyond the end {end}")));
             }
-            if log_start <= log.log_start {
+            // The log start in memory may be that of an earlier call, which still waits for the bucket.
+            if log_start <= self.partition.durable_log_start() {
                 return Ok(());
             }
         }

@@ -170,3 +170,32 @@ async fn members_get_nothing_while_the_bucket_lacks_too_much() {
         wait_durable(&*handle, end).await;
     }
 }
+
+#[tokio::test]
+async fn second_caller_of_stop_writes_waits_for_the_bucket_too() {
+    let test_store = TestStore::new(ConditionalWrites::Honored);
+    let bucket = bucket_on(test_store.clone());
+    let shard = open_with(&bucket, environment(settings())).await;
+    shard.attach_journal(Arc::new(TestJournal { shard: Arc::downgrade(&shard), writes: Mutex::default() }));
+    shard.name_journal_members(Some(Bytes::from_static(b"the members"))).expect("written");
+    let id = new_id();
+    let store = store_of(shard.clone());
+    store.create(id, options(1 << 20)).await.expect("created");
+    let (handle, _) = store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+
+    test_store.hold(true);
+    append(&*handle, &batch(0, 1, 7, 20), FlushTiming::Now).expect("appended");
+    wait_durable(&*handle, 1).await;
+    for caller in ["first", "second"] {
+        assert!(shard.stop_writes().now_or_never().is_none(), "the {caller} caller has not waited");
+    }
+
+    test_store.hold(false);
+    shard.stop_writes().await.expect("stopped");
+    shard.abort();
+
+    // This owner cannot read journals, so it would fail if the shard still named members.
+    let next = store_of(open_with(&bucket, environment(settings())).await);
+    let (_, loaded) = next.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+    assert_eq!(loaded.end, 1);
+}

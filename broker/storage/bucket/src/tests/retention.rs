@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use lockgate_bucket::Bucket;
 use lockgate_common::clock::{Clock, ManualClock, SystemClock};
 use lockgate_log::store::conformance::{append, batch, bytes_of, new_id, options, read_all, wait_durable};
@@ -263,4 +264,18 @@ async fn compaction_drops_deleted_records_of_shared_prefixes() {
     let read = ReadRange { from: 0, until: 35, max_bytes: 1 << 30, at_least_one: true };
     assert_eq!(bytes_of(&trimmed.read(read).await.expect("read")).len(), 5 * batch(0, 1, 0, PADDING).len());
     rig.store.close().await.expect("closed");
+}
+
+#[tokio::test]
+async fn repeated_trim_waits_until_the_log_start_is_durable() {
+    let rig = Rig::new().await;
+    let (id, handle) = rig.create(one_hour()).await;
+    append(&*handle, &batch(0, 1, rig.started_ms, 20), FlushTiming::Now).expect("appended");
+    wait_durable(&*handle, 1).await;
+
+    // The first caller gives up, as when its client closes the connection.
+    assert!(handle.trim(1).now_or_never().is_none());
+    handle.trim(1).await.expect("trimmed");
+
+    assert_eq!(rig.shard.context.registry.read().by_id[&id].durable_log_start(), 1);
 }

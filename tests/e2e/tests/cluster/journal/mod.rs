@@ -3,6 +3,7 @@
 mod expired_keys;
 mod folder;
 mod members;
+mod stop;
 
 use std::thread;
 use std::time::{Duration, Instant};
