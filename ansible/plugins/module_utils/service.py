@@ -10,6 +10,8 @@ CONFIG = "/etc/lockgate/lockgate.toml"
 # The settings of the running process. They are noted before the configuration is replaced.
 STARTED = "/run/lockgate-started.json"
 PROPERTIES = "ActiveState,ExecMainStatus,InvocationID,Job,MainPID,StatusText,UnitFileState"
+# How the status of a broker begins that stays up without its bucket, for the sake of its journal files.
+WAITS_FOR_BUCKET = "the broker cannot use its bucket"
 SECTION = re.compile(r"\s*\[\[?\s*([\w.]+)\s*\]")
 SETTING = re.compile(r"""\s*([\w.]+)\s*=\s*("(?:[^"\\]|\\.)*"|'[^']*'|true)""")
 
@@ -93,5 +95,6 @@ def service_facts(module, unit):
         "installed": os.path.exists("/usr/bin/lockgate"),
         "enabled": unit.get("UnitFileState") == "enabled",
         "active": unit.get("ActiveState") in ("active", "reloading"),
+        "waits_for_bucket": unit.get("StatusText", "").startswith(WAITS_FOR_BUCKET),
         "running": running_settings(module, unit),
     }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::CatalogRecord;
+use crate::topic_config::remembered::DefaultsSection;
 
 const REPORT_PREFIX: &str = "lockgate.settings.";
 const FINALIZED: &str = "lockgate.features.finalized";
@@ -25,6 +26,23 @@ pub struct SettingsReport {
     pub features: usize,
     /// The values by full name. A setting that is missing here has its default.
     pub values: BTreeMap<String, String>,
+    /// The topic defaults that the file has with their built-in values, and that `values` therefore lacks. They end a
+    /// [remembered](crate::topic_config::remembered) value. Release 0.4.0 ignores the field.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub written_out_defaults: DefaultsSection,
+}
+
+impl SettingsReport {
+    /// The topic defaults of the file that differ from the built-in ones.
+    pub fn changed_topic_defaults(&self) -> DefaultsSection {
+        let mut defaults = DefaultsSection::new();
+        for (setting, value) in &self.values {
+            if let Some(name) = setting.strip_prefix("topic_defaults.") {
+                defaults.insert(name.to_owned(), value.clone());
+            }
+        }
+        defaults
+    }
 }
 
 /// A time for which the brokers' settings keep data. The longest one of all brokers applies.
@@ -97,6 +115,17 @@ impl BrokerSettings {
         self.reports.get(address).filter(|report| report.incarnation == incarnation)
     }
 
+    /// The section `[topic_defaults]` of each broker's file.
+    pub fn topic_defaults(&self) -> Vec<DefaultsSection> {
+        let mut files = Vec::new();
+        for report in self.reports.values() {
+            let mut file = report.changed_topic_defaults();
+            file.extend(report.written_out_defaults.clone());
+            files.push(file);
+        }
+        files
+    }
+
     /// The longest of this broker's own value and the reported ones, in the unit of the setting.
     pub fn longest(&self, retention: Retention, own: u64) -> u64 {
         let reported = self.reports.values().filter_map(|report| report.values.get(retention.setting())?.parse().ok());
@@ -147,7 +176,12 @@ mod tests {
 
     fn report(number: u128, values: &[(&str, &str)]) -> CatalogRecord {
         let values = values.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let report = SettingsReport { incarnation: Uuid::from_u128(number), features: 1, values };
+        let report = SettingsReport {
+            incarnation: Uuid::from_u128(number),
+            features: 1,
+            values,
+            written_out_defaults: BTreeMap::new(),
+        };
         CatalogRecord::settings_of(&format!("b{number}:9094"), Some(&report))
     }
 

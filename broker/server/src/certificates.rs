@@ -128,7 +128,12 @@ mod tests {
             http: HttpSettings { enabled: false, ..HttpSettings::default() },
             ..Config::default()
         };
-        let components = Components { clock: clock.clone(), file_system: Arc::new(RealFs), bucket: None };
+        let components = Components {
+            clock: clock.clone(),
+            file_system: Arc::new(RealFs),
+            bucket: None,
+            obstacle: Default::default(),
+        };
         let server = Server::start(config, components).await.unwrap_or_else(|error| panic!("{error:#}"));
         server.ready().await;
         clock.advance(11 * 365 * DAY_MS);

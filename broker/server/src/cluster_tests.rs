@@ -43,7 +43,12 @@ fn config() -> Config {
 async fn start(store: Arc<dyn ObjectStore>) -> (Server, Arc<RequestStats>) {
     let bucket = Bucket { store, prefix: Path::default(), url: "s3://memory".to_owned(), local: false };
     let (bucket, requests) = count_requests(bucket);
-    let components = Components { clock: Arc::new(SystemClock), file_system: Arc::new(RealFs), bucket: Some(bucket) };
+    let components = Components {
+        clock: Arc::new(SystemClock),
+        file_system: Arc::new(RealFs),
+        bucket: Some(bucket),
+        obstacle: Default::default(),
+    };
     let server = Server::start(config(), components).await.unwrap_or_else(|error| panic!("{error:#}"));
     until("every shard is served", || serves(&server)).await;
     (server, requests)

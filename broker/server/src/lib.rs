@@ -32,7 +32,7 @@ use listener::{BoundListener, ListenerApi, ListenerTask};
 use lockgate_auth::quota::ConnectionRateLimiter;
 use lockgate_auth::token::TokenVerifier;
 use lockgate_bucket::Bucket;
-use lockgate_cluster::runtime::ClusterRuntime;
+use lockgate_cluster::runtime::{ClusterRuntime, StartObstacle};
 use lockgate_common::clock::Clock;
 use lockgate_common::tasks::essential;
 use lockgate_config::{Config, host_and_port};
@@ -60,6 +60,8 @@ pub struct Components {
     pub file_system: Arc<dyn lockgate_store_disk::fs::FileSystem>,
     /// The cluster's bucket. By default it is the one in `cluster.url`.
     pub bucket: Option<Bucket>,
+    /// Gets the reason while [`Server::start`] waits for an operator.
+    pub obstacle: StartObstacle,
 }
 
 /// A running broker.
@@ -101,11 +103,12 @@ impl Server {
         let http = operations::bind(&config.http).await?;
         let metrics = Arc::new(Metrics::new(clock.now_ms()));
         let leave = CancellationToken::new();
+        let obstacle = components.obstacle.subscribe();
         let opening = storage::open(&config, components, &bound, metrics.clone(), leave.clone());
         let storage = match &http {
             // A bucket may not respond for long, which is no reason to replace the machine.
             Some(http) if config.cluster.url.is_some() => {
-                operations::serve_health_during(http, &config, opening).await?
+                operations::serve_health_during(http, &config, obstacle, opening).await?
             }
             _ => opening.await?,
         };
@@ -373,7 +376,7 @@ impl Server {
             tracing::warn!(left = self.tasks.len(), "background tasks still running after the grace period");
         }
         if let Some(cluster) = self.cluster {
-            cluster.leave().await;
+            cluster.leave(self.grace).await;
         }
         self.logs.close().await.context("closing the store")?;
         Ok(())

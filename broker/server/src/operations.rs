@@ -14,6 +14,7 @@ use lockgate_monitoring::http::{
 use lockgate_trust::ClusterTrust;
 use lockgate_trust::tls;
 use lockgate_trust::tls::ListenerTls;
+use tokio::sync::watch;
 
 use super::Server;
 
@@ -33,6 +34,7 @@ pub(super) async fn bind(settings: &config::HttpSettings) -> anyhow::Result<Opti
 pub(super) async fn serve_health_during<T>(
     http: &OperationsListener,
     config: &config::Config,
+    obstacle: watch::Receiver<Option<&'static str>>,
     opening: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
     let settings = &config.http;
@@ -41,7 +43,7 @@ pub(super) async fn serve_health_during<T>(
     let operations = OperationsSources {
         metrics: Box::new(String::new),
         targets: Box::new(String::new),
-        not_ready: Box::new(|| Some("the broker is opening the bucket".to_owned())),
+        not_ready: Box::new(move || Some(obstacle.borrow().unwrap_or("the broker is opening the bucket").to_owned())),
         token: MetricsToken::Unknown,
         console: None,
     };

@@ -144,6 +144,7 @@ fn cluster_control(config: &Config, clock: &Arc<dyn Clock>, storage: &BrokerStor
         None => Arc::new(SingleBrokerControl {
             id: config.node_id,
             started_ms: clock.now_ms(),
+            topic_defaults: config.topic_defaults.clone(),
             revision: config.revision.clone(),
             clock: clock.clone(),
             catalog: storage.catalog.clone(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use lockgate_bucket::{Bucket, ClusterUrl};
+use lockgate_bucket::Bucket;
 use lockgate_catalog::broker_settings::Retention;
 use lockgate_catalog::topic_config::min_insync;
 use lockgate_catalog::{CATALOG_PARTITION, Catalog, CatalogImage, PartitionCatalogLog};
@@ -19,6 +19,7 @@ use lockgate_coordinator::CoordinatorKind;
 use lockgate_log::store::{PartitionId, Store};
 use lockgate_log::{LogConfig, LogManager};
 use lockgate_monitoring::metrics::Metrics;
+use lockgate_services::remembered_defaults;
 use lockgate_store_disk::{LocalSettings, LocalStore};
 use lockgate_trust as trust;
 use lockgate_trust::ClusterTrust;
@@ -53,20 +54,14 @@ pub(super) async fn open(
     metrics: Arc<Metrics>,
     leave: CancellationToken,
 ) -> anyhow::Result<BrokerStorage> {
-    let Components { clock, file_system, bucket } = components;
+    let Components { clock, file_system, bucket, obstacle } = components;
     let names = certificate_names(config, bound);
-    let Some(url) = &config.cluster.url else {
+    if config.cluster.url.is_none() {
         return BrokerStorage::open_data_folder(config, &names, clock, file_system, metrics).await;
-    };
-    let bucket = match bucket {
-        Some(bucket) => bucket,
-        None => {
-            let url: ClusterUrl = url.parse()?;
-            url.make_folder()?;
-            url.open().await?
-        }
-    };
-    BrokerStorage::join_cluster(bucket, config, bound, &names, clock, leave).await
+    }
+
+    let bootstrap = ClusterBootstrap::open(bucket, config, &names, clock, &obstacle).await?;
+    Ok(BrokerStorage::join_cluster(bootstrap, config, bound, leave))
 }
 
 impl BrokerStorage {
@@ -104,24 +99,23 @@ impl BrokerStorage {
         let (catalog, logs) = open_catalog(config, store.clone(), clock).await?;
         min_insync::mask_in_new_catalog(&catalog).await.context("writing the catalog")?;
         trust.install_users(&catalog).await?;
+        remembered_defaults::update_on_single_broker(&catalog, &config.topic_defaults).await;
         let membership = Membership::single_broker(config.node_id);
         Ok(Self { trust, store, catalog, logs, membership, joined: None, bucket: None })
     }
 
     /// Joins the cluster in the bucket. The catalog and partitions become available after this broker is registered.
-    async fn join_cluster(
-        bucket: Bucket,
+    fn join_cluster(
+        bootstrap: ClusterBootstrap,
         config: &Config,
         bound: &[BoundListener],
-        certificate_names: &[String],
-        clock: Arc<dyn Clock>,
         leave: CancellationToken,
-    ) -> anyhow::Result<Self> {
-        let bootstrap = ClusterBootstrap::open(bucket.clone(), config, certificate_names, clock).await?;
+    ) -> Self {
+        let bucket = bootstrap.uncounted_bucket.clone();
         let trust = bootstrap.trust.clone();
         let advertised = advertised_listeners(bound, bootstrap.host(), metrics_address(&config.http, bootstrap.host()));
         let joined = bootstrap.join(config, advertised, leave);
-        Ok(Self {
+        Self {
             trust,
             store: joined.store.clone(),
             catalog: joined.catalog.clone(),
@@ -129,7 +123,7 @@ impl BrokerStorage {
             membership: joined.membership.clone(),
             joined: Some(joined),
             bucket: Some(bucket),
-        })
+        }
     }
 }
 

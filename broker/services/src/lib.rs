@@ -18,6 +18,7 @@ mod limits;
 pub mod mirrors;
 pub mod namespaces;
 pub mod peers;
+pub mod remembered_defaults;
 pub mod schemas;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

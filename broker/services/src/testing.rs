@@ -66,6 +66,7 @@ pub async fn services(
     let control = SingleBrokerControl {
         id: 1,
         started_ms: 0,
+        topic_defaults: config.topic_defaults.clone(),
         revision: None,
         clock: clock.clone(),
         catalog: catalog.clone(),

@@ -20,6 +20,7 @@ use lockgate_server::{Components, Server};
 use lockgate_store_disk::fs::RealFs;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
 
 use super::{panics, start_failure, systemd};
 use crate::instance;
@@ -203,7 +204,9 @@ async fn serve(
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
     let mut hangup = signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?;
-    let components = Components { clock: Arc::new(SystemClock), file_system: Arc::new(RealFs), bucket: None };
+    let (obstacle, obstacles) = watch::channel(None);
+    tokio::spawn(systemd::report_start_obstacles(obstacles));
+    let components = Components { clock: Arc::new(SystemClock), file_system: Arc::new(RealFs), bucket: None, obstacle };
     let file_limit = raise_file_limit();
     let mut panics = panics::watch();
     systemd::start_watchdog();

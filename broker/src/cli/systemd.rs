@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use sd_notify::{NotifyState, notify, watchdog_enabled};
+use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 /// Interval between checks for another status.
@@ -29,6 +30,14 @@ pub(super) fn notify_reloading() {
 
 pub(super) fn notify_stopping() {
     send(&[NotifyState::Stopping]);
+}
+
+/// Shows in the status why the broker cannot open its storage, until it has done so.
+pub(super) async fn report_start_obstacles(mut obstacles: watch::Receiver<Option<&'static str>>) {
+    while obstacles.changed().await.is_ok() {
+        let status = obstacles.borrow_and_update().unwrap_or_default();
+        send(&[NotifyState::Status(status)]);
+    }
 }
 
 /// Keeps the status current that `systemctl status` and `lockgate fleet` show: `ready`, or why the broker is not ready.

@@ -246,6 +246,9 @@ fn text(status: &ClusterStatus) -> String {
         }
         let _ = write!(text, "\n{table}");
     }
+    for default in &status.remembered_defaults {
+        let _ = writeln!(text, "\nRemembered topic default: {default}");
+    }
     if !status.held_features.is_empty() {
         let held = status.held_features.join(", ");
         let _ = writeln!(text, "\nFeatures that wait for `lockgate cluster finalize`: {held}");
@@ -394,6 +397,7 @@ mod tests {
             damage: Vec::new(),
             differing_settings: Vec::new(),
             held_features: Vec::new(),
+            remembered_defaults: Vec::new(),
             cluster_id: "y5mPfUQvTAm0mMxkqzrmJg".to_owned(),
             controller: Some(1),
             balanced: true,

@@ -17,7 +17,8 @@
     - name: Start the broker
       ansible.builtin.systemd_service:
         name: lockgate
-        state: started
+        # A broker that waits for its bucket serves no client, and reads corrected keys only at its start.
+        state: "{{ 'restarted' if broker_service.waits_for_bucket else 'started' }}"
         daemon_reload: true
         no_block: true
 

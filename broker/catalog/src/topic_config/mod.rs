@@ -3,6 +3,7 @@
 
 pub mod acknowledge;
 pub mod min_insync;
+pub mod remembered;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ use std::collections::BTreeMap;
 
 use lockgate_log::{CleanupPolicy, CompressionType, LogConfig, TimestampType, WriteMode};
 
+use self::remembered::LifetimeConfig;
 pub use self::table::TOPIC_CONFIGS;
 use self::table::{DESCRIBED_IF_SET, STRATEGIES};
 pub use self::values::{check_value, list_items, normalize};
@@ -105,7 +107,8 @@ pub fn validate_together(configs: &BTreeMap<String, String>, defaults: &TopicDef
 pub struct TopicDefaults<'a> {
     /// The defaults from the config file, under the names of topic configs.
     pub file: &'a BTreeMap<String, String>,
-    /// The defaults that were set through the API, under the names of broker configs. They take precedence.
+    /// The defaults that were set through the API, under the names of broker configs. They take precedence. The
+    /// [`remembered`] defaults are in this map too.
     pub dynamic: &'a BTreeMap<String, String>,
 }
 
@@ -113,9 +116,14 @@ impl<'a> TopicDefaults<'a> {
     /// All default values of a config with their sources, in order of precedence.
     pub fn values_of(&self, config: &ConfigDefinition) -> impl Iterator<Item = (ConfigSource, &'a str)> + use<'a> {
         let dynamic = self.dynamic.get(config.broker_name).filter(|_| !config.broker_name.is_empty());
-        let set = |source, value: Option<&'a String>| value.map(|value| (source, value.as_str()));
-        let dynamic = set(ConfigSource::DynamicDefaultBroker, dynamic);
-        let file = set(ConfigSource::StaticBroker, self.file.get(config.name));
+        let dynamic = dynamic.map(|value| (ConfigSource::DynamicDefaultBroker, value.as_str()));
+
+        let file = match self.file.get(config.name) {
+            Some(value) => Some(value.as_str()),
+            None => LifetimeConfig::named(config.name).and_then(|config| config.replacement(self.dynamic)),
+        };
+        let file = file.map(|value| (ConfigSource::StaticBroker, value));
+
         [dynamic, file, Some((ConfigSource::Default, config.default))].into_iter().flatten()
     }
 

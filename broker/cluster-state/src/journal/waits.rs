@@ -19,7 +19,7 @@ const MAX_REPORT_GAP_MS: u64 = 30_000;
 pub enum MemberState {
     /// No broker answers at its address.
     Silent,
-    /// The member is registered or completes TLS, but its writes were not read.
+    /// The member is registered, completes TLS or has its journal files, but its writes were not read.
     Running,
     /// Its writes are gone, and only an operator may accept that.
     Restarted,

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 pub use balancer::{BalancerHandler, TrafficReport};
 pub use bucket_check::BucketCheck;
-pub use journal::{JournalFolder, JournalKeeper, JournalPart, TailError, TailRequest};
+pub use journal::{HeldFiles, JournalFolder, JournalKeeper, JournalPart, TailError, TailRequest};
 use lockgate_cluster_state::{Address, Incarnation};
 pub use mesh::PeerMesh;
 pub use moves::{MoveBatch, MoveHandler, MoveStep, StepResults};

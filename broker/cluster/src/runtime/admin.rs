@@ -17,6 +17,7 @@ use lockgate_common::extensions::{
 };
 use lockgate_services::cluster::ClusterServices;
 use lockgate_services::control::{ClusterControl, ControlError, RepairAudit, encode_status, rotate_secret};
+use lockgate_services::remembered_defaults;
 use lockgate_trust::ClusterTrust;
 
 use super::balancing::Balancing;
@@ -66,6 +67,7 @@ impl ClusterAdmin {
             damage: self.damage.ask_all(false).await,
             differing_settings: settings::differences(&image, &view),
             held_features: self.cluster.held_features(),
+            remembered_defaults: remembered_defaults::in_force(&image, &image.broker_settings.topic_defaults()),
         };
         Some(encode_status(&status))
     }

@@ -21,10 +21,8 @@ use lockgate_log::store::PartitionId;
 use lockgate_services::acknowledgement::allows_journals;
 use lockgate_services::cluster::ClusterServices;
 use lockgate_store_bucket::clock::ClusterClock;
-use lockgate_store_bucket::probe::probe;
-use lockgate_store_bucket::requests::{RequestStats, count_requests};
-use lockgate_store_bucket::{BucketSettings, BucketStore, ColdReads, ShardEnvironment, check_no_restore, check_start};
-use lockgate_trust as trust;
+use lockgate_store_bucket::requests::RequestStats;
+use lockgate_store_bucket::{BucketSettings, BucketStore, ColdReads, ShardEnvironment};
 use lockgate_trust::ClusterTrust;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -32,6 +30,7 @@ use uuid::Uuid;
 
 use super::admin::ClusterAdmin;
 use super::balancing::Balancing;
+use super::bucket_access::{BucketAccess, BucketOpener, StartObstacle};
 use super::catalog_follower::ControllerProposals;
 use super::damage::DamageService;
 use super::driver::{self, DriverConfig, DriverHandle, StartedDriver};
@@ -39,8 +38,7 @@ use super::joined::JoinedCluster;
 use super::journal_reader::PeerJournalReader;
 use super::peers::PeerClient;
 use super::restore_points::{RestorePoints, ask_before_join};
-use crate::damage::reason;
-use crate::rpc::{BucketCheck, JournalFolder, JournalKeeper, PeerError, PeerMesh, PeerTls};
+use crate::rpc::{HeldFiles, JournalFolder, JournalKeeper, PeerError, PeerMesh, PeerTls};
 
 /// An opening without progress fails after this time, so that another broker can try.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -61,6 +59,8 @@ pub struct AdvertisedListeners {
 pub struct ClusterBootstrap {
     bucket: Bucket,
     requests: Arc<RequestStats>,
+    /// The same bucket, whose requests do not affect readiness.
+    pub uncounted_bucket: Bucket,
     listener: TcpListener,
     address: Address,
     incarnation: Incarnation,
@@ -72,44 +72,49 @@ pub struct ClusterBootstrap {
 }
 
 impl ClusterBootstrap {
-    /// Binds the internal listener, and checks that the bucket has the properties that a cluster needs.
+    /// Binds the internal listener, and opens the bucket and the journal folder. `bucket` replaces that of `cluster.url`.
     pub async fn open(
-        bucket: Bucket,
+        bucket: Option<Bucket>,
         config: &Config,
         certificate_names: &[String],
         clock: Arc<dyn Clock>,
+        obstacle: &StartObstacle,
     ) -> anyhow::Result<Self> {
         let settings = &config.cluster;
         let listener = TcpListener::bind(settings.bind).await;
         let listener = listener.with_context(|| format!("`cluster.bind` cannot be bound to {}", settings.bind))?;
         let address = advertised_address(settings.advertised.as_deref(), listener.local_addr()?);
-        let (bucket, requests) = count_requests(bucket);
-        probe(&bucket).await?;
-        let refused = |error| anyhow::Error::msg(reason(&error));
-        check_start(&bucket, settings.create).await.map_err(refused)?;
-        let trust = Arc::new(trust::open_in_bucket(&bucket, certificate_names, clock.clone()).await?);
-        if trust.is_first_start() {
-            // A restore that begins after this finds the CA.
-            check_no_restore(&bucket).await.map_err(refused)?;
-        }
+
         let incarnation = Incarnation(Uuid::new_v4());
-        let bucket_check = BucketCheck::start(bucket.clone(), incarnation).await;
-        let bucket_check = bucket_check.with_context(|| format!("cannot write a probe object to {}", bucket.url))?;
-        let tls = PeerTls::new(trust.clone(), bucket_check, clock.clone()).await?;
-        check_address_is_free(&listener, &address, tls.clone()).await?;
-        // With a schedule, the first broker of a rollout has a restore point created before it joins.
-        if settings.backup_interval_ms > 0
-            && let Some(controller) = driver::last_controller(&bucket).await
-            && controller != address
-        {
-            let disconnect = CancellationToken::new();
-            let _disconnect = disconnect.clone().drop_guard();
-            let version = (env!("CARGO_PKG_VERSION").to_owned(), config.revision.clone());
-            ask_before_join(&PeerMesh::new(address.clone(), tls.clone(), disconnect), &controller, version).await;
-        }
+        let opener = BucketOpener { bucket, config, certificate_names, incarnation, clock: clock.clone() };
+        let held_files = HeldFiles::find(config);
+        let opening = async {
+            let access =
+                if held_files.is_empty() { opener.open().await? } else { opener.open_with_retries(obstacle).await };
+            check_address_is_free(&listener, &address, access.tls.clone()).await?;
+            request_restore_point(config, &address, &access).await;
+            anyhow::Ok(access)
+        };
+        let BucketAccess { bucket, requests, uncounted_bucket, trust, tls } = tokio::select! {
+            opened = opening => opened?,
+            never = held_files.serve(&listener), if !held_files.is_empty() => match never {},
+        };
+
         let journal_folder = JournalFolder::open(config, trust.cluster_id(), &bucket).await?;
         let cluster_clock = ClusterClock::new(clock.clone());
-        Ok(Self { bucket, requests, listener, address, incarnation, clock, cluster_clock, trust, tls, journal_folder })
+        Ok(Self {
+            bucket,
+            requests,
+            uncounted_bucket,
+            listener,
+            address,
+            incarnation,
+            clock,
+            cluster_clock,
+            trust,
+            tls,
+            journal_folder,
+        })
     }
 
     /// Host at which other brokers reach this one.
@@ -262,6 +267,19 @@ async fn check_address_is_free(listener: &TcpListener, address: &Address, tls: A
         "another broker answers at {address}, which this broker advertises; set `cluster.advertised` to this broker's own address"
     );
     Ok(())
+}
+
+/// With a schedule, the first broker of a rollout has a restore point created before it joins.
+async fn request_restore_point(config: &Config, address: &Address, access: &BucketAccess) {
+    if config.cluster.backup_interval_ms > 0
+        && let Some(controller) = driver::last_controller(&access.bucket).await
+        && controller != *address
+    {
+        let disconnect = CancellationToken::new();
+        let _disconnect = disconnect.clone().drop_guard();
+        let version = (env!("CARGO_PKG_VERSION").to_owned(), config.revision.clone());
+        ask_before_join(&PeerMesh::new(address.clone(), access.tls.clone(), disconnect), &controller, version).await;
+    }
 }
 
 fn features(config: &Config) -> BrokerFeatures {

@@ -6,12 +6,10 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use lockgate_auth::quota::QuotaDivider;
 use lockgate_catalog::Catalog;
-use lockgate_catalog::broker_settings::SettingsReport;
 use lockgate_cluster_state::view::Membership;
-use lockgate_cluster_state::{Address, Feature, Incarnation};
+use lockgate_cluster_state::{Address, Incarnation};
 use lockgate_common::clock::Clock;
 use lockgate_common::tasks::essential;
-use lockgate_config::cluster_wide_settings;
 use lockgate_log::LogManager;
 use lockgate_services::Services;
 use lockgate_services::acknowledgement::allows_journals;
@@ -35,7 +33,7 @@ use super::journal_reader::PeerJournalReader;
 use super::moves::{Mover, OwnerSteps, ShardOwners};
 use super::peers::{BrokerRequestHandler, PeerClient, RelayHandler};
 use super::quotas::SharedQuotas;
-use super::settings::{FileDefaults, SettingsExchange};
+use super::settings::{FileDefaults, SettingsExchange, settings_report};
 use super::shard_journal::JournalSettings;
 use super::shard_manager::ShardManager;
 use super::shard_server::{CoordinatorClaims, ShardServer};
@@ -235,12 +233,12 @@ impl JoinedCluster {
     }
 
     fn settings_exchange(&self, services: &Services) -> SettingsExchange {
-        let values = cluster_wide_settings(&services.config);
         SettingsExchange {
             handle: self.handle.clone(),
             catalog: self.catalog.clone(),
             address: self.address.clone(),
-            report: SettingsReport { incarnation: self.incarnation.0, features: Feature::ALL.len(), values },
+            report: settings_report(&services.config, self.incarnation.0),
+            own_defaults: services.config.topic_defaults.clone(),
             max_absence: Duration::from_millis(timing(&services.config).rollback_ms),
             file_defaults: watch::Sender::new(None),
         }
@@ -252,6 +250,7 @@ impl JoinedCluster {
         let own = self.incarnation;
         ShardServer {
             journal: allows_journals(&services.config).then_some(JournalSettings { handle, mesh, own }),
+            stopping: services.stopping.clone(),
             handle: self.handle.clone(),
             config: services.config.clone(),
             store: self.store.clone(),

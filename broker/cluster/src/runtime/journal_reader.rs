@@ -19,7 +19,7 @@ use lockgate_store_bucket::JournalReader;
 use tokio::time::Instant;
 
 use super::journal_waits::MemberWaits;
-use crate::rpc::{JournalKeeper, PeerMesh, TailError, TailRequest};
+use crate::rpc::{HeldFiles, JournalKeeper, PeerError, PeerMesh, TailError, TailRequest};
 
 /// Pause after a member could not be reached.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -180,7 +180,30 @@ impl PeerJournalReader {
                 }
             }
         }
-        read
+
+        match read {
+            Err(TailError::Unreachable(error)) => Err(self.explain_unreachable(member, request.shard, error).await),
+            read => read,
+        }
+    }
+
+    /// Tells a silent member from a restarted one that cannot use the bucket. That one may have the writes in its journal
+    /// folder, so it must not be lost by time.
+    async fn explain_unreachable(&self, member: &JournalMember, shard: ShardId, error: PeerError) -> TailError {
+        // A broker that completes TLS has lost the bucket after its start, and cannot be asked for its files.
+        if matches!(error, PeerError::Unreachable { running: Some(_), .. }) {
+            return if self.keeper.has_folder() {
+                TailError::Interrupted(error)
+            } else {
+                TailError::Unreachable(error)
+            };
+        }
+
+        if HeldFiles::are_at(member, shard).await {
+            let reason = "it has the journal files, but cannot use the bucket yet".to_owned();
+            return TailError::Interrupted(PeerError::Refused { address: member.address.clone(), reason });
+        }
+        TailError::Unreachable(error)
     }
 
     /// Logs what a shard waits for, since when, and what ends the wait.

@@ -6,6 +6,7 @@
 mod admin;
 mod balancing;
 mod bootstrap;
+mod bucket_access;
 mod catalog_follower;
 mod catalog_leader;
 mod damage;
@@ -34,7 +35,8 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use lockgate_catalog::Catalog;
-use lockgate_cluster_state::{Event, Feature, ShardId};
+use lockgate_cluster_state::{CATALOG_SHARD, Event, Feature, ShardId};
+use lockgate_store_bucket::Shard;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -42,6 +44,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::admin::ClusterAdmin;
 pub use self::bootstrap::{AdvertisedListeners, ClusterBootstrap};
+pub use self::bucket_access::StartObstacle;
 pub use self::joined::JoinedCluster;
 pub use self::observer::ClusterObserver;
 pub use self::peers::RelayHandler;
@@ -53,7 +56,7 @@ use crate::runtime::driver::DriverHandle;
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval at which a stopping broker checks whether it still keeps writes for others.
 const JOURNAL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// Time for writes with acks=0 to become durable: no producer waits for them.
+/// Time for the last writes in a cluster without journals. They are not acknowledged, so no producer relies on them.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for the other brokers to receive the message that this one leaves.
 const FINAL_MESSAGES_TIMEOUT: Duration = Duration::from_millis(500);
@@ -168,14 +171,13 @@ impl ClusterRuntime {
         self.observer.journal_keeper.needed_by(self.handle.has_catalog_lease().then_some(&*view), Instant::now())
     }
 
-    /// Leaves the cluster and ends all tasks.
-    pub async fn leave(self) {
-        // Shards that no other broker took over may have acks=0 writes that are not in the bucket yet.
+    /// Leaves the cluster and ends all tasks. The bucket has `time_limit` to store what only a journal has.
+    pub async fn leave(self, time_limit: Duration) {
         let shards = self.observer.store.shards();
-        let durable = join_all(shards.iter().map(|shard| shard.stop_writes()));
-        if tokio::time::timeout(FINAL_FLUSH_TIMEOUT, durable).await.is_err() {
-            tracing::warn!("final flush timed out: acknowledged records are stored");
-        }
+        let has_journals = self.handle.view().is_active(Feature::Journal);
+        let time_limit = if has_journals { time_limit.max(FINAL_FLUSH_TIMEOUT) } else { FINAL_FLUSH_TIMEOUT };
+        join_all(shards.iter().map(|shard| final_flush(shard, has_journals, time_limit))).await;
+
         self.stop.cancel();
         let _ = self.driver.await;
         // The driver's last message releases all leases, so that the next owners need not wait for their end.
@@ -185,5 +187,21 @@ impl ClusterRuntime {
             let _ = task.await;
         }
         self.bucket_check.delete_probe().await;
+    }
+}
+
+/// Stores the last writes of a shard that no other broker has taken over.
+async fn final_flush(shard: &Shard, has_journals: bool, time_limit: Duration) {
+    let reason = match tokio::time::timeout(time_limit, shard.stop_writes()).await {
+        Ok(Ok(())) => return,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("timed out after {} s", time_limit.as_secs()),
+    };
+
+    let shard = shard.number();
+    if has_journals && shard != CATALOG_SHARD {
+        tracing::warn!(shard, reason, "final flush failed: only the journal members may have the newest records");
+    } else {
+        tracing::warn!(shard, reason, "final flush failed: acknowledged records are stored");
     }
 }

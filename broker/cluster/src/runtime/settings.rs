@@ -2,18 +2,21 @@
 //!
 //! The reports are in the catalog, so they also outlast a restart of all brokers.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use lockgate_catalog::broker_settings::{BrokerSettings, SettingsReport};
+use lockgate_catalog::topic_config::remembered::{self, DefaultsSection};
 use lockgate_catalog::topic_config::{self, TopicDefaults};
 use lockgate_catalog::{Catalog, CatalogImage, CatalogRecord, Topic};
-use lockgate_cluster_state::{Address, BrokerView, View};
+use lockgate_cluster_state::{Address, BrokerView, Feature, View};
 use lockgate_common::extensions::SettingValue;
 use lockgate_common::ticks::sleep_about;
+use lockgate_config::{Config, cluster_wide_settings};
 use lockgate_log::LogConfig;
+use lockgate_services::remembered_defaults::DefaultsLog;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
@@ -26,13 +29,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The different sections `[topic_defaults]` of all brokers; `None` until this broker knows them.
-pub(super) type FileDefaults = Option<BTreeSet<BTreeMap<String, String>>>;
+pub(super) type FileDefaults = Option<BTreeSet<DefaultsSection>>;
 
 pub(super) struct SettingsExchange {
     pub(super) handle: DriverHandle,
     pub(super) catalog: Arc<Catalog>,
     pub(super) address: Address,
     pub(super) report: SettingsReport,
+    pub(super) own_defaults: DefaultsSection,
     /// The time for which the report of an absent broker still counts.
     pub(super) max_absence: Duration,
     pub(super) file_defaults: watch::Sender<FileDefaults>,
@@ -43,13 +47,17 @@ impl SettingsExchange {
         let mut versions = self.catalog.watch();
         let mut absent_since = HashMap::new();
         let mut first_reported = None;
+        let mut defaults_log = DefaultsLog::default();
         loop {
             let image = self.catalog.image();
             let view = self.handle.status().borrow().view.clone();
             let settings = &image.broker_settings;
             // A new cluster gets its first records from the controller, and has data shards after them.
             if image.data_shards > 0 && is_registered(&view, self.report.incarnation) {
-                if settings.report_of(&self.address, self.report.incarnation).is_none() {
+                defaults_log.observe(&image, &self.own_defaults);
+
+                // The whole report is compared, because a controller of an earlier release may have dropped a field.
+                if settings.report_of(&self.address, self.report.incarnation) != Some(&self.report) {
                     self.store(|_| vec![CatalogRecord::settings_of(&self.address, Some(&self.report))]).await;
                 } else {
                     let waited = first_reported.get_or_insert_with(Instant::now).elapsed();
@@ -69,11 +77,13 @@ impl SettingsExchange {
         if !is_complete && self.file_defaults.borrow().is_none() {
             return;
         }
-        let sections: BTreeSet<_> = settings.reports.values().map(topic_defaults_of).collect();
+        let sections = BTreeSet::from_iter(settings.topic_defaults());
         if self.file_defaults.borrow().as_ref() == Some(&sections) {
             return;
         }
-        if sections.len() > 1 {
+
+        let changes: BTreeSet<_> = settings.reports.values().map(SettingsReport::changed_topic_defaults).collect();
+        if changes.len() > 1 {
             tracing::warn!(
                 "topic defaults differ between brokers, so the longest apply: see `lockgate cluster status`"
             );
@@ -101,8 +111,11 @@ impl SettingsExchange {
         self.store(removals).await;
     }
 
-    async fn store(&self, records: impl Fn(&CatalogImage) -> Vec<CatalogRecord> + Send + Sync) {
-        if let Err(error) = self.catalog.change(|image| Ok::<_, Infallible>((records(image), ()))).await {
+    /// Changes reports, and updates the remembered defaults in the same step.
+    async fn store(&self, reports: impl Fn(&CatalogImage) -> Vec<CatalogRecord> + Send + Sync) {
+        let changed =
+            self.catalog.change(|image| Ok::<_, Infallible>((with_remembered_defaults(image, reports(image)), ())));
+        if let Err(error) = changed.await {
             tracing::debug!(%error, "settings of brokers not updated, retrying");
         }
     }
@@ -112,14 +125,26 @@ fn is_registered(view: &View, incarnation: Uuid) -> bool {
     view.brokers.values().any(|broker| broker.incarnation.0 == incarnation)
 }
 
-fn topic_defaults_of(report: &SettingsReport) -> BTreeMap<String, String> {
-    let mut defaults = BTreeMap::new();
-    for (setting, value) in &report.values {
-        if let Some(name) = setting.strip_prefix("topic_defaults.") {
-            defaults.insert(name.to_owned(), value.clone());
-        }
+pub(super) fn settings_report(config: &Config, incarnation: Uuid) -> SettingsReport {
+    let mut written_out_defaults = config.topic_defaults.clone();
+    written_out_defaults.retain(|name, value| topic_config::find(name).is_some_and(|known| known.default == value));
+
+    let values = cluster_wide_settings(config);
+    SettingsReport { incarnation, features: Feature::ALL.len(), values, written_out_defaults }
+}
+
+/// Adds the records of the remembered defaults to a change of reports.
+fn with_remembered_defaults(image: &CatalogImage, reports: Vec<CatalogRecord>) -> Vec<CatalogRecord> {
+    // A report that is replaced may be from release 0.4.0, which has not remembered its values.
+    let mut records = remembered::records(image, &image.broker_settings.topic_defaults());
+    records.extend(reports);
+
+    let mut after = image.clone();
+    for record in &records {
+        after.apply(record);
     }
-    defaults
+    records.extend(remembered::records(&after, &after.broker_settings.topic_defaults()));
+    records
 }
 
 pub(super) fn differences(image: &CatalogImage, view: &View) -> Vec<SettingValue> {
@@ -147,4 +172,25 @@ pub(super) fn agreed_log_config(topic: &Topic, own: &TopicDefaults, all: &FileDe
 /// The policy itself stays, because it also decides on DeleteRecords and on records without keys.
 fn keep_everything(config: LogConfig) -> LogConfig {
     LogConfig { retention_ms: -1, retention_bytes: -1, min_compaction_lag_ms: i64::MAX, ..config }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_that_is_removed_together_with_the_upgrade_is_remembered() {
+        let mut old_config = Config::default();
+        old_config.topic_defaults.insert("retention.ms".to_owned(), "-1".to_owned());
+        let mut image = CatalogImage::default();
+        image.apply(&CatalogRecord::settings_of("a:9094", Some(&settings_report(&old_config, Uuid::from_u128(1)))));
+
+        let report = settings_report(&Config::default(), Uuid::from_u128(2));
+        for record in with_remembered_defaults(&image, vec![CatalogRecord::settings_of("a:9094", Some(&report))]) {
+            image.apply(&record);
+        }
+
+        let none = DefaultsSection::new();
+        assert_eq!(topic_config::log_config(&none, &image.config_defaults(&none), false).retention_ms, -1);
+    }
 }

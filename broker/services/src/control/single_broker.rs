@@ -7,6 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use kafka_protocol::ResponseError;
 use lockgate_catalog::Catalog;
+use lockgate_catalog::topic_config::remembered::DefaultsSection;
 use lockgate_cluster_state::BrokerId;
 use lockgate_common::clock::Clock;
 use lockgate_common::extensions::{
@@ -15,12 +16,14 @@ use lockgate_common::extensions::{
 use lockgate_trust::ClusterTrust;
 
 use super::{ClusterControl, ControlError, RepairAudit, encode_status, invalid, rotate_secret};
+use crate::remembered_defaults;
 
 /// Commands of a single broker.
 pub struct SingleBrokerControl {
     pub id: BrokerId,
     pub revision: Option<String>,
     pub started_ms: i64,
+    pub topic_defaults: DefaultsSection,
     pub clock: Arc<dyn Clock>,
     pub catalog: Arc<Catalog>,
     pub trust: Arc<ClusterTrust>,
@@ -28,7 +31,8 @@ pub struct SingleBrokerControl {
 
 impl ClusterControl for SingleBrokerControl {
     fn status(&self) -> BoxFuture<'_, Result<Bytes, ControlError>> {
-        let catalog_version = self.catalog.image().version;
+        let image = self.catalog.image();
+        let catalog_version = image.version;
         let up_ms = self.clock.now_ms().saturating_sub(self.started_ms);
         let broker = BrokerStatus {
             id: self.id,
@@ -55,6 +59,7 @@ impl ClusterControl for SingleBrokerControl {
             damage: Vec::new(),
             differing_settings: Vec::new(),
             held_features: Vec::new(),
+            remembered_defaults: remembered_defaults::in_force(&image, std::slice::from_ref(&self.topic_defaults)),
         };
         ready(encode_status(&status)).boxed()
     }

@@ -35,6 +35,7 @@ fn cluster(revisions: &str) -> ClusterStatus {
         damage: Vec::new(),
         differing_settings: Vec::new(),
         held_features: Vec::new(),
+        remembered_defaults: Vec::new(),
     }
 }
 

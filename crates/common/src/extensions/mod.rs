@@ -43,7 +43,7 @@ pub use namespace::{
 pub use rotation::{AuthorityProgress, AuthorityStage, AuthorityStep, Rotation};
 pub use status::{
     ActiveVersions, BrokerProblem, BrokerStatus, ClusterStatus, FinalizeRequest, JournalCopies, JournalMemberStatus,
-    SettingValue, ShardStatus,
+    RememberedDefault, SettingValue, ShardStatus,
 };
 pub use usage::{FreeRequest, Freed, LimitUsage, NamespaceUsage, PrincipalUsage, Usage, UsageQuery};
 

@@ -1,5 +1,7 @@
 //! The status of a cluster, as `lockgate cluster status` shows it.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 use super::{BalancerStatus, NoticedDamage};
@@ -31,6 +33,29 @@ pub struct ClusterStatus {
     /// The features that wait for `lockgate cluster finalize`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub held_features: Vec<String>,
+    /// The topic defaults that apply although a config file lacks them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remembered_defaults: Vec<RememberedDefault>,
+}
+
+/// A default of topics that stays in force after it was removed, because the built-in one would delete records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RememberedDefault {
+    /// The name of the topic config.
+    pub name: String,
+    pub value: String,
+    pub built_in: String,
+}
+
+impl fmt::Display for RememberedDefault {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, value, built_in } = self;
+        write!(
+            formatter,
+            "{name:?} = {value:?} is missing in [topic_defaults], and still applies because the built-in {built_in:?} would \
+             delete records. To end this, write the value that you want into each broker's config file, and restart it."
+        )
+    }
 }
 
 /// One value of a setting, with the brokers that have it.

@@ -1,4 +1,4 @@
-//! Brokers whose settings differ, and the setting that holds new features back.
+//! Brokers whose settings differ or were removed, and the setting that holds new features back.
 
 use std::process::Command;
 use std::time::Duration;
@@ -23,6 +23,8 @@ const PARTITIONS: i32 = 4;
 const RECORDS_PER_PARTITION: usize = 15;
 const RECORDS: usize = PARTITIONS as usize * RECORDS_PER_PARTITION;
 const KEEP_FOREVER: &str = "topic_defaults.\"retention.ms\" = \"-1\"";
+const KEEP_A_WEEK: &str = "topic_defaults.\"retention.ms\" = \"604800000\"";
+const DELETE: &str = "topic_defaults.\"cleanup.policy\" = \"delete\"";
 const GRACE_PERIOD: &str = "topic_deletion_grace_ms = 3600000";
 const COMPACT: &str = "topic_defaults.\"cleanup.policy\" = \"compact\"";
 
@@ -82,7 +84,7 @@ fn remove_lines(broker: &Broker, lines: &[&str]) -> Result<()> {
 
 #[test]
 fn broker_that_lacks_a_default_deletes_nothing_and_is_named() -> Result<()> {
-    let mut cluster = Cluster::start(2, &options(&[KEEP_FOREVER, GRACE_PERIOD]))?;
+    let mut cluster = Cluster::of_folder(2, |_| options(&[KEEP_FOREVER, GRACE_PERIOD]))?;
     cluster.settled()?;
     create_topics(&cluster)?;
     write_old_records(&cluster, "old")?;
@@ -127,15 +129,78 @@ fn broker_that_lacks_a_default_deletes_nothing_and_is_named() -> Result<()> {
     step("change the other broker too");
     remove_lines(&cluster.brokers[0], &[KEEP_FOREVER, GRACE_PERIOD])?;
     cluster.brokers[0].start_again()?;
-    wait_until_deleted(&cluster, 1, "old")?;
+    cluster.settled()?;
+    check_that_default_is_remembered(&cluster)?;
     ensure!(!done(&cluster.brokers[1], &["cluster", "status"])?.contains("DIFFERING"));
+
+    step("restore the cluster, and start a broker without the line");
+    done(&cluster.brokers[0], &["backup", "create"])?;
+    let folder = tempfile::tempdir()?;
+    let from = format!("file://{}", cluster.bucket().display());
+    let to = format!("file://{}/bucket", folder.path().display());
+    done(&cluster.brokers[0], &["backup", "restore", "--from", &from, "--to", &to])?;
+    check_that_default_is_remembered(&Cluster::in_folder(folder, 1, |_| options(&[]))?)?;
+
+    end_remembered_default(&mut cluster)
+}
+
+#[test]
+fn single_broker_remembers_a_removed_default() -> Result<()> {
+    let mut cluster = Cluster::start(1, &options(&[KEEP_FOREVER]))?;
+    create_topics(&cluster)?;
+    write_old_records(&cluster, "old")?;
+    ensure!(!done(&cluster.brokers[0], &["cluster", "status"])?.contains("Remembered"));
+
+    remove_lines(&cluster.brokers[0], &[KEEP_FOREVER])?;
+    for _ in 0..2 {
+        cluster.brokers[0].kill()?;
+        cluster.brokers[0].start_again()?;
+    }
+    check_that_default_is_remembered(&cluster)?;
+
+    end_remembered_default(&mut cluster)
+}
+
+fn check_that_default_is_remembered(cluster: &Cluster) -> Result<()> {
+    wait_for_maintenance(cluster, 0)?;
+    let left = count(cluster, 0, "old")?;
+    ensure!(left == RECORDS, "{left} of {RECORDS} records are left");
+
+    let broker = &cluster.brokers[0];
+    let status = done(broker, &["cluster", "status"])?;
+    let notice = status.lines().find_map(|line| line.strip_prefix("Remembered topic default: "));
+    let notice = notice.with_context(|| status.clone())?;
+    ensure!(broker.log_text().contains(notice), "{}", broker.log_tail());
+
+    let page = std::fs::read_to_string(workspace().join("docs/topic-configs.md"))?;
+    ensure!(page.replace('\n', " ").contains(notice), "the manual lacks this: {notice}");
+    Ok(())
+}
+
+fn end_remembered_default(cluster: &mut Cluster) -> Result<()> {
+    step("write the built-in value out");
+    for broker in &mut cluster.brokers {
+        broker.stop()?;
+        let config = std::fs::read_to_string(broker.config_path())?;
+        std::fs::write(broker.config_path(), format!("{KEEP_A_WEEK}\n{config}"))?;
+        broker.start_again()?;
+    }
+    wait_until_deleted(cluster, 0, "old")?;
+
+    let broker = &cluster.brokers[0];
+    ensure!(!done(broker, &["cluster", "status"])?.contains("Remembered"));
+    let log = broker.log_text();
+    let warning =
+        log.lines().find(|line| line.contains("topic default shortened")).with_context(|| broker.log_tail())?;
+    let (_, topics) = warning.split_once("topics=").context("no topics")?;
+    ensure!(topics.contains("old") && !topics.contains("short"), "{warning}");
     Ok(())
 }
 
 #[test]
 fn different_policies_neither_delete_nor_compact_until_one_broker_is_gone_for_long() -> Result<()> {
     let environment = vec![("LOCKGATE_TEST_ROLLBACK_MS", "10000".to_owned())];
-    let policies: [&[&str]; 2] = [&[], &[COMPACT]];
+    let policies: [&[&str]; 2] = [&[DELETE], &[COMPACT]];
     let mut cluster = Cluster::of(2, |index| Options { environment: environment.clone(), ..options(policies[index]) })?;
     cluster.settled()?;
     create_topics(&cluster)?;

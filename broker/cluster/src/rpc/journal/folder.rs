@@ -60,11 +60,8 @@ pub struct JournalFolder {
 impl JournalFolder {
     /// Opens the folder if one is configured, and reads what earlier processes have left.
     pub async fn open(config: &Config, cluster_id: &str, bucket: &Bucket) -> Result<Option<Self>, JournalFolderError> {
-        let Some(parent) = config.journal_folder.as_ref().filter(|path| !path.as_os_str().is_empty()) else {
-            return Ok(None);
-        };
-        let boot = fs::read_to_string(BOOT_ID).map_err(JournalFolderError::NoBootId)?;
-        let origin = format!("boot {}, cluster {cluster_id}, bucket {}", boot.trim(), bucket_identity(bucket).await?);
+        let Some(parent) = configured_folder(config) else { return Ok(None) };
+        let origin = format!("{}, cluster {cluster_id}, bucket {}", origin_of_boot()?, bucket_identity(bucket).await?);
         Self::open_with_origin(parent, origin.into()).map(Some)
     }
 
@@ -168,6 +165,17 @@ impl JournalFolder {
     fn folder_of(&self, shard: ShardId, member: Incarnation) -> PathBuf {
         self.path.join(format!("{shard}-{}", member.0))
     }
+}
+
+/// An empty setting turns off the folder that a service unit has set.
+pub(super) fn configured_folder(config: &Config) -> Option<&Path> {
+    config.journal_folder.as_deref().filter(|path| !path.as_os_str().is_empty())
+}
+
+/// The text with which the origin of all files from this boot of the machine begins.
+pub(super) fn origin_of_boot() -> Result<String, JournalFolderError> {
+    let boot = fs::read_to_string(BOOT_ID).map_err(JournalFolderError::NoBootId)?;
+    Ok(format!("boot {}", boot.trim()))
 }
 
 /// Creates the private folder if it is missing, and returns its lock.

@@ -2,6 +2,7 @@
 
 mod folder;
 mod frames;
+mod held_files;
 mod owner;
 mod tail_files;
 #[cfg(test)]
@@ -24,6 +25,7 @@ use tonic::{Status, Streaming};
 
 pub use self::folder::JournalFolder;
 pub(super) use self::frames::run_member;
+pub use self::held_files::HeldFiles;
 pub(super) use self::owner::JournalLink;
 use super::PeerError;
 use super::wire::{self, JournalMembership, WireFormat, proto};
@@ -158,7 +160,7 @@ impl JournalKeeper {
 
     /// The shards of which this broker keeps writes that the bucket may lack. `view`: only if it is current.
     ///
-    /// A member that has failed, or whose owner is of an earlier release, does not learn that the bucket has its last writes.
+    /// A member that has lost its connection, or whose owner is of an earlier release, does not learn that the bucket has its last writes.
     pub fn needed_by(&self, view: Option<&View>, now: Instant) -> Vec<ShardId> {
         let mut memberships = self.memberships.lock();
         memberships.retain(|shard, (membership, ended)| {

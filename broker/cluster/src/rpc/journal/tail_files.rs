@@ -166,9 +166,13 @@ fn segment(folder: &Path, number: u64) -> PathBuf {
     folder.join(number.to_string())
 }
 
+pub(super) fn read_header(folder: &Path) -> Result<TailHeader, UnusableFiles> {
+    TailHeader::decode(fs::read(folder.join(HEADER))?.into()).ok_or(UnusableFiles::Damaged)
+}
+
 /// Reads the membership of an earlier process, completely or not at all.
 pub(super) fn read(folder: &Path, origin: &[u8]) -> Result<(TailHeader, InheritedTail<Bytes>), UnusableFiles> {
-    let header = TailHeader::decode(fs::read(folder.join(HEADER))?.into()).ok_or(UnusableFiles::Damaged)?;
+    let header = read_header(folder)?;
     if header.origin != origin {
         return Err(UnusableFiles::OtherOrigin(header.origin));
     }

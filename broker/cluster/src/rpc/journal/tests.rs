@@ -5,8 +5,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use lockgate_cluster_state::ShardView;
+use lockgate_cluster_state::journal::JournalMember;
 use rand::Rng as _;
 use tempfile::{TempDir, tempdir};
+use tokio::net::{TcpListener, TcpStream};
 use uuid::Uuid;
 
 use super::folder::{JournalFolderError, PRIVATE_FOLDER};
@@ -205,4 +207,23 @@ fn folder_is_private_and_has_one_process() {
     assert!(matches!(open(&folder, "boot 1"), Err(JournalFolderError::Locked(_))));
     std::os::unix::fs::symlink(folder.path(), linked.path().join(PRIVATE_FOLDER)).expect("a link");
     assert!(matches!(open(&linked, "boot 1"), Err(JournalFolderError::NotPrivate(_))));
+}
+
+#[tokio::test]
+async fn starting_broker_confirms_only_the_files_that_it_has_and_leaves_them_untouched() {
+    let (folder, writes) = left_behind();
+    assert!(HeldFiles::find_in(folder.path(), "boot 2").is_empty());
+
+    let held = HeldFiles::find_in(folder.path(), "boot 1");
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("bound").to_string();
+    tokio::spawn(async move { held.serve(&listener).await });
+    let _idle = TcpStream::connect(&address).await.expect("connected");
+
+    let member = JournalMember { incarnation: process(1), address: address.into() };
+    assert!(HeldFiles::are_at(&member, SHARD).await);
+    assert!(!HeldFiles::are_at(&member, SHARD + 1).await);
+    assert!(!HeldFiles::are_at(&JournalMember { incarnation: process(7), ..member }, SHARD).await);
+
+    assert_eq!(read(&start(&folder, 2), 1, OWNER, 10), Some(writes));
 }

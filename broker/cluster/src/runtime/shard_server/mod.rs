@@ -43,6 +43,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 pub(super) struct ShardServer {
     /// The settings of journals; `None` if the bucket acknowledges all writes.
     pub(super) journal: Option<JournalSettings>,
+    /// Is cancelled when the broker stops serving clients.
+    pub(super) stopping: CancellationToken,
     pub(super) handle: DriverHandle,
     pub(super) config: Arc<Config>,
     pub(super) store: Arc<BucketStore>,
@@ -106,7 +108,11 @@ impl ShardServer {
     pub(super) async fn run(&self, shard: Arc<Shard>, stop: CancellationToken) {
         let journal_stop = stop.child_token();
         let _journal_guard = journal_stop.clone().drop_guard();
-        let journal = self.journal.clone().map(|settings| OwnedJournal::new(&shard, settings));
+        // A shard that arrives during the stop may miss the final flush, and its next owner would then wait for the members.
+        let journal = match &self.journal {
+            Some(settings) if !self.stopping.is_cancelled() => Some(OwnedJournal::new(&shard, settings.clone())),
+            _ => None,
+        };
         if let Some(journal) = &journal {
             shard.attach_journal(journal.clone());
             tokio::spawn(essential("journal", journal.clone().run(journal_stop)));
@@ -225,7 +231,7 @@ impl ShardServer {
         let opening: Vec<_> = wanted
             .into_iter()
             .filter_map(|(id, topic)| {
-                let config = configs.entry(id.topic).or_insert_with(|| self.log_config(image, topic)).clone();
+                let config = configs.entry(id.topic).or_insert_with(|| self.log_config(topic)).clone();
                 let topic = topic.clone();
                 let placement = image.placement(id)?;
                 Some(async move { (id, self.open_one(shard, id, &topic, config, placement).await, topic) })
@@ -344,11 +350,14 @@ impl ShardServer {
         })
     }
 
-    fn log_config(&self, image: &CatalogImage, topic: &Topic) -> Arc<LogConfig> {
+    fn log_config(&self, topic: &Topic) -> Arc<LogConfig> {
+        // The image is read last, so that it remembers each default that the files have lost.
+        let file_defaults = self.file_defaults.borrow();
+        let image = self.catalog.image();
         let defaults = image.config_defaults(&self.config.topic_defaults);
         let config = match CoordinatorKind::from_topic(topic.name.as_str()) {
             Some(kind) => kind.topic().log_config(),
-            None => agreed_log_config(topic, &defaults, &self.file_defaults.borrow()),
+            None => agreed_log_config(topic, &defaults, &file_defaults),
         };
         Arc::new(LogConfig { journaled: is_journaled(&self.config, topic), ..config })
     }

@@ -11,8 +11,9 @@ use lockgate_harness::store_proxy::Faults;
 use lockgate_harness::until;
 
 use super::folder::{is_logged, send};
-use super::members::{options_with, status, use_journal};
+use super::members::{kill_all, options_with, status, use_journal};
 use super::{TIMEOUT, TOPIC};
+use crate::cluster::operating::done;
 
 /// A part of the advice that loses nothing without a journal folder.
 const WAY_OUT: &str = "rewrite its credentials file";
@@ -26,6 +27,39 @@ struct ExpiredKeys {
 
 impl ExpiredKeys {
     fn start(options: &Options) -> Result<Self> {
+        let mut expired = Self::before_any_restart(options)?;
+        expired.restart_with_new_keys(expired.restarted)?;
+        Ok(expired)
+    }
+
+    /// Restarts all brokers with the expired keys, and then gives new ones to the former leader.
+    fn start_with_refused_members() -> Result<Self> {
+        let mut expired =
+            Self::before_any_restart(&Options { journal_folder: true, ..options_with("journal_wait_ms = 2000") })?;
+        kill_all(&mut expired.cluster, expired.restarted)?;
+        for distance in [1, 2] {
+            let member = &mut expired.cluster.brokers[(expired.restarted + distance) % 3];
+            member.launch()?;
+            until(TIMEOUT, "the member says why it is not ready", || {
+                member.health("/readyz").ok().filter(|(code, reason)| *code == 503 && reason.contains("do not reboot"))
+            })?;
+            ensure!(member.health("/healthz")?.0 == 200, "a cloud would replace the machine");
+        }
+
+        // The leader needs none of its files, and without them it exits.
+        let leader = &mut expired.cluster.brokers[expired.restarted];
+        std::fs::remove_dir_all(leader.journal_folder())?;
+        leader.launch()?;
+        let status = until(TIMEOUT, "the broker without files exits", || leader.ended().ok()?)?;
+        ensure!(status.code() == Some(1), "{}", leader.log_tail());
+
+        expired.cluster.proxies[expired.restarted].set(Faults::default());
+        leader.launch()?;
+        ensure!(!expired.is_ready_within(4_000)?, "the members were given up: {}", expired.cluster.log_tails());
+        Ok(expired)
+    }
+
+    fn before_any_restart(options: &Options) -> Result<Self> {
         let cluster = Cluster::start_on_store(3, options)?;
         let (owner, stored) = use_journal(&cluster)?;
         // Reads go on at first, so that the leases last until the records are acknowledged.
@@ -35,9 +69,7 @@ impl ExpiredKeys {
         for step in 1..=3 {
             cluster.proxies[(owner + step) % 3].set(Faults { refused_key: Some("test"), ..Faults::default() });
         }
-        let mut expired = Self { cluster, restarted: owner, acknowledged: stored + journaled };
-        expired.restart_with_new_keys(owner)?;
-        Ok(expired)
+        Ok(Self { cluster, restarted: owner, acknowledged: stored + journaled })
     }
 
     fn restart_with_new_keys(&mut self, broker: usize) -> Result<()> {
@@ -110,4 +142,29 @@ fn restarted_broker_stays_unready_until_members_without_folders_can_use_the_buck
         proxy.set(Faults::default());
     }
     expired.check_nothing_is_lost()
+}
+
+#[test]
+fn members_that_are_restarted_with_the_expired_keys_keep_their_records() -> Result<()> {
+    let mut expired = ExpiredKeys::start_with_refused_members()?;
+    let status = expired.status_text()?;
+    ensure!(status.contains("running") && status.contains(WAY_OUT), "{status}");
+
+    // The member tries again by itself.
+    expired.cluster.proxies[(expired.restarted + 1) % 3].set(Faults::default());
+    expired.check_nothing_is_lost()
+}
+
+#[test]
+fn wait_for_refused_members_ends_when_they_are_forgotten() -> Result<()> {
+    let mut expired = ExpiredKeys::start_with_refused_members()?;
+
+    let shard = until(TIMEOUT, "the status is read", || status(expired.broker())?.shards.pop())?;
+    for member in shard.waits_for {
+        done(expired.broker(), &["broker", "forget", &member.address])?;
+    }
+
+    expired.cluster.brokers[expired.restarted].wait_ready()?;
+    ensure!(is_logged(&expired.cluster, "journal lost"), "{}", expired.cluster.log_tails());
+    Ok(())
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::lab::{Lab, Machine};
-use lockgate_harness::lab_cluster::started;
+use lockgate_harness::lab_cluster::{LabCluster, started};
 use lockgate_harness::{packages, step, until};
 use serde_json::{Value, json};
 
@@ -180,4 +180,38 @@ fn changes_take_effect_at_restart() -> Result<()> {
     ensure!(watch.run("cat /etc/prometheus/lockgate.token")? == "another", "monitoring was not changed");
     ensure!(trusted.contains("CERTIFICATE") && watch.run("cat /etc/prometheus/lockgate-ca.pem")? == trusted);
     Ok(())
+}
+
+#[test]
+#[ignore = "minutes: make lab"]
+fn site_restarts_brokers_that_wait_for_their_bucket() -> Result<()> {
+    step("install a cluster, and let its journal keep records");
+    let Some(cluster) = LabCluster::boot(&LabCluster::BROKERS)? else { return Ok(()) };
+    let lab = &cluster.lab;
+    let vars = json!({
+        "broker_package": packages::deb(cluster.folder.path(), None)?,
+        "broker_cluster_url": cluster.url(),
+        "broker_environment": {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"},
+        "broker_acknowledge": "journal",
+    });
+    lab.inventory(&LabCluster::BROKERS, &[], &vars)?;
+    lab.play("site", &[])?;
+    cluster.balanced("3")?;
+    let flow = cluster.flow()?;
+    let machine = lab.machine("b1");
+    let timeout = Duration::from_secs(60);
+    until(timeout, "the broker has journal files", || machine.run("ls /run/lockgate/*/*/header").ok())?;
+
+    step("crash a broker whose next start is refused");
+    let missing_bucket = cluster.url().replace("s3://", "s3://missing-");
+    machine.run(&format!("echo 'LOCKGATE_CLUSTER__URL={missing_bucket}' >>/etc/lockgate/environment"))?;
+    machine.run("systemctl kill --kill-who main --signal KILL lockgate")?;
+    until(timeout, "systemd shows the reason", || {
+        machine.run("systemctl show --property StatusText lockgate | grep 'do not reboot'").ok()
+    })?;
+
+    step("correct it with the playbook");
+    lab.play("site", &[])?;
+    cluster.balanced("3")?;
+    cluster.delivered(flow)
 }

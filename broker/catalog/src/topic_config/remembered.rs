@@ -1,0 +1,171 @@
+//! The defaults that decide how long records live. The catalog remembers them, so that no records are deleted because a config
+//! file has lost a line.
+//!
+//! They are stored as hidden broker configs, which earlier releases keep and ignore.
+
+use std::collections::BTreeMap;
+
+use super::{ConfigDefinition, find, list_items};
+use crate::{CatalogImage, CatalogRecord};
+
+/// The section `[topic_defaults]` of one broker's config file.
+pub type DefaultsSection = BTreeMap<String, String>;
+
+/// A topic config that decides how long records live.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LifetimeConfig {
+    CleanupPolicy,
+    RetentionMs,
+    RetentionBytes,
+    DeleteRetentionMs,
+    MinCompactionLagMs,
+}
+
+impl LifetimeConfig {
+    pub const ALL: [Self; 5] = [
+        Self::CleanupPolicy,
+        Self::RetentionMs,
+        Self::RetentionBytes,
+        Self::DeleteRetentionMs,
+        Self::MinCompactionLagMs,
+    ];
+
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|config| config.name() == name)
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::CleanupPolicy => "cleanup.policy",
+            Self::RetentionMs => "retention.ms",
+            Self::RetentionBytes => "retention.bytes",
+            Self::DeleteRetentionMs => "delete.retention.ms",
+            Self::MinCompactionLagMs => "min.compaction.lag.ms",
+        }
+    }
+
+    pub fn definition(self) -> &'static ConfigDefinition {
+        find(self.name()).expect("the config name is in the table")
+    }
+
+    fn hidden_name(self) -> String {
+        format!("lockgate.remembered.{}", self.name())
+    }
+
+    /// The value that the brokers' files gave last. `None` before the first start of a release that remembers it.
+    pub fn remembered(self, broker_configs: &BTreeMap<String, String>) -> Option<&str> {
+        broker_configs.get(&self.hidden_name()).map(String::as_str)
+    }
+
+    /// The remembered value, if it replaces the built-in one for a file that lacks this config.
+    pub fn replacement(self, broker_configs: &BTreeMap<String, String>) -> Option<&str> {
+        self.remembered(broker_configs).filter(|remembered| self.is_shorter(self.definition().default, remembered))
+    }
+
+    /// Whether `value` deletes records that `other` keeps. Of the policies `delete` and `compact`, each does.
+    pub fn is_shorter(self, value: &str, other: &str) -> bool {
+        if self == Self::CleanupPolicy {
+            return list_items(value).any(|policy| !list_items(other).any(|known| known == policy));
+        }
+        limit(value) < limit(other)
+    }
+
+    /// The value that keeps all records that any of these files keeps. `None` if they have different policies: no topic may
+    /// be compacted only because one broker once had that default.
+    fn longest<'a>(self, image: &'a CatalogImage, files: &'a [DefaultsSection]) -> Option<&'a str> {
+        let missing = self.replacement(&image.broker_configs).unwrap_or(self.definition().default);
+        let mut values = files.iter().map(|file| file.get(self.name()).map_or(missing, |value| value.trim()));
+
+        if self != Self::CleanupPolicy {
+            return values.max_by_key(|value| limit(value));
+        }
+        let first = values.next()?;
+        let all_agree = values.all(|value| !self.is_shorter(value, first) && !self.is_shorter(first, value));
+        all_agree.then_some(first)
+    }
+}
+
+/// A time or size as a number that can be compared. A negative one means that there is no limit.
+fn limit(value: &str) -> u64 {
+    value.parse().unwrap_or(u64::MAX)
+}
+
+/// The records that make the catalog remember the defaults of all brokers' files. There are none if it already does.
+pub fn records(image: &CatalogImage, files: &[DefaultsSection]) -> Vec<CatalogRecord> {
+    let mut records = Vec::new();
+    for config in LifetimeConfig::ALL {
+        if let Some(value) = config.longest(image, files)
+            && config.remembered(&image.broker_configs) != Some(value)
+        {
+            records.push(CatalogRecord::BrokerConfig { name: config.hidden_name(), value: Some(value.to_owned()) });
+        }
+    }
+    records
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LifetimeConfig::{CleanupPolicy, DeleteRetentionMs, MinCompactionLagMs, RetentionBytes, RetentionMs};
+    use super::*;
+
+    const WEEK: &str = "604800000";
+
+    /// Runs brokers with these values, and returns the one that then applies to a file without any.
+    fn run_brokers(image: &mut CatalogImage, config: LifetimeConfig, values: &[Option<&str>]) -> String {
+        let mut files = Vec::new();
+        for value in values {
+            files.push(DefaultsSection::from_iter(value.map(|value| (config.name().to_owned(), value.to_owned()))));
+        }
+
+        for record in records(image, &files) {
+            image.apply(&record);
+        }
+        assert_eq!(records(image, &files), [], "the same files are stored only once");
+
+        image.config_defaults(&DefaultsSection::new()).value_of(config.definition()).to_owned()
+    }
+
+    #[test]
+    fn longer_of_the_remembered_and_the_built_in_value_replaces_a_missing_one() {
+        for (config, written, afterwards) in [
+            (RetentionMs, "-1", "-1"),
+            (RetentionMs, " 2592000000 ", "2592000000"),
+            (RetentionMs, "1000", WEEK),
+            (RetentionBytes, "1000", "-1"),
+            (DeleteRetentionMs, WEEK, WEEK),
+            (MinCompactionLagMs, "5", "5"),
+            (CleanupPolicy, "compact", "compact"),
+            (CleanupPolicy, "", ""),
+            (CleanupPolicy, "compact, delete", "delete"),
+        ] {
+            let mut image = CatalogImage::default();
+            run_brokers(&mut image, config, &[Some(written)]);
+            assert_eq!(run_brokers(&mut image, config, &[None]), afterwards, "{config:?} was {written}");
+        }
+    }
+
+    #[test]
+    fn value_is_forgotten_when_all_files_have_a_shorter_one() {
+        let mut image = CatalogImage::default();
+        assert_eq!(run_brokers(&mut image, RetentionMs, &[None, Some("-1")]), "-1");
+        assert_eq!(run_brokers(&mut image, RetentionMs, &[]), "-1");
+        assert_eq!(run_brokers(&mut image, RetentionMs, &[Some(WEEK), None]), "-1");
+        assert_eq!(run_brokers(&mut image, RetentionMs, &[Some(WEEK), Some(WEEK)]), WEEK);
+    }
+
+    #[test]
+    fn policy_is_remembered_only_when_all_files_agree() {
+        let mut image = CatalogImage::default();
+        assert_eq!(run_brokers(&mut image, CleanupPolicy, &[Some("compact"), None]), "delete");
+        assert_eq!(run_brokers(&mut image, CleanupPolicy, &[Some("compact"), Some("compact")]), "compact");
+        assert_eq!(run_brokers(&mut image, CleanupPolicy, &[Some("delete"), None]), "compact");
+        assert_eq!(run_brokers(&mut image, CleanupPolicy, &[Some("delete"), Some("delete")]), "delete");
+    }
+
+    #[test]
+    fn remembered_default_format_never_changes() {
+        let file = DefaultsSection::from([("retention.ms".to_owned(), "-1".to_owned())]);
+        let stored = serde_json::to_string(&records(&CatalogImage::default(), &[file])[1]).expect("JSON");
+        assert_eq!(stored, r#"{"type":"broker-config","name":"lockgate.remembered.retention.ms","value":"-1"}"#);
+    }
+}

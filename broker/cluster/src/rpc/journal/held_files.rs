@@ -1,0 +1,107 @@
+//! The journal files of a broker that cannot use its bucket yet, and the one question that it answers about them.
+//!
+//! Without the bucket it has no certificate, so neither side is authenticated. A "yes" therefore only makes a shard go on
+//! waiting for the member, until an operator ends that. No write is passed on, and the files are only read.
+
+use std::convert::Infallible;
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, io};
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use lockgate_cluster_state::journal::JournalMember;
+use lockgate_cluster_state::{Incarnation, ShardId};
+use lockgate_common::limits;
+use lockgate_config::Config;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
+
+use super::folder::{PRIVATE_FOLDER, configured_folder, origin_of_boot};
+use super::tail_files::read_header;
+
+/// A question has this text, the shard's number and the member's incarnation.
+const QUESTION_START: &[u8] = b"lockgate-journal-files?";
+const QUESTION_BYTES: usize = QUESTION_START.len() + size_of::<ShardId>() + size_of::<u128>();
+/// The only answer. A broker without the files closes the connection.
+const YES: [u8; 4] = *b"held";
+/// Limit for a question and its answer, at both ends.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The memberships that earlier processes have left in the journal folder since the machine's boot.
+#[derive(Default)]
+pub struct HeldFiles {
+    /// The question for each of them.
+    questions: Vec<Vec<u8>>,
+}
+
+impl HeldFiles {
+    /// Reads the headers in the journal folder. What cannot be read is reported later, when the folder is opened.
+    pub fn find(config: &Config) -> Self {
+        let Some(parent) = configured_folder(config) else { return Self::default() };
+        let Ok(boot) = origin_of_boot() else { return Self::default() };
+        Self::find_in(parent, &boot)
+    }
+
+    pub(super) fn find_in(parent: &Path, boot: &str) -> Self {
+        let Ok(entries) = fs::read_dir(parent.join(PRIVATE_FOLDER)) else { return Self::default() };
+
+        let mut questions = Vec::new();
+        for entry in entries.flatten() {
+            if let Ok(header) = read_header(&entry.path())
+                && header.origin.starts_with(boot.as_bytes())
+            {
+                questions.push(question(header.shard, header.member));
+            }
+        }
+        Self { questions }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.questions.is_empty()
+    }
+
+    /// Answers the question on the internal listener, and closes all other connections.
+    pub async fn serve(&self, listener: &TcpListener) -> Infallible {
+        let mut connections = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                accepted = listener.accept(), if connections.len() < limits::PEER_HANDSHAKES => match accepted {
+                    Ok((stream, _)) => connections.push(timeout(TIMEOUT, self.answer(stream))),
+                    Err(error) => {
+                        tracing::warn!(%error, "internal listener failed to accept a connection");
+                        sleep(limits::ACCEPT_RETRY).await;
+                    }
+                },
+                Some(_) = connections.next() => {}
+            }
+        }
+    }
+
+    async fn answer(&self, mut stream: TcpStream) -> io::Result<()> {
+        let mut asked = vec![0; QUESTION_BYTES];
+        stream.read_exact(&mut asked).await?;
+        if self.questions.contains(&asked) {
+            stream.write_all(&YES).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a starting broker at the member's address says that it has the member's files of this shard.
+    pub async fn are_at(member: &JournalMember, shard: ShardId) -> bool {
+        let asking = async {
+            let mut stream = TcpStream::connect(&*member.address).await?;
+            stream.write_all(&question(shard, member.incarnation)).await?;
+
+            let mut answer = [0; YES.len()];
+            stream.read_exact(&mut answer).await?;
+            io::Result::Ok(answer)
+        };
+        matches!(timeout(TIMEOUT, asking).await, Ok(Ok(YES)))
+    }
+}
+
+fn question(shard: ShardId, member: Incarnation) -> Vec<u8> {
+    [QUESTION_START, &shard.to_be_bytes(), member.0.as_bytes()].concat()
+}

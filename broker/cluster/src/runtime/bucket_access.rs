@@ -1,0 +1,107 @@
+//! The first requests of a starting broker to its bucket.
+//!
+//! If they fail, the broker exits, unless it has journal files. The other brokers would then count it as silent, and give up
+//! records that it still has.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use lockgate_bucket::{Bucket, ClusterUrl};
+use lockgate_cluster_state::Incarnation;
+use lockgate_common::clock::Clock;
+use lockgate_config::Config;
+use lockgate_store_bucket::probe::probe;
+use lockgate_store_bucket::requests::{RequestStats, count_requests};
+use lockgate_store_bucket::{check_no_restore, check_start};
+use lockgate_trust as trust;
+use lockgate_trust::ClusterTrust;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::damage::reason;
+use crate::rpc::{BucketCheck, PeerTls};
+
+/// Pause between two attempts. The service unit has the same between two starts.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// Interval of the log message about failed attempts.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
+/// It lacks the store's error, because `/readyz` needs no login. The Ansible role recognizes its first words.
+const REFUSED: &str = "the broker cannot use its bucket, and tries again; its log has the reason. Its journal files may \
+    have records that the bucket lacks, so do not reboot or replace its machine or pod";
+
+/// What keeps the start of a broker from going on until an operator acts, for `/readyz` and systemd.
+pub type StartObstacle = watch::Sender<Option<&'static str>>;
+
+/// What a broker needs to open its bucket.
+pub(super) struct BucketOpener<'a> {
+    /// The bucket of a test. Otherwise each attempt opens `cluster.url`, and so reads the credentials again.
+    pub(super) bucket: Option<Bucket>,
+    pub(super) config: &'a Config,
+    pub(super) certificate_names: &'a [String],
+    pub(super) incarnation: Incarnation,
+    pub(super) clock: Arc<dyn Clock>,
+}
+
+/// A bucket that this broker can use, and the certificates from it.
+pub(super) struct BucketAccess {
+    pub(super) bucket: Bucket,
+    pub(super) requests: Arc<RequestStats>,
+    /// The same bucket, whose requests are not counted in `requests`.
+    pub(super) uncounted_bucket: Bucket,
+    pub(super) trust: Arc<ClusterTrust>,
+    pub(super) tls: Arc<PeerTls>,
+}
+
+impl BucketOpener<'_> {
+    /// Checks that the bucket has the properties that a cluster needs, and reads or creates the cluster's authority.
+    pub(super) async fn open(&self) -> anyhow::Result<BucketAccess> {
+        let uncounted_bucket = self.connect().await?;
+        let (bucket, requests) = count_requests(uncounted_bucket.clone());
+        probe(&bucket).await?;
+
+        let refused = |error| anyhow::Error::msg(reason(&error));
+        check_start(&bucket, self.config.cluster.create).await.map_err(refused)?;
+        let trust = Arc::new(trust::open_in_bucket(&bucket, self.certificate_names, self.clock.clone()).await?);
+        if trust.is_first_start() {
+            // A restore that begins after this finds the CA.
+            check_no_restore(&bucket).await.map_err(refused)?;
+        }
+
+        let bucket_check = BucketCheck::start(bucket.clone(), self.incarnation).await;
+        let bucket_check = bucket_check.with_context(|| format!("cannot write a probe object to {}", bucket.url))?;
+        let tls = PeerTls::new(trust.clone(), bucket_check, self.clock.clone()).await?;
+        Ok(BucketAccess { bucket, requests, uncounted_bucket, trust, tls })
+    }
+
+    /// Repeats [`open`](Self::open) until it succeeds.
+    pub(super) async fn open_with_retries(&self, obstacle: &StartObstacle) -> BucketAccess {
+        let mut next_reminder = Instant::now();
+        loop {
+            let error = match self.open().await {
+                Ok(access) => {
+                    obstacle.send_replace(None);
+                    return access;
+                }
+                Err(error) => format!("{error:#}"),
+            };
+
+            if Instant::now() >= next_reminder {
+                next_reminder = Instant::now() + REMINDER_INTERVAL;
+                tracing::error!(%error, "bucket cannot be used, retrying: the broker keeps its journal files, do not reboot");
+            }
+            obstacle.send_replace(Some(REFUSED));
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn connect(&self) -> anyhow::Result<Bucket> {
+        if let Some(bucket) = &self.bucket {
+            return Ok(bucket.clone());
+        }
+
+        let url: ClusterUrl = self.config.cluster.url.as_deref().context("a cluster needs `cluster.url`")?.parse()?;
+        url.make_folder()?;
+        Ok(url.open().await?)
+    }
+}

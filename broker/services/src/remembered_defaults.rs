@@ -1,0 +1,108 @@
+//! Tells operators about the [remembered] defaults of topics: which are in force, and which topics a shorter one affects.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::slice;
+use std::sync::Arc;
+
+use lockgate_catalog::topic_config::remembered::{self, DefaultsSection, LifetimeConfig};
+use lockgate_catalog::{Catalog, CatalogImage};
+use lockgate_common::extensions::RememberedDefault;
+
+use crate::topics::is_internal;
+
+/// Further topics get further lines, because collectors of logs cut long ones.
+const TOPICS_PER_LOG_LINE: usize = 50;
+
+/// The remembered defaults that apply because one of these files lacks them.
+pub fn in_force(image: &CatalogImage, files: &[DefaultsSection]) -> Vec<RememberedDefault> {
+    let mut defaults = Vec::new();
+    for config in LifetimeConfig::ALL {
+        if let Some(value) = config.replacement(&image.broker_configs)
+            && !is_overridden(image, config)
+            && files.iter().any(|file| !file.contains_key(config.name()))
+        {
+            defaults.push(RememberedDefault {
+                name: config.name().to_owned(),
+                value: value.to_owned(),
+                built_in: config.definition().default.to_owned(),
+            });
+        }
+    }
+    defaults
+}
+
+/// Whether a default was set through the API, which takes precedence over all files.
+fn is_overridden(image: &CatalogImage, config: LifetimeConfig) -> bool {
+    image.broker_configs.contains_key(config.definition().broker_name)
+}
+
+/// Remembers the defaults with which a single broker starts. A failure does not end the start: on a full disk, the broker
+/// is needed to delete topics.
+pub async fn update_on_single_broker(catalog: &Catalog, file: &DefaultsSection) {
+    let files = slice::from_ref(file);
+    let mut log = DefaultsLog::default();
+    log.observe(&catalog.image(), file);
+
+    if let Err(error) = catalog.change(|image| Ok::<_, Infallible>((remembered::records(image, files), ()))).await {
+        tracing::warn!(%error, "topic defaults not remembered: the next start tries again");
+    }
+    log.observe(&catalog.image(), file);
+}
+
+/// Logs each change of the remembered defaults once.
+#[derive(Default)]
+pub struct DefaultsLog {
+    /// The broker configs of the last image, which contain the remembered defaults.
+    broker_configs: Arc<BTreeMap<String, String>>,
+    in_force: Vec<RememberedDefault>,
+}
+
+impl DefaultsLog {
+    /// Logs what has changed since the last call. `file` has this broker's own defaults.
+    pub fn observe(&mut self, image: &CatalogImage, file: &DefaultsSection) {
+        for config in LifetimeConfig::ALL {
+            if let Some(before) = config.remembered(&self.broker_configs)
+                && let Some(now) = config.remembered(&image.broker_configs)
+                && config.is_shorter(now, before)
+            {
+                for topics in affected_topics(image, file, config).chunks(TOPICS_PER_LOG_LINE) {
+                    let name = config.name();
+                    let topics = topics.join(", ");
+                    tracing::warn!(name, before, now, topics, "topic default shortened: records are deleted sooner");
+                }
+            }
+        }
+        self.broker_configs = image.broker_configs.clone();
+
+        let in_force = in_force(image, slice::from_ref(file));
+        for default in &in_force {
+            if !self.in_force.contains(default) {
+                tracing::warn!("remembered topic default in force: {default}");
+            }
+        }
+        self.in_force = in_force;
+    }
+}
+
+/// The topics that take this config from the files, and whose cleanup policy uses it.
+fn affected_topics<'a>(image: &'a CatalogImage, file: &DefaultsSection, config: LifetimeConfig) -> Vec<&'a str> {
+    if is_overridden(image, config) {
+        return Vec::new();
+    }
+
+    let defaults = image.config_defaults(file);
+    let mut names = Vec::new();
+    for topic in image.topics.values() {
+        let policy = topic.log_config(&defaults).cleanup;
+        let is_used = match config {
+            LifetimeConfig::CleanupPolicy => true,
+            LifetimeConfig::RetentionMs | LifetimeConfig::RetentionBytes => policy.delete,
+            LifetimeConfig::DeleteRetentionMs | LifetimeConfig::MinCompactionLagMs => policy.compact,
+        };
+        if is_used && !topic.configs.contains_key(config.name()) && !is_internal(topic.name.as_str()) {
+            names.push(topic.name.as_str());
+        }
+    }
+    names
+}
