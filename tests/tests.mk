@@ -367,6 +367,13 @@ test-drill: $(NEXTEST_BIN) $(UPGRADE_FROM) $(TEST_CACHE)/venv.done requirements-
 	$(BUILD)
 	NEXTEST_TEST_THREADS=4 LOCKGATE_BASELINE=$(abspath $(UPGRADE_FROM)) $(LONG_E2E) --run-ignored all -E 'test(/^drill::/)'
 
+.PHONY: random-drill
+random-drill: $(NEXTEST_BIN) $(TEST_CACHE)/venv.done requirements-kcat ## Run random sequences of an operator's commands under load, with their output in target/drill; 20 new seeds, SEEDS=1-50, or one
+	$(BUILD) --test e2e
+	@mkdir -p target/drill
+	@seq $(firstword $(subst -, ,$(SEEDS))) $(lastword $(subst -, ,$(SEEDS))) | xargs -P $(JOBS) -I % sh -c \
+		'if LOCKGATE_SEED=% $(LONG_E2E) drill::random::first_seed >target/drill/%.log 2>&1; then echo "seed % passed"; else echo "seed % failed"; exit 1; fi'
+
 .PHONY: test-incidents
 test-incidents: $(NEXTEST_BIN) need-java $(UPGRADE_FROM) $(TEST_CACHE)/venv.done requirements-faults requirements-kcat requirements-prometheus requirements-alertmanager requirements-terraform ## Cause incidents beside Prometheus and Alertmanager, and follow the first alert's runbook; builds the release before unless BASELINE=path/to/lockgate
 	$(BUILD)

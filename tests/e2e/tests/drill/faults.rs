@@ -10,7 +10,6 @@ use lockgate_harness::until;
 use super::TIMEOUT;
 use super::fixture::{Drill, metric};
 use super::installation::OLD_KEY;
-use super::operations::Operation;
 
 /// A little more than the latency from which a bucket counts as slow.
 const SLOW_BUCKET: Duration = Duration::from_millis(600);
@@ -33,7 +32,7 @@ pub(super) enum Fault {
 
 impl Fault {
     /// Whether a message tells an operator about this fault.
-    pub(super) fn is_named_in(self, message: &str, operation: Operation) -> bool {
+    pub(super) fn is_named_in(self, message: &str) -> bool {
         let phrases: &[&str] = match self {
             Self::BucketRefuses => &[
                 "restore its access to the bucket",
@@ -41,8 +40,6 @@ impl Fault {
                 "the bucket does not answer",
                 "writes to the bucket are slow or failing",
             ],
-            // A controller of 0.3.0 does not report it, so the message can only list it among the possible causes.
-            Self::BucketIsSlow if operation == Operation::Upgrade => &["the bucket is slow", "a slow bucket"],
             Self::BucketIsSlow => &["the bucket is slow"],
             Self::BrokerIsDown => &["brokers accept shards, but"],
             Self::FolderIsUnwritable => &["`journal_folder`: cannot use"],

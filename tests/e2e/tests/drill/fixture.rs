@@ -1,4 +1,4 @@
-//! The cluster of one pair, and what its operator can do.
+//! The cluster of one drill, and what its operator can do.
 
 use std::fmt;
 use std::fs;
@@ -11,6 +11,7 @@ use anyhow::{Context, Error, Result, ensure};
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::Process;
+use lockgate_harness::kcat::KcatRecord;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::program::{ProgramEnvironment, needs};
 use lockgate_harness::store_proxy::{Faults, StoreProxy};
@@ -21,13 +22,15 @@ use tempfile::NamedTempFile;
 
 use super::TIMEOUT;
 use super::faults::Fault;
-use super::installation::Installation;
+use super::installation::{ACKNOWLEDGE, Installation, JOURNAL_WAIT_MS};
 use super::load::{Load, PARTITIONS, TOPIC};
 use super::operations::Operation;
 
-const BROKERS: usize = 3;
+pub(super) const BROKERS: usize = 3;
+/// The first machines, and those that may be added.
+pub(super) const MACHINES: usize = 2 * BROKERS;
 pub(super) const AUTHORITY_CHECK_INTERVAL: Duration = Duration::from_secs(3);
-const JOURNAL_WAIT: Duration = Duration::from_secs(6);
+pub(super) const JOURNAL_WAIT: Duration = Duration::from_secs(6);
 /// An operator gives up on a command only when `cluster.journal_wait_ms` is over, so that a loss by time would have happened.
 const COMMAND_RETRY_TIME: Duration = JOURNAL_WAIT.saturating_add(Duration::from_secs(2));
 /// The same for `/readyz`, whose checks at the start have a time limit of 25 s.
@@ -46,8 +49,41 @@ impl fmt::Display for Stopped {
     }
 }
 
+/// What the machines have from the start.
+pub(super) struct Setup {
+    pub(super) installation: Installation,
+    pub(super) has_journal_folders: bool,
+    /// Whether the clocks of the first brokers can be set.
+    pub(super) has_clocks: bool,
+    /// The time that the bucket takes for a write.
+    pub(super) write_delay: Duration,
+}
+
+impl Setup {
+    pub(super) fn of_pair(operation: Operation, fault: Fault) -> Result<Self> {
+        let program = if operation == Operation::Upgrade {
+            let previous = std::env::var_os("LOCKGATE_BASELINE");
+            PathBuf::from(previous.context("LOCKGATE_BASELINE must name the release before: make test-drill")?)
+        } else {
+            binary("lockgate")?
+        };
+        let mut installation = Installation::new(program, fault == Fault::LogIsUnwritable)?;
+        if operation == Operation::NewKeys {
+            installation.use_credentials_file()?;
+        }
+
+        Ok(Self {
+            installation,
+            // Without folders, each stop destroys a copy, which is harder. In an upgrade, the new release has to read the old files.
+            has_journal_folders: operation == Operation::Upgrade || fault == Fault::FolderIsUnwritable,
+            has_clocks: fault == Fault::ClockIsWrong,
+            write_delay: Duration::from_millis(10),
+        })
+    }
+}
+
 pub(super) struct Drill {
-    load: Load,
+    pub(super) load: Load,
     pub(super) cluster: Cluster,
     pub(super) store: MeteredStore,
     pub(super) installation: Installation,
@@ -61,7 +97,6 @@ pub(super) struct Drill {
     pub(super) fault: Option<Fault>,
     /// The options of all machines, also of those that may be added.
     machines: Vec<Options>,
-    operation: Operation,
     bucket_faults: Faults,
     /// The cluster's URL for the operator, who has keys and a proxy of their own.
     url: String,
@@ -77,11 +112,7 @@ fn machine(port: u16, installation: &Installation, journal_folder: bool) -> Opti
         top: vec!["maintenance_interval_ms = 2000".to_owned()],
         limits: vec!["stop_seconds = 8".to_owned()],
         // With the catalog's shard, each broker owns one.
-        cluster: vec![
-            "shards = 2".to_owned(),
-            "acknowledge = \"journal\"".to_owned(),
-            format!("journal_wait_ms = {}", JOURNAL_WAIT.as_millis()),
-        ],
+        cluster: vec!["shards = 2".to_owned()],
         journal_folder,
         environment,
         ..Options::default()
@@ -96,23 +127,15 @@ pub(super) fn metric(broker: &Broker, name: &str) -> Option<f64> {
 
 impl Drill {
     /// Starts three brokers and the load, and waits until the journal keeps records.
-    pub(super) fn start(operation: Operation, fault: Fault) -> Result<Self> {
-        let program = if operation == Operation::Upgrade {
-            let previous = std::env::var_os("LOCKGATE_BASELINE");
-            PathBuf::from(previous.context("LOCKGATE_BASELINE must name the release before: make test-drill")?)
-        } else {
-            binary("lockgate")?
-        };
-        let mut installation = Installation::new(program, fault == Fault::LogIsUnwritable)?;
-        if operation == Operation::NewKeys {
-            installation.use_credentials_file()?;
-        }
-        // Without folders, each stop destroys a copy, which is harder. In an upgrade, the new release has to read the old files.
-        let has_folders = operation == Operation::Upgrade || fault == Fault::FolderIsUnwritable;
-        let ports = free_ports::<{ 2 * BROKERS }>();
-        let mut machines = Vec::from(ports.map(|port| machine(port, &installation, has_folders)));
+    pub(super) fn start(setup: Setup) -> Result<Self> {
+        let Setup { mut installation, has_journal_folders, has_clocks, write_delay } = setup;
+        installation.set(ACKNOWLEDGE, "journal")?;
+        installation.set(JOURNAL_WAIT_MS, &JOURNAL_WAIT.as_millis().to_string())?;
+
+        let ports = free_ports::<MACHINES>();
+        let mut machines = Vec::from(ports.map(|port| machine(port, &installation, has_journal_folders)));
         let mut clocks = Vec::new();
-        if fault == Fault::ClockIsWrong {
+        if has_clocks {
             needs("faults");
             for (number, options) in machines[..BROKERS].iter_mut().enumerate() {
                 let clock = WallClock::new(installation.path(&format!("clock-{number}")), 0)?;
@@ -121,7 +144,7 @@ impl Drill {
             }
         }
 
-        let delays = Delays { write: Duration::from_millis(10), read: Duration::from_millis(2) };
+        let delays = Delays { write: write_delay, read: Duration::from_millis(2) };
         let store = MeteredStore::start(delays, DataObjects::Keep)?;
         let cluster = Cluster::of_store_at(store.address(), BROKERS, |number| machines[number].clone())?;
         cluster.settled()?;
@@ -149,7 +172,6 @@ impl Drill {
             victim,
             fault: None,
             machines,
-            operation,
             bucket_faults: Faults::default(),
             url,
             _operator_proxy: proxy,
@@ -253,7 +275,7 @@ impl Drill {
     }
 
     /// Runs `lockgate`, and returns its error output if it fails, with the text of `/readyz` if the error points there.
-    fn failure_of(&self, args: &[&str]) -> Result<Option<String>> {
+    pub(super) fn failure_of(&self, args: &[&str]) -> Result<Option<String>> {
         let errors = NamedTempFile::new()?;
         let mut command = Command::new(binary("lockgate")?);
         command.args(["--cluster", &self.url]).args(args).envs(AWS_VARIABLES);
@@ -279,8 +301,7 @@ impl Drill {
     /// `retry_time`, or if a broker exits because of it.
     fn repeat(&mut self, retry_time: Duration, attempt: impl Fn(&Self) -> Result<Option<String>>) -> Result<()> {
         let fault = self.fault;
-        let operation = self.operation;
-        let names_fault = |message: &str| fault.is_some_and(|fault| fault.is_named_in(message, operation));
+        let names_fault = |message: &str| fault.is_some_and(|fault| fault.is_named_in(message));
         let began = Instant::now();
         let mut first_named = None;
         let mut last_reason = String::new();
@@ -324,11 +345,20 @@ impl Drill {
         let has_flushed = |broker| metric(broker, "lockgate_undurable_bytes") == Some(0.0);
         until(TIMEOUT, "the bucket has all records", || self.brokers().all(has_flushed).then_some(()))?;
         self.copy_ca()?;
+        self.load.check(&self.read(TOPIC)?)?;
+        delivered
+    }
+
+    pub(super) fn read(&self, topic: &str) -> Result<Vec<KcatRecord>> {
         let servers: Vec<_> = self.brokers().map(Broker::bootstrap).collect();
         let kcat = self.cluster.kcat(&servers.join(","))?;
         // kcat gives up if it has no metadata after 5 s.
-        let read = || kcat.read(TOPIC).inspect_err(|error| eprintln!("{error:#}")).ok();
-        self.load.check(&until(TIMEOUT, "the topic is read", read)?)?;
-        delivered
+        until(TIMEOUT, "the topic is read", || kcat.read(topic).inspect_err(|error| eprintln!("{error:#}")).ok())
+    }
+
+    pub(super) fn print_logs(&self) {
+        for (number, broker) in self.cluster.brokers.iter().enumerate() {
+            eprintln!("--- log of broker {number}\n{}", broker.log_text());
+        }
     }
 }

@@ -13,6 +13,10 @@ use tempfile::TempDir;
 pub(super) const OLD_KEY: &str = "old";
 pub(super) const NEW_KEY: &str = "new";
 
+/// The variables that turn the journal on.
+pub(super) const ACKNOWLEDGE: &str = "LOCKGATE_CLUSTER__ACKNOWLEDGE";
+pub(super) const JOURNAL_WAIT_MS: &str = "LOCKGATE_CLUSTER__JOURNAL_WAIT_MS";
+
 /// A script that all machines run instead of `lockgate`. Changes do not affect running brokers.
 pub(super) struct Installation {
     folder: TempDir,
@@ -39,6 +43,11 @@ impl Installation {
 
     pub(super) fn set(&mut self, name: &'static str, value: &str) -> Result<()> {
         self.variables.insert(name, value.to_owned());
+        self.write_script()
+    }
+
+    pub(super) fn remove(&mut self, name: &str) -> Result<()> {
+        self.variables.remove(name);
         self.write_script()
     }
 
@@ -72,8 +81,7 @@ impl Installation {
         for (name, value) in &self.variables {
             text += &format!("export {name}='{value}'\n");
         }
-        // Release 0.3.0 does not start without its log, so in an upgrade only the new brokers have none.
-        if self.has_full_log && self.program == binary("lockgate")? {
+        if self.has_full_log {
             text += "exec 2>/dev/full\n";
         }
         text += &format!("exec '{}' \"$@\"\n", self.program.display());

@@ -1,13 +1,14 @@
 //! Routine operations under load, each while something else is wrong.
 //!
 //! An operation either ends, or stops with a message that names the fault. In both cases the fault is then mended, and every
-//! acknowledged record has to be at its offset.
+//! acknowledged record has to be at its offset. [`random`] has an operator who does not keep to the manual.
 
 mod faults;
 mod fixture;
 mod installation;
 mod load;
 mod operations;
+mod random;
 
 use std::time::Duration;
 
@@ -15,19 +16,17 @@ use anyhow::Result;
 use lockgate_harness::step;
 
 use self::faults::Fault;
-use self::fixture::{Drill, Stopped};
+use self::fixture::{Drill, Setup, Stopped};
 use self::operations::Operation;
 
 /// Time limit of each wait.
 const TIMEOUT: Duration = Duration::from_secs(180);
 
 fn run(operation: Operation, fault: Fault) -> Result<()> {
-    let mut drill = Drill::start(operation, fault)?;
+    let mut drill = Drill::start(Setup::of_pair(operation, fault)?)?;
     let result = play(&mut drill, operation, fault);
     if result.is_err() {
-        for (number, broker) in drill.cluster.brokers.iter().enumerate() {
-            eprintln!("--- log of broker {number}\n{}", broker.log_text());
-        }
+        drill.print_logs();
     }
     result
 }
@@ -69,7 +68,7 @@ macro_rules! pairs {
 
 pairs! {
     rolling_restart: RollingRestart;
-    bucket_refuses: BucketRefuses,
+    #[ignore = "make test-drill"] bucket_refuses: BucketRefuses,
     #[ignore = "make test-drill"] bucket_is_slow: BucketIsSlow,
     #[ignore = "make test-drill"] broker_is_down: BrokerIsDown,
     #[ignore = "make test-drill"] folder_is_unwritable: FolderIsUnwritable,

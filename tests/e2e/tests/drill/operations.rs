@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 
 use super::faults::Fault;
 use super::fixture::{AUTHORITY_CHECK_INTERVAL, Drill};
-use super::installation::{NEW_KEY, OLD_KEY};
+use super::installation::{ACKNOWLEDGE, NEW_KEY, OLD_KEY};
 
 const REVISION: &str = "next";
 
@@ -32,7 +32,7 @@ impl Operation {
             }
             Self::ChangedSettings => {
                 // This setting changes where the newest records are, while brokers with both values run.
-                drill.installation.set("LOCKGATE_CLUSTER__ACKNOWLEDGE", "bucket")?;
+                drill.installation.set(ACKNOWLEDGE, "bucket")?;
                 drill.installation.set("LOCKGATE_REVISION", REVISION)?;
                 restart_one_by_one(drill)?;
                 drill.wait_for_cluster(&["--wait-revision", REVISION])

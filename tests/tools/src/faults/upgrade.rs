@@ -171,8 +171,6 @@ impl Upgrade {
                 self.report(&format!("the old release has served {records} records of {}", topic.name));
             }
         }
-        let refusal = operator.wait(operator.admin().finalize_upgrade());
-        ensure!(refusal.is_err(), "the old release has finalized an upgrade");
         Ok(())
     }
 
