@@ -173,9 +173,10 @@ test-damage: $(NEXTEST_BIN) test-deps ## Test damaged and slow buckets, little C
 
 .PHONY: test-backups
 test-backups: $(NEXTEST_BIN) test-deps $(TEST_CACHE)/google ## Restore 50 points that were created under load, and copy large ones; takes a quarter of an hour
-	@$(MAKE) $(AZURITE)/$(AZURITE_VERSION).done
+	@$(MAKE) $(AZURITE)/$(AZURITE_VERSION).done $(UPGRADE_FROM)
 	$(BUILD)
-	$(THREE_AT_ONCE) $(LONG_E2E) --run-ignored only -E 'not test(copy_keeps_up)' backups::
+	LOCKGATE_BASELINE=$(abspath $(UPGRADE_FROM)) \
+		$(THREE_AT_ONCE) $(LONG_E2E) --run-ignored only -E 'not test(copy_keeps_up)' backups::
 	$(LONG_E2E) --run-ignored only backups::stores::copy_keeps_up
 
 .PHONY: test-one-address
