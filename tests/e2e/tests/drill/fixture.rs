@@ -55,8 +55,6 @@ pub(super) struct Setup {
     pub(super) has_journal_folders: bool,
     /// Whether the clocks of the first brokers can be set.
     pub(super) has_clocks: bool,
-    /// The time that the bucket takes for a write.
-    pub(super) write_delay: Duration,
 }
 
 impl Setup {
@@ -77,7 +75,6 @@ impl Setup {
             // Without folders, each stop destroys a copy, which is harder. In an upgrade, the new release has to read the old files.
             has_journal_folders: operation == Operation::Upgrade || fault == Fault::FolderIsUnwritable,
             has_clocks: fault == Fault::ClockIsWrong,
-            write_delay: Duration::from_millis(10),
         })
     }
 }
@@ -128,7 +125,7 @@ pub(super) fn metric(broker: &Broker, name: &str) -> Option<f64> {
 impl Drill {
     /// Starts three brokers and the load, and waits until the journal keeps records.
     pub(super) fn start(setup: Setup) -> Result<Self> {
-        let Setup { mut installation, has_journal_folders, has_clocks, write_delay } = setup;
+        let Setup { mut installation, has_journal_folders, has_clocks } = setup;
         installation.set(ACKNOWLEDGE, "journal")?;
         installation.set(JOURNAL_WAIT_MS, &JOURNAL_WAIT.as_millis().to_string())?;
 
@@ -144,7 +141,7 @@ impl Drill {
             }
         }
 
-        let delays = Delays { write: write_delay, read: Duration::from_millis(2) };
+        let delays = Delays { write: Duration::from_millis(10), read: Duration::from_millis(2) };
         let store = MeteredStore::start(delays, DataObjects::Keep)?;
         let cluster = Cluster::of_store_at(store.address(), BROKERS, |number| machines[number].clone())?;
         cluster.settled()?;

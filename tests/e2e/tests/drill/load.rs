@@ -56,13 +56,15 @@ impl Load {
 
     /// Waits until each partition has acknowledged another record.
     pub(super) fn wait_for_progress(&mut self) -> Result<()> {
-        let before = self.acknowledgements()?.len();
+        let before = self.output.as_file().metadata()?.len() as usize;
         until(TIMEOUT, "each partition acknowledges a record", || {
             if let Some(status) = self.producer.as_mut()?.0.try_wait().ok()? {
                 return Some(Err(anyhow::anyhow!("the producer has ended with {status}")));
             }
-            let all = self.acknowledgements().ok()?;
-            let partitions: BTreeSet<_> = all[before..].iter().map(|record| record.partition).collect();
+            // The first of the new lines may have been begun before.
+            let text = fs::read_to_string(self.output.path()).ok()?;
+            let partitions: BTreeSet<_> =
+                text[before..].lines().skip(1).filter_map(|line| line.split(' ').next()).collect();
             (partitions.len() == PARTITIONS as usize).then_some(Ok(()))
         })?
     }

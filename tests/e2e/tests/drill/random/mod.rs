@@ -13,11 +13,11 @@ use lockgate_harness::broker::{Broker, binary};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::records::{Record, Sender, encode};
 use lockgate_harness::requests::produce;
-use lockgate_harness::store_proxy::StoreProxy;
+use lockgate_harness::store_proxy::{Faults, StoreProxy};
 use lockgate_harness::{step, until};
 use rustix::process::Signal;
 
-use self::plan::{Action, Plan, RETENTION_MS, Step, Target};
+use self::plan::{Action, RETENTION_MS, Step, Target};
 use super::TIMEOUT;
 use super::fixture::{BROKERS, Drill, Setup};
 use super::installation::{Installation, OLD_KEY};
@@ -46,11 +46,9 @@ fn second_seed() -> Result<()> {
 }
 
 fn run(seed: u64) -> Result<()> {
-    let plan = Plan::of_seed(seed);
-    step(&format!("start a cluster whose bucket takes {:?} for a write", plan.write_delay));
-    let mut random_drill = RandomDrill::start(&plan)?;
+    let mut random_drill = RandomDrill::start(seed)?;
 
-    let played = random_drill.play(&plan).inspect_err(|error| eprintln!("{error:#}"));
+    let played = random_drill.play(&plan::steps_of(seed)).inspect_err(|error| eprintln!("{error:#}"));
     // This is also done after a failure, to report whether it has cost records.
     let result = random_drill.check().and(played);
     random_drill.drill.print_logs();
@@ -58,13 +56,18 @@ fn run(seed: u64) -> Result<()> {
 }
 
 impl RandomDrill {
-    fn start(plan: &Plan) -> Result<Self> {
+    fn start(seed: u64) -> Result<Self> {
         let mut installation = Installation::new(binary("lockgate")?, false)?;
         installation.set(RETENTION_MS, "-1")?;
+        // The last writes of a hand-over wait for the next flush, so more signals arrive before they are stored.
+        if !seed.is_multiple_of(2) {
+            installation.set("LOCKGATE_CLUSTER__FLUSH_INTERVAL_MS", "1800")?;
+        }
+
         let backup = installation.path("backup");
         fs::create_dir(&backup)?;
 
-        let setup = Setup { installation, has_journal_folders: true, has_clocks: false, write_delay: plan.write_delay };
+        let setup = Setup { installation, has_journal_folders: true, has_clocks: false };
         let drill = Drill::start(setup)?;
         write_archive(&drill)?;
 
@@ -73,9 +76,9 @@ impl RandomDrill {
         Ok(Self { drill, key: OLD_KEY.to_owned(), source_url, backup_url, _source_proxy: proxy })
     }
 
-    fn play(&mut self, plan: &Plan) -> Result<()> {
+    fn play(&mut self, steps: &[Step]) -> Result<()> {
         let began = Instant::now();
-        for next in [Step::CreatePoint, Step::CopyPoint].iter().chain(&plan.steps) {
+        for next in steps {
             step(&format!("after {} s: {next:?}", began.elapsed().as_secs()));
             self.take(next)?;
         }
@@ -87,6 +90,9 @@ impl RandomDrill {
             Step::OnMachines(action, targets) => act_on_machines(&mut self.drill.cluster.brokers, *action, targets)?,
             Step::AddMachine => _ = self.drill.add_machine()?,
             Step::RemoveMachine(machine) => self.drill.remove_machines(&[*machine])?,
+            Step::SetBucketLatency(latency) => {
+                self.drill.set_bucket_faults(Faults { latency: *latency, ..Faults::default() })
+            }
             Step::ExpireKeys => self.drill.store.revoke_key(Some(&self.key)),
             Step::RenewKeys => {
                 self.key += "-renewed";

@@ -4,6 +4,7 @@
 //! rebooted, removed, or left without its broker.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -15,10 +16,11 @@ use crate::drill::installation::{ACKNOWLEDGE, JOURNAL_WAIT_MS};
 
 /// The variable that keeps the records of topics without a retention of their own.
 pub(super) const RETENTION_MS: &str = "LOCKGATE_TOPIC_DEFAULTS__RETENTION_MS";
-const COMMANDS: usize = 7;
-const MAX_GAP_MS: u64 = 2_000;
-/// The slower the bucket is, the more often a signal arrives in the middle of a hand-over.
-const WRITE_DELAYS_MS: [u64; 3] = [10, 100, 250];
+const COMMANDS: usize = 5;
+/// Each command draws its gaps below one of these limits.
+const MAX_GAPS_MS: [u64; 3] = [200, 600, 2_000];
+/// With this latency, records still arrive while a hand-over flushes the shard's memory.
+const SLOW_BUCKET_MS: Range<u64> = 20..150;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
@@ -42,6 +44,7 @@ pub(super) enum Step {
     OnMachines(Action, Vec<Target>),
     AddMachine,
     RemoveMachine(usize),
+    SetBucketLatency(Duration),
     ExpireKeys,
     /// Each broker gets the new keys with its next start.
     RenewKeys,
@@ -53,11 +56,6 @@ pub(super) enum Step {
     Pause(Duration),
 }
 
-pub(super) struct Plan {
-    pub(super) write_delay: Duration,
-    pub(super) steps: Vec<Step>,
-}
-
 /// The steps so far, and the machines after them.
 struct Planner {
     random: StdRng,
@@ -67,39 +65,38 @@ struct Planner {
     stopped: BTreeSet<usize>,
 }
 
-impl Plan {
-    pub(super) fn of_seed(seed: u64) -> Self {
-        let mut random = StdRng::seed_from_u64(seed);
-        let write_delay = Duration::from_millis(*WRITE_DELAYS_MS.choose(&mut random).expect("there are delays"));
+pub(super) fn steps_of(seed: u64) -> Vec<Step> {
+    let mut planner = Planner {
+        random: StdRng::seed_from_u64(seed),
+        steps: vec![Step::CreatePoint, Step::CopyPoint],
+        machines: Vec::from_iter(0..BROKERS),
+        next_machine: BROKERS,
+        stopped: BTreeSet::new(),
+    };
 
-        let machines = Vec::from_iter(0..BROKERS);
-        let mut planner =
-            Planner { random, steps: Vec::new(), machines, next_machine: BROKERS, stopped: BTreeSet::new() };
-        for _ in 0..COMMANDS {
-            planner.any_command();
-            if planner.random.random_bool(0.6) {
-                planner.wait_for_acknowledgements();
-            } else {
-                let gap = planner.gap();
-                planner.steps.push(Step::Pause(gap));
-            }
+    for _ in 0..COMMANDS {
+        planner.any_command();
+        if planner.random.random_bool(0.6) {
+            planner.wait_for_acknowledgements();
+        } else {
+            let gaps = planner.gaps();
+            planner.steps.push(Step::Pause(planner.random.random_range(gaps)));
         }
-
-        planner.on_all(Action::Start);
-        Self { write_delay, steps: planner.steps }
     }
+    planner.steps
 }
 
 impl Planner {
     fn any_command(&mut self) {
-        match self.random.random_range(0..12) {
-            0..4 => self.on_one_or_all(Action::Reboot),
-            4 => self.on_one_or_all(Action::Restart),
-            5..8 if self.stopped.is_empty() => self.on_one_or_all(Action::Stop),
-            5..8 => self.on_one_or_all(Action::Start),
-            8 => self.expire_and_renew_keys(),
-            9 => self.remove_setting(),
-            10 => self.scale(),
+        match self.random.random_range(0..13) {
+            0..4 => self.reboot_all_with_slow_bucket(),
+            4 => self.on_one_or_all(Action::Reboot),
+            5 => self.on_one_or_all(Action::Restart),
+            6..8 if self.stopped.is_empty() => self.on_one_or_all(Action::Stop),
+            6..8 => self.on_one_or_all(Action::Start),
+            8..10 => self.expire_and_renew_keys(),
+            10 => self.remove_setting(),
+            11 => self.scale(),
             _ => {
                 self.wait_for_acknowledgements();
                 self.steps.extend([Step::CreatePoint, Step::CopyPoint]);
@@ -107,10 +104,18 @@ impl Planner {
         }
     }
 
-    /// Short gaps are more frequent, because most races are short.
-    fn gap(&mut self) -> Duration {
-        let longest_ms = self.random.random_range(0..=MAX_GAP_MS);
-        Duration::from_millis(self.random.random_range(0..=longest_ms))
+    fn gaps(&mut self) -> Range<Duration> {
+        let longest_ms = MAX_GAPS_MS.choose(&mut self.random).expect("there are limits");
+        Duration::ZERO..Duration::from_millis(*longest_ms)
+    }
+
+    /// No machine is back before the last one is down, so the last owners have no broker to hand over to.
+    fn reboot_all_with_slow_bucket(&mut self) {
+        self.wait_for_acknowledgements();
+        self.steps.push(Step::SetBucketLatency(Duration::from_millis(self.random.random_range(SLOW_BUCKET_MS))));
+        self.on_all(Action::Stop);
+        self.steps.push(Step::SetBucketLatency(Duration::ZERO));
+        self.on_all(Action::Reboot);
     }
 
     fn on_one_or_all(&mut self, action: Action) {
@@ -129,10 +134,12 @@ impl Planner {
         self.machines.shuffle(&mut self.random);
 
         let mut targets = Vec::new();
+        let gaps = self.gaps();
+        let mut after = Duration::ZERO;
         for index in 0..count {
             let machine = self.machines[index];
-            let after = if index == 0 { Duration::ZERO } else { self.gap() };
             targets.push(Target { machine, after });
+            after += self.random.random_range(gaps.clone());
 
             if action == Action::Stop {
                 self.stopped.insert(machine);
