@@ -86,8 +86,8 @@ impl ClusterBootstrap {
         let address = advertised_address(settings.advertised.as_deref(), listener.local_addr()?);
 
         let incarnation = Incarnation(Uuid::new_v4());
-        let opener = BucketOpener { bucket, config, certificate_names, incarnation, clock: clock.clone() };
-        let held_files = HeldFiles::find(config);
+        let held_files = &HeldFiles::find(config);
+        let opener = BucketOpener { bucket, config, certificate_names, held_files, incarnation, clock: clock.clone() };
         let opening = async {
             let access =
                 if held_files.is_empty() { opener.open().await? } else { opener.open_with_retries(obstacle).await };

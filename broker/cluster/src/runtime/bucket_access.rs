@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::damage::reason;
-use crate::rpc::{BucketCheck, PeerTls};
+use crate::rpc::{BucketCheck, HeldFiles, PeerTls};
 
 /// Pause between two attempts. The service unit has the same between two starts.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
@@ -39,6 +39,7 @@ pub(super) struct BucketOpener<'a> {
     pub(super) bucket: Option<Bucket>,
     pub(super) config: &'a Config,
     pub(super) certificate_names: &'a [String],
+    pub(super) held_files: &'a HeldFiles,
     pub(super) incarnation: Incarnation,
     pub(super) clock: Arc<dyn Clock>,
 }
@@ -67,6 +68,7 @@ impl BucketOpener<'_> {
             // A restore that begins after this finds the CA.
             check_no_restore(&bucket).await.map_err(refused)?;
         }
+        self.held_files.check_cluster(trust.cluster_id())?;
 
         let bucket_check = BucketCheck::start(bucket.clone(), self.incarnation).await;
         let bucket_check = bucket_check.with_context(|| format!("cannot write a probe object to {}", bucket.url))?;

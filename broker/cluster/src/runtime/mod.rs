@@ -159,7 +159,7 @@ impl ClusterRuntime {
             if began.elapsed() >= time_limit {
                 return tracing::warn!(
                     ?shards,
-                    "drain timed out: this broker keeps journal writes that the bucket may lack"
+                    "drain timed out: this broker keeps journal writes that the bucket may lack; start it again without a reboot"
                 );
             }
             tokio::time::sleep(JOURNAL_CHECK_INTERVAL).await;
@@ -200,7 +200,11 @@ async fn final_flush(shard: &Shard, has_journals: bool, time_limit: Duration) {
 
     let shard = shard.number();
     if has_journals && shard != CATALOG_SHARD {
-        tracing::warn!(shard, reason, "final flush failed: only the journal members may have the newest records");
+        tracing::warn!(
+            shard,
+            reason,
+            "final flush failed: only the journal members may have the newest records; do not reboot them"
+        );
     } else {
         tracing::warn!(shard, reason, "final flush failed: acknowledged records are stored");
     }

@@ -61,7 +61,7 @@ impl JournalFolder {
     /// Opens the folder if one is configured, and reads what earlier processes have left.
     pub async fn open(config: &Config, cluster_id: &str, bucket: &Bucket) -> Result<Option<Self>, JournalFolderError> {
         let Some(parent) = configured_folder(config) else { return Ok(None) };
-        let origin = format!("{}, cluster {cluster_id}, bucket {}", origin_of_boot()?, bucket_identity(bucket).await?);
+        let origin = origin_of_boot()? + &origin_of_cluster(cluster_id) + &bucket_identity(bucket).await?;
         Self::open_with_origin(parent, origin.into()).map(Some)
     }
 
@@ -176,6 +176,11 @@ pub(super) fn configured_folder(config: &Config) -> Option<&Path> {
 pub(super) fn origin_of_boot() -> Result<String, JournalFolderError> {
     let boot = fs::read_to_string(BOOT_ID).map_err(JournalFolderError::NoBootId)?;
     Ok(format!("boot {}", boot.trim()))
+}
+
+/// The part of an origin between the boot and the bucket's identity.
+pub(super) fn origin_of_cluster(cluster_id: &str) -> String {
+    format!(", cluster {cluster_id}, bucket ")
 }
 
 /// Creates the private folder if it is missing, and returns its lock.

@@ -4,7 +4,7 @@
 //! waiting for the member, until an operator ends that. No write is passed on, and the files are only read.
 
 use std::convert::Infallible;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
-use super::folder::{PRIVATE_FOLDER, configured_folder, origin_of_boot};
+use super::folder::{PRIVATE_FOLDER, configured_folder, origin_of_boot, origin_of_cluster};
 use super::tail_files::read_header;
 
 /// A question has this text, the shard's number and the member's incarnation.
@@ -34,6 +34,9 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 pub struct HeldFiles {
     /// The question for each of them.
     questions: Vec<Vec<u8>>,
+    /// The origins of those with writes that their bucket may lack, without the part that names the boot.
+    origins_of_writes: Vec<String>,
+    folder: PathBuf,
 }
 
 impl HeldFiles {
@@ -45,17 +48,30 @@ impl HeldFiles {
     }
 
     pub(super) fn find_in(parent: &Path, boot: &str) -> Self {
-        let Ok(entries) = fs::read_dir(parent.join(PRIVATE_FOLDER)) else { return Self::default() };
+        let mut held = Self { folder: parent.join(PRIVATE_FOLDER), ..Self::default() };
+        let Ok(entries) = fs::read_dir(&held.folder) else { return held };
 
-        let mut questions = Vec::new();
         for entry in entries.flatten() {
-            if let Ok(header) = read_header(&entry.path())
-                && header.origin.starts_with(boot.as_bytes())
-            {
-                questions.push(question(header.shard, header.member));
+            let Ok(header) = read_header(&entry.path()) else { continue };
+            let Some(origin) = header.origin.strip_prefix(boot.as_bytes()) else { continue };
+            held.questions.push(question(header.shard, header.member));
+            if header.end > header.start {
+                held.origins_of_writes.push(String::from_utf8_lossy(origin).into_owned());
             }
         }
-        Self { questions }
+        held
+    }
+
+    /// Fails if opening the folder for this cluster would discard the writes of another one, as after a typo in the URL.
+    pub fn check_cluster(&self, cluster_id: &str) -> anyhow::Result<()> {
+        let own = origin_of_cluster(cluster_id);
+        anyhow::ensure!(
+            self.origins_of_writes.iter().all(|origin| origin.starts_with(&own)),
+            "the journal files have records of another cluster than the one at `cluster.url`; correct the URL, or \
+             delete {} to give them up, and restart the broker",
+            self.folder.display()
+        );
+        Ok(())
     }
 
     pub fn is_empty(&self) -> bool {

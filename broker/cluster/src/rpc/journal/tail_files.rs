@@ -25,7 +25,7 @@ pub(super) enum UnusableFiles {
     Unreadable(#[from] io::Error),
     #[error("a file is damaged")]
     Damaged,
-    #[error("they are from another boot, cluster or bucket, or the bucket was restored: {0:?}")]
+    #[error("they are from another boot, cluster or bucket, or the bucket was restored: {}", String::from_utf8_lossy(.0))]
     OtherOrigin(Bytes),
 }
 

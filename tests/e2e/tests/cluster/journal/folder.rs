@@ -59,10 +59,26 @@ fn has_counted(broker: &Broker, metric: &str) -> bool {
     broker.metrics().is_ok_and(|metrics| metrics.lines().any(is_positive))
 }
 
+/// Starts a member at a URL without a cluster, and kills it when it has refused that.
+fn start_with_mistyped_url(member: &mut Broker) -> Result<()> {
+    let config = fs::read_to_string(member.config_path())?;
+    let url = config.lines().find(|line| line.starts_with("url = ")).context("no URL")?;
+    let empty = tempfile::tempdir()?;
+    fs::write(member.config_path(), config.replace(url, &format!("url = 'file://{}'", empty.path().display())))?;
+
+    member.launch()?;
+    until(TIMEOUT, "the member refuses the URL", || {
+        member.log_text().contains("records of another cluster").then_some(())
+    })?;
+    member.kill()?;
+    Ok(fs::write(member.config_path(), config)?)
+}
+
 #[test]
 fn no_record_is_lost_when_all_processes_are_killed_again_and_again() -> Result<()> {
     let mut cluster = Cluster::start_on_store(3, &options())?;
     let (owner, sent) = kill_with_journaled_records(&mut cluster)?;
+    start_with_mistyped_url(&mut cluster.brokers[(owner + 2) % 3])?;
     for _ in 0..2 {
         cluster.brokers.iter_mut().try_for_each(Broker::launch)?;
         thread::sleep(Duration::from_secs(2));
