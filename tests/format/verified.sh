@@ -47,10 +47,10 @@ verify)
     start
     content | diff "$folder/cluster.txt" - >&2
 
-    # The cluster keeps its origin, so its new point replaces the old one.
+    # The cluster has another URL now, so its new point must not displace the old one.
     lg backup create >/dev/null
     lg backup copy --to "file://$work/copy" --keep 1 >/dev/null
-    lg --json backup list --from "file://$work/copy" | jq length | diff <(echo 1) - >&2
+    lg --json backup list --from "file://$work/copy" | jq length | diff <(echo 2) - >&2
 
     stop KILL
     rm -rf bucket && mv restored bucket

@@ -79,7 +79,7 @@ pub(super) async fn check(
         ));
     }
     Err(CliError::Text(format!(
-        "Damage found in {} of {} shards. Restore the objects from earlier versions or a copy, or the cluster with \
+        "Damage found in {} of {} shards. Restore the objects from earlier versions or a copy, or the cluster to a new URL with \
          `lockgate backup restore`, or accept the loss with `lockgate cluster repair{}`.",
         report.damaged.len(),
         report.shards,
@@ -169,8 +169,13 @@ pub(super) fn text(report: &DamageReport, checksums: bool) -> String {
             None => writeln!(text, "Shard {} is damaged.\n", shard.shard),
         };
         let objects = objects(&shard.objects);
-        let records =
-            if shard.records.is_empty() { "No records are lost.\n".to_owned() } else { records(shard).to_string() };
+        let records = if !shard.records.is_empty() {
+            records(shard).to_string()
+        } else if shard.consequences.is_empty() {
+            "No records are lost.\n".to_owned()
+        } else {
+            "No lost records can be named.\n".to_owned()
+        };
         let _ = writeln!(text, "{objects}\n{records}");
         for sentence in &shard.consequences {
             let _ = writeln!(text, "{sentence}\n");

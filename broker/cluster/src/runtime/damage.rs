@@ -12,7 +12,7 @@ use lockgate_bucket::Bucket;
 use lockgate_cluster_state::{CATALOG_SHARD, ShardId};
 use lockgate_common::extensions::{DamageProgress, DamageReport, DamageRequest, DamageTask, NoticedDamage};
 use lockgate_services::control::{ControlError, RepairAudit};
-use lockgate_store_bucket::{BucketStore, ShardEnvironment, has_lost_catalog, is_emptied};
+use lockgate_store_bucket::{BucketStore, ShardEnvironment, has_lost_catalog, is_emptied, last_restore};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -71,8 +71,16 @@ impl DamageService {
         // The bucket of a new cluster is empty until it has a controller.
         _ = self.handle.status().wait_for(|status| status.view.controller_id.is_some()).await;
 
+        let interval = WATCH_INTERVAL.min(self.environment.settings.garbage_age);
+        let own_restore = loop {
+            match last_restore(&self.bucket).await {
+                Ok(restore) => break restore,
+                Err(_) => tokio::time::sleep(interval).await,
+            }
+        };
+
         loop {
-            tokio::time::sleep(WATCH_INTERVAL.min(self.environment.settings.garbage_age)).await;
+            tokio::time::sleep(interval).await;
 
             // An error of the bucket says nothing about its objects, and is reported as an outage.
             let Ok(is_emptied) = is_emptied(&self.bucket).await else { continue };
@@ -80,10 +88,15 @@ impl DamageService {
                 if !offline.is_emptied.swap(true, Ordering::Relaxed) {
                     tracing::error!(url = self.bucket.url, "bucket emptied: {EMPTIED}");
                 }
+                // Further writes would be acknowledged and lost, and would damage what is restored here.
+                for shard in self.store.shards() {
+                    shard.abort();
+                }
             } else if offline.is_emptied.load(Ordering::Relaxed)
                 && matches!(has_lost_catalog(&self.bucket).await, Ok(false))
+                && last_restore(&self.bucket).await.is_ok_and(|restore| restore == own_restore)
             {
-                // A repair writes objects too, so the loss ends only when there is a catalog again.
+                // A repair and a restore write objects too, but not those of the catalog that this process knows.
                 offline.is_emptied.store(false, Ordering::Relaxed);
             }
         }

@@ -77,6 +77,7 @@ use parking_lot::RwLock;
 pub use self::backup::{
     CA_KEY, PartitionEnd, PartitionReader, PointPartition, PointReader, PointStore, Restore, RestoreOutcome,
     RestorePoint, RestoreTarget, ShardHold, Transfers, check_no_restore, check_start, has_lost_catalog, is_emptied,
+    last_restore,
 };
 pub use self::check::{Fault, PartitionOffsets, Scope, ShardReport, check, check_scope, read_catalog_batches};
 pub use self::cold::ColdReads;

@@ -151,6 +151,36 @@ fn bucket_that_is_emptied_under_a_running_broker_is_named() -> Result<()> {
 }
 
 #[test]
+fn broker_that_has_lost_its_bucket_does_not_damage_a_restore_there() -> Result<()> {
+    let options =
+        Options { limits: vec!["stop_seconds = 1".to_owned()], ..options(&["shards = 1", "garbage_age_ms = 1000"]) };
+    let mut cluster = Cluster::of_folder(1, |_| options.clone())?;
+    let mut prompt = prompt_of(&cluster)?;
+    prompt.setup += " BACKUP=file://$PWD/backup";
+    let bucket = cluster.bucket().display().to_string();
+    prompt.run("lockgate topic create orders; seq 20 | lockgate produce orders; lockgate backup create")?;
+    prompt.run("lockgate backup copy --to $BACKUP; lockgate backup restore-topic orders; lockgate backup create")?;
+    prompt.prints("lockgate backup restore-topic orders 2>&1", "To restore the newer")?;
+
+    step("empty the bucket");
+    let broker = &mut cluster.brokers[0];
+    let released_before = broker.log_text().matches("shard released").count();
+    prompt.run(&format!("mkdir {bucket}.lost; mv {bucket}/* {bucket}.lost"))?;
+    wait_until_unready(broker, "objects are gone")?;
+    until(TIMEOUT, "the broker gives up both shards", || {
+        (broker.log_text().matches("shard released").count() >= released_before + 2).then_some(())
+    })?;
+
+    step("restore first, and stop the broker afterwards");
+    let restore = format!("rm -rf {bucket}/*; lockgate backup restore --from $BACKUP --to $LOCKGATE_CLUSTER");
+    // The last writes of the closing shards may still block it.
+    until(TIMEOUT, "the backup is restored", || prompt.run(&restore).ok())?;
+    broker.stop()?;
+    broker.start_again()?;
+    prompt.prints(COUNT, "20").map(drop)
+}
+
+#[test]
 fn running_broker_begins_no_empty_catalog_after_a_repair() -> Result<()> {
     let mut cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
     cluster.brokers[0].stop()?;

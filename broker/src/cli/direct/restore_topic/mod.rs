@@ -94,8 +94,17 @@ pub(super) async fn run(restore: &TopicRestore) -> CliResult<TopicRestoreReport>
 async fn choose_point(restore: &TopicRestore, from: &PointStore, marker: Option<Marker>) -> CliResult<RestorePoint> {
     let id = restore.transfer.id.as_deref();
     let Some(marker) = marker else { return from.choose(id).await.map_err(failed) };
-    for point in from.read_valid().await.map_err(failed)? {
+    let mut points = from.read_valid().await.map_err(failed)?.into_iter();
+    while let Some(point) = points.next() {
         if marker.is_of(&point, &restore.topic) && id.is_none_or(|id| id == point.id) {
+            if id.is_none()
+                && let Some(newest) = points.next_back()
+            {
+                eprintln!(
+                    "warning: {} was begun from the point {}. To restore the newer {}, choose a new name with --as.",
+                    restore.new_topic, point.id, newest.id
+                );
+            }
             return Ok(point);
         }
     }

@@ -184,7 +184,7 @@ impl<'a> PartitionRestore<'a> {
     fn changed(&self, how: &str) -> CliError {
         let topic = &self.partition.topic;
         CliError::Text(format!(
-            "{topic} was changed by others: {how}; delete that topic, or choose a new name with --as"
+            "{topic} was changed by others: {how}; to restore the records again, choose a new name with --as"
         ))
     }
 }

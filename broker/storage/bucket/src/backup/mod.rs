@@ -51,7 +51,9 @@ pub use self::hold::ShardHold;
 use self::pinned::PointCheckpoint;
 pub use self::reader::{PartitionReader, PointPartition, PointReader};
 pub use self::restore::{PartitionEnd, Restore};
-pub use self::target::{RestoreOutcome, RestoreTarget, check_no_restore, check_start, has_lost_catalog, is_emptied};
+pub use self::target::{
+    RestoreOutcome, RestoreTarget, check_no_restore, check_start, has_lost_catalog, is_emptied, last_restore,
+};
 pub use self::transfer::Transfers;
 use super::check::snapshot::{Snapshot, get, list};
 use super::integrity::{has_objects, read_manifest};

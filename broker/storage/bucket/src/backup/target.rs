@@ -1,5 +1,6 @@
 //! Who may write at a URL: a restore, or brokers. Each writes its first object and then looks for the other's.
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt};
 use lockgate_bucket::Bucket;
@@ -117,6 +118,12 @@ pub async fn is_emptied(bucket: &Bucket) -> Result<bool, StoreError> {
         return Ok(false);
     }
     Ok(!has_secrets(bucket).await? || !has_folder(bucket, "shards/0/manifest").await?)
+}
+
+/// What the restore that filled this bucket has left, to compare it with a later state. Fails while a restore runs.
+pub async fn last_restore(bucket: &Bucket) -> Result<Option<Bytes>, StoreError> {
+    check_no_restore(bucket).await?;
+    get(bucket, &bucket.path(OUTCOME)).await
 }
 
 /// Fails while a restore to this URL is unfinished.

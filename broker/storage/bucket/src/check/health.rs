@@ -38,7 +38,7 @@ const REOPEN_PAUSE: Duration = Duration::from_secs(10);
 pub struct OfflineShards {
     /// The reason for each, and the time of the attempt.
     failures: Mutex<BTreeMap<u32, (Arc<str>, Instant)>>,
-    /// Whether none could be opened any more, because the bucket was emptied.
+    /// Whether none may be opened any more, because the bucket was emptied.
     pub is_emptied: AtomicBool,
 }
 
@@ -49,6 +49,9 @@ impl OfflineShards {
         shard: u32,
         step: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
+        if self.is_emptied.load(Ordering::Relaxed) {
+            return Err(StoreError::Corrupt("the bucket was emptied".into()));
+        }
         if let Some((reason, _)) = self.failures.lock().get(&shard).filter(|(_, at)| at.elapsed() < REOPEN_PAUSE) {
             return Err(StoreError::Corrupt(reason.clone()));
         }
