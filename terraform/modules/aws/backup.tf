@@ -58,7 +58,7 @@ module "backup_user_data" {
       get --config - --aws-sigv4 'aws:amz:${local.region}:monitoring' --output /dev/null \
         --data 'Action=PutMetricData&Version=2010-08-01&Namespace=${urlencode(local.backup_metric.namespace)}' \
         --data "MetricData.member.1.MetricName=${local.backup_metric.metric}&MetricData.member.1.Value=$1" \
-        'https://monitoring.${local.region}.${data.aws_partition.this.dns_suffix}/'
+        'https://monitoring.${local.region}.${local.dns_suffix}/'
   EOT
 }
 
@@ -92,7 +92,7 @@ resource "aws_security_group" "backup" {
 
   name        = "${var.name}-backup"
   description = "Backup machine of ${var.name}"
-  vpc_id      = var.network_id
+  vpc_id      = local.fixed.network_id
   tags        = var.tags
 
   # With this, its users move to one that is passed in before it is deleted.

@@ -2,7 +2,7 @@
 # clients have separate policies. None of them allows reading old versions of objects.
 
 locals {
-  bucket_arn = "arn:${data.aws_partition.this.partition}:s3:::${local.bucket.name}"
+  bucket_arn = "arn:${local.partition}:s3:::${local.bucket.name}"
   # A bucket that the module creates always has a key.
   keys = var.bucket == null ? [local.bucket.key] : var.bucket.key[*]
 
@@ -20,10 +20,10 @@ locals {
   bucket_access = merge({ for role, access in local.access : role => merge(access, local.in_cluster) }, [for backup in var.backup[*] : {
     copy_source = merge(local.access.client, local.in_cluster, { folders = ["shards/*", "private/points/*", "private/backup/*", "public/ca.pem"] })
     copy_target = merge(local.access.broker, {
-      arn     = "arn:${data.aws_partition.this.partition}:s3:::${local.backup_bucket.name}"
+      arn     = "arn:${local.partition}:s3:::${local.backup_bucket.name}"
       prefix  = "${var.name}.backup"
       keys    = local.backup_bucket.key[*]
-      service = "s3.${local.backup_region}.${data.aws_partition.this.dns_suffix}"
+      service = "s3.${local.backup_region}.${local.dns_suffix}"
     })
   }]...)
 
@@ -62,7 +62,7 @@ locals {
 
   broker_policies = merge({ lifecycle = local.lifecycle_policy }, local.secrets_policy, var.shell_access ? { shell = local.shell_policy } : {})
 
-  s3_service = "s3.${local.region}.${data.aws_partition.this.dns_suffix}"
+  s3_service = "s3.${local.region}.${local.dns_suffix}"
 
   # Machines run the packages as root. So brokers may not write there, even if another policy of their role allows it.
   package_statements = [
@@ -86,7 +86,7 @@ locals {
     Statement = [{
       Effect   = "Allow"
       Action   = "autoscaling:CompleteLifecycleAction"
-      Resource = "arn:${data.aws_partition.this.partition}:autoscaling:${local.region}:${local.account}:autoScalingGroup:*:autoScalingGroupName/${var.name}"
+      Resource = "arn:${local.partition}:autoscaling:${local.region}:${local.account}:autoScalingGroup:*:autoScalingGroupName/${var.name}"
     }]
   })
 

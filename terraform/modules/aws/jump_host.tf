@@ -27,9 +27,10 @@ module "jump_host" {
   count  = var.jump_host == null ? 0 : 1
 
   name                 = var.name
+  region               = local.region
   disk_key             = var.disk_key
   machine_type         = var.jump_host.machine_type
-  network_id           = var.network_id
+  network_id           = local.fixed.network_id
   subnet_id            = coalesce(var.jump_host.subnet_id, var.subnet_ids[0])
   ssh_keys             = var.jump_host.ssh_keys
   cidrs                = var.jump_host.cidrs

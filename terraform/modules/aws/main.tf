@@ -15,8 +15,10 @@ locals {
     fallbacks     = length(var.fallback_machine_types) == 0 ? null : var.fallback_machine_types
   } : name => value if value != null }
 
-  region  = data.aws_region.this.id
-  account = data.aws_caller_identity.this.account_id
+  region     = local.kept_account.region
+  account    = local.kept_account.id
+  partition  = local.kept_account.partition
+  dns_suffix = local.kept_account.dns_suffix
   # Bucket names are globally unique. Names of roles and policies are shared by all regions of the account.
   bucket_name   = "${var.name}-${local.account}-${local.region}"
   identity_name = "${var.name}-${local.region}"
@@ -72,7 +74,7 @@ module "user_data" {
   issuers = concat([for trusted in var.cloud_identities[*] : {
     issuer          = trusted.issuer
     audiences       = [coalesce(trusted.audience, "lockgate-${var.name}")]
-    required_claims = ["sub=arn:${data.aws_partition.this.partition}:iam::${local.account}:role/*"]
+    required_claims = ["sub=arn:${local.partition}:iam::${local.account}:role/*"]
     prefix          = "aws:"
   }], var.issuers)
   # Brokers listen on IPv4 only.
@@ -97,7 +99,7 @@ data "aws_ec2_instance_type" "fallback" {
 
   lifecycle {
     postcondition {
-      condition     = contains(self.supported_architectures, "arm64") == local.is_arm
+      condition     = contains(self.supported_architectures, "arm64") == contains(data.aws_ec2_instance_type.this.supported_architectures, "arm64")
       error_message = "fallback_machine_types need the architecture of machine_type."
     }
   }
@@ -127,9 +129,9 @@ resource "terraform_data" "stock_image" {
 }
 
 locals {
-  is_arm = contains(data.aws_ec2_instance_type.this.supported_architectures, "arm64")
+  is_arm = terraform_data.is_arm.input
   # Unlike `output`, `input` is known during the plan.
-  image = var.image == null ? terraform_data.stock_image[0].input : { id = data.aws_ami.this.id, root_device_name = data.aws_ami.this.root_device_name }
+  image = var.image == null ? terraform_data.stock_image[0].input : { id = var.image, root_device_name = data.aws_ami.this.root_device_name }
 }
 
 resource "aws_launch_template" "this" {

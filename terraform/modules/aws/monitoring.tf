@@ -81,11 +81,12 @@ module "monitoring" {
   count  = var.monitoring == null ? 0 : 1
 
   name            = var.name
+  region          = local.region
   disk_key        = var.disk_key
   image           = var.monitoring.image
   machine_type    = var.monitoring.machine_type
   disk_gib        = var.monitoring.disk_gib
-  network_id      = var.network_id
+  network_id      = local.fixed.network_id
   subnet_id       = var.subnet_ids[0]
   cluster_url     = local.cluster_url
   bootstrap_host  = aws_lb.this.dns_name
@@ -107,7 +108,7 @@ module "monitoring" {
     ${local.print_credentials} |
       get --config - --aws-sigv4 'aws:amz:${local.secret_region}:secretsmanager' --header 'X-Amz-Target: secretsmanager.GetSecretValue' \
         --header 'Content-Type: application/x-amz-json-1.1' --data '${jsonencode({ SecretId = local.receiver_secret.arn })}' \
-        'https://secretsmanager.${local.secret_region}.${data.aws_partition.this.dns_suffix}/'
+        'https://secretsmanager.${local.secret_region}.${local.dns_suffix}/'
   EOT
 
   watched = {

@@ -1,6 +1,9 @@
 # Security groups, and the load balancer that is the bootstrap server. All other connections are refused.
 
 locals {
+  # If the same apply creates the zone, the plan knows whether `zone` is null, but not whether `zone_id` is.
+  dns_zone_ids = var.dns == null ? [] : concat(var.dns.zone[*].id, var.dns.zone_id[*])
+
   groups = var.security_groups != null ? var.security_groups : merge({ for name, group in aws_security_group.one_address : name => group.id }, {
     brokers       = aws_security_group.brokers[0].id
     load_balancer = aws_security_group.load_balancer[0].id
@@ -41,7 +44,7 @@ resource "aws_security_group" "brokers" {
 
   name        = "${var.name}-brokers"
   description = "Brokers of ${var.name}"
-  vpc_id      = var.network_id
+  vpc_id      = local.fixed.network_id
   tags        = merge(var.tags, { Name = "${var.name}-brokers" })
 
   # With this, its users move to one that is passed in before it is deleted.
@@ -85,7 +88,7 @@ resource "aws_security_group" "load_balancer" {
 
   name        = "${var.name}-load-balancer"
   description = "Load balancer of ${var.name}"
-  vpc_id      = var.network_id
+  vpc_id      = local.fixed.network_id
   tags        = merge(var.tags, { Name = "${var.name}-load-balancer" })
 
   # With this, its users move to one that is passed in before it is deleted.
@@ -136,7 +139,7 @@ resource "aws_lb_target_group" "this" {
   for_each = toset(local.balanced_ports)
 
   name     = "${var.name}-${each.key}"
-  vpc_id   = var.network_id
+  vpc_id   = local.fixed.network_id
   protocol = "TCP"
   port     = local.ports[each.key]
   # ACLs and limits use the client's address.
@@ -179,7 +182,7 @@ resource "aws_lb_listener" "this" {
 resource "aws_vpc_endpoint" "s3" {
   count = length(var.route_table_ids) > 0 ? 1 : 0
 
-  vpc_id            = var.network_id
+  vpc_id            = local.fixed.network_id
   service_name      = "com.amazonaws.${local.region}.s3"
   vpc_endpoint_type = "Gateway"
   route_table_ids   = var.route_table_ids
@@ -190,7 +193,7 @@ resource "aws_vpc_endpoint" "s3" {
 resource "aws_vpc_endpoint" "auto_scaling" {
   count = var.auto_scaling_endpoint ? 1 : 0
 
-  vpc_id              = var.network_id
+  vpc_id              = local.fixed.network_id
   service_name        = "com.amazonaws.${local.region}.autoscaling"
   vpc_endpoint_type   = "Interface"
   private_dns_enabled = true
@@ -204,7 +207,7 @@ resource "aws_security_group" "auto_scaling" {
 
   name        = "${var.name}-auto-scaling"
   description = "API of EC2 Auto Scaling for ${var.name}"
-  vpc_id      = var.network_id
+  vpc_id      = local.fixed.network_id
   tags        = merge(var.tags, { Name = "${var.name}-auto-scaling" })
 
   # With this, its users move to one that is passed in before it is deleted.
@@ -239,9 +242,9 @@ resource "aws_vpc_security_group_ingress_rule" "auto_scaling_neighbours" {
 }
 
 resource "aws_route53_record" "this" {
-  count = try(var.dns.zone_id, null) == null ? 0 : 1
+  count = length(local.dns_zone_ids)
 
-  zone_id = var.dns.zone_id
+  zone_id = local.dns_zone_ids[0]
   name    = var.dns.name
   type    = "A"
 

@@ -30,7 +30,7 @@ resource "aws_security_group" "one_address" {
 
   name        = "${var.name}-${each.key}"
   description = "The ${each.key} load balancer of ${var.name}"
-  vpc_id      = var.network_id
+  vpc_id      = local.fixed.network_id
   tags        = merge(var.tags, { Name = "${var.name}-${each.key}" })
 
   # With this, its users move to one that is passed in before it is deleted.
@@ -84,7 +84,7 @@ resource "aws_lb_target_group" "one_address" {
   for_each = local.one_address
 
   name     = "${var.name}-${each.key}"
-  vpc_id   = var.network_id
+  vpc_id   = local.fixed.network_id
   protocol = "TCP"
   port     = local.ports[each.key]
   # PrivateLink cannot keep the client's address in the packets.

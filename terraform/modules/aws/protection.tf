@@ -30,5 +30,8 @@ resource "terraform_data" "protection" {
     module.jump_host,
     module.monitoring,
     terraform_data.connected_endpoints,
+    terraform_data.same_account,
+    terraform_data.subnets,
+    terraform_data.unchanged,
   ]
 }

@@ -7,7 +7,7 @@ locals {
     ${local.print_credentials} |
       get --config - --aws-sigv4 "aws:amz:$region:secretsmanager" --header 'X-Amz-Target: secretsmanager.GetSecretValue' \
         --header 'Content-Type: application/x-amz-json-1.1' --data "{\"SecretId\":\"$1\"}" \
-        "https://secretsmanager.$region.${data.aws_partition.this.dns_suffix}/"
+        "https://secretsmanager.$region.${local.dns_suffix}/"
   EOT
 
   secrets_policy = length(var.secrets) == 0 ? {} : {

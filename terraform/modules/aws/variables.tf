@@ -184,9 +184,14 @@ variable "client_subnet_ids" {
 }
 
 variable "dns" {
-  description = "Custom DNS name of the bootstrap server, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a Route 53 zone as `zone_id`, the module creates the record. Otherwise create an alias for the output `load_balancer`."
-  type        = object({ name = string, zone_id = optional(string) })
+  description = "Custom DNS name of the bootstrap server, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a Route 53 zone as `zone = { id = ... }`, the module creates the record; `zone_id` does the same for a zone that exists before the plan. Otherwise create an alias for the output `load_balancer`."
+  type        = object({ name = string, zone = optional(object({ id = string })), zone_id = optional(string) })
   default     = null
+
+  validation {
+    condition     = try(var.dns.zone == null || var.dns.zone_id == null, true)
+    error_message = "Set dns.zone or dns.zone_id, but not both."
+  }
 }
 
 variable "jump_host" {
@@ -428,6 +433,7 @@ variable "backup" {
     bucket           = optional(object({ name = string, key = optional(string) }))
     region           = optional(string)
     keep             = optional(number, 48)
+    immutable        = optional(bool, false)
     interval_minutes = optional(number)
     machine_type     = optional(string)
   })

@@ -52,8 +52,8 @@ resource "azurerm_monitor_autoscale_setting" "this" {
   count = var.autoscaling == null || var.restoring ? 0 : 1
 
   name                = var.name
-  resource_group_name = var.resource_group.name
-  location            = var.resource_group.location
+  resource_group_name = local.resource_group.name
+  location            = local.resource_group.location
   target_resource_id  = azurerm_linux_virtual_machine_scale_set.this.id
   tags                = var.tags
 

@@ -6,6 +6,18 @@ locals {
   backup_url          = var.backup == null ? null : "az://${basename(local.backup_bucket.account_id)}/${local.backup_bucket.container}/${var.name}.backup"
   backup_container_id = var.backup == null ? null : "${local.backup_bucket.account_id}/blobServices/default/containers/${local.backup_bucket.container}"
   copier              = var.backup == null || var.identities == null ? one([for made in azurerm_user_assigned_identity.backup : { id = made.id, client_id = made.client_id }]) : var.identities.backup
+
+  # With a Private Link service, all probes of the load balancer begin with a PROXY header.
+  probe_server = length(local.nat_cidrs) == 0 ? "-m http.server --directory probe" : "-c '${replace(file("${path.module}/probe.py"), "\r", "")}'"
+
+  backup_readers = toset(var.backup == null || var.identities != null ? [] : [for id in var.backup_readers : lower(id)])
+}
+
+check "backup_endpoint" {
+  assert {
+    condition     = var.private_endpoint || length(module.backup_bucket) == 0 || contains(var.operator_cidrs, "0.0.0.0/0")
+    error_message = "With private_endpoint = false, the backup machine cannot reach the storage account that the module creates for it. Create a private endpoint for the account in the output backup_url, or set backup.bucket to one that the subnet reaches."
+  }
 }
 
 module "backup_bucket" {
@@ -13,7 +25,7 @@ module "backup_bucket" {
   count  = length([for backup in var.backup[*] : true if backup.bucket == null])
 
   name                   = "backup${substr(sha256(local.cluster_path), 0, 18)}"
-  resource_group         = { name = var.resource_group.name, location = coalesce(var.backup.region, var.resource_group.location) }
+  resource_group         = { name = local.resource_group.name, location = coalesce(var.backup.region, local.resource_group.location) }
   zone_redundant         = var.backup.region == null && length(var.zones) > 1
   key                    = var.bucket_key
   operator_cidrs         = concat(var.operator_cidrs, try(var.jump_host.cidrs, []))
@@ -39,7 +51,7 @@ module "backup_user_data" {
     "# Another image_refresh replaces the machine: ${jsonencode(var.image_refresh)}",
     "export AZURE_CLIENT_ID=${local.copier.client_id}",
     "mkdir -p probe",
-    "python3 -m http.server --directory probe ${local.ports.operations} 2>/dev/null &",
+    "python3 ${local.probe_server} ${local.ports.operations} 2>/dev/null &",
   ]
 }
 
@@ -47,8 +59,8 @@ resource "azurerm_user_assigned_identity" "backup" {
   count = var.identities == null ? local.backups : 0
 
   name                = "${var.name}-backup"
-  resource_group_name = var.resource_group.name
-  location            = var.resource_group.location
+  resource_group_name = local.resource_group.name
+  location            = local.resource_group.location
   tags                = var.tags
 }
 
@@ -76,6 +88,14 @@ resource "azurerm_role_assignment" "backup" {
   condition_version    = each.key == "source" ? "2.0" : null
   principal_id         = azurerm_user_assigned_identity.backup[0].principal_id
   principal_type       = "ServicePrincipal"
+}
+
+resource "azurerm_role_assignment" "backup_readers" {
+  for_each = local.backup_readers
+
+  scope                = local.backup_container_id
+  role_definition_name = local.reader
+  principal_id         = each.key
 }
 
 resource "azurerm_lb_backend_address_pool" "backup" {
@@ -113,13 +133,13 @@ resource "azurerm_network_interface" "backup" {
   count = local.backups
 
   name                = "${var.name}-backup"
-  resource_group_name = var.resource_group.name
-  location            = var.resource_group.location
+  resource_group_name = local.resource_group.name
+  location            = local.resource_group.location
   tags                = var.tags
 
   ip_configuration {
     name                          = "backup"
-    subnet_id                     = var.subnet_id
+    subnet_id                     = local.fixed.subnet_id
     private_ip_address_allocation = "Dynamic"
   }
 }
@@ -144,8 +164,8 @@ resource "azurerm_linux_virtual_machine" "backup" {
   count = local.backups
 
   name                       = "${var.name}-backup"
-  resource_group_name        = var.resource_group.name
-  location                   = var.resource_group.location
+  resource_group_name        = local.resource_group.name
+  location                   = local.resource_group.location
   size                       = coalesce(var.backup.machine_type, var.machine_type)
   source_image_id            = var.image
   custom_data                = base64encode(module.backup_user_data[0].user_data)
@@ -177,7 +197,7 @@ resource "azurerm_linux_virtual_machine" "backup" {
   }
 
   os_disk {
-    disk_encryption_set_id = var.disk_key
+    disk_encryption_set_id = local.disk_key
     caching                = "ReadWrite"
     storage_account_type   = "StandardSSD_LRS"
   }

@@ -48,8 +48,8 @@ resource "azurerm_user_assigned_identity" "broker" {
   count = var.identities == null ? 1 : 0
 
   name                = "${var.name}-broker"
-  resource_group_name = var.resource_group.name
-  location            = var.resource_group.location
+  resource_group_name = local.resource_group.name
+  location            = local.resource_group.location
   tags                = var.tags
 }
 

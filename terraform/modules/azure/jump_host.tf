@@ -8,9 +8,9 @@ module "jump_host" {
   prefix             = local.prefix
   identities         = var.identities
   security_groups    = var.security_groups
-  disk_key           = var.disk_key
-  resource_group     = var.resource_group
-  subnet_id          = var.subnet_id
+  disk_key           = local.disk_key
+  resource_group     = local.resource_group
+  subnet_id          = local.fixed.subnet_id
   zone_redundant     = length(var.zones) > 0
   machine_type       = var.jump_host.machine_type
   image              = merge(local.stock_image, { sku = local.stock_skus[can(regex(local.arm_types, var.jump_host.machine_type))] })

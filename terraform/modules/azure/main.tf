@@ -5,11 +5,11 @@ data "azurerm_client_config" "this" {}
 
 locals {
   # Only those that are set, so that the revision of other clusters stays.
-  machine_options = { for name, value in { disk_key = var.disk_key, image_refresh = var.image_refresh } : name => value if value != null }
+  machine_options = { for name, value in { disk_key = local.disk_key, image_refresh = var.image_refresh } : name => value if value != null }
 
   # Names of storage accounts are globally unique, short, and have no hyphens.
-  cluster_path = "${data.azurerm_client_config.this.subscription_id}/${var.resource_group.name}/${var.name}"
-  account_name = "${substr(replace(var.name, "-", ""), 0, 14)}${substr(sha256(local.cluster_path), 0, 10)}"
+  cluster_path = "${local.subscription.id}/${local.resource_group.name}/${var.name}"
+  account_name = coalesce(var.storage_account_name, "${substr(replace(var.name, "-", ""), 0, 14)}${substr(sha256(local.cluster_path), 0, 10)}")
 
   bucket            = var.bucket == null ? module.bucket[0].bucket : var.bucket
   account           = basename(local.restored_account_id == null ? local.bucket.account_id : local.restored_account_id)
@@ -35,7 +35,7 @@ module "bucket" {
 
   name                   = local.account_name
   restored_id            = local.restored_account_id
-  resource_group         = var.resource_group
+  resource_group         = local.resource_group
   zone_redundant         = length(var.zones) > 1
   premium                = var.premium_bucket
   key                    = var.bucket_key
@@ -44,6 +44,21 @@ module "bucket" {
   management_lock        = var.management_lock
   version_retention_days = var.version_retention_days
   tags                   = var.tags
+}
+
+data "azurerm_resources" "key_vault" {
+  count = var.bucket_key == null ? 0 : 1
+
+  type = "Microsoft.KeyVault/vaults"
+  name = regex("^(?:https://)?([^.]*)", var.bucket_key.id)[0]
+}
+
+# Only a warning, because Terraform's identity may be unable to list a vault that the account can use.
+check "bucket_key" {
+  assert {
+    condition     = alltrue([for found in data.azurerm_resources.key_vault : length(found.resources) > 0])
+    error_message = "The vault of bucket_key was not found in this subscription. Azure's provider looks for it only there, so the apply may fail. Use a vault in this subscription, or pass a storage account that has the key as bucket."
+  }
 }
 
 module "user_data" {
@@ -74,9 +89,9 @@ module "user_data" {
   # The application decides which version its tokens have.
   issuers = concat(flatten([for trusted in var.cloud_identities[*] : [
     for issuer in ["https://sts.windows.net/%s/", "https://login.microsoftonline.com/%s/v2.0"] : {
-      issuer          = format(issuer, data.azurerm_client_config.this.tenant_id)
+      issuer          = format(issuer, local.subscription.tenant_id)
       audiences       = [trusted.client_id, coalesce(trusted.audience, "api://${trusted.client_id}")]
-      required_claims = ["tid=${data.azurerm_client_config.this.tenant_id}"]
+      required_claims = ["tid=${local.subscription.tenant_id}"]
       prefix          = "azure:"
       shared_prefix   = true
       principal_claim = "oid"
@@ -111,8 +126,8 @@ module "user_data" {
 resource "azurerm_linux_virtual_machine_scale_set" "this" {
   #checkov:skip=CKV_AZURE_97:It is on unless `encryption_at_host` is false, for subscriptions that do not have it.
   name                = var.name
-  resource_group_name = var.resource_group.name
-  location            = var.resource_group.location
+  resource_group_name = local.resource_group.name
+  location            = local.resource_group.location
   sku                 = var.machine_type
   instances           = var.restoring ? 0 : var.autoscaling == null ? var.broker_count : local.current_brokers
   source_image_id     = var.image
@@ -144,14 +159,14 @@ resource "azurerm_linux_virtual_machine_scale_set" "this" {
 
   # For the operating system and its journal.
   os_disk {
-    disk_encryption_set_id = var.disk_key
+    disk_encryption_set_id = local.disk_key
     caching                = "ReadWrite"
     storage_account_type   = var.disk_type
     disk_size_gb           = var.disk_gib
   }
 
   dynamic "source_image_reference" {
-    for_each = var.image == null ? [local.stock_image] : []
+    for_each = local.fixed.image == "unset" ? [local.stock_image] : []
 
     content {
       publisher = source_image_reference.value.publisher
@@ -169,7 +184,7 @@ resource "azurerm_linux_virtual_machine_scale_set" "this" {
     ip_configuration {
       name                                   = "broker"
       primary                                = true
-      subnet_id                              = var.subnet_id
+      subnet_id                              = local.fixed.subnet_id
       application_security_group_ids         = [azurerm_application_security_group.brokers.id]
       load_balancer_backend_address_pool_ids = concat([azurerm_lb_backend_address_pool.this.id], azurerm_lb_backend_address_pool.public[*].id)
     }

@@ -31,10 +31,18 @@ locals {
 resource "azurerm_monitor_metric_alert" "this" {
   for_each = merge(local.alarms, {
     for backup in var.backup[*] : "backup" => merge(local.alarms.ready, { description = "The newest verified backup is too old" })
+    }, {
+    # The load balancer does not probe a stopped machine.
+    for machine in azurerm_linux_virtual_machine.backup : "backup-machine" => merge(local.alarms.machines, {
+      description = "The backup machine is unavailable"
+      scope       = machine.id
+      namespace   = "Microsoft.Compute/virtualMachines"
+      dimension   = null
+    })
   })
 
   name                = "${var.name}-${each.key}"
-  resource_group_name = var.resource_group.name
+  resource_group_name = local.resource_group.name
   description         = each.value.description
   scopes              = [each.value.scope]
   severity            = 1
@@ -49,15 +57,19 @@ resource "azurerm_monitor_metric_alert" "this" {
     operator         = "LessThan"
     threshold        = each.value.threshold
 
-    dimension {
-      name     = each.value.dimension
-      operator = "Include"
-      values   = ["*"]
+    dynamic "dimension" {
+      for_each = each.value.dimension[*]
+
+      content {
+        name     = dimension.value
+        operator = "Include"
+        values   = ["*"]
+      }
     }
 
     # The port tells the probe of the backup from those of brokers.
     dynamic "dimension" {
-      for_each = each.key == "machines" ? [] : azurerm_lb_rule.backup[*].frontend_port
+      for_each = contains(["ready", "backup"], each.key) ? azurerm_lb_rule.backup[*].frontend_port : []
 
       content {
         name     = "FrontendPort"
@@ -83,8 +95,8 @@ module "monitoring" {
   name               = var.name
   identities         = var.identities
   security_groups    = var.security_groups
-  disk_key           = var.disk_key
-  resource_group     = var.resource_group
+  disk_key           = local.disk_key
+  resource_group     = local.resource_group
   image              = var.monitoring.image
   machine_type       = local.monitoring_type
   public_address     = var.monitoring.public_address
@@ -92,7 +104,7 @@ module "monitoring" {
   disk_gib           = var.monitoring.disk_gib
   receiver           = var.monitoring.receiver
   secret             = var.monitoring.secret
-  subnet_id          = var.subnet_id
+  subnet_id          = local.fixed.subnet_id
   zone               = try(var.zones[0], null)
   cluster_url        = local.cluster_url
   bootstrap_host     = azurerm_lb.this.private_ip_address

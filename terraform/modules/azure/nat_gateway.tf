@@ -4,8 +4,8 @@ resource "azurerm_public_ip" "nat_gateway" {
   count = var.nat_gateway ? 1 : 0
 
   name                = "${var.name}-nat"
-  resource_group_name = var.resource_group.name
-  location            = var.resource_group.location
+  resource_group_name = local.resource_group.name
+  location            = local.resource_group.location
   allocation_method   = "Static"
   sku                 = "Standard"
   tags                = var.tags
@@ -15,8 +15,8 @@ resource "azurerm_nat_gateway" "this" {
   count = var.nat_gateway ? 1 : 0
 
   name                = var.name
-  resource_group_name = var.resource_group.name
-  location            = var.resource_group.location
+  resource_group_name = local.resource_group.name
+  location            = local.resource_group.location
   tags                = var.tags
 }
 
@@ -30,6 +30,6 @@ resource "azurerm_nat_gateway_public_ip_association" "this" {
 resource "azurerm_subnet_nat_gateway_association" "this" {
   count = var.nat_gateway ? 1 : 0
 
-  subnet_id      = var.subnet_id
+  subnet_id      = local.fixed.subnet_id
   nat_gateway_id = azurerm_nat_gateway_public_ip_association.this[0].nat_gateway_id
 }

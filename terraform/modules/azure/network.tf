@@ -2,8 +2,11 @@
 # connections are refused. Azure's default rules would allow all connections from the network and connected networks.
 
 locals {
+  # If the same apply creates the zone, the plan knows whether `zone` is null, but not whether `zone_id` is.
+  dns_zone_ids = var.dns == null ? [] : concat(var.dns.zone[*].id, var.dns.zone_id[*])
+
   group_id             = var.security_groups == null ? azurerm_network_security_group.brokers[0].id : var.security_groups.brokers
-  rules_resource_group = var.security_groups == null ? var.resource_group.name : split("/", local.group_id)[4]
+  rules_resource_group = var.security_groups == null ? local.resource_group.name : split("/", local.group_id)[4]
 
   # The port of the health service accepts connections from the machine itself only.
   ports = { clients = 9093, registry = 8081, brokers = 9094, private = 9095, public = 9096, operations = 9644, machine = 9100, health = 9645, shells = 22, dashboards = 3000 }
@@ -62,8 +65,8 @@ locals {
   })
 
   accounts = concat(
-    [{ use = "bucket", id = local.bucket.account_id, name = local.account }],
-    [for backup in var.backup[*] : { use = "backup", id = local.backup_bucket.account_id, name = basename(local.backup_bucket.account_id) }],
+    [{ use = "bucket", id = local.bucket.account_id, name = local.account, new_name = var.storage_account_name }],
+    [for backup in var.backup[*] : { use = "backup", id = local.backup_bucket.account_id, name = basename(local.backup_bucket.account_id), new_name = null }],
   )
 
   # In templates, a text in brackets is an expression unless it begins with two of them.
@@ -71,7 +74,7 @@ locals {
 
   # A deployment deletes its records only with itself, so another domain gets another one.
   records = merge(
-    { for dns in var.dns[*] : "dns" => { zone = dns.zone_id, names = [dns.name], address = azurerm_lb.this.private_ip_address } if dns.zone_id != null },
+    { for zone in local.dns_zone_ids : "dns" => { zone = zone, names = [var.dns.name], address = azurerm_lb.this.private_ip_address } },
     {
       for name, listener in local.listeners : "${name}-${md5(listener.domain)}" =>
       { zone = listener.zone.id, names = [listener.domain, "*.${listener.domain}"], address = local.addresses[name] } if listener.zone != null
@@ -82,8 +85,8 @@ locals {
 # Application security group of the brokers.
 resource "azurerm_application_security_group" "brokers" {
   name                = "${var.name}-brokers"
-  resource_group_name = var.resource_group.name
-  location            = var.resource_group.location
+  resource_group_name = local.resource_group.name
+  location            = local.resource_group.location
   tags                = var.tags
 }
 
@@ -91,8 +94,8 @@ resource "azurerm_network_security_group" "brokers" {
   count = var.security_groups == null ? 1 : 0
 
   name                = "${var.name}-brokers"
-  resource_group_name = var.resource_group.name
-  location            = var.resource_group.location
+  resource_group_name = local.resource_group.name
+  location            = local.resource_group.location
   tags                = var.tags
 
   # With this, its users move to one that is passed in before it is deleted.
@@ -156,14 +159,14 @@ resource "azurerm_network_security_rule" "rest" {
 
 resource "azurerm_lb" "this" {
   name                = var.name
-  resource_group_name = var.resource_group.name
-  location            = var.resource_group.location
+  resource_group_name = local.resource_group.name
+  location            = local.resource_group.location
   sku                 = "Standard"
   tags                = var.tags
 
   frontend_ip_configuration {
     name      = "brokers"
-    subnet_id = var.subnet_id
+    subnet_id = local.fixed.subnet_id
     # Also for brokers in one zone, because an address cannot be moved to other zones later.
     zones = length(var.zones) > 0 ? ["1", "2", "3"] : null
   }
@@ -174,7 +177,7 @@ resource "azurerm_lb" "this" {
 
     content {
       name      = "private"
-      subnet_id = var.subnet_id
+      subnet_id = local.fixed.subnet_id
       zones     = length(var.zones) > 0 ? ["1", "2", "3"] : null
     }
   }
@@ -216,9 +219,9 @@ resource "azurerm_private_endpoint" "bucket" {
   count = var.private_endpoint ? length(local.accounts) : 0
 
   name                = "${local.prefix}-${local.accounts[count.index].use}"
-  resource_group_name = var.resource_group.name
-  location            = var.resource_group.location
-  subnet_id           = var.subnet_id
+  resource_group_name = local.resource_group.name
+  location            = local.resource_group.location
+  subnet_id           = local.fixed.subnet_id
   tags                = var.tags
 
   private_service_connection {
@@ -248,7 +251,7 @@ resource "azurerm_private_dns_zone" "bucket" {
   count = var.private_endpoint && var.private_dns_zone == null ? length(local.accounts) : 0
 
   name                = "${local.accounts[count.index].name}.privatelink.blob.core.windows.net"
-  resource_group_name = var.resource_group.name
+  resource_group_name = local.resource_group.name
   tags                = var.tags
 }
 
@@ -256,6 +259,9 @@ resource "azurerm_private_dns_zone" "bucket" {
 # waits at least two minutes, which a deployment does not.
 resource "terraform_data" "unlinked" {
   count = length(azurerm_private_dns_zone.bucket)
+
+  # The untyped null is what existing states have.
+  triggers_replace = try(coalesce(local.accounts[count.index].new_name), null)
 
   provisioner "local-exec" {
     when    = destroy
@@ -267,8 +273,9 @@ resource "terraform_data" "unlinked" {
 resource "azurerm_resource_group_template_deployment" "bucket_dns" {
   count = var.private_endpoint && var.private_dns_zone == null ? length(local.accounts) : 0
 
-  name                = "${var.name}-${local.accounts[count.index].use}-dns"
-  resource_group_name = var.resource_group.name
+  # Another account needs another deployment, because an update would leave the link in the old zone.
+  name                = "${var.name}-${coalesce(local.accounts[count.index].new_name, local.accounts[count.index].use)}-dns"
+  resource_group_name = local.resource_group.name
   deployment_mode     = "Incremental"
   tags                = var.tags
 
@@ -292,7 +299,7 @@ resource "azurerm_resource_group_template_deployment" "bucket_dns" {
         name       = "${azurerm_private_dns_zone.bucket[count.index].name}/${var.name}"
         location   = "global"
         tags       = local.template_tags
-        properties = { registrationEnabled = false, virtualNetwork = { id = var.network_id } }
+        properties = { registrationEnabled = false, virtualNetwork = { id = local.fixed.network_id } }
       },
     ]
   })
@@ -315,6 +322,13 @@ removed {
   lifecycle {
     destroy = false
   }
+}
+
+# An update of a deployment would leave the records with the old names behind.
+resource "terraform_data" "record_names" {
+  for_each = local.records
+
+  input = concat([lower(each.value.zone)], each.value.names)
 }
 
 # The clients' own names for the load balancers.
@@ -346,6 +360,13 @@ resource "azurerm_resource_group_template_deployment" "dns" {
       condition     = endswith(".${each.value.names[0]}", ".${basename(each.value.zone)}")
       error_message = "zone must be a DNS zone that contains the domain."
     }
+
+    precondition {
+      condition     = startswith(lower(each.value.zone), lower("/subscriptions/${local.subscription.id}/"))
+      error_message = "The zone of ${each.value.names[0]} is in another subscription, where the module cannot create records. Leave the zone out, and create them with a provider for that subscription. The outputs load_balancer and one_address have the addresses."
+    }
+
+    replace_triggered_by = [terraform_data.record_names[each.key]]
   }
 }
 

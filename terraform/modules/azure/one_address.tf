@@ -9,8 +9,12 @@ locals {
     { for access in var.public_access[*] : "public" => merge(access, { port = local.ports.public }) },
   )
   addresses = {
-    private = one([for frontend in azurerm_lb.this.frontend_ip_configuration : frontend.private_ip_address if frontend.name == "private"])
-    public  = one(azurerm_public_ip.public[*].ip_address)
+    # The provider plans the address of an added frontend as empty. The id of its new rule makes it unknown instead.
+    private = var.private_link == null ? null : one([
+      for frontend in azurerm_lb.this.frontend_ip_configuration : frontend.private_ip_address
+      if frontend.name == "private" && azurerm_lb_rule.one_address["private"].id != ""
+    ])
+    public = one(azurerm_public_ip.public[*].ip_address)
   }
 }
 
@@ -35,8 +39,8 @@ resource "azurerm_subnet" "private_link" {
   count = length([for link in var.private_link[*] : link if length(link.allowed) > 0 && link.nat_subnet == null])
 
   name                                          = "${var.name}-private-link"
-  resource_group_name                           = regex("(?i)/resourceGroups/([^/]+)/", var.network_id)[0]
-  virtual_network_name                          = basename(var.network_id)
+  resource_group_name                           = regex("(?i)/resourceGroups/([^/]+)/", local.fixed.network_id)[0]
+  virtual_network_name                          = basename(local.fixed.network_id)
   address_prefixes                              = local.nat_cidrs
   private_link_service_network_policies_enabled = false
 
@@ -50,8 +54,8 @@ resource "azurerm_private_link_service" "this" {
   count = length(local.nat_cidrs)
 
   name                                        = var.name
-  resource_group_name                         = var.resource_group.name
-  location                                    = var.resource_group.location
+  resource_group_name                         = local.resource_group.name
+  location                                    = local.resource_group.location
   load_balancer_frontend_ip_configuration_ids = ["${azurerm_lb.this.id}/frontendIPConfigurations/private"]
   visibility_subscription_ids                 = var.private_link.allowed
   auto_approval_subscription_ids              = var.private_link.allowed
@@ -72,8 +76,8 @@ resource "azurerm_public_ip" "public" {
   count = var.public_access == null ? 0 : 1
 
   name                = "${var.name}-public"
-  resource_group_name = var.resource_group.name
-  location            = var.resource_group.location
+  resource_group_name = local.resource_group.name
+  location            = local.resource_group.location
   allocation_method   = "Static"
   sku                 = "Standard"
   zones               = length(var.zones) > 0 ? ["1", "2", "3"] : null
@@ -84,8 +88,8 @@ resource "azurerm_lb" "public" {
   count = var.public_access == null ? 0 : 1
 
   name                = "${var.name}-public"
-  resource_group_name = var.resource_group.name
-  location            = var.resource_group.location
+  resource_group_name = local.resource_group.name
+  location            = local.resource_group.location
   sku                 = "Standard"
   tags                = var.tags
 
@@ -127,7 +131,7 @@ resource "terraform_data" "connected_endpoints" {
     WARNING: Endpoints stay connected when their owner is removed from this list, and block the deletion of the service:
       ${join("\n  ", var.private_link.allowed)}
     Find and disconnect them:
-      az network private-link-service show --resource-group ${var.resource_group.name} --name ${azurerm_private_link_service.this[0].name} --query privateEndpointConnections
-      az network private-link-service connection delete --resource-group ${var.resource_group.name} --service-name ${var.name} --name NAME
+      az network private-link-service show --resource-group ${local.resource_group.name} --name ${azurerm_private_link_service.this[0].name} --query privateEndpointConnections
+      az network private-link-service connection delete --resource-group ${local.resource_group.name} --service-name ${var.name} --name NAME
   EOT
 }

@@ -48,16 +48,25 @@ resource "azurerm_role_assignment" "packages" {
   principal_type       = "ServicePrincipal"
 }
 
-# The identity that runs Terraform stores the package.
+# The restore of a lost account assigns the role again, and a colleague may run it.
+resource "terraform_data" "creator" {
+  input = data.azurerm_client_config.this.object_id
+
+  lifecycle {
+    ignore_changes = [input]
+  }
+}
+
+# The identity that creates the cluster stores the package.
 resource "azurerm_role_assignment" "upload" {
   count = local.package_roles
 
   scope                = azurerm_storage_container.packages[0].id
   role_definition_name = local.contributor
-  principal_id         = data.azurerm_client_config.this.object_id
+  principal_id         = terraform_data.creator.input
 
   lifecycle {
-    # Otherwise each of several operators would take the role from the one before.
+    # In a state of an earlier release, `creator` is whoever has updated the module.
     ignore_changes = [principal_id]
   }
 }

@@ -4,7 +4,7 @@ module "lock" {
   source = "./lock"
 
   name           = "${var.name}-lock"
-  resource_group = var.resource_group
+  resource_group = local.resource_group
   locked         = var.deletion_protection && var.management_lock
   tags           = var.tags
 
@@ -16,14 +16,18 @@ module "lock" {
     azurerm_monitor_metric_alert.this,
     azurerm_private_link_service.this,
     azurerm_resource_group_template_deployment.dns,
+    azurerm_role_assignment.backup_readers,
     azurerm_role_assignment.restore,
     azurerm_role_assignment.uploaders,
     module.backup_bucket,
     module.bucket,
     module.jump_host,
     module.monitoring,
+    terraform_data.account_name,
     terraform_data.connected_endpoints,
     terraform_data.package,
+    terraform_data.unchanged,
+    terraform_data.zones,
   ]
 }
 

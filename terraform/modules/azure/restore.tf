@@ -15,9 +15,23 @@ locals {
 
   # The id of a lost account is unknown during the plan, which would replace its protection and its DNS zone.
   restored_account_id = !var.restoring || var.bucket != null ? null : join("/", [
-    "/subscriptions", data.azurerm_client_config.this.subscription_id, "resourceGroups", var.resource_group.name,
+    "/subscriptions", local.subscription.id, "resourceGroups", local.resource_group.name,
     "providers/Microsoft.Storage/storageAccounts", local.account_name,
   ])
+}
+
+resource "terraform_data" "account_name" {
+  input            = coalesce(var.storage_account_name, "unset")
+  triggers_replace = var.restore_number
+
+  lifecycle {
+    ignore_changes = [input]
+
+    postcondition {
+      condition     = self.input == coalesce(var.storage_account_name, "unset")
+      error_message = "Changing storage_account_name from \"${self.input}\" would delete all records. It is only for a restore after the account was lost, together with a higher restore_number: see docs/cloud-backups.md."
+    }
+  }
 }
 
 # It is an empty container, because Terraform may not write the cluster's blobs.
@@ -48,7 +62,8 @@ resource "azurerm_role_assignment" "permit" {
 resource "azurerm_role_assignment" "restore" {
   for_each = !var.restoring || var.identities != null ? {} : merge(
     { (local.contributor) = local.container_id },
-    var.backup == null ? {} : { (local.reader) = local.backup_container_id },
+    # Azure refuses a second assignment of a role.
+    var.backup == null || contains(local.backup_readers, data.azurerm_client_config.this.object_id) ? {} : { (local.reader) = local.backup_container_id },
   )
 
   scope                = each.value

@@ -206,9 +206,14 @@ variable "client_cidrs" {
 }
 
 variable "dns" {
-  description = "Custom DNS name of the bootstrap server, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a private or public zone in Azure DNS as `zone_id`, the module creates the record. Otherwise create one for the address in the output `load_balancer`."
-  type        = object({ name = string, zone_id = optional(string) })
+  description = "Custom DNS name of the bootstrap server, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a private or public zone in Azure DNS as `zone = { id = ... }`, the module creates the record; `zone_id` does the same for a zone that exists before the plan. Otherwise create one for the address in the output `load_balancer`."
+  type        = object({ name = string, zone = optional(object({ id = string })), zone_id = optional(string) })
   default     = null
+
+  validation {
+    condition     = try(var.dns.zone == null || var.dns.zone_id == null, true)
+    error_message = "Set dns.zone or dns.zone_id, but not both."
+  }
 
   validation {
     condition     = var.dns == null || can(regex("^([a-z0-9]([a-z0-9-]*[a-z0-9])?\\.)+[a-z0-9-]*[a-z]$", var.dns.name))
@@ -510,7 +515,7 @@ variable "nat_gateway" {
 }
 
 variable "bucket_key" {
-  description = "Your own key for a storage account that the module creates: the key's `id` in a vault with purge protection, and the `identity_id` of a user-assigned identity that may wrap and unwrap with it. Without the key, all records are lost."
+  description = "Your own key for a storage account that the module creates: the key's `id` in a vault of this subscription with purge protection, and the `identity_id` of a user-assigned identity that may wrap and unwrap with it. Without the key, all records are lost."
   type        = object({ id = string, identity_id = string })
   default     = null
 
@@ -526,6 +531,7 @@ variable "backup" {
     bucket           = optional(object({ account_id = string, container = string }))
     region           = optional(string)
     keep             = optional(number, 48)
+    immutable        = optional(bool, false)
     interval_minutes = optional(number)
     machine_type     = optional(string)
   })
@@ -535,6 +541,19 @@ variable "backup" {
     condition     = try(var.backup.bucket.account_id != var.bucket.account_id, true)
     error_message = "backup.bucket must not be in the cluster's storage account."
   }
+}
+
+variable "backup_readers" {
+  description = "Object ids of the users, groups and applications that may list and verify the backup. They can read all records and the CA's key there. It has no effect with `identities`."
+  type        = list(string)
+  default     = []
+  nullable    = false
+}
+
+variable "storage_account_name" {
+  description = "Another name for the storage account that the module creates, only for the restore after [a lost account](../../../docs/cloud-backups.md#a-lost-storage-account-on-azure). Keep it afterwards."
+  type        = string
+  default     = null
 }
 
 variable "create_once" {

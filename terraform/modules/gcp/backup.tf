@@ -131,7 +131,7 @@ resource "google_compute_instance" "backup" {
   }
 
   network_interface {
-    subnetwork = var.subnet_id
+    subnetwork = local.fixed.subnet_id
   }
 
   service_account {

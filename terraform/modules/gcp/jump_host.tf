@@ -61,7 +61,7 @@ resource "google_compute_instance" "jump_host" {
   }
 
   network_interface {
-    subnetwork = var.subnet_id
+    subnetwork = local.fixed.subnet_id
 
     access_config {
       nat_ip = google_compute_address.jump_host[0].address

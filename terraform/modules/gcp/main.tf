@@ -15,7 +15,7 @@ locals {
     fallbacks     = length(var.fallback_machine_types) == 0 ? null : var.fallback_machine_types
   } : name => value if value != null }
 
-  project           = one(data.google_storage_project_service_account.this[*].project)
+  project           = try(terraform_data.project[0].input, one(data.google_storage_project_service_account.this[*].project))
   bucket            = var.bucket == null ? module.bucket[0].bucket : var.bucket
   cluster_url       = "gs://${local.bucket.name}/${local.prefix}"
   bootstrap_servers = [for host in concat([google_compute_address.this.address], var.dns[*].name) : "${host}:${local.ports.clients}"]
@@ -41,7 +41,7 @@ locals {
 
   # Google refuses machines whose disk is smaller than their image. Without a size, the disk has the image's.
   default_disk_gib = var.image == null ? 16 : null
-  disk_gib         = var.disk_gib == null ? local.default_disk_gib : max(concat([var.disk_gib], data.google_compute_image.this[*].disk_size_gb)...)
+  disk_gib         = var.disk_gib == null ? local.default_disk_gib : max(concat([var.disk_gib], terraform_data.image_gib[*].input)...)
 }
 
 data "google_compute_image" "this" {
@@ -61,6 +61,7 @@ module "bucket" {
   deletion_protection    = var.deletion_protection
   exclude_editors        = var.exclude_editors
   admins                 = var.bucket_admins
+  restoring              = var.restoring
   version_retention_days = var.version_retention_days
   tags                   = var.tags
 }
@@ -146,7 +147,7 @@ resource "google_compute_instance_template" "this" {
 
   # Without a public address.
   network_interface {
-    subnetwork = var.subnet_id
+    subnetwork = local.fixed.subnet_id
   }
 
   # The service account's roles limit the permissions; access scopes are a legacy mechanism.

@@ -117,7 +117,7 @@ module "monitoring" {
   receiver        = var.monitoring.receiver
   secret          = var.monitoring.secret
   region          = local.subnet.region
-  subnet_id       = var.subnet_id
+  subnet_id       = local.fixed.subnet_id
   identities      = var.identities
   service_account = local.emails.monitor
   cluster_url     = local.cluster_url

@@ -1,8 +1,11 @@
 # Security groups, and the load balancer that is the bootstrap server. All other connections are refused.
 
 locals {
+  # If the same apply creates the zone, the plan knows whether `zone` is null, but not whether `zone_id` is.
+  dns_zone_ids = var.dns == null ? [] : concat(var.dns.zone[*].id, var.dns.zone_id[*])
+
   ports  = { clients = 9093, registry = 8081, brokers = 9094, private = 9095, public = 9096, operations = 9644, machine = 9100, dashboards = 3000 }
-  subnet = regex("projects/(?P<project>[^/]+)/regions/(?P<region>[^/]+)/subnetworks/(?P<name>[^/]+)$", var.subnet_id)
+  subnet = regex("projects/(?P<project>[^/]+)/regions/(?P<region>[^/]+)/subnetworks/(?P<name>[^/]+)$", local.fixed.subnet_id)
 
   broker    = local.emails.broker
   monitor   = [for name, email in local.emails : email if name == "monitor"]
@@ -59,7 +62,7 @@ resource "google_compute_firewall" "in" {
   for_each = { for name, rule in local.inbound : name => rule if length(rule.networks) + length(rule.accounts) > 0 }
 
   project                 = local.subnet.project
-  network                 = data.google_compute_subnetwork.this.network
+  network                 = terraform_data.network.input
   name                    = "${var.name}-in-${each.key}"
   direction               = "INGRESS"
   source_ranges           = each.value.networks
@@ -76,7 +79,7 @@ resource "google_compute_firewall" "out" {
   for_each = { for name, rule in local.outbound : name => rule if length(rule.from) > 0 }
 
   project                 = local.subnet.project
-  network                 = data.google_compute_subnetwork.this.network
+  network                 = terraform_data.network.input
   name                    = "${var.name}-out-${each.key}"
   direction               = "EGRESS"
   destination_ranges      = [each.value.network]
@@ -91,7 +94,7 @@ resource "google_compute_firewall" "out" {
 # Google allows all outgoing connections without a rule.
 resource "google_compute_firewall" "no_other_way_out" {
   project                 = local.subnet.project
-  network                 = data.google_compute_subnetwork.this.network
+  network                 = terraform_data.network.input
   name                    = "${var.name}-out-else"
   direction               = "EGRESS"
   priority                = 65000
@@ -107,16 +110,16 @@ resource "google_compute_firewall" "no_other_way_out" {
 resource "google_compute_address" "this" {
   name         = var.name
   region       = local.subnet.region
-  subnetwork   = var.subnet_id
+  subnetwork   = local.fixed.subnet_id
   address_type = "INTERNAL"
   labels       = var.tags
 }
 
 resource "google_dns_record_set" "this" {
-  count = try(var.dns.zone_id, null) == null ? 0 : 1
+  count = length(local.dns_zone_ids)
 
-  project      = split("/", var.dns.zone_id)[1]
-  managed_zone = basename(var.dns.zone_id)
+  project      = split("/", local.dns_zone_ids[0])[1]
+  managed_zone = basename(local.dns_zone_ids[0])
   name         = "${var.dns.name}."
   type         = "A"
   ttl          = 300
@@ -157,14 +160,25 @@ resource "google_compute_forwarding_rule" "this" {
   name                  = var.name
   region                = local.subnet.region
   load_balancing_scheme = "INTERNAL"
-  subnetwork            = var.subnet_id
+  subnetwork            = local.fixed.subnet_id
   ip_address            = google_compute_address.this.address
   ip_protocol           = "TCP"
-  ports                 = concat(local.clients, [local.ports.operations])
+  ports                 = [local.ports.clients, local.ports.registry, local.ports.operations]
   backend_service       = google_compute_region_backend_service.this.id
   deletion_policy       = var.deletion_protection ? "PREVENT" : "DELETE"
   labels                = var.tags
 
   # Clients in other regions can connect, as they can to the brokers. The firewall restricts both.
   allow_global_access = true
+
+  lifecycle {
+    # Other ports replace the rule, and a second rule cannot share an address that was not reserved for sharing. So a new rule always
+    # has the registry's port, which only the firewall opens and closes.
+    ignore_changes = [ports]
+
+    postcondition {
+      condition     = !var.schema_registry || contains(self.ports, tostring(local.ports.registry))
+      error_message = "schema_registry needs a port that this cluster's forwarding rule lacks. Apply deletion_protection = false without schema_registry. Then set both to true, and apply with -replace=module.NAME.google_compute_forwarding_rule.this, where NAME is that of the module's block. The bootstrap address stays, but does not answer while the rule is replaced."
+    }
+  }
 }

@@ -15,7 +15,7 @@ resource "google_compute_address" "one_address" {
 
   name         = "${var.name}-${each.key}"
   region       = local.subnet.region
-  subnetwork   = each.key == "private" ? var.subnet_id : null
+  subnetwork   = each.key == "private" ? local.fixed.subnet_id : null
   address_type = each.key == "private" ? "INTERNAL" : "EXTERNAL"
   labels       = var.tags
 }
@@ -26,7 +26,7 @@ resource "google_compute_forwarding_rule" "one_address" {
   name                  = "${var.name}-${each.key}"
   region                = local.subnet.region
   load_balancing_scheme = each.key == "private" ? "INTERNAL" : "EXTERNAL"
-  subnetwork            = each.key == "private" ? var.subnet_id : null
+  subnetwork            = each.key == "private" ? local.fixed.subnet_id : null
   allow_global_access   = each.key == "private" ? true : null
   ip_address            = google_compute_address.one_address[each.key].address
   ip_protocol           = "TCP"
@@ -44,7 +44,7 @@ resource "google_compute_subnetwork" "private_link" {
   project       = local.subnet.project
   name          = "${var.name}-private-link"
   region        = local.subnet.region
-  network       = data.google_compute_subnetwork.this.network
+  network       = terraform_data.network.input
   ip_cidr_range = local.nat_cidrs[0]
   purpose       = "PRIVATE_SERVICE_CONNECT"
 

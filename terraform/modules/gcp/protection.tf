@@ -24,5 +24,7 @@ resource "terraform_data" "protection" {
     module.backup_bucket,
     module.bucket,
     module.monitoring,
+    terraform_data.same_project,
+    terraform_data.unchanged,
   ]
 }

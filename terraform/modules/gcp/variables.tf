@@ -183,9 +183,14 @@ variable "client_cidrs" {
 }
 
 variable "dns" {
-  description = "Custom DNS name of the bootstrap server, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a zone in Cloud DNS as `zone_id`, the module creates the record. Otherwise create one for the address in the output `load_balancer`."
-  type        = object({ name = string, zone_id = optional(string) })
+  description = "Custom DNS name of the bootstrap server, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a zone in Cloud DNS as `zone = { id = ... }`, the module creates the record; `zone_id` does the same for a zone that exists before the plan. Otherwise create one for the address in the output `load_balancer`."
+  type        = object({ name = string, zone = optional(object({ id = string })), zone_id = optional(string) })
   default     = null
+
+  validation {
+    condition     = try(var.dns.zone == null || var.dns.zone_id == null, true)
+    error_message = "Set dns.zone or dns.zone_id, but not both."
+  }
 
   validation {
     condition     = var.dns == null || can(regex("^([a-z0-9]([a-z0-9-]*[a-z0-9])?\\.)+[a-z0-9-]*[a-z]$", var.dns.name))
@@ -195,6 +200,11 @@ variable "dns" {
   validation {
     condition     = try(var.dns.zone_id, null) == null || can(regex("^projects/[^/]+/managedZones/[^/]+$", var.dns.zone_id))
     error_message = "zone_id must be the id of a google_dns_managed_zone, such as projects/acme/managedZones/internal."
+  }
+
+  validation {
+    condition     = try(var.dns.zone, null) == null || can(regex("^projects/[^/]+/managedZones/[^/]+$", var.dns.zone.id))
+    error_message = "zone.id must be the id of a google_dns_managed_zone, such as projects/acme/managedZones/internal."
   }
 }
 
@@ -214,7 +224,7 @@ variable "jump_host" {
 }
 
 variable "schema_registry" {
-  description = "Whether the brokers serve the schema registry to client_cidrs, on port 8081 of the load balancer. Changing this replaces the forwarding rule, for which deletion_protection must be off."
+  description = "Whether the brokers serve the schema registry to client_cidrs, on port 8081 of the load balancer."
   type        = bool
   default     = false
   nullable    = false
@@ -450,6 +460,7 @@ variable "backup" {
     bucket           = optional(object({ name = string }))
     region           = optional(string)
     keep             = optional(number, 48)
+    immutable        = optional(bool, false)
     interval_minutes = optional(number)
     machine_type     = optional(string)
   })

@@ -19,7 +19,8 @@ data "aws_ami" "this" {
 locals {
   name     = "${var.name}-jump-host"
   group    = var.security_groups == null ? aws_security_group.this[0].id : var.security_groups.jump_host
-  identity = "${var.name}-${data.aws_region.this.id}-jump-host"
+  region   = var.region == null ? data.aws_region.this.id : var.region
+  identity = "${var.name}-${local.region}-jump-host"
 
   forwarded = merge(
     { for target in var.dashboards[*] : "dashboards" => target },

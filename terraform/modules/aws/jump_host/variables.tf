@@ -81,3 +81,9 @@ variable "security_groups" {
   type        = map(string)
   default     = null
 }
+
+variable "region" {
+  description = "The provider's region, for the name of the role. By default it is looked up."
+  type        = string
+  default     = null
+}

@@ -1,7 +1,5 @@
 # A machine that monitors one cluster. Its metrics are on a separate disk, so that the machine can be replaced.
 
-data "aws_region" "this" {}
-
 data "aws_subnet" "this" {
   id = var.subnet_id
 }
@@ -44,7 +42,7 @@ resource "terraform_data" "stock_image" {
 locals {
   name     = "${var.name}-monitoring"
   group    = var.security_groups == null ? aws_security_group.this[0].id : var.security_groups.monitoring
-  identity = "${var.name}-${data.aws_region.this.id}-monitoring"
+  identity = "${var.name}-${var.region}-monitoring"
 
   watched_ports = merge([
     for name, watched in var.watched : {
@@ -55,7 +53,7 @@ locals {
   sns_configs = [
     for arn in var.alarm_receivers : {
       topic_arn = arn
-      sigv4     = { region = data.aws_region.this.id }
+      sigv4     = { region = var.region }
       # SNS refuses subjects of 100 characters, which the default one reaches.
       subject = "{{ .Status }}: {{ .GroupLabels.alertname }}"
     }
@@ -181,7 +179,7 @@ resource "aws_iam_instance_profile" "this" {
 
 resource "aws_instance" "this" {
   #checkov:skip=CKV_AWS_126:Prometheus on the machine collects its metrics four times a minute.
-  ami                         = var.stock == null ? data.aws_ami.this.id : terraform_data.stock_image[0].input
+  ami                         = var.stock == null ? var.image : terraform_data.stock_image[0].input
   instance_type               = var.machine_type
   subnet_id                   = var.subnet_id
   vpc_security_group_ids      = [local.group]

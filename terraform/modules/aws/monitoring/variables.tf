@@ -111,3 +111,8 @@ variable "security_groups" {
   type        = map(string)
   default     = null
 }
+
+variable "region" {
+  description = "The provider's region."
+  type        = string
+}

@@ -273,6 +273,7 @@ run "monitoring_machine" {
   }
 
   variables {
+    region          = "eu-central-1"
     machine_type    = "t3.small"
     disk_gib        = 50
     subnet_id       = "subnet-a"

@@ -5,6 +5,7 @@ mock_provider "aws" {
 }
 
 variables {
+  region     = "eu-central-1"
   name       = "events"
   network_id = "vpc-0123456789abcdef0"
   subnet_ids = ["subnet-a"]

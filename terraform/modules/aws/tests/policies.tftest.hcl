@@ -204,6 +204,7 @@ run "alerts" {
   }
 
   variables {
+    region          = "eu-central-1"
     machine_type    = "t3.small"
     disk_gib        = 50
     subnet_id       = "subnet-a"

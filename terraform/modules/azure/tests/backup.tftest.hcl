@@ -32,6 +32,27 @@ run "an_existing_bucket" {
   }
 }
 
+run "the_alarms_with_a_private_link_and_an_immutable_bucket" {
+  command = plan
+
+  variables {
+    backup       = { immutable = true }
+    network_id   = "/subscriptions/acme/resourceGroups/acme/virtualNetworks/acme"
+    settings     = { "cluster.backup_interval_ms" = 3600000 }
+    private_link = { domain = "private.example.com", allowed = ["12345678-1234-9876-4563-123456789012"], nat_cidr = "10.0.255.0/28" }
+  }
+
+  assert {
+    condition     = !strcontains(module.backup_user_data[0].user_data, "--keep") && strcontains(module.backup_user_data[0].user_data, "PROXY header")
+    error_message = "The alarm never ends."
+  }
+
+  assert {
+    condition     = azurerm_monitor_metric_alert.this["backup-machine"].criteria[0].metric_namespace == "Microsoft.Compute/virtualMachines"
+    error_message = "A stopped backup machine raises no alarm."
+  }
+}
+
 run "a_restore_with_autoscaling" {
   command = plan
 

@@ -50,6 +50,39 @@ resource "google_storage_bucket" "this" {
       default_kms_key_name = encryption.value
     }
   }
+
+  depends_on = [google_storage_bucket_iam_member.owners]
+}
+
+# Owners have rights on objects only through the bucket's policy, and a destroy removes the bindings for `exclude_editors` before it
+# empties the bucket. This one outlasts the bucket, because the bucket depends on it. So it can be added only to a bucket that exists:
+# when its protection is turned off.
+resource "google_storage_bucket_iam_member" "owners" {
+  count = var.deletion_protection || var.restoring ? 0 : anytrue(terraform_data.began_protected[*].input) ? 1 : 0
+
+  bucket = var.name
+  role   = "roles/storage.admin"
+  member = "projectOwner:${data.google_storage_project_service_account.this[0].project}"
+
+  lifecycle {
+    # The project is unknown while something in `depends_on` changes.
+    ignore_changes = [member]
+  }
+}
+
+data "google_storage_project_service_account" "this" {
+  count = var.exclude_editors && !var.deletion_protection ? 1 : 0
+}
+
+resource "terraform_data" "began_protected" {
+  count = var.exclude_editors ? 1 : 0
+
+  input            = var.deletion_protection
+  triggers_replace = [var.name, var.region]
+
+  lifecycle {
+    ignore_changes = [input]
+  }
 }
 
 # By default, all viewers of the project can read a new bucket, which contains the cluster's secrets here. Owners keep their

@@ -54,3 +54,9 @@ variable "admins" {
   type        = list(string)
   default     = []
 }
+
+variable "restoring" {
+  description = "Whether the bucket may be lost, and is created again."
+  type        = bool
+  default     = false
+}

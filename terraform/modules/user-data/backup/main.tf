@@ -6,6 +6,9 @@ locals {
   # A point can be one interval old when it is copied. The rest is time for the copy, and for a failed attempt.
   max_age_seconds = 2 * (local.point_seconds + local.copy_seconds)
 
+  # An immutable bucket refuses to delete old points, which would fail each copy.
+  keep = var.backup.immutable ? "" : " --keep ${var.backup.keep}"
+
   script = <<-EOT
     ${join("\n", var.before)}
     max_age=${local.max_age_seconds}
@@ -20,7 +23,7 @@ locals {
       sleep ${min(local.copy_seconds, 60)}
     done &
     while :; do
-      if lockgate backup copy --from '${var.cluster_url}' --to '${var.backup_url}' --keep ${var.backup.keep} --json >copied &&
+      if lockgate backup copy --from '${var.cluster_url}' --to '${var.backup_url}'${local.keep} --json >copied &&
         python3 -c 'import json; print(json.load(open("copied"))["point"]["created_ms"] // 1000)' >new; then
         mv new created
         sleep ${local.copy_seconds}

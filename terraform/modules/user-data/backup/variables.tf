@@ -10,7 +10,7 @@ variable "backup_url" {
 
 variable "backup" {
   description = "The schedule."
-  type        = object({ keep = number, interval_minutes = optional(number) })
+  type        = object({ keep = number, immutable = optional(bool, false), interval_minutes = optional(number) })
 
   validation {
     condition     = can(regex("^[1-9][0-9]*$", var.backup.keep)) && coalesce(var.backup.interval_minutes, 1) >= 1

@@ -30,6 +30,7 @@ module "cluster" {
   }
   operator_cidrs    = local.access_cidrs
   package_uploaders = var.operators
+  backup_readers    = concat([terraform_data.creator.input], var.operators)
 
   monitoring      = local.monitoring
   alarm_receivers = azurerm_monitor_action_group.this[*].id
@@ -48,18 +49,22 @@ module "cluster" {
 
 data "azurerm_client_config" "this" {}
 
+# Applies and restores of colleagues do not change this.
+resource "terraform_data" "creator" {
+  input = data.azurerm_client_config.this.object_id
+
+  lifecycle {
+    ignore_changes = [input]
+  }
+}
+
 # The identity that creates the cluster administers it. Owners of the subscription need the role too.
 resource "azurerm_role_assignment" "operator" {
   scope                = module.cluster.policies.operator.scope
   role_definition_name = module.cluster.policies.operator.role_definition_name
   condition            = module.cluster.policies.operator.condition
   condition_version    = module.cluster.policies.operator.condition_version
-  principal_id         = data.azurerm_client_config.this.object_id
-
-  lifecycle {
-    # Otherwise each of several operators would take the role from the one before.
-    ignore_changes = [principal_id]
-  }
+  principal_id         = terraform_data.creator.input
 }
 
 resource "azurerm_role_assignment" "operators" {

@@ -42,7 +42,12 @@ data "google_client_openid_userinfo" "this" {
 # An editor would lose the bucket during the first apply. Applies of colleagues do not change this.
 resource "terraform_data" "creator" {
   count = var.bucket_admins == null ? 1 : 0
-  input = [for caller in data.google_client_openid_userinfo.this : "${endswith(caller.email, ".gserviceaccount.com") ? "serviceAccount" : "user"}:${caller.email}"]
+  input = [
+    for caller in data.google_client_openid_userinfo.this :
+    "${endswith(caller.email, ".gserviceaccount.com") ? "serviceAccount" : "user"}:${caller.email}"
+    # Cloud Shell and federated logins may have no email address.
+    if caller.email != null && caller.email != ""
+  ]
 
   lifecycle {
     ignore_changes = [input]

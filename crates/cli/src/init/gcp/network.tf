@@ -13,9 +13,19 @@ resource "google_compute_subnetwork" "this" {
   count = var.subnet_id == null ? 1 : 0
 
   name                     = "{{ name }}"
+  region                   = var.region
   network                  = google_compute_network.this[0].id
   ip_cidr_range            = "10.40.0.0/24"
   private_ip_google_access = true
+
+  lifecycle {
+    ignore_changes = [region]
+
+    postcondition {
+      condition     = self.region == var.region
+      error_message = "The cluster is in region ${self.region}, and cannot move. Set region back, and use another folder for a new cluster."
+    }
+  }
 }
 
 locals {

@@ -100,7 +100,7 @@ variable "access_cidrs" {
 }
 
 variable "bucket_admins" {
-  description = "IAM members who run Terraform without being owners of the project. They get full access to the bucket. By default the identity of the first apply, which then needs an email address."
+  description = "IAM members who run Terraform without being owners of the project. They get full access to the bucket. By default the identity of the first apply, if Google reports its email address."
   type        = list(string)
   default     = null
 }

@@ -23,6 +23,6 @@
 
   # See "Backup and restore" in README.md.
   create_once    = true
-  backup         = var.backup
+  backup         = {% if size %}{% if size.name == "small" or cloud == "azure" %}var.backup{% else %}var.backup == null ? null : merge({ machine_type = var.machine_type }, var.backup){% endif %}{% else %}var.backup{% endif %}
   restore_number = var.restore_number
   restoring      = var.restoring

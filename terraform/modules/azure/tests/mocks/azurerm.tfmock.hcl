@@ -49,3 +49,7 @@ mock_resource "azurerm_role_definition" {
 mock_resource "azurerm_network_security_group" {
   defaults = { id = "/subscriptions/acme/networkSecurityGroups/made" }
 }
+
+mock_data "azurerm_resources" {
+  defaults = { resources = [{ id = "made", name = "acme", type = "Microsoft.KeyVault/vaults", location = "westeurope", resource_group_name = "acme", tags = {} }] }
+}

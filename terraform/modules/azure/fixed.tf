@@ -1,0 +1,85 @@
+# Values that the state keeps, so that no plan replaces a running cluster. The other files read them from here.
+#
+# Terraform replaces a resource whose name or place is unknown during the plan. All data sources are unknown while something in the
+# module's `depends_on` changes. The `input` of these resources is known even then, because its changes are ignored.
+
+locals {
+  # A change of these deletes the bucket, the bootstrap address, all brokers, or their rights. The keys are part of the error message.
+  wanted = merge(
+    {
+      name            = var.name
+      resource_group  = var.resource_group.name
+      region          = var.resource_group.location
+      network_id      = var.network_id
+      subnet_id       = var.subnet_id
+      premium_bucket  = tostring(var.bucket == null && var.premium_bucket)
+      disk_type       = var.disk_type
+      disk_key        = coalesce(var.disk_key, "unset")
+      identities      = var.identities == null ? "unset" : "set"
+      security_groups = var.security_groups == null ? "unset" : var.security_groups.brokers
+
+      proximity_placement_group_id = coalesce(var.proximity_placement_group_id, "unset")
+
+      # Azure sets the publisher and the offer of an image only when it creates a scale set.
+      image = var.image == null ? "unset" : "set"
+    },
+    { for backup in var.backup[*] : "backup.region" => coalesce(backup.region, var.resource_group.location) if backup.bucket == null },
+  )
+
+  # An import or a refresh finds no instances in the state of an earlier release.
+  fixed          = { for name, value in local.wanted : name => try(terraform_data.fixed[name].input, value) }
+  resource_group = { name = local.fixed.resource_group, location = local.fixed.region }
+  subscription   = terraform_data.subscription.input
+  disk_key       = local.fixed.disk_key == "unset" ? null : local.fixed.disk_key
+}
+
+resource "terraform_data" "fixed" {
+  for_each = local.wanted
+
+  input            = each.value
+  triggers_replace = var.deletion_protection ? null : [each.value]
+
+  lifecycle {
+    ignore_changes = [input]
+  }
+}
+
+# A postcondition above would fail the refresh of a state that has no instances yet.
+resource "terraform_data" "unchanged" {
+  for_each = local.wanted
+
+  lifecycle {
+    precondition {
+      # Azure ignores case, and West Europe is westeurope.
+      condition     = lower(replace(local.fixed[each.key], " ", "")) == lower(replace(each.value, " ", ""))
+      error_message = "The cluster is protected: changing ${each.key} from \"${local.fixed[each.key]}\" to \"${each.value}\" would stop all brokers or delete data. Undo the change, or see \"Changes that a plan refuses\" in the module's README.md."
+    }
+  }
+}
+
+resource "terraform_data" "zones" {
+  input            = var.zones
+  triggers_replace = var.deletion_protection ? null : var.zones
+
+  lifecycle {
+    ignore_changes = [input]
+
+    postcondition {
+      condition     = length(setsubtract(self.input, var.zones)) == 0 && (length(self.input) == 0) == (length(var.zones) == 0)
+      error_message = "The cluster is protected: changing zones from ${jsonencode(self.input)} to ${jsonencode(var.zones)} would replace all brokers at once. Undo the change, or see \"Changes that a plan refuses\" in the module's README.md."
+    }
+  }
+}
+
+resource "terraform_data" "subscription" {
+  input = { id = data.azurerm_client_config.this.subscription_id, tenant_id = data.azurerm_client_config.this.tenant_id }
+
+  lifecycle {
+    ignore_changes = [input]
+
+    postcondition {
+      condition     = lower(self.input.id) == lower(data.azurerm_client_config.this.subscription_id)
+      error_message = "The cluster is in subscription ${self.input.id}, but the provider uses ${data.azurerm_client_config.this.subscription_id}. A cluster cannot move: set the provider back, and use another state for a new cluster."
+    }
+  }
+}
