@@ -85,7 +85,7 @@ test-rest: requirements ## Run what make test-all adds to make test
 	@$(BUILD)
 	@scripts/timed "the rest: Rust tests" env $(NEXTEST_WITH_TOTALS) -E 'not ($(EVERYDAY_TESTS))'
 	@scripts/timed "the rest: other tests" $(MAKE) -j3 --output-sync=recurse MODULE_TESTS=rest \
-		$(addprefix timed-,test-terraform test-team test-container test-up test-azure test-s3 test-permissions lint-tests lint-rustdoc)
+		$(addprefix timed-,test-terraform test-cloud-folder test-team test-container test-up test-azure test-s3 test-permissions lint-tests lint-rustdoc)
 
 # The caches of Maven and npm do not support concurrent use, so their users run in sequence. Code of other projects is not linted.
 test-clients-install test-static: export RUSTC_WORKSPACE_WRAPPER :=
@@ -98,7 +98,7 @@ test-static:
 		$(addprefix timed-,lint-version lint-shell lint-terraform lint-workflows lint-docs machete deny lint-ansible lint-packer checkov)
 
 # These compute the most, and would slow down the brokers of the others.
-timed-test-terraform timed-test-container timed-lint-rustdoc: NICE := nice
+timed-test-terraform timed-test-cloud-folder timed-test-container timed-lint-rustdoc: NICE := nice
 timed-%:
 	@$(NICE) scripts/timed $* $(MAKE) $*
 

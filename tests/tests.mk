@@ -363,6 +363,19 @@ test-upgrade: $(UPGRADE_FROM) $(TEST_CACHE)/venv.done requirements-kcat ## Test 
 	target/debug/suite upgrade $(UPGRADE_FROM)
 	target/debug/suite upgrade $(UPGRADE_FROM) --journal
 
+.PHONY: test-clouds test-cloud-folder test-applies
+test-clouds: $(UPGRADE_FROM) $(EMULATOR)/done providers requirements-clouds ## Change each input of a running cluster with the real providers of all clouds, against mocks; NAME=gcp/all selects tests
+	$(BUILD)
+	tests/clouds/run.py --released $(UPGRADE_FROM) $(if $(SHORT),--short) '$(NAME)'
+
+test-cloud-folder: providers requirements-clouds ## Apply and destroy a default folder with Google's real provider, against a mock
+	$(BUILD)
+	tests/clouds/run.py gcp/default/destroy
+
+# Both wait much of the time.
+test-applies: $(UPGRADE_FROM) $(EMULATOR)/done providers ## Run test-aws and test-clouds at the same time
+	@$(MAKE) -j2 timed-test-aws timed-test-clouds
+
 .PHONY: test-drill
 test-drill: $(NEXTEST_BIN) $(UPGRADE_FROM) $(TEST_CACHE)/venv.done requirements-faults requirements-kcat ## Run seven routine operations under load, each with six faults; builds the release before unless BASELINE=path/to/lockgate
 	$(BUILD)
@@ -512,7 +525,13 @@ lint-ansible: $(ANSIBLE)/done ## Lint Ansible roles and playbooks with the produ
 	tests/lab/warnings $(ANSIBLE)
 	ansible/tests/local $(ANSIBLE)
 	$(ANSIBLE)/bin/mypy --cache-dir /dev/null --explicit-package-bases --ignore-missing-imports --follow-imports skip ansible/plugins ansible/roles/connect/files
-	$(ANSIBLE)/bin/mypy --cache-dir /dev/null --strict --scripts-are-modules $(TYPED_SCRIPTS)
+	$(ANSIBLE)/bin/mypy --cache-dir /dev/null --strict --scripts-are-modules $(TYPED_SCRIPTS) tests/clouds/*.py
+
+# The installed Packer may be too old for a part of the templates. This one has no plugins, so it checks only format and syntax.
+.PHONY: test-packer-syntax
+test-packer-syntax: $(TERRAFORM_VERSIONS)/packer-1.15.1.done ## Check the format and syntax of the Packer templates with a current Packer
+	$(TERRAFORM_VERSIONS)/packer/bin/packer fmt -check -diff packer
+	$(TERRAFORM_VERSIONS)/packer/bin/packer validate -syntax-only packer
 
 .PHONY: lint-packer
 lint-packer: $(ANSIBLE)/done requirements-packer ## Validate the Packer templates for all clouds

@@ -203,5 +203,6 @@ server.start()
 server._server.app = one_at_a_time(server._server.app)
 if "ACTIONS_FILE" in os.environ:
     server._server.app = actions.recording(server._server.app, Path(os.environ["ACTIONS_FILE"]))
-print(*(image["ami_id"] for image in IMAGES[:2]), flush=True)
-server._thread.join()
+if __name__ == "__main__":
+    print(*(image["ami_id"] for image in IMAGES[:2]), flush=True)
+    server._thread.join()

@@ -135,7 +135,7 @@ def fill_in(type_name, block, value, gap):
     if type_name == "azurerm_role_definition":
         owner = owner.removesuffix(name) + name.replace("/", "-")
     if type_name == "azurerm_network_security_rule":
-        # Below its group, from which it inherits locks.
+        # Below its group, since other groups have rules with the same name.
         parent = IDS["azurerm"].format(group=group, kind="azurerm_network_security_group", name=value["network_security_group_name"])
         owner = f"{parent}/securityRules/{name}"
     if parent := value.get("loadbalancer_id") or value.get("network_interface_id"):
@@ -170,7 +170,6 @@ class Standin(rpc.ProviderServicer):
         self.resources = {name: resource["block"] for name, resource in schema["resource_schemas"].items()}
         self.data_sources = {name: source["block"] for name, source in schema["data_source_schemas"].items()}
         self.client_id = None
-        self.locked_scopes = set()
         # The arguments of each resource as JSON, by its type and id.
         self.arguments: dict[str, str] = {}
 
@@ -220,17 +219,9 @@ class Standin(rpc.ProviderServicer):
 
     def ApplyResourceChange(self, request, context):
         prior, planned = read(request.prior_state), read(request.planned_state)
-        is_lock = request.type_name == "azurerm_management_lock"
         if planned is not None:
             planned = fill_in(request.type_name, self.resources[request.type_name], planned, UNKNOWN)
             self.arguments[request.type_name + planned["id"]] = json.dumps(read(request.config))
-            if is_lock:
-                self.locked_scopes.add(planned["scope"])
-        elif is_lock:
-            self.locked_scopes.discard(prior["scope"])
-        elif any(f"{prior['id']}/".startswith(f"{scope}/") for scope in self.locked_scopes):
-            refusal = pb.Diagnostic(severity=pb.Diagnostic.ERROR, summary="ScopeLocked", detail=f"{prior['id']} cannot be deleted.")
-            return pb.ApplyResourceChange.Response(new_state=request.prior_state, diagnostics=[refusal])
         elif request.type_name in KEPT_WHILE_USED and (users := [user for user, text in self.arguments.items() if f'"{prior["id"]}"' in text]):
             refusal = pb.Diagnostic(severity=pb.Diagnostic.ERROR, summary="InUse", detail=f"{prior['id']} is used by {users}.")
             return pb.ApplyResourceChange.Response(new_state=request.prior_state, diagnostics=[refusal])

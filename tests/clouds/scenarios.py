@@ -1,0 +1,204 @@
+"""Tests with several steps. Each gets its own copy of a running, protected cluster."""
+
+import base64
+import json
+import re
+import shlex
+import subprocess
+
+from changes import BROKERS, Test, deleted_in_cloud, expect_no_leftovers
+from folder import ROOT, Failure, Folder
+from inputs import OTHER_ID, changes
+from mock_azure import ID
+
+
+def destroy(folder: Folder) -> None:
+    folder.set_inputs(deletion_protection=False)
+    folder.apply()
+    for path, policy in folder.read("cloud.json").items():
+        for binding in policy.get("bindings", []):
+            # That role only lists names.
+            if binding["role"] != "roles/storage.legacyBucketReader":
+                assert not re.search("project(Editor|Viewer)", str(binding["members"])), f"{path} has {binding}"
+    folder.apply("-destroy")
+    left = [path for path, found in folder.read("cloud.json").items() if "name" in found]
+    assert not left, f"the cloud still has {left}"
+
+
+def no_email(folder: Folder) -> None:
+    """Plans the first apply, as in Cloud Shell."""
+    (folder.path / "terraform.tfstate").unlink()
+    folder.write("cloud.json", '{"/userinfo": {}}')
+    assert not any(".admins" in address for address in folder.plan().actions)
+
+
+def upgrade(folder: Folder) -> None:
+    folder.update_modules()
+    # The values that the new modules keep in the state are unknown to this plan.
+    folder.plan("-refresh-only")
+    plan = folder.plan()
+    changed = [address for address, action in plan.actions.items() if action != "create"]
+    # With a private link, Azure's backup machine gets another server for its probe.
+    assert all("azurerm_linux_virtual_machine.backup" in address for address in changed), f"the new modules change {changed}"
+
+
+def registry_on_old_rule(folder: Folder) -> None:
+    """Follows the error's advice."""
+    folder.update_modules()
+    folder.set_inputs(schema_registry=True)
+    folder.expect_refusal("forwarding rule lacks")
+    [before] = folder.resources("google_compute_forwarding_rule")
+    folder.set_inputs(schema_registry=False, deletion_protection=False)
+    folder.apply()
+    folder.set_inputs(schema_registry=True, deletion_protection=True)
+    folder.apply("-replace=module.cluster.google_compute_forwarding_rule.this")
+    [after] = folder.resources("google_compute_forwarding_rule")
+    assert "8081" in after["ports"] and after["ip_address"] == before["ip_address"]
+    folder.expect_empty_plan()
+
+
+def package_to_image(folder: Folder) -> None:
+    """Follows the README of Azure's module."""
+    folder.set_inputs(deletion_protection=False)
+    folder.apply()
+    folder.set_inputs(deletion_protection=True)
+    folder.set_variables(image=changes("azure")["image"].value)
+    plan = folder.apply("-target=module.cluster", f"-replace=module.cluster.{BROKERS['azure']}.this")
+    assert not re.search(r"azurerm_(lb|storage_account)\.this", str(deleted_in_cloud(plan)))
+    folder.expect_empty_plan()
+
+
+def azure_warnings(folder: Folder) -> None:
+    key = changes("azure")["bucket_key"].value
+    folder.set_inputs(bucket_key=key, backup={})
+    assert "Check block" not in folder.plan("-refresh=false").warnings
+    folder.set_inputs(bucket_key=key | {"id": "https://elsewhere.vault.cloud.test/keys/a"}, private_endpoint=False)
+    warnings = folder.plan("-refresh=false").warnings
+    assert "vault of bucket_key was not found" in warnings and "backup machine cannot reach" in warnings, warnings
+
+
+def azure_user_data(folder: Folder) -> str:
+    machines = folder.resources("azurerm_linux_virtual_machine") + folder.resources(BROKERS["azure"])
+    return "".join(base64.b64decode(machine["custom_data"]).decode() for machine in machines)
+
+
+def become_colleague(folder: Folder) -> None:
+    folder.write("colleague_override.tf", f'provider "azurerm" {{ client_id = "{OTHER_ID}" }}')
+
+
+def azure_team(folder: Folder) -> None:
+    """The folder's variables reach the resources, and a second identity plans no change."""
+    [group] = folder.resources("azurerm_monitor_action_group")
+    assert {alarm["action"][0]["action_group_id"] for alarm in folder.resources("azurerm_monitor_metric_alert")} == {group["id"]}
+    [network] = folder.resources("azurerm_virtual_network")
+    assert any(subnet["security_group"].endswith("events-subnet") for subnet in network["subnet"])
+    assert "events-monitoring" in [address["name"] for address in folder.resources("azurerm_public_ip")]
+    assert "-N -L 3000:" in folder.read("terraform.tfstate")["outputs"]["dashboards"]["value"]
+    for text in "AAAA colleague", "log.bucket = true", "https://alerts.example":
+        assert text in azure_user_data(folder), text
+    assert subprocess.call([ROOT / "tests/state/secrets", folder.path / "terraform.tfstate"]) == 0, "the state contains a secret"
+    become_colleague(folder)
+    folder.expect_empty_plan()
+
+
+def expect_lock(folder: Folder) -> None:
+    before = folder.read("cloud.json")
+    operator = [
+        role["id"].lower() for role in folder.resources("azurerm_role_assignment") if role["principal_id"] == ID and role["condition"]
+    ]
+    folder.run("get")
+    try:
+        folder.apply()
+    except Failure as failure:
+        assert "ScopeLocked" in str(failure), failure
+    else:
+        raise AssertionError("the lock has not refused the apply")
+    # The lock does not cover the folder's own role and rules.
+    deleted = [path for path in before.keys() - folder.read("cloud.json").keys() if path not in operator and "/from-outside-" not in path]
+    assert not deleted, f"the apply has deleted {deleted}"
+
+
+def renamed_block(folder: Folder) -> None:
+    for file in folder.path.glob("*.tf"):
+        file.write_text(file.read_text().replace('module "cluster"', 'module "renamed"').replace("module.cluster", "module.renamed"))
+    expect_lock(folder)
+
+
+def removed_block(folder: Folder) -> None:
+    for name in "backup", "main", "monitoring", "network":
+        (folder.path / f"{name}.tf").unlink()
+    expect_lock(folder)
+
+
+def has_valid_permit(folder: Folder) -> bool:
+    resources = folder.resources("google_storage_bucket_object") + folder.resources("azurerm_storage_container")
+    [stamp] = [resource["metadata"]["stamp"] for resource in resources if resource["name"].endswith("-permit")]
+    return any(kept["input"] and kept["input"]["value"] == stamp for kept in folder.resources("terraform_data"))
+
+
+def lose_bucket(folder: Folder) -> str:
+    name = str(folder.read("terraform.tfstate")["outputs"]["cluster_url"]["value"].split("/")[2])
+    with folder.edit("cloud.json") as cloud:
+        for path in list(cloud):
+            if re.search(f"/(b|storageaccounts)/{name}(/|$)", path):
+                del cloud[path]
+    return name
+
+
+def restore(folder: Folder) -> None:
+    """The steps of docs/cloud-backups.md. On Azure a colleague runs them. tests/emulator/restore has brokers and records."""
+
+    def brokers() -> list[int]:
+        sizes = [group["target_size"] for group in folder.resources("google_compute_region_instance_group_manager")]
+        return sizes + [group["instances"] for group in folder.resources(BROKERS["azure"])]
+
+    def roles() -> list[tuple[str, str]]:
+        assignments = folder.resources("azurerm_role_assignment")
+        return sorted(
+            (role["principal_id"], role["scope"].split("/")[-1]) for role in assignments if role["principal_id"] in (ID, OTHER_ID)
+        )
+
+    before = roles()
+    if folder.cloud == "azure":
+        # Each may read the cluster and the backup.
+        assert before.count((ID, "lockgate")) == before.count((OTHER_ID, "lockgate")) == 2, before
+        become_colleague(folder)
+    assert has_valid_permit(folder)
+    lose_bucket(folder)
+    folder.set_variables(restore_number=1)
+    [options] = re.findall("^terraform apply (-var restoring.*)", (ROOT / "docs/cloud-backups.md").read_text(), re.M)
+    folder.apply(*shlex.split(options))
+    assert brokers() == [0]
+    assert not has_valid_permit(folder)
+    assert folder.read("terraform.tfstate")["outputs"]["cluster_url"]["value"].endswith("/events.1")
+    folder.apply("-refresh=false")
+    # Google's autoscaler would start them.
+    assert brokers() == [3] or folder.resources("google_compute_region_autoscaler")
+    state = json.dumps(folder.read("terraform.tfstate")) + azure_user_data(folder)
+    assert not re.search("events/(public|shards|admin/metrics)", state), "a machine or a role still has the old prefix"
+    assert roles() == before, f"the roles were {before}, and are {roles()}"
+    folder.expect_empty_plan()
+
+
+def restore_with_another_name(folder: Folder) -> None:
+    lost = lose_bucket(folder)
+    folder.run("state", "rm", "module.cluster.module.bucket")
+    folder.set_inputs(storage_account_name="another")
+    restore(folder)
+    assert not any(path.endswith(f"/storageaccounts/{lost}") for path in folder.read("cloud.json")), "the lost name is used again"
+    expect_no_leftovers(folder)
+
+
+# By cloud and state.
+SCENARIOS: dict[str, list[Test]] = {
+    "aws/released": [upgrade],
+    "aws/released-all": [upgrade],
+    "azure/default": [azure_warnings, package_to_image, removed_block, renamed_block],
+    "azure/all": [azure_team, destroy, restore, restore_with_another_name],
+    "azure/released": [upgrade],
+    "azure/released-all": [upgrade],
+    "gcp/default": [destroy, no_email],
+    "gcp/all": [destroy, restore],
+    "gcp/released": [upgrade, registry_on_old_rule],
+    "gcp/released-all": [upgrade],
+}
