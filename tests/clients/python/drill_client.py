@@ -14,6 +14,8 @@ import scenarios as s
 
 # An outage lasts until the test ends it, so records have no timeout.
 SETTINGS = s.LIBRDKAFKA | {"enable.idempotence": True, "message.timeout.ms": 0, "reconnect.backoff.max.ms": 1000, "log_level": 2}
+# After a stop of all brokers, librdkafka may try only the last ones that it has seen, until this time has passed.
+SETTINGS["metadata.recovery.rebootstrap.trigger.ms"] = 10_000
 
 
 def report(error, message):
