@@ -1,5 +1,8 @@
 //! The program `lockgate`, which is also the Terraform provider. So one file is enough to create a cluster.
 
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod older_glibc;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 

@@ -41,6 +41,10 @@ fn packages_contain_service_with_safe_systemd_score() -> Result<()> {
         &["check-config"],
         &tree.join("etc/lockgate/lockgate.toml"),
     )?;
+    // With these, a program that is built on Ubuntu 24.04 would need its glibc 2.39.
+    let imported = judged("nm", &["--dynamic", "--undefined-only"], &tree.join("usr/bin/lockgate"))?;
+    ensure!(imported.contains("posix_spawnp") && !imported.contains("pidfd_"), "{imported}");
+
     let unit = tree.join("usr/lib/systemd/system/lockgate.service");
     // The threshold is ten times the exposure that systemd still rates as OK.
     judged("systemd-analyze", &["security", "--offline=yes", "--threshold=20", "--no-pager"], &unit)?;
