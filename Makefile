@@ -42,14 +42,15 @@ MAKEFLAGS += --no-print-directory
 include tests/tests.mk
 
 # With an example, cargo enables the features of dev-dependencies, so `make test` can use all that this has built.
+# Many users have addresses in the environment variable BROKERS.
 .PHONY: up
-up: ## Start a secured broker on this machine, with topics, users and ACLs created by Terraform
+up: ## Start a secured broker on this machine, with topics, users and ACLs created by Terraform; BROKERS=3 starts a cluster
 	@scripts/requirements terraform
 	@$(CARGO) build $(WORKSPACE) --bin lockgate --example manual
-	@scripts/up
+	@BROKERS=$(if $(filter command line,$(origin BROKERS)),$(BROKERS),$(filter 2 3 4 5 6 7 8 9,$(BROKERS))) scripts/up
 
 .PHONY: down
-down: ## Stop this broker and keep its data
+down: ## Stop these brokers and keep their data
 	@scripts/down
 
 # Without make's job server, cargo uses all cores.
