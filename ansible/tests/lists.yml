@@ -21,6 +21,10 @@
       - {module: topic, arguments: {<<: *removal, topics: [*never]}, error: protected from deletion}
       - {module: topic, arguments: {<<: *removal, topics: [], deletion_protection: false}, error: neither may be empty}
       - {module: topic, arguments: {remove_unlisted: true, prefix: "", topics: [*never], deletion_protection: false}, error: neither may be empty}
+      - {module: topic, arguments: {<<: *removal, topics: [{name: kept}, {name: old}], deletion_protection: false}, error: write them in full}
+      - {module: acl, arguments: {<<: [*removal, *reader], acls: [{resource_name: kept}]}, error: write them in full}
+      - {module: topic, arguments: {topics: [*never, {name: app.kept}], reset_unlisted: true}, error: losing records}
+      - {module: topic, arguments: {name: app.kept, reset_unlisted: true}, error: losing records}
       - {module: acl, arguments: {<<: [*removal, *reader], acls: [{resource_name: app.a, operations: []}]}, error: at least one object}
       - {module: acl, arguments: {<<: *reader, acls: [{resource_name: never}, {resource_name: a, principal: bob}]}, error: "TYPE:NAME"}
       - {module: acl, arguments: {<<: *reader, acls: [{resource_name: never}, {host: "*"}]}, error: needs resource_name}
@@ -37,6 +41,7 @@
         arguments: {config: {retention.ms: "{{ 86400000 / 2 }}"}, topics: [{name: a, config: {min.insync.replicas: 2}}, {name: b}]}
       - module: topic
         arguments: {topics: [{name: a, partitions: 9, config: {retention.ms: null}}, {name: b, state: absent, deletion_protection: false}]}
+      - {module: topic, arguments: {topics: [{name: a}], reset_unlisted: true}}
       - {module: topic, arguments: {topics: [{name: b}]}, warning: topic restore b}
       - {module: topic, arguments: {topics: [{name: app.kept, config: {cleanup.policy: [compact, delete]}}]}, warning: compaction keeps}
       - {module: topic, arguments: {topics: [{name: app.kept, partitions: 3}]}, warning: key}
@@ -48,7 +53,7 @@
       - {module: acl, arguments: {<<: [*removal, *reader], acls: [{resource_name: app.kept}]}, warning: "to User:old"}
   tasks:
     - name: Read the cluster
-      lockgate.cluster.info: &read {gather: [topics, acls]}
+      lockgate.cluster.info: &read {gather: [topics, acls, topic_configs, lag]}
       register: before
 
     - name: Try what the modules refuse
@@ -68,6 +73,8 @@
     - name: Check what has come and gone
       ansible.builtin.assert:
         that:
-          - before.topics | map(attribute='name') | symmetric_difference(after.topics | map(attribute='name')) | sort == ['a', 'app.old', 'b']
+          - before.topic_configs | list | symmetric_difference(after.topic_configs | list) | sort == ['a', 'app.old', 'app.old-retry-0', 'b']
+          - after.topic_configs.a == {} and after.topic_configs['app.kept']['retention.ms'] == '-1'
+          - after.lag.behind.total == 1
           - before.acls | reject('in', after.acls) | map(attribute='principal') | list == ['User:old']
           - after.acls | reject('in', before.acls) | map(attribute='resource_name') | sort == ['a', 'app.kept', 'own.kept', 'pii.*']

@@ -7,6 +7,7 @@
     steps:
       - {module: topic, arguments: {name: -orders, partitions: 2, config: {cleanup.policy: [compact], min.insync.replicas: 2}}}
       - {module: topic, arguments: {name: -orders, partitions: 3, config: {min.insync.replicas: null, preallocate: false}}}
+      - {module: topic, arguments: {name: -orders, config: {cleanup.policy: compact}, reset_unlisted: true}}
       - {module: topic, arguments: {name: half, partitions: "{{ 4 / 2 }}", config: {retention.ms: "{{ 86400000 / 2 }}"}}}
       - module: acl
         arguments: {<<: &pii {principal: "User:a", resource_type: Topic, resource_name: pii.*, permission: Deny}, operations: [All, Read]}
@@ -23,6 +24,8 @@
       - {module: user, arguments: {name: a b, state: absent}}
       - {module: quota, arguments: {user: <default>, client_id: app, rates: {producer_byte_rate: 1000, controller_mutation_rate: 0.5}}}
       - {module: quota, arguments: {user: <default>, client_id: app, rates: {producer_byte_rate: null}}}
+      - {module: quota, arguments: &rate {user: <default>, client_id: app, rates: {consumer_byte_rate: 1000}}}
+      - {module: quota, arguments: {<<: *rate, reset_unlisted: true}}
       - {module: quota, arguments: {user: <default>, client_id: app, state: absent}}
       - {module: schema, arguments: {subject: gone, schema: '"int"'}}
       - {module: schema, arguments: {subject: gone, state: absent, deletion_protection: false}}

@@ -33,6 +33,11 @@ def text_of(value: Any, separator: str = ",") -> str:
     return re.sub(r"((?:^|\.\.)-?\d+)\.0(?=$|\.\.)", r"\1", "" if value is None else str(value))
 
 
+def own_configs(topic: dict[str, Any]) -> dict[str, Any]:
+    """The configs that are set on a topic itself, from the output of `topic describe`."""
+    return {entry["name"]: entry.get("configured", entry["value"]) for entry in topic["configs"] if entry["source"] == "topic"}
+
+
 def list_of(options: dict[str, Any]) -> dict[str, Any]:
     """The option for a list of objects. Its entries have no defaults, because they inherit the task's values."""
     inherited = {name: {key: it for key, it in option.items() if key != "default"} for name, option in options.items()}
@@ -71,11 +76,20 @@ class CommandLine:
         if own_url and (not is_named or self.params["cluster"] == own_url):
             self.environment = {**parse_environment(read_if_allowed(ENVIRONMENT)), "LOCKGATE_CLUSTER": own_url, **self.environment}
 
+    def program(self) -> str:
+        name: str = self.params["program"]
+        return name if "/" in name else self.module.get_bin_path(name, required=True)
+
+    def require_release(self, oldest: list[int], feature: str) -> None:
+        """Fails for an older program, which would ignore what it does not know in a list."""
+        version = re.search(r"(\d+)\.(\d+)", self.module.run_command([self.program(), "--version"])[1])
+        if version and [int(number) for number in version.groups()] < oldest:
+            self.fail(f"The program lockgate is too old for {feature}. Upgrade it to the collection's release.")
+
     def attempt(self, *arguments: str, data: str | None = None) -> tuple[Any, str | None]:
         """The command's output, and its error if it has failed."""
-        program = self.params["program"] if "/" in self.params["program"] else self.module.get_bin_path(self.params["program"], required=True)
         properties = ["--properties=" + self.params["properties"]] if self.params["properties"] else []
-        command = [program, "--json", *properties, *arguments]
+        command = [self.program(), "--json", *properties, *arguments]
         status, output, errors = self.module.run_command(command, data=data, environ_update=self.environment, expand_user_and_vars=False)
         # After a failure, a line that is not marked as a warning is the error.
         start = "lockgate: warning: " if status else "lockgate: (?:warning: )?|Note: (?!replace )"

@@ -6,14 +6,14 @@ DOCUMENTATION = """
 module: info
 short_description: Read the objects of a cluster
 description:
-  - Each result is what C(lockgate --json) prints. None has a secret.
+  - Apart from RV(topic_configs) and RV(lag), each result is what C(lockgate --json) prints. None has a secret.
   - On Apache Kafka, status, subjects, namespaces and mirrors are empty, with a warning.
 options:
   gather:
     description: What to read.
     type: list
     elements: str
-    choices: [status, topics, acls, users, quotas, subjects, namespaces, groups, mirrors]
+    choices: [status, topics, acls, users, quotas, subjects, namespaces, groups, mirrors, topic_configs, lag]
     default: [status]
   client_config_for:
     description: A user whose settings for Java clients are returned, with C(REPLACE_WITH_PASSWORD) for the password.
@@ -31,12 +31,14 @@ EXAMPLES = """
 
 RETURN = """
 status: {description: "Brokers and shards. The other names in O(gather) are returned in the same way.", type: dict, returned: if gathered}
+topic_configs: {description: "For each topic, the values of the configs that are set on it.", type: dict, returned: if gathered}
+lag: {description: "For each group, the C(total) of its unread records and the C(offsets) of its partitions.", type: dict, returned: if gathered}
 client_config: {description: Properties of a Java client., type: dict, returned: with O(client_config_for)}
 """
 
 from typing import Any
 
-from ansible_collections.lockgate.cluster.plugins.module_utils.command_line import CommandLine
+from ansible_collections.lockgate.cluster.plugins.module_utils.command_line import CommandLine, own_configs
 
 COMMANDS = {
     "status": "cluster status",
@@ -49,9 +51,41 @@ COMMANDS = {
     "groups": "group list",
     "mirrors": "mirror list",
 }
+# Names in one command, whose length the system limits.
+BATCH_SIZE = 500
+
+
+def describe_all(cli: CommandLine, kind: str, name_field: str) -> list[dict[str, Any]]:
+    names = [item[name_field] for item in cli.run(kind, "list")]
+    described = []
+    for start in range(0, len(names), BATCH_SIZE):
+        found, error = cli.attempt(kind, "describe", "--", *names[start : start + BATCH_SIZE])
+        # One that was deleted meanwhile, or that this login may only list, must not hide the others.
+        if error and not found:
+            cli.fail(error)
+        if error:
+            cli.warnings.append(f"The result is incomplete: {error}")
+        described += found
+    return described
+
+
+def topic_configs(cli: CommandLine) -> dict[str, Any]:
+    return {topic["name"]: own_configs(topic) for topic in describe_all(cli, "topic", "name")}
+
+
+def lag(cli: CommandLine) -> dict[str, Any]:
+    groups = {}
+    for group in describe_all(cli, "group", "group"):
+        partitions = group["offsets"] + group.get("uncommitted", [])
+        groups[group["group"]] = {"total": sum(partition.get("lag") or 0 for partition in partitions), "offsets": group["offsets"]}
+    return groups
 
 
 def gather(cli: CommandLine, name: str) -> Any:
+    if name == "topic_configs":
+        return topic_configs(cli)
+    if name == "lag":
+        return lag(cli)
     if name not in ("status", "subjects", "namespaces", "mirrors"):
         return cli.run(*COMMANDS[name].split())
     found = cli.find("does not support the request", *COMMANDS[name].split())
@@ -63,7 +97,7 @@ def gather(cli: CommandLine, name: str) -> Any:
 
 def main() -> None:
     cli = CommandLine({
-        "gather": {"type": "list", "elements": "str", "choices": list(COMMANDS), "default": ["status"]},
+        "gather": {"type": "list", "elements": "str", "choices": [*COMMANDS, "topic_configs", "lag"], "default": ["status"]},
         "client_config_for": {"type": "str"},
     })
     results = {name: gather(cli, name) for name in cli.params["gather"]}

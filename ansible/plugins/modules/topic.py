@@ -6,10 +6,13 @@ DOCUMENTATION = """
 module: topic
 short_description: Manage a topic, or a list of topics
 description:
-  - Configs that are not named stay as they are. A change that shortens the life of records causes a warning before it is made.
+  - Configs that are not named stay as they are, unless O(reset_unlisted) is set.
+  - A change that shortens the life of records causes a warning before it is made.
 options:
   name: &name {description: Name of the topic., type: str}
   partitions: &partitions {description: Number of partitions. It can only be raised. By default the broker's., type: int}
+  replication_factor: &factor {description: Replicas of a new topic in Apache Kafka. By default the broker's., type: int}
+  reset_unlisted: {description: Resets the topic's own configs that O(config) does not name., type: bool, default: false}
   config: {description: Values by Kafka's names of topic configs. C(null) resets one to its default., type: dict, default: {}}
   state: {description: Whether the topic exists., type: str, choices: [present, absent], default: present}
   deletion_protection:
@@ -23,11 +26,13 @@ options:
     suboptions:
       name: *name
       partitions: *partitions
+      replication_factor: *factor
+      reset_unlisted: {description: As for the task., type: bool}
       config: {description: Configs in addition to the task's., type: dict}
       state: {description: As for the task., type: str, choices: [present, absent]}
       deletion_protection: {description: As for the task. With O(remove_unlisted) it is true for a topic that is present., type: bool}
   remove_unlisted:
-    description: Deletes the other topics with the O(prefix), except internal, Streams, dead letter and mirrored ones.
+    description: Deletes the other topics with the O(prefix), except internal, Streams, retry, dead letter and mirrored ones.
     type: bool
     default: false
   prefix: {description: How the names begin that O(remove_unlisted) deletes., type: str}
@@ -53,7 +58,7 @@ notices: {description: The warnings as texts., type: list, returned: success}
 
 from typing import Any
 
-from ansible_collections.lockgate.cluster.plugins.module_utils.command_line import PROTECTION, REMOVAL, STATE, CommandLine, list_of, text_of
+from ansible_collections.lockgate.cluster.plugins.module_utils.command_line import PROTECTION, REMOVAL, STATE, CommandLine, list_of, own_configs, text_of
 
 
 def meaning(text: str) -> Any:
@@ -71,7 +76,8 @@ def alter(cli: CommandLine, before: dict[str, Any]) -> dict[str, Any]:
     if partitions < before["partitions"]:
         cli.fail(f"Topic {name} has {before['partitions']} partitions, which cannot be reduced to {partitions}.")
     options = []
-    for key, value in cli.params["config"].items():
+    unlisted = dict.fromkeys(config) if cli.params["reset_unlisted"] else {}
+    for key, value in {**unlisted, **cli.params["config"]}.items():
         if value is None and key in config:
             del config[key]
             options.append(f"--delete-config={key}")
@@ -93,6 +99,9 @@ def alter(cli: CommandLine, before: dict[str, Any]) -> dict[str, Any]:
 def apply_list(cli: CommandLine, entries: list[dict[str, Any]]) -> None:
     if cli.params["remove_unlisted"]:
         cli.refuse_if_protected("Each unlisted topic")
+    for option in ("replication_factor", "reset_unlisted"):
+        if any(entry[option] for entry in entries):
+            cli.require_release([0, 5], f"{option} in a list")
     for entry, given in zip(entries, cli.params["topics"]):
         config = {**cli.params["config"], **entry["config"]}
         entry["config"] = {key: None if value is None else text_of(value) for key, value in config.items()}
@@ -106,7 +115,9 @@ def main() -> None:
     single = {
         "name": {"type": "str"},
         "partitions": {"type": "int"},
+        "replication_factor": {"type": "int"},
         "config": {"type": "dict", "default": {}},
+        "reset_unlisted": {"type": "bool", "default": False},
         "state": STATE,
         "deletion_protection": PROTECTION,
     }
@@ -117,10 +128,14 @@ def main() -> None:
     if cli.params["topics"] is not None:
         apply_list(cli, entries)
     name, partitions = cli.params["name"], cli.params["partitions"]
+    # In Kafka, -1 stands for the default.
+    factor = None if cli.params["replication_factor"] == -1 else cli.params["replication_factor"]
     before = after = None
     for topic in cli.find("UNKNOWN_TOPIC_OR_PARTITION", "topic", "describe", "--", name) or []:
-        own = {entry["name"]: entry.get("configured", entry["value"]) for entry in topic["configs"] if entry["source"] == "topic"}
-        before = {"partitions": len(topic["partitions"]), "config": own}
+        before = {"partitions": len(topic["partitions"]), "config": own_configs(topic)}
+        present = topic["replication_factor"]
+        if factor not in (None, present) and cli.params["state"] == "present":
+            cli.warnings.append(f"Topic {name} keeps its replication factor of {present}: {factor} applies only to a new topic.")
     if cli.params["state"] == "absent":
         if before:
             cli.refuse_if_protected(f"Topic {name}")
@@ -130,6 +145,8 @@ def main() -> None:
     else:
         config = {key: text_of(value) for key, value in cli.params["config"].items() if value is not None}
         options = [f"--config={key}={value}" for key, value in config.items()] + ([] if partitions is None else [f"--partitions={partitions}"])
+        if factor is not None:
+            options.append(f"--replication-factor={factor}")
         if any(deleted["name"] == name for deleted in cli.attempt("topic", "list", "--deleted")[0] or []):
             cli.warnings.append(f"The new topic is empty. The deleted topic {name} can be restored: lockgate topic restore {name}")
         cli.change("topic create", *options, "--", name, can_validate=True)

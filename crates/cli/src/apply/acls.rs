@@ -8,7 +8,7 @@ use lockgate_client::admin::{
 };
 use serde::Deserialize;
 
-use super::{ApplyArgs, Report, State};
+use super::{ApplyArgs, ListEntry, Report, State};
 use crate::acl::{describe, principal};
 use crate::config::warn;
 use crate::failure::{CliError, CliResult, ItemErrors};
@@ -22,7 +22,13 @@ pub(super) struct Entry {
     operation: String,
     host: String,
     permission: String,
-    pub(super) state: State,
+    state: State,
+}
+
+impl ListEntry for Entry {
+    fn is_present_under(&self, prefix: &str) -> bool {
+        self.state == State::Present && self.resource_name.starts_with(prefix)
+    }
 }
 
 impl Entry {

@@ -41,6 +41,12 @@ enum State {
     Absent,
 }
 
+/// An object in a list.
+trait ListEntry: DeserializeOwned {
+    /// Whether the object is to exist, and has a name with this prefix.
+    fn is_present_under(&self, prefix: &str) -> bool;
+}
+
 #[derive(Default, Serialize)]
 struct Report {
     before: BTreeMap<String, Value>,
@@ -51,24 +57,23 @@ struct Report {
 
 pub(super) async fn run(args: ApplyArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
     let report = match args.kind {
-        Kind::Topics => {
-            topics::apply(read_list(&args, |topic: &topics::Entry| topic.state)?, &connection.admin().await?, &args)
-                .await?
-        }
-        Kind::Acls => {
-            acls::apply(read_list(&args, |acl: &acls::Entry| acl.state)?, &connection.admin().await?, &args).await?
-        }
+        Kind::Topics => topics::apply(read_list(&args)?, &connection.admin().await?, &args).await?,
+        Kind::Acls => acls::apply(read_list(&args)?, &connection.admin().await?, &args).await?,
     };
     output.print_line(&report, &serde_json::json!(report).to_string())
 }
 
-fn read_list<T: DeserializeOwned>(args: &ApplyArgs, state: fn(&T) -> State) -> CliResult<Vec<T>> {
+fn read_list<T: ListEntry>(args: &ApplyArgs) -> CliResult<Vec<T>> {
     let list: Vec<T> = serde_json::from_reader(std::io::stdin().lock())
         .map_err(|error| CliError::Usage(format!("the list is invalid: {error}")))?;
-    if args.remove_unlisted.is_some() && list.iter().all(|entry| state(entry) == State::Absent) {
-        return Err(CliError::Usage(
-            "remove_unlisted needs a list with at least one object that is present".to_owned(),
-        ));
+
+    if let Some(prefix) = &args.remove_unlisted
+        && !list.iter().any(|entry| entry.is_present_under(prefix))
+    {
+        return Err(CliError::Usage(format!(
+            "remove_unlisted needs a list with at least one object that is present and whose name begins with {prefix:?}, or \
+             it would delete all of them. The prefix is not added to the names, so write them in full."
+        )));
     }
     Ok(list)
 }

@@ -10,7 +10,7 @@ use lockgate_client::admin::{
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{ApplyArgs, Report, State, unlisted_topics};
+use super::{ApplyArgs, ListEntry, Report, State, unlisted_topics};
 use crate::config::warn;
 use crate::failure::{CliError, CliResult, ItemErrors};
 
@@ -21,14 +21,25 @@ const BATCH_SIZE: usize = 200;
 pub(super) struct Entry {
     name: String,
     partitions: Option<i32>,
+    replication_factor: Option<i16>,
     /// `None` resets a config.
     config: BTreeMap<String, Option<String>>,
-    pub(super) state: State,
+    /// Also resets the topic's configs that `config` does not name.
+    #[serde(default)]
+    reset_unlisted: bool,
+    state: State,
     deletion_protection: bool,
+}
+
+impl ListEntry for Entry {
+    fn is_present_under(&self, prefix: &str) -> bool {
+        self.state == State::Present && self.name.starts_with(prefix)
+    }
 }
 
 pub(super) struct Existing {
     partitions: i32,
+    replication_factor: usize,
     /// The configs that are set on the topic itself.
     pub(super) configs: Vec<ConfigEntry>,
 }
@@ -66,6 +77,9 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
         return Err(CliError::Items(plan.refusals));
     }
     if let Some(prefix) = &args.remove_unlisted {
+        for entry in list.iter().filter(|entry| entry.state == State::Present && !entry.name.starts_with(prefix)) {
+            warn(vec![format!("Topic {0} lacks the prefix, so it does not stand for {prefix}{0}.", entry.name)]);
+        }
         plan.deleted.extend(unlisted_topics::find(admin, prefix, &names, &mut plan.report).await?);
     }
     plan.report.before.extend(plan.deleted.iter().map(|name| (name.clone(), "present".into())));
@@ -101,28 +115,46 @@ pub(super) async fn describe(admin: &Admin, names: &[&str]) -> CliResult<BTreeMa
     }
     let mut existing = BTreeMap::new();
     for (name, topic) in topics {
+        let replication_factor = topic.replication_factor();
         let mut configs = all_configs.remove(&ConfigResource::Topic(topic.name)).unwrap_or_default();
         configs.retain(|config| config.source == ConfigSource::Topic);
-        existing.insert(name, Existing { partitions: topic.partitions.len() as i32, configs });
+        existing.insert(name, Existing { partitions: topic.partitions.len() as i32, replication_factor, configs });
     }
     Ok(existing)
 }
 
 impl Plan {
-    fn create(&mut self, Entry { name, partitions, config, .. }: &Entry) {
+    fn create(&mut self, Entry { name, partitions, replication_factor, config, .. }: &Entry) {
         let configs = config.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect();
-        let new = NewTopic { name: name.clone(), partitions: *partitions, replication_factor: None, configs };
+        let new =
+            NewTopic { name: name.clone(), partitions: *partitions, replication_factor: *replication_factor, configs };
         self.report.after.insert(name.clone(), json!({"partitions": partitions, "config": new.configs}));
         self.created.push(new);
     }
 
     async fn alter(&mut self, admin: &Admin, entry: &Entry, topic: &Existing) {
         let name = &entry.name;
+        if let Some(wanted) = entry.replication_factor
+            && usize::try_from(wanted).is_ok_and(|wanted| wanted != topic.replication_factor)
+        {
+            let present = topic.replication_factor;
+            warn(vec![format!(
+                "Topic {name} keeps its replication factor of {present}: {wanted} applies only to a new topic."
+            )]);
+        }
+
+        let mut wanted_configs = entry.config.clone();
+        if entry.reset_unlisted {
+            for config in topic.configs.iter().filter(|config| !config.read_only) {
+                wanted_configs.entry(config.name.clone()).or_insert(None);
+            }
+        }
+
         let total = entry.partitions.unwrap_or(topic.partitions);
         let mut before = json!({"partitions": topic.partitions});
         let mut after = json!({"partitions": total});
         let mut changes = Vec::new();
-        for (key, value) in &entry.config {
+        for (key, value) in &wanted_configs {
             let old = topic.configs.iter().find(|config| config.name == *key);
             let change = match (old, value) {
                 (None, None) => continue,

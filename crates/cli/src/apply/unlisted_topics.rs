@@ -31,6 +31,8 @@ pub(super) async fn find(
     for (name, topic) in describe(admin, &unlisted).await? {
         if mirrored.contains(&name) || sources.iter().any(|source| name.starts_with(source)) {
             report.spared.insert(name, "mirrored");
+        } else if retried_topic(&name).is_some_and(|topic| listed.contains(topic)) {
+            report.spared.insert(name, "retries");
         } else if let Some(reason) = reason_to_spare(&name, &topic) {
             report.spared.insert(name, reason);
         } else {
@@ -38,6 +40,13 @@ pub(super) async fn find(
         }
     }
     Ok(deleted)
+}
+
+/// The topic for which Spring creates one of this name. It appends `-retry`, and then a delay, an index or both.
+fn retried_topic(name: &str) -> Option<&str> {
+    let (topic, numbers) = name.rsplit_once("-retry")?;
+    let is_numbered = numbers.starts_with('-') && numbers.bytes().all(|byte| byte == b'-' || byte.is_ascii_digit());
+    if numbers.is_empty() || is_numbered { Some(topic) } else { None }
 }
 
 fn reason_to_spare(name: &str, topic: &Existing) -> Option<&'static str> {

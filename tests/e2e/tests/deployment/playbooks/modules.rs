@@ -49,7 +49,8 @@ fn lists_are_checked_first_spare_what_programs_own_and_are_fast() -> Result<()> 
     prompt.run(
         "lockgate topic create app.kept -p 2 -c retention.ms=-1; echo key:value | lockgate produce -K : app.kept
         lockgate topic create source app.old app.a-changelog app.a-repartition app.a-SUBSCRIPTION-RESPONSE-1-topic app.a.DLT \
-            app.west.checkpoints.internal app.west.orders
+            app.west.checkpoints.internal app.west.orders app.kept-retry app.kept-retry-1000-0 app.old-retry-0
+        lockgate consume app.kept --group behind --from-beginning --exit-at-end; echo key:later | lockgate produce -K : app.kept
         lockgate topic create app.failed -c errors.deadletterqueue.group.enable=true
         lockgate topic create app.connect-offsets -c cleanup.policy=compact
         lockgate mirror create copy --from self --topic source --topic-prefix app.
