@@ -156,6 +156,7 @@ def changes(cloud: str) -> dict[str, Change]:
         "storage_account_name": Change("another", "only for a restore"),
         "subnet_id": Change("${local.network.id}/subnets/another", PROTECTED + "subnet_id"),
         "subscription_id": Change(OTHER_ID, CANNOT_MOVE),
+        "trusted_launch": Change(True, PROTECTED + "trusted_launch"),
         "zones": Change(["1", "2"], PROTECTED + "zones"),
     }
 

@@ -135,7 +135,7 @@ resource "aws_instance" "backup" {
 
   root_block_device {
     encrypted   = true
-    volume_size = var.disk_gib
+    volume_size = local.disk_gib
     kms_key_id  = var.disk_key
     tags        = var.tags
   }

@@ -132,6 +132,10 @@ locals {
   is_arm = terraform_data.is_arm.input
   # Unlike `output`, `input` is known during the plan.
   image = var.image == null ? terraform_data.stock_image[0].input : { id = var.image, root_device_name = data.aws_ami.this.root_device_name }
+
+  # AWS refuses a disk that is smaller than its image.
+  image_gib = [for disk in data.aws_ami.this.block_device_mappings : disk.ebs.volume_size if disk.device_name == local.image.root_device_name]
+  disk_gib  = var.image == null ? var.disk_gib : max(var.disk_gib, local.image_gib...)
 }
 
 resource "aws_launch_template" "this" {
@@ -162,7 +166,7 @@ resource "aws_launch_template" "this" {
       encrypted             = true
       kms_key_id            = var.disk_key
       volume_type           = var.disk_type
-      volume_size           = var.disk_gib
+      volume_size           = local.disk_gib
       delete_on_termination = true
     }
   }

@@ -115,7 +115,7 @@ variable "machine_type" {
 }
 
 variable "disk_gib" {
-  description = "Size of the brokers' disks, which hold only the operating system and its journal, in GiB."
+  description = "Size of the brokers' disks, which hold only the operating system and its journal, in GiB. A larger `image` raises it."
   type        = number
   default     = 16
 }

@@ -172,6 +172,8 @@ resource "azurerm_linux_virtual_machine" "backup" {
   network_interface_ids      = azurerm_network_interface_backend_address_pool_association.backup[*].network_interface_id
   admin_username             = local.administrator
   encryption_at_host_enabled = var.encryption_at_host
+  secure_boot_enabled        = var.trusted_launch
+  vtpm_enabled               = var.trusted_launch
   allow_extension_operations = false
   tags                       = var.tags
 

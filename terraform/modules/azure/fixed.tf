@@ -15,6 +15,7 @@ locals {
       premium_bucket  = tostring(var.bucket == null && var.premium_bucket)
       disk_type       = var.disk_type
       disk_key        = coalesce(var.disk_key, "unset")
+      trusted_launch  = tostring(var.trusted_launch == true)
       identities      = var.identities == null ? "unset" : "set"
       security_groups = var.security_groups == null ? "unset" : var.security_groups.brokers
 

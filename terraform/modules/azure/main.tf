@@ -146,6 +146,8 @@ resource "azurerm_linux_virtual_machine_scale_set" "this" {
   admin_username                  = local.administrator
   disable_password_authentication = true
   encryption_at_host_enabled      = var.encryption_at_host
+  secure_boot_enabled             = var.trusted_launch
+  vtpm_enabled                    = var.trusted_launch
 
   admin_ssh_key {
     username   = local.administrator

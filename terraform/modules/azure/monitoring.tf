@@ -112,6 +112,7 @@ module "monitoring" {
   ssh_key            = local.unused_ssh_key
   shell_access       = var.shell_access
   encryption_at_host = var.encryption_at_host
+  trusted_launch     = var.trusted_launch
   tags               = var.tags
 
   # Read access to the data for clients and to the token for metrics.

@@ -149,6 +149,12 @@ variable "disk_type" {
   }
 }
 
+variable "trusted_launch" {
+  description = "Whether the machines of brokers, backup and monitoring use Trusted Launch, with Secure Boot and a vTPM. An `image` whose security type is TrustedLaunch needs it."
+  type        = bool
+  default     = false
+}
+
 variable "encryption_at_host" {
   description = "Whether encryption at host is enabled. This must be enabled once per subscription. Data on disks is always encrypted."
   type        = bool

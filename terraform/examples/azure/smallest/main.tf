@@ -44,6 +44,7 @@ module "cluster" {
   settings = {
     "cluster.acknowledge"     = "journal"
     "cluster.journal_wait_ms" = 120000
+    "topic_deletion_grace_ms" = 86400000
   }
 
   # For testing: `terraform destroy` also deletes the records.

@@ -177,6 +177,11 @@ resource "aws_iam_instance_profile" "this" {
   tags = var.tags
 }
 
+locals {
+  # AWS refuses a disk that is smaller than its image.
+  image_gib = [for disk in data.aws_ami.this.block_device_mappings : disk.ebs.volume_size if disk.device_name == data.aws_ami.this.root_device_name]
+}
+
 resource "aws_instance" "this" {
   #checkov:skip=CKV_AWS_126:Prometheus on the machine collects its metrics four times a minute.
   ami                         = var.stock == null ? var.image : terraform_data.stock_image[0].input
@@ -199,7 +204,7 @@ resource "aws_instance" "this" {
     encrypted   = true
     kms_key_id  = var.disk_key
     volume_type = "gp3"
-    volume_size = 16
+    volume_size = var.stock == null ? max(16, local.image_gib...) : 16
     tags        = merge(var.tags, { Name = local.name })
   }
 }

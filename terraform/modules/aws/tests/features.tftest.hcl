@@ -368,6 +368,27 @@ run "a_package_for_other_machines" {
   expect_failures = [aws_launch_template.this]
 }
 
+run "an_image_larger_than_the_disk" {
+  command = plan
+
+  override_data {
+    target = data.aws_ami.this
+    values = {
+      architecture     = "x86_64"
+      root_device_name = "/dev/sda1"
+      block_device_mappings = [
+        { device_name = "/dev/sda1", ebs = { volume_size = "30" }, no_device = "", virtual_name = "" },
+        { device_name = "/dev/sdb", ebs = {}, no_device = "", virtual_name = "ephemeral0" },
+      ]
+    }
+  }
+
+  assert {
+    condition     = aws_launch_template.this.block_device_mappings[0].ebs[0].volume_size == 30
+    error_message = "AWS would refuse the disk."
+  }
+}
+
 run "an_image_for_other_machines" {
   command = plan
 

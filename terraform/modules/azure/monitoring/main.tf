@@ -190,6 +190,8 @@ resource "azurerm_linux_virtual_machine" "this" {
   admin_username                  = var.administrator
   disable_password_authentication = true
   encryption_at_host_enabled      = var.encryption_at_host
+  secure_boot_enabled             = var.trusted_launch
+  vtpm_enabled                    = var.trusted_launch
   # Azure installs SSH keys with an extension.
   allow_extension_operations = var.shell_access
   tags                       = var.tags

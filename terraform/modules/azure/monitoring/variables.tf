@@ -106,6 +106,12 @@ variable "shell_access" {
   type        = bool
 }
 
+variable "trusted_launch" {
+  description = "Whether the machine uses Trusted Launch."
+  type        = bool
+  default     = false
+}
+
 variable "encryption_at_host" {
   description = "Whether encryption at host is enabled."
   type        = bool

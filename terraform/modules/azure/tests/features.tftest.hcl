@@ -306,6 +306,7 @@ run "machines" {
     disk_gib                     = 64
     disk_type                    = "Premium_LRS"
     encryption_at_host           = false
+    trusted_launch               = true
     zones                        = ["1"]
     proximity_placement_group_id = "/subscriptions/acme/proximityPlacementGroups/acme"
   }
@@ -315,6 +316,8 @@ run "machines" {
       azurerm_linux_virtual_machine_scale_set.this.os_disk[0].disk_size_gb == 64 &&
       azurerm_linux_virtual_machine_scale_set.this.os_disk[0].storage_account_type == "Premium_LRS" &&
       !azurerm_linux_virtual_machine_scale_set.this.encryption_at_host_enabled &&
+      azurerm_linux_virtual_machine_scale_set.this.secure_boot_enabled &&
+      azurerm_linux_virtual_machine_scale_set.this.vtpm_enabled &&
       azurerm_linux_virtual_machine_scale_set.this.proximity_placement_group_id == var.proximity_placement_group_id
     )
     error_message = "Disks or placement differ."
