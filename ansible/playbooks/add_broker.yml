@@ -38,8 +38,22 @@
         key: "lockgate_{{ 'members' if broker_service.active and broker_service.enabled else 'new' }}"
       changed_when: false
 
+    # They keep their settings, but know whether the inventory still describes their cluster.
+    - name: Check the inventory with the running brokers
+      ansible.builtin.import_role:
+        name: lockgate.cluster.broker
+        tasks_from: check
+      vars:
+        broker_has_new_settings: true
+      when: "'lockgate_members' in group_names"
+
+    - name: Stop at a problem
+      ansible.builtin.import_role:
+        name: lockgate.cluster.broker
+        tasks_from: verdict
+
 - name: Install the new brokers
-  hosts: lockgate_new
+  hosts: "{{ 'lockgate_new' if 'lockgate_new' in groups else '!all' }}"
   become: true
   gather_facts: false
   tasks:
@@ -59,7 +73,7 @@
       when: hardening_enabled | default(true) | bool
 
 - name: Start the new brokers
-  hosts: lockgate_new
+  hosts: "{{ 'lockgate_new' if 'lockgate_new' in groups else '!all' }}"
   become: true
   gather_facts: false
   tasks:
@@ -92,3 +106,6 @@
     - name: Configure Prometheus
       ansible.builtin.import_role:
         name: lockgate.cluster.monitoring
+
+- name: Sum up
+  ansible.builtin.import_playbook: summary.yml

@@ -13,3 +13,8 @@
         tasks_from: archive
       vars:
         broker_action: backup
+
+- name: Sum up
+  ansible.builtin.import_playbook: summary.yml
+  vars:
+    summary_steps: Copy {{ broker_archive }} and its .sha256 to another machine.

@@ -24,3 +24,6 @@
     - name: Install, configure and start the worker
       ansible.builtin.import_role:
         name: lockgate.cluster.connect
+
+- name: Sum up
+  ansible.builtin.import_playbook: summary.yml

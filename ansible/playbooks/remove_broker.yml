@@ -48,3 +48,9 @@
       ansible.builtin.include_role:
         name: lockgate.cluster.broker
         tasks_from: stop
+
+- name: Sum up
+  ansible.builtin.import_playbook: summary.yml
+  vars:
+    summary_stops_brokers: true
+    summary_steps: Delete the removed brokers from the inventory, and run lockgate.cluster.site without --limit.

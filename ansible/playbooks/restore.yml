@@ -19,3 +19,8 @@
         tasks_from: archive
       vars:
         broker_action: restore
+
+- name: Sum up
+  ansible.builtin.import_playbook: summary.yml
+  vars:
+    summary_steps: If the archive is from another machine, run lockgate.cluster.site, so that Prometheus gets the restored CA.

@@ -15,16 +15,6 @@
       loop: [restart, roll]
       register: broker_marks
 
-    - name: Check for a configuration that is newer than the broker's process
-      ansible.builtin.shell: |
-        began=$(systemctl show --timestamp=us+utc --property ExecMainStartTimestamp --value lockgate)
-        find /etc/lockgate/lockgate.toml /etc/lockgate/environment -newermt "$began"
-      register: broker_unread
-      changed_when: false
-      check_mode: false
-      # Some brokers have only one of these files.
-      failed_when: false
-
     - name: Get the status of the cluster
       ansible.builtin.include_role:
         name: lockgate.cluster.broker
@@ -61,7 +51,7 @@
     - name: Group brokers by order, stopped ones first and controllers last
       ansible.builtin.group_by:
         key: >-
-          lockgate_turn_{{ 'done' if broker_interrupted and not broker_marks.results[0].stat.exists and not broker_unread.stdout
+          lockgate_turn_{{ 'done' if broker_interrupted and not broker_marks.results[0].stat.exists and not broker_service.needs_restart
                            else 1 if broker_id | int < 0 else 3 if broker_leads else 2 }}
       changed_when: false
       vars: *interrupted
@@ -69,7 +59,8 @@
       throttle: 1
 
 - name: Restart the brokers one at a time
-  hosts: lockgate_turn_1:lockgate_turn_2:lockgate_turn_3
+  # Ansible would warn of a group that has no broker.
+  hosts: "{{ groups | select('match', 'lockgate_turn_[123]$') | sort or '!all' }}"
   become: true
   serial: 1
   any_errors_fatal: true
@@ -83,3 +74,6 @@
       ansible.builtin.file:
         path: /run/lockgate-restart
         state: absent
+
+- name: Sum up
+  ansible.builtin.import_playbook: summary.yml

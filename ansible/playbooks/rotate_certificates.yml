@@ -47,3 +47,11 @@
       ansible.builtin.include_role:
         name: lockgate.cluster.monitoring
         tasks_from: authorities
+
+- name: Sum up
+  ansible.builtin.import_playbook: summary.yml
+  vars:
+    summary_steps: >-
+      {{ 'Replace all copies of public/ca.pem, and of the passwords of admin and terraform.'
+         if 'finish' in broker_rotation_steps | default(['finish']) | lockgate.cluster.as_list
+         else 'Give all clients the new public/ca.pem. Then run this playbook with -e broker_rotation_steps=switch,finish.' }}

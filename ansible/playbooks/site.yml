@@ -36,7 +36,7 @@
         name: lockgate.cluster.broker
         tasks_from: preflight
 
-    # Before the firewall, because only the installed broker can validate its configuration.
+    # Before the firewall, so that refused settings change no rules.
     - name: Install and configure the broker
       ansible.builtin.import_role:
         name: lockgate.cluster.broker
@@ -66,3 +66,6 @@
     - name: Configure Prometheus
       ansible.builtin.import_role:
         name: lockgate.cluster.monitoring
+
+- name: Sum up
+  ansible.builtin.import_playbook: summary.yml

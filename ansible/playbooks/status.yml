@@ -12,3 +12,6 @@
       ansible.builtin.include_role:
         name: lockgate.cluster.broker
         tasks_from: status
+
+- name: Sum up
+  ansible.builtin.import_playbook: summary.yml

@@ -11,3 +11,9 @@
       ansible.builtin.include_role:
         name: lockgate.cluster.broker
         tasks_from: stop
+
+- name: Sum up
+  ansible.builtin.import_playbook: summary.yml
+  vars:
+    summary_stops_brokers: true
+    summary_steps: The brokers and the scheduled copy are stopped. lockgate.cluster.site starts them again.

@@ -23,7 +23,8 @@
       throttle: 1
 
 - name: Upgrade the brokers one at a time
-  hosts: lockgate_turn_1:lockgate_turn_2:lockgate_turn_3
+  # Ansible would warn of a group that has no broker.
+  hosts: "{{ groups | select('match', 'lockgate_turn_[123]$') | sort or '!all' }}"
   become: true
   serial: 1
   any_errors_fatal: true
@@ -53,3 +54,6 @@
       when:
         - broker_running.stdout == "/usr/bin/lockgate"
         - not ansible_check_mode
+
+- name: Sum up
+  ansible.builtin.import_playbook: summary.yml

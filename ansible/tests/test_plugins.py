@@ -10,6 +10,8 @@ import unittest
 from unittest import mock
 
 import yaml
+from ansible.errors import AnsibleFilterError
+from ansible_collections.lockgate.cluster.plugins.filter.extra_config import with_extra_config
 from ansible_collections.lockgate.cluster.plugins.filter.formats import to_ascii_toml, to_flow_yaml, to_properties, to_systemd, to_toml
 from ansible_collections.lockgate.cluster.plugins.filter.values import admits, as_list, is_boolean, is_port
 from ansible_collections.lockgate.cluster.plugins.module_utils.addresses import split, with_port
@@ -35,6 +37,30 @@ class Formats(unittest.TestCase):
 
     def test_properties_have_javas_escapes(self):
         self.assertEqual(to_properties({"a b=": " 🔑\\ =", "c": True}), "a\\u0020b\\u003d=\\u0020\\ud83d\\udd11\\u005c =\nc=true\n")
+
+
+class ExtraConfig(unittest.TestCase):
+    OWN = 'http.tls = true\ncluster.url = "s3://a/b"\ncluster.zone = "a = b"\n'
+
+    def test_any_tables_are_joined_with_the_roles_settings(self):
+        generator = random.Random(SEED)
+        for _attempt in range(200):
+            expected = tomllib.loads(self.OWN) | {"top": 1}
+            lines = ["top = 1"]
+            for table in generator.sample(["cluster", "http", "log"], generator.randrange(4)):
+                lines += [generator.choice(["[%s]", "  [ %s ] # mine"]) % table, "more = 2"]
+                expected.setdefault(table, {})["more"] = 2
+            extra = generator.choice(["\n", "\r\n"]).join(lines)
+            self.assertEqual(tomllib.loads(with_extra_config(self.OWN, extra)), expected)
+
+    def test_other_text_is_appended_as_it_is(self):
+        extra = 'cluster.shards = 8\n[[listeners]]\nurl = "x"\n'
+        self.assertEqual(with_extra_config(self.OWN, extra), self.OWN + extra + "\n")
+
+    def test_a_setting_of_the_role_may_be_repeated_but_not_changed(self):
+        self.assertEqual(tomllib.loads(with_extra_config(self.OWN, "[cluster]\nurl = 's3://a/b'")), tomllib.loads(self.OWN))
+        with self.assertRaisesRegex(AnsibleFilterError, "sets cluster.url"):
+            with_extra_config(self.OWN, '[cluster]\nurl = "s3://a/c"')
 
 
 class Values(unittest.TestCase):

@@ -9,6 +9,8 @@ from .addresses import split, with_port
 CONFIG = "/etc/lockgate/lockgate.toml"
 # The settings of the running process. They are noted before the configuration is replaced.
 STARTED = "/run/lockgate-started.json"
+# The broker reads these only at its start. The last one is written when another is removed.
+READ_AT_START = [CONFIG, "/etc/lockgate/environment", "/etc/systemd/system/lockgate.service.d/data.conf", "/run/lockgate-removed"]
 PROPERTIES = "ActiveState,ExecMainStatus,InvocationID,Job,MainPID,StatusText,UnitFileState"
 # How the status of a broker begins that stays up without its bucket, for the sake of its journal files.
 WAITS_FOR_BUCKET = "the broker cannot use its bucket"
@@ -90,11 +92,27 @@ def running_settings(module, unit):
     return settings
 
 
+def has_unread_settings(module, unit):
+    if unit.get("MainPID", "0") == "0":
+        return False
+    dummy, began, dummy = module.run_command("systemctl show --timestamp=us+utc --property ExecMainStartTimestamp --value lockgate")
+    dummy, newer, dummy = module.run_command(["find", *READ_AT_START, "-newermt", began.strip()])
+    return bool(began.strip() and newer)
+
+
+def runs_replaced_program(unit):
+    try:
+        return os.readlink(f"/proc/{unit.get('MainPID', '0')}/exe").endswith(" (deleted)")
+    except OSError:
+        return False
+
+
 def service_facts(module, unit):
     return {
         "installed": os.path.exists("/usr/bin/lockgate"),
         "enabled": unit.get("UnitFileState") == "enabled",
         "active": unit.get("ActiveState") in ("active", "reloading"),
         "waits_for_bucket": unit.get("StatusText", "").startswith(WAITS_FOR_BUCKET),
+        "needs_restart": has_unread_settings(module, unit) or runs_replaced_program(unit),
         "running": running_settings(module, unit),
     }

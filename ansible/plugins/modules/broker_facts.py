@@ -17,6 +17,7 @@ installed: {description: Whether the program exists., type: bool, returned: alwa
 enabled: {description: Whether the service starts at boot., type: bool, returned: always}
 active: {description: Whether the broker has completed its start., type: bool, returned: always}
 waits_for_bucket: {description: Whether the broker cannot start because it cannot use its bucket., type: bool, returned: always}
+needs_restart: {description: Whether the broker's settings or program have changed since its start., type: bool, returned: always}
 running: {description: URL and addresses of the broker's process. Empty if there is none., type: dict, returned: always}
 """
 

@@ -1,10 +1,12 @@
 //! `lockgate check-config`.
 
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use lockgate_auth::kerberos::{KerberosError, read_keytab};
+use lockgate_auth::token::{self, TokenVerifier};
 use lockgate_bucket::ClusterUrl;
 use lockgate_cli::Output;
 use lockgate_cli::{CliError, CliResult};
@@ -12,7 +14,9 @@ use lockgate_cluster_state::ClusterTiming;
 use lockgate_common::clock::{Clock, SystemClock};
 use lockgate_config as config;
 use lockgate_config::Config;
+use lockgate_monitoring::http::MetricsToken;
 use lockgate_store_bucket::probe::probe_and_delete;
+use lockgate_trust::tls::ListenerTlsSettings;
 use serde::Serialize;
 
 /// Longest time for all requests to the bucket. A single one is repeated for up to 20 s.
@@ -57,30 +61,101 @@ pub(super) fn run(args: &CheckConfigArgs, output: Output) -> CliResult {
 }
 
 fn check(args: &CheckConfigArgs) -> CliResult {
-    let config = config::load(args.config.as_deref(), std::env::vars_os());
-    let config = config.map_err(|error| CliError::Config(error.problems))?;
+    super::block_on(async {
+        let config = load(args.config.as_deref()).await?;
+        if !args.bucket {
+            return Ok(());
+        }
+
+        let Some(url) = &config.cluster.url else {
+            let reason = "--bucket checks the bucket in cluster.url, which is not set: a single broker uses no bucket";
+            return Err(CliError::Usage(reason.to_owned()));
+        };
+        in_time(url, check_bucket(url)).await.map_err(|problem| CliError::Items(vec![problem]))
+    })
+}
+
+/// Loads a config and the files that it names, as a broker does at its start.
+pub(super) async fn load(path: Option<&Path>) -> CliResult<Config> {
+    let config = config::load(path, std::env::vars_os()).map_err(|error| CliError::Config(error.problems))?;
     let missing = missing_files(&config);
     if !missing.is_empty() {
         return Err(CliError::Config(missing));
     }
+
+    let unusable = unusable_files(&config).await;
+    if !unusable.is_empty() {
+        return Err(CliError::Config(unusable));
+    }
+
     let keytab_warnings = check_keytab(&config).map_err(|error| CliError::Config(vec![error.to_string()]))?;
     for warning in config.token_warning().into_iter().chain(keytab_warnings) {
         eprintln!("warning: {warning}");
     }
-    if !args.bucket {
-        return Ok(());
+    Ok(config)
+}
+
+/// Ends a check of the bucket at `url` that takes too long.
+pub(super) async fn in_time(url: &str, check: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+    match tokio::time::timeout(BUCKET_TIMEOUT, check).await {
+        Ok(result) => result,
+        Err(_) => Err(format!("{url}: timed out after {} s; check the address", BUCKET_TIMEOUT.as_secs())),
     }
-    let Some(url) = &config.cluster.url else {
-        let reason = "--bucket checks the bucket in cluster.url, which is not set: a single broker uses no bucket";
-        return Err(CliError::Usage(reason.to_owned()));
-    };
-    let checked = super::block_on(async {
-        let in_time = tokio::time::timeout(BUCKET_TIMEOUT, check_bucket(url)).await;
-        Ok(in_time.unwrap_or_else(|_| {
-            Err(format!("{url}: timed out after {} s; check the address", BUCKET_TIMEOUT.as_secs()))
-        }))
-    })?;
-    checked.map_err(|problem| CliError::Items(vec![problem]))
+}
+
+/// Why the broker's loaders refuse certificates, keys or tokens. A section is left out if this user cannot open one of its files.
+async fn unusable_files(config: &Config) -> Vec<String> {
+    let mut problems = Vec::new();
+    for (section, listener) in config.listener_sections() {
+        if listener.protocol.tls()
+            && can_open_files(config, &section)
+            && let Err(error) = ListenerTlsSettings::from_listener(&listener).and_then(|tls| tls.check_files())
+        {
+            problems.push(format!("{section}: {error}"));
+        }
+    }
+
+    if let Some(path) = &config.http.token_file
+        && config.http.enabled
+        && can_open(path)
+        && let Err(error) = MetricsToken::in_file(path)
+    {
+        problems.push(format!("http.token_file: {error}"));
+    }
+
+    if can_check_issuers(config) {
+        let clock = Arc::new(SystemClock);
+        if let Err(error) = TokenVerifier::open(&config.oauthbearer, &config.issuers, &config.super_users, clock).await
+        {
+            problems.push(format!("{}: {}", error.section, error.source));
+        }
+    }
+    problems
+}
+
+/// Whether issuers of tokens have files, and this user can open all of them.
+fn can_check_issuers(config: &Config) -> bool {
+    let mut files = files_of(config, "issuers");
+    files.extend(files_of(config, "oauthbearer"));
+    if let Some(place) = &config.oauthbearer.jwks
+        && !token::is_url(place)
+    {
+        files.push(place.into());
+    }
+    !files.is_empty() && files.iter().all(|file| can_open(file))
+}
+
+fn files_of(config: &Config, section: &str) -> Vec<PathBuf> {
+    let prefix = format!("{section}.");
+    config.files().filter(|(key, _)| key.starts_with(&prefix)).map(|(_, file)| file).collect()
+}
+
+fn can_open_files(config: &Config, section: &str) -> bool {
+    files_of(config, section).iter().all(|file| can_open(file))
+}
+
+fn can_open(file: &Path) -> bool {
+    std::fs::File::open(file).is_ok()
 }
 
 /// Checks the keytab, and returns warnings.
@@ -97,7 +172,7 @@ fn check_keytab(config: &Config) -> Result<Vec<String>, KerberosError> {
 }
 
 /// Checks the bucket as a broker does before it joins its cluster.
-async fn check_bucket(url: &str) -> Result<(), String> {
+pub(super) async fn check_bucket(url: &str) -> Result<(), String> {
     let url = url.parse::<ClusterUrl>().map_err(|error| error.to_string())?;
     let is_folder = url.to_string().starts_with("file:");
     let bucket = match url.open().await {

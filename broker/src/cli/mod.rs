@@ -1,9 +1,11 @@
 //! The command tree: the commands of [`lockgate_cli`], and those that need the broker's crates.
 
+mod check_change;
 mod check_config;
 mod completion;
 mod console;
 mod direct;
+mod own_broker;
 mod panics;
 #[cfg(target_os = "linux")]
 mod program_pages;
@@ -37,6 +39,9 @@ enum Command {
     Serve(serve::ServeArgs),
     /// Check a config file and report its errors
     CheckConfig(check_config::CheckConfigArgs),
+    /// Check a change of this host, for the Ansible role and for `lockgate fleet`
+    #[command(subcommand, hide = true)]
+    CheckChange(check_change::CheckChangeCommand),
     /// Open the cluster's console in the browser
     Console(console::ConsoleArgs),
     /// Print the script that completes commands and flags in a shell
@@ -46,6 +51,17 @@ enum Command {
     Completion(completion::CompletionArgs),
     #[command(flatten)]
     Client(Box<lockgate_cli::Command>),
+}
+
+impl Command {
+    /// Whether it fails without connection settings.
+    fn needs_cluster(&self) -> bool {
+        match self {
+            Self::Serve(_) | Self::CheckConfig(_) | Self::CheckChange(_) | Self::Completion(_) => false,
+            Self::Console(_) => true,
+            Self::Client(command) => command.needs_cluster(),
+        }
+    }
 }
 
 /// The tree with only `serve`. The allocator would keep the memory of the whole tree for as long as the broker runs.
@@ -82,6 +98,12 @@ pub fn run() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { EXIT_USAGE } else { 0 });
         }
     };
+
+    if command.needs_cluster() && !global.connection.is_given() {
+        // SAFETY: `main` starts no thread before it calls this function.
+        unsafe { own_broker::use_if_no_cluster_is_named() };
+    }
+
     let output = Output::new(global.json);
     match command {
         // Storage needs system calls of Linux to make records durable.
@@ -95,6 +117,7 @@ pub fn run() -> ExitCode {
         Command::CheckConfig(args) => {
             global.refuse_connection(NO_CLUSTER).unwrap_or_else(|| report(check_config::run(&args, output)))
         }
+        Command::CheckChange(command) => report(block_on(check_change::run(command))),
         Command::Console(args) => report(block_on(until_interrupted(console::run(args, &global.connection, output)))),
         Command::Completion(args) => report(completion::run(&args)),
         Command::Client(command) => lockgate_cli::run(global, *command, &direct::DirectAccess),

@@ -137,7 +137,7 @@ pub enum Command {
     Export(export::ExportCommand),
     /// Brokers on your own hosts, over SSH
     Fleet(fleet::FleetArgs),
-    /// Write a Terraform configuration for a cluster in AWS, Azure or Google Cloud
+    /// Write a project for Terraform in AWS, Azure or Google Cloud, for Ansible or for Packer, or only the package
     Init(init::InitArgs),
     /// The Terraform provider
     #[command(subcommand)]
@@ -152,6 +152,17 @@ pub enum Command {
     /// Measure a cluster's throughput and latency
     #[command(subcommand)]
     Bench(bench::BenchCommand),
+}
+
+impl Command {
+    /// Whether it fails without connection settings.
+    pub fn needs_cluster(&self) -> bool {
+        match self {
+            Self::Fleet(_) | Self::Init(_) | Self::Provider(_) => false,
+            Self::Backup(command) => command.needs_cluster(),
+            _ => true,
+        }
+    }
 }
 
 /// Exit status for wrong usage, the same as clap's.

@@ -2,7 +2,8 @@
 
 use crate::cluster_url::is_same_cluster;
 use crate::error::FleetError;
-use crate::run::{Member, Run, home_of};
+use crate::home::BrokerHome;
+use crate::run::{Member, Run};
 
 #[derive(Clone, Copy, Debug)]
 pub enum ArchiveAction {
@@ -22,8 +23,8 @@ impl Run<'_> {
         }
         let _lock = member.host.lock(self.holder).await.map_err(|error| member.refusal(error))?;
         let found = member.host.inspect().await.map_err(|error| member.refusal(error))?;
-        let home = home_of(&member.files.config);
-        if !found.parsed_config().is_some_and(|config| is_same_cluster(&home_of(&config), &home)) {
+        let home = BrokerHome::of(&member.files.config).url;
+        if !found.parsed_config().is_some_and(|config| is_same_cluster(&BrokerHome::of(&config).url, &home)) {
             return Err(member.refusal(format!("has no broker on {home}; run `lockgate fleet apply` first")));
         }
         let result = member.host.archive(action, path, self.ready_limit).await;

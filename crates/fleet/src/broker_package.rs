@@ -9,6 +9,8 @@ use crate::payload::{self, Payload, PayloadKind};
 
 /// Oldest glibc of the images that the Terraform modules start: Ubuntu 24.04.
 const IMAGE_GLIBC: (u32, u32) = (2, 39);
+/// Oldest glibc of the hosts that Lockgate supports: EL 9.
+const HOST_GLIBC: (u32, u32) = (2, 34);
 /// Paths of the dynamic loader in these images, for x86-64 and ARM.
 const IMAGE_LOADERS: [&str; 2] = ["/lib64/ld-linux-x86-64.so.2", "/lib/ld-linux-aarch64.so.1"];
 
@@ -18,6 +20,8 @@ pub struct BrokerPackage {
     pub version: String,
     /// Whether it is for ARM.
     pub is_arm: bool,
+    /// The glibc that a packed program needs.
+    glibc: Option<(u32, u32)>,
 }
 
 impl BrokerPackage {
@@ -32,6 +36,7 @@ impl BrokerPackage {
             content: package.content().into(),
             is_arm: package.architecture == Some("aarch64"),
             version: package.version,
+            glibc: None,
         })
     }
 
@@ -39,7 +44,8 @@ impl BrokerPackage {
     pub fn of_program(path: &Path) -> Result<Self, String> {
         check_system(&payload::read(path)?).map_err(|reason| format!("{} {reason}", path.display()))?;
         let program = Payload::program(path)?;
-        if let PayloadKind::Program { glibc: Some((major, minor)) } = program.kind
+        let PayloadKind::Program { glibc } = program.kind else { unreachable!("it was read as a program") };
+        if let Some((major, minor)) = glibc
             && (major, minor) > IMAGE_GLIBC
         {
             let (image_major, image_minor) = IMAGE_GLIBC;
@@ -51,7 +57,21 @@ impl BrokerPackage {
         }
         let content =
             debian::package(&program).map_err(|error| format!("{} cannot be packed: {error}", path.display()))?;
-        Ok(Self { content: content.into(), is_arm: program.architecture == Some("aarch64"), version: program.version })
+        Ok(Self {
+            content: content.into(),
+            is_arm: program.architecture == Some("aarch64"),
+            version: program.version,
+            glibc,
+        })
+    }
+
+    /// A warning if some of the supported hosts cannot run the packed program.
+    pub fn glibc_warning(&self) -> Option<String> {
+        let (major, minor) = self.glibc.filter(|needed| *needed > HOST_GLIBC)?;
+        Some(format!(
+            "this program needs glibc {major}.{minor}, while Ubuntu 22.04 has 2.35 and Debian 12 has 2.36. For hosts with an \
+             older one, build a package with `make portable`, and pass it with --package."
+        ))
     }
 }
 

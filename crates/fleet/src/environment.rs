@@ -4,11 +4,18 @@ use std::collections::BTreeMap;
 
 use lockgate_ssh::Secret;
 
-/// Values may be in quotes. Problems name the line, and never its content.
-pub(crate) fn parse(text: &str) -> Result<BTreeMap<String, Secret>, Vec<String>> {
+/// Values may be in quotes, and have several lines in double ones. Problems name the line, and never its content.
+pub fn parse(text: &str) -> Result<BTreeMap<String, Secret>, Vec<String>> {
     let mut variables = BTreeMap::new();
     let mut problems = Vec::new();
-    for (index, line) in text.lines().enumerate() {
+    let mut rest = text;
+    let mut next_number = 1;
+    while !rest.is_empty() {
+        let (line, following) = rest.split_at(entry_length(rest));
+        let number = next_number;
+        next_number += line.lines().count();
+        rest = following;
+
         let line = line.trim();
         if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
@@ -16,10 +23,31 @@ pub(crate) fn parse(text: &str) -> Result<BTreeMap<String, Secret>, Vec<String>>
         let variable = line.strip_prefix("export ").unwrap_or(line).split_once('=');
         match variable.map(|(name, value)| (name.trim(), unquote(value.trim()))) {
             Some((name, value)) if is_name(name) => drop(variables.insert(name.to_owned(), value.into())),
-            _ => problems.push(format!("line {} does not have the form NAME=value", index + 1)),
+            _ => problems.push(format!("line {number} does not have the form NAME=value")),
         }
     }
     if problems.is_empty() { Ok(variables) } else { Err(problems) }
+}
+
+/// The length of the first line, or of all lines of a value whose closing double quote ends a later line.
+fn entry_length(text: &str) -> usize {
+    let line = first_line(text);
+    let Some((name, _)) = line.split_once("=\"").filter(|(name, _)| is_name(name)) else { return line.len() };
+
+    let mut bytes = text.bytes().enumerate().skip(name.len() + 2);
+    while let Some((position, byte)) = bytes.next() {
+        if byte == b'\\' {
+            bytes.next();
+        } else if byte == b'"' {
+            let end = first_line(&text[position..]);
+            return if end.trim_end() == "\"" { position + end.len() } else { line.len() };
+        }
+    }
+    line.len()
+}
+
+fn first_line(text: &str) -> &str {
+    text.split_inclusive('\n').next().unwrap_or_default()
 }
 
 pub(crate) fn check(variables: &BTreeMap<String, Secret>) -> Result<(), Vec<String>> {
@@ -59,7 +87,10 @@ fn unquote(value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use rand::seq::IndexedRandom;
+
     use super::*;
+    use crate::files::HostFile;
 
     #[test]
     fn parse_accepts_comments_quotes_and_export() {
@@ -67,6 +98,26 @@ mod tests {
         let variables = parse(text).expect("variables");
         let values: Vec<_> = variables.iter().map(|(name, value)| (name.as_str(), value.expose())).collect();
         assert_eq!(values, [("AWS_ACCESS_KEY_ID", "test=1"), ("B", "x y"), ("C", "say \"hi\"")]);
+    }
+
+    #[test]
+    fn parse_reads_every_value_that_a_host_gets() {
+        for seed in 0..500 {
+            let mut random = lockgate_seed::rng(seed);
+            let mut variables = BTreeMap::new();
+            for name in ["A", "B"] {
+                let characters = ['\n', '\r', '"', '\\', '=', '#', ' ', 'ö'];
+                let value: String = (0..6).filter_map(|_| characters.choose(&mut random)).collect();
+                variables.insert(name.to_owned(), Secret::from(value));
+            }
+            let text = HostFile::environment("", &variables).content.expect("it has variables");
+            assert_eq!(parse(text.expose()), Ok(variables), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn parse_ends_an_unclosed_quote_at_its_line() {
+        assert_eq!(parse("A=\"a\nB=\"b\"\n").expect("variables")["A"].expose(), "\"a");
     }
 
     #[test]

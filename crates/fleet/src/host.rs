@@ -48,8 +48,14 @@ pub(crate) enum Readiness {
 pub(crate) struct ConfigCheck<'a> {
     /// The program or package that checks it. `None` means the installed program.
     pub payload: Option<&'a Payload>,
-    /// Files as they will be.
+    /// Files as they will be. Without any, the host's present files are checked.
     pub files: &'a [HostFile],
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct CheckReport {
+    pub problems: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// The port of another host, to which a connection is tried.
@@ -109,8 +115,8 @@ pub(crate) trait Host: Send + Sync {
     /// Sends the program or package to its file system, without installing it.
     async fn upload(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult;
 
-    /// Lets the program check the new configuration, and whether the bucket can be used from here. Returns what is wrong.
-    async fn check(&self, check: ConfigCheck<'_>) -> HostResult<Vec<String>>;
+    /// Lets the program check the new configuration, and whether the bucket can be used from here.
+    async fn check(&self, check: ConfigCheck<'_>) -> HostResult<CheckReport>;
 
     /// Installs what was uploaded, with the files that a program needs and a package has. The running broker continues.
     async fn install(&self, payload: &Payload, service_files: &[HostFile]) -> HostResult;

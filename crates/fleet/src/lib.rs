@@ -10,7 +10,7 @@
 //! | `files`, `payload`, `package` | what a host gets |
 //! | `broker_package`, `debian` | a package for machines that install it themselves |
 //! | `inspection`, `planning` | what a host is, and what has to change |
-//! | `sandbox`, `names`, `connections` | whether brokers will work there, before anything changes |
+//! | `home`, `sandbox`, `names`, `connections` | whether brokers will work there, before anything changes |
 //! | `health` | whether they do |
 //! | `run`, `rollout`, `removal` | the order of the steps on all hosts |
 //! | `schedule`, `archive` | backups of a cluster, and of a single broker |
@@ -29,6 +29,7 @@ mod error;
 mod files;
 mod fleet;
 mod health;
+mod home;
 mod host;
 mod import;
 mod inspection;
@@ -55,9 +56,11 @@ pub use archive::ArchiveAction;
 pub use broker_package::BrokerPackage;
 pub use cluster_url::is_same_cluster;
 pub use definition::{FleetDefinition, HostDefinition, NewHosts, SshDefinition};
+pub use environment::parse as parse_environment;
 pub use error::{FleetError, HostProblem};
 pub use fleet::{DefaultJumpHost, Fleet, FleetSecrets, LogOptions};
 pub use health::FleetCheck;
+pub use home::{BrokerHome, ServiceUse};
 pub use payload::sha256;
 pub use plan::{Change, FleetPlan, HostPlan, HostState, HostStatus};
 pub use planning::is_older;

@@ -1,7 +1,10 @@
-//! Name, version and architecture of a `.deb` or `.rpm`, read without the tools of a distribution.
+//! Name, version, architecture and program of a `.deb` or `.rpm`, read without the tools of a distribution.
 
 use std::io::{self, Read};
 
+use crate::payload::{MAX_BYTES, sha256};
+
+const DEB_MAGIC: &[u8] = b"!<arch>\n";
 /// The size limit of a package's description (bytes), far above any real one.
 const MAX_CONTROL_BYTES: u64 = 16 << 20;
 
@@ -22,13 +25,21 @@ pub(crate) struct PackageDescription {
 
 pub(crate) fn read(content: &[u8]) -> Result<PackageDescription, String> {
     let damaged = || "the package is damaged or incomplete".to_owned();
-    if let Some(members) = content.strip_prefix(b"!<arch>\n") {
+    if let Some(members) = content.strip_prefix(DEB_MAGIC) {
         deb_control(members).map_err(|error| format!("the package cannot be read: {error}"))?.ok_or_else(damaged)?
     } else if content.starts_with(&[0xED, 0xAB, 0xEE, 0xDB]) {
         rpm_description(content).ok_or_else(damaged)?
     } else {
         Err("is neither a .deb nor an .rpm".to_owned())
     }
+}
+
+/// The SHA-256 checksum of `/usr/bin/lockgate` in the package, if that can be read.
+pub(crate) fn program_sha256(content: &[u8]) -> Option<String> {
+    let Some(members) = content.strip_prefix(DEB_MAGIC) else { return rpm_program_sha256(content) };
+    let archive = deb_archive(members, "data.tar").ok()??;
+    let program = read_file(archive.take(MAX_BYTES), "usr/bin/lockgate").ok()??;
+    Some(sha256(&program))
 }
 
 fn architecture(name: &str) -> Result<Option<&'static str>, String> {
@@ -42,22 +53,25 @@ fn architecture(name: &str) -> Result<Option<&'static str>, String> {
 
 type Described = Result<PackageDescription, String>;
 
-/// Finds the file `control` in an `ar` archive with a `control.tar.*`.
-fn deb_control(mut members: &[u8]) -> io::Result<Option<Described>> {
+fn deb_control(members: &[u8]) -> io::Result<Option<Described>> {
+    let Some(archive) = deb_archive(members, "control.tar")? else { return Ok(None) };
+    let control = read_file(archive.take(MAX_CONTROL_BYTES), "control")?;
+    Ok(control.map(|text| deb_description(&String::from_utf8_lossy(&text))))
+}
+
+/// Finds a tar archive among the members of an `ar` archive, and decompresses it.
+fn deb_archive<'a>(mut members: &'a [u8], wanted: &str) -> io::Result<Option<Box<dyn Read + 'a>>> {
     const HEADER: usize = 60;
     while let Some((header, rest)) = members.split_at_checked(HEADER) {
         let size = std::str::from_utf8(&header[48..58]).ok().and_then(|size| size.trim().parse::<usize>().ok());
         let Some((content, rest)) = size.and_then(|size| rest.split_at_checked(size)) else { return Ok(None) };
         let name = String::from_utf8_lossy(&header[..16]);
-        let packed: Option<Box<dyn Read>> = match name.trim_end().trim_end_matches('/') {
-            "control.tar" => Some(Box::new(content)),
-            "control.tar.gz" => Some(Box::new(flate2::read::GzDecoder::new(content))),
-            "control.tar.xz" => Some(Box::new(lzma_rust2::XzReader::new(content, true))),
-            "control.tar.zst" => Some(Box::new(zstd::Decoder::new(content)?)),
-            _ => None,
-        };
-        if let Some(archive) = packed {
-            return control_file(archive.take(MAX_CONTROL_BYTES)).map(|text| text.map(|text| deb_description(&text)));
+        match name.trim_end().trim_end_matches('/').strip_prefix(wanted) {
+            Some("") => return Ok(Some(Box::new(content))),
+            Some(".gz") => return Ok(Some(Box::new(flate2::read::GzDecoder::new(content)))),
+            Some(".xz") => return Ok(Some(Box::new(lzma_rust2::XzReader::new(content, true)))),
+            Some(".zst") => return Ok(Some(Box::new(zstd::Decoder::new(content)?))),
+            _ => {}
         }
         // Members begin at even places.
         members = rest.get(content.len() % 2..).unwrap_or_default();
@@ -65,13 +79,13 @@ fn deb_control(mut members: &[u8]) -> io::Result<Option<Described>> {
     Ok(None)
 }
 
-fn control_file(archive: impl Read) -> io::Result<Option<String>> {
+fn read_file(archive: impl Read, path: &str) -> io::Result<Option<Vec<u8>>> {
     for entry in tar::Archive::new(archive).entries()? {
         let mut entry = entry?;
-        if entry.path()?.file_name().is_some_and(|name| name == "control") {
-            let mut text = String::new();
-            entry.read_to_string(&mut text)?;
-            return Ok(Some(text));
+        if entry.path()?.ends_with(path) {
+            let mut content = Vec::new();
+            entry.read_to_end(&mut content)?;
+            return Ok(Some(content));
         }
     }
     Ok(None)
@@ -91,13 +105,36 @@ fn deb_description(control: &str) -> Described {
 }
 
 /// The second header of an RPM has the description; the first one, with signatures, is skipped.
-fn rpm_description(content: &[u8]) -> Option<Described> {
+fn rpm_header(content: &[u8]) -> Option<RpmHeader<'_>> {
     const LEAD: usize = 96;
+    let signatures = RpmHeader::read(content.get(LEAD..)?)?;
+    RpmHeader::read(content.get(LEAD + signatures.size.next_multiple_of(8)..)?)
+}
+
+/// The header has lists with an entry for each file: its checksum, its name, and the number of its folder.
+fn rpm_program_sha256(content: &[u8]) -> Option<String> {
+    const CHECKSUMS: u32 = 1035;
+    const FOLDER_NUMBERS: u32 = 1116;
+    const NAMES: u32 = 1117;
+    const FOLDERS: u32 = 1118;
+    let header = rpm_header(content)?;
+    let wanted_folder = header.texts(FOLDERS)?.position(|folder| folder == b"/usr/bin/")?;
+    let (folder_numbers, _) = header.list(FOLDER_NUMBERS)?;
+
+    for (index, (name, checksum)) in header.texts(NAMES)?.zip(header.texts(CHECKSUMS)?).enumerate() {
+        // Old releases of rpmbuild use the shorter MD5.
+        if name == b"lockgate" && number(folder_numbers, index * 4)? as usize == wanted_folder && checksum.len() == 64 {
+            return Some(String::from_utf8_lossy(checksum).into_owned());
+        }
+    }
+    None
+}
+
+fn rpm_description(content: &[u8]) -> Option<Described> {
     const NAME: u32 = 1000;
     const VERSION: u32 = 1001;
     const ARCHITECTURE: u32 = 1022;
-    let signatures = RpmHeader::read(content.get(LEAD..)?)?;
-    let header = RpmHeader::read(content.get(LEAD + signatures.size.next_multiple_of(8)..)?)?;
+    let header = rpm_header(content)?;
     let name = header.text(NAME)?;
     let version = header.text(VERSION)?;
     let machine = header.text(ARCHITECTURE)?;
@@ -122,10 +159,20 @@ impl<'a> RpmHeader<'a> {
         Some(Self { index, values, size })
     }
 
-    fn text(&self, tag: u32) -> Option<String> {
+    /// The bytes from the first value of a tag on, and the number of its values.
+    fn list(&self, tag: u32) -> Option<(&'a [u8], usize)> {
         let entry = self.index.chunks_exact(16).find(|entry| number(entry, 0) == Some(tag))?;
-        let value = self.values.get(usize::try_from(number(entry, 8)?).ok()?..)?;
-        Some(String::from_utf8_lossy(value.split(|byte| *byte == 0).next()?).into_owned())
+        let values = self.values.get(usize::try_from(number(entry, 8)?).ok()?..)?;
+        Some((values, usize::try_from(number(entry, 12)?).ok()?))
+    }
+
+    fn texts(&self, tag: u32) -> Option<impl Iterator<Item = &'a [u8]>> {
+        let (values, count) = self.list(tag)?;
+        Some(values.split(|byte| *byte == 0).take(count))
+    }
+
+    fn text(&self, tag: u32) -> Option<String> {
+        Some(String::from_utf8_lossy(self.texts(tag)?.next()?).into_owned())
     }
 }
 
@@ -147,7 +194,7 @@ mod tests {
     #[test]
     fn read_deb_with_each_compression_returns_its_fields() {
         let folder = tempfile::tempdir().expect("a folder");
-        let build = "mkdir -p tree/DEBIAN
+        let build = "mkdir -p tree/DEBIAN tree/usr/bin tree/etc/lockgate; echo program >tree/usr/bin/lockgate
             printf 'Package: lockgate\\nVersion: 1.2.3\\nArchitecture: arm64\\nMaintainer: a\\nDescription: b\\n' >tree/DEBIAN/control";
         if !run(folder.path(), &format!("{build}; dpkg-deb --version >/dev/null")) {
             return println!("SKIPPED: needs dpkg-deb");
@@ -165,7 +212,9 @@ mod tests {
                 architecture: Some("aarch64"),
             };
             assert_eq!(read(&content), Ok(expected), "{compression}");
+            assert_eq!(program_sha256(&content), Some(sha256(b"program\n")));
             for length in 0..content.len() {
+                let _ = program_sha256(&content[..length]);
                 let _ = read(&content[..length]);
             }
         }
@@ -175,7 +224,9 @@ mod tests {
     fn read_rpm_returns_its_fields() {
         let folder = tempfile::tempdir().expect("a folder");
         let spec = "printf 'Name: lockgate\\nVersion: 1.2.3\\nRelease: 1\\nSummary: a\\nLicense: b\\nBuildArch: noarch\\n\
-                    %%description\\n%%files\\n' >a.spec";
+                    %%description\\n%%install\\nmkdir -p %%{buildroot}/etc %%{buildroot}/usr/bin\\n\
+                    echo other >%%{buildroot}/etc/lockgate; echo program >%%{buildroot}/usr/bin/lockgate\\n\
+                    %%files\\n/etc/lockgate\\n/usr/bin/lockgate\\n' >a.spec";
         if !run(
             folder.path(),
             &format!("{spec}; rpmbuild --quiet -bb a.spec --define \"_topdir $PWD\" --define \"_rpmdir $PWD\""),
@@ -190,7 +241,9 @@ mod tests {
             architecture: None,
         };
         assert_eq!(read(&content), Ok(expected));
+        assert_eq!(program_sha256(&content), Some(sha256(b"program\n")));
         for length in 0..content.len() {
+            let _ = program_sha256(&content[..length]);
             let _ = read(&content[..length]);
         }
     }

@@ -12,7 +12,7 @@ use lockgate_common::version::ProgramVersion;
 use crate::package::{self, PackageFormat};
 
 /// The size limit of a payload (bytes), far above that of the program and of its packages.
-const MAX_BYTES: u64 = 1 << 30;
+pub(crate) const MAX_BYTES: u64 = 1 << 30;
 
 /// A program or package that hosts get, with what they need for it.
 #[derive(Debug)]
@@ -27,6 +27,7 @@ pub(crate) struct Payload {
     pub size: u64,
     content: Arc<[u8]>,
     packed: Arc<OnceLock<Arc<[u8]>>>,
+    packaged_program_sha256: OnceLock<Option<String>>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -58,6 +59,7 @@ impl Payload {
             size: 1 << 20,
             content: version.as_bytes().into(),
             packed: Arc::default(),
+            packaged_program_sha256: OnceLock::new(),
         }
     }
 
@@ -69,6 +71,14 @@ impl Payload {
 
     pub(crate) fn content(&self) -> &[u8] {
         &self.content
+    }
+
+    /// The checksum that the installed program will have. For a package, the first call takes a second.
+    pub(crate) fn program_sha256(&self) -> Option<&str> {
+        if !self.is_package() {
+            return Some(&self.sha256);
+        }
+        self.packaged_program_sha256.get_or_init(|| package::program_sha256(&self.content)).as_deref()
     }
 
     /// What is sent: the program with gzip, the package as it is. The first call takes a second.
@@ -100,6 +110,7 @@ impl Payload {
             size: content.len() as u64,
             content: content.into(),
             packed: Arc::default(),
+            packaged_program_sha256: OnceLock::new(),
         })
     }
 
@@ -121,6 +132,7 @@ impl Payload {
             size: content.len() as u64,
             content: content.into(),
             packed: Arc::default(),
+            packaged_program_sha256: OnceLock::new(),
         })
     }
 }

@@ -241,11 +241,3 @@ impl<'a> Run<'a> {
             .collect()
     }
 }
-
-/// The cluster, or the data folder of a single broker, to which a configuration belongs.
-pub(crate) fn home_of(config: &toml::Table) -> String {
-    let settings = files::flatten(config);
-    let text = |name: &str| settings.get(name).and_then(|value| value.as_str());
-    let data = || format!("file://{}", text("data").unwrap_or(crate::definition::DEFAULT_DATA));
-    text("cluster.url").map_or_else(data, str::to_owned)
-}

@@ -91,7 +91,7 @@ pub type RequestCounts = BTreeMap<(String, String), Traffic>;
 
 /// A proxy to the store, which runs until it is dropped.
 pub struct StoreProxy {
-    port: u16,
+    address: SocketAddr,
     shared: Arc<Shared>,
     /// Dropping it ends the proxy's tasks, and with them every connection.
     runtime: Option<tokio::runtime::Runtime>,
@@ -118,9 +118,14 @@ type ProxyResponse = Response<Full<Bytes>>;
 impl StoreProxy {
     /// Starts a proxy for the store at this address and a cluster at `s3://<bucket>/<prefix>`.
     pub fn start(store: SocketAddr, bucket: &str, prefix: &str) -> Result<Self> {
+        Self::at(Ipv4Addr::LOCALHOST, store, bucket, prefix)
+    }
+
+    /// Starts such a proxy at another address of this machine.
+    pub fn at(host: Ipv4Addr, store: SocketAddr, bucket: &str, prefix: &str) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?;
-        let port = listener.local_addr()?.port();
+        let listener = runtime.block_on(TcpListener::bind((host, 0)))?;
+        let address = listener.local_addr()?;
         let shared = Arc::new(Shared {
             store,
             root: format!("{bucket}/{prefix}/"),
@@ -130,12 +135,12 @@ impl StoreProxy {
             counted: Mutex::new(BTreeMap::new()),
         });
         runtime.spawn(accept(listener, shared.clone()));
-        Ok(Self { port, shared, runtime: Some(runtime) })
+        Ok(Self { address, shared, runtime: Some(runtime) })
     }
 
     /// The `endpoint` for a cluster URL.
     pub fn endpoint(&self) -> String {
-        format!("http://127.0.0.1:{}", self.port)
+        format!("http://{}", self.address)
     }
 
     /// Applies to new requests and to those in flight.

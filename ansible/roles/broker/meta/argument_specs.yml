@@ -23,6 +23,16 @@ argument_specs:
           - Without it the host is a single broker, which stores its records in C(broker_data).
         type: str
         default: ""
+      broker_allow_move:
+        description:
+          - Lets a running broker get another C(broker_cluster_url) or C(broker_data), as when its store has a new address.
+          - No records are moved. Set it for one run only.
+        type: bool
+        default: false
+      broker_topic_deletion_grace_ms:
+        description: Time for which a deleted topic can be restored, in milliseconds. With 0 the setting is not written, which means none.
+        type: int
+        default: 0
       broker_acknowledge:
         description:
           - What producers with C(acks=all) wait for in a cluster, the bucket or the memory of three brokers.
@@ -143,7 +153,7 @@ argument_specs:
       broker_extra_config:
         description:
           - Additional settings in TOML.
-          - The sections C(http) and C(cluster) already exist, so write their settings as C(cluster.shards = 8).
+          - It cannot change a setting that another variable of this role has set.
         type: str
         default: ""
       broker_ready_timeout:

@@ -7,21 +7,11 @@
     group: root
     mode: "{{ item.mode | default('0644') }}"
   loop:
-    - path: /etc/lockgate/lockgate-scheduled-copy.env
-      content: |
-        {% for name, value in broker_backup_environment | combine(broker_copy_arguments) | dictsort %}
-        {{ name }}={{ value | lockgate.cluster.to_systemd }}
-        {% endfor %}
-      mode: "0600"
+    - "{{ broker_copy_credentials }}"
     - path: /etc/systemd/system/lockgate-scheduled-copy.service
       content: "{{ lookup('ansible.builtin.file', 'lockgate-scheduled-copy.service', rstrip=false) }}"
     - path: /etc/systemd/system/lockgate-scheduled-copy.timer
       content: "{{ lookup('ansible.builtin.template', 'lockgate-scheduled-copy.timer.j2') }}"
-  vars:
-    broker_copy_arguments:
-      COPY_FROM: "{{ broker_cluster_url }}"
-      COPY_TO: "{{ broker_backup_url }}"
-      COPY_KEEP: "{{ broker_backup_keep | int }}"
   no_log: true
   register: broker_copy_files
 

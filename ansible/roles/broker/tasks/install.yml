@@ -14,14 +14,55 @@
   register: broker_copied
   when: broker_package | length > 0
 
-- name: Compare the versions
-  ansible.builtin.include_tasks:
-    file: versions.yml
-    apply:
-      tags: [install]
-  when:
-    - broker_is_upgrade or ansible_check_mode
-    - broker_package is truthy or broker_package_version is truthy
+- name: Check whether there is a program to replace
+  ansible.builtin.stat:
+    path: /usr/bin/lockgate
+    get_checksum: false
+  register: broker_old_program
+
+- name: Look at the package before it is installed
+  vars:
+    # In check mode, the package has not been copied.
+    broker_needs_copy: "{{ ansible_check_mode and broker_copied is changed }}"
+    broker_checked_package: >-
+      {{ ('/var/cache/' ~ ('lockgate-check-' if broker_needs_copy else '') ~ broker_package | basename) if broker_package else '' }}
+  block:
+    - name: Copy the package for a moment
+      ansible.builtin.copy:
+        src: "{{ broker_package_file }}"
+        dest: "{{ broker_checked_package }}"
+        owner: root
+        group: root
+        mode: "0600"
+      changed_when: false
+      check_mode: false
+      diff: false
+      when: broker_needs_copy
+
+    - name: Compare the versions
+      ansible.builtin.import_tasks: versions.yml
+      when: broker_package is truthy or broker_package_version is truthy
+
+    # A new machine may lack what the program needs, such as CA certificates. A repository's program is not here yet.
+    - name: Note whether the change is checked before the installation
+      ansible.builtin.set_fact:
+        broker_was_checked: "{{ broker_package is truthy and (broker_old_program.stat.exists or ansible_check_mode) }}"
+
+    - name: Check the change
+      ansible.builtin.import_tasks: check.yml
+      when: broker_was_checked
+  always:
+    - name: Remove the copy
+      ansible.builtin.file:
+        path: "{{ broker_checked_package }}"
+        state: absent
+      changed_when: false
+      check_mode: false
+      diff: false
+      when: broker_needs_copy
+
+- name: Stop at a problem
+  ansible.builtin.import_tasks: verdict.yml
 
 # `lockgate fleet` can install the program without a package. Such a program stays, unless a package is named.
 - name: Check whether the program was installed without a package
@@ -74,18 +115,30 @@
     - ansible_facts.os_family == "RedHat"
     - not ansible_check_mode or not broker_package
 
+# Ansible's modules for packages compare only versions.
+- name: Install another build of the same version  # noqa: command-instead-of-shell
+  ansible.builtin.shell:
+    cmd: "{{ lookup('ansible.builtin.file', 'install_package.sh') }}"
+  environment:
+    package: /var/cache/{{ broker_package | basename }}
+  register: broker_reinstalled
+  changed_when: true
+  when:
+    - broker_is_other_build
+    - not ansible_check_mode
+
 - name: Show the package that would be installed
   ansible.builtin.debug:
     msg: >-
       Would install lockgate {{ broker_versions.stdout_lines[1] }} on {{ inventory_hostname }}, which has
-      {{ broker_versions.stdout_lines[0] }}.
+      {{ 'another build of it' if broker_is_other_build else broker_versions.stdout_lines[0] }}.
   changed_when: true
   register: broker_planned
   when:
     - ansible_check_mode
     - broker_package | length > 0
-    - broker_versions.stdout_lines[2] != "same"
+    - broker_versions.stdout_lines[2] != "same" or broker_is_other_build
 
 - name: Note whether the package changes
   ansible.builtin.set_fact:
-    broker_package_changes: "{{ [broker_apt, broker_dnf, broker_planned] | select('changed') | list | length > 0 }}"
+    broker_package_changes: "{{ [broker_apt, broker_dnf, broker_reinstalled, broker_planned] | select('changed') | list | length > 0 }}"

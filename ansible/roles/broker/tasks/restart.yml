@@ -11,8 +11,9 @@
     - broker_count | int > 1
     - broker_id | int >= 0
 
-- name: Note the address at which Prometheus reads the broker's metrics
+- name: Note the broker's ports, and the address at which Prometheus reads its metrics
   ansible.builtin.set_fact:
+    broker_earlier_settings: "{{ broker_service.running }}"
     broker_old_metrics: "{{ broker_service.running.metrics_address | default('', true) }}"
 
 - name: Restart the broker

@@ -48,4 +48,4 @@
 
 - name: Schedule the copy to the backup on one machine
   ansible.builtin.include_tasks:
-    file: "{{ 'copy.yml' if broker_backup_url and inventory_hostname == broker_backup_host else 'no_copy.yml' }}"
+    file: "{{ 'copy.yml' if broker_copy_credentials.wanted else 'no_copy.yml' }}"

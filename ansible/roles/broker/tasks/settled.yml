@@ -8,4 +8,4 @@
     {{ broker_lockgate }} cluster status --wait-balanced
     --brokers {{ broker_members | length }} --timeout {{ broker_ready_timeout | int }}
   changed_when: false
-  when: broker_cluster_url | length > 0
+  when: broker_cluster_url is truthy or broker_service.running.peer_address | default('') is truthy

@@ -1,51 +1,26 @@
 ---
 # `broker_versions` gets three lines: the installed version, the wanted one, and whether that is newer, older or the same.
-- name: Read the versions
-  vars:
-    # In check mode, the package has not been copied.
-    broker_needs_copy: "{{ ansible_check_mode and broker_copied is changed }}"
-    broker_file: "/var/cache/{{ 'lockgate-check-' if broker_needs_copy else '' }}{{ broker_package | basename }}"
+- name: Compare the installed version with the wanted one
+  ansible.builtin.shell: |
+    set -eu -o pipefail
+    file={{ broker_checked_package | quote }} wanted={{ broker_package_version | string | quote }}
+    {% if ansible_facts.os_family == "Debian" %}
+    state=$(dpkg-query --show --showformat '${db:Status-Status} ${Version}' lockgate) || true
+    case $state in "installed "*) installed=${state#* } ;; *) installed=none ;; esac
+    [ ! -f "$file" ] || wanted=$(dpkg-deb --field "$file" Version)
+    {% else %}
+    installed=$(rpm --query --queryformat '%{VERSION}' lockgate) || installed=none
+    [ ! -f "$file" ] || wanted=$(rpm --query --queryformat '%{VERSION}' --package "$file")
+    {% endif %}
+    printf '%s\n' "$installed" "$wanted"
+    oldest=$(printf '%s\n' "$installed" "$wanted" | sort --version-sort | sed -n 1p)
+    # The wanted version may have a wildcard.
+    case $installed in $wanted) echo same ;; none | "$oldest") echo newer ;; *) echo older ;; esac
+  args:
+    executable: /bin/bash
+  register: broker_versions
+  changed_when: false
   check_mode: false
-  block:
-    - name: Copy the package for a moment
-      ansible.builtin.copy:
-        src: "{{ broker_package_file }}"
-        dest: "{{ broker_file }}"
-        owner: root
-        group: root
-        mode: "0600"
-      changed_when: false
-      diff: false
-      when: broker_needs_copy
-
-    - name: Compare the installed version with the wanted one
-      ansible.builtin.shell: |
-        set -eu -o pipefail
-        file={{ broker_file | quote }} wanted={{ broker_package_version | string | quote }}
-        {% if ansible_facts.os_family == "Debian" %}
-        state=$(dpkg-query --show --showformat '${db:Status-Status} ${Version}' lockgate) || true
-        case $state in "installed "*) installed=${state#* } ;; *) installed=none ;; esac
-        [ ! -f "$file" ] || wanted=$(dpkg-deb --field "$file" Version)
-        {% else %}
-        installed=$(rpm --query --queryformat '%{VERSION}' lockgate) || installed=none
-        [ ! -f "$file" ] || wanted=$(rpm --query --queryformat '%{VERSION}' --package "$file")
-        {% endif %}
-        printf '%s\n' "$installed" "$wanted"
-        oldest=$(printf '%s\n' "$installed" "$wanted" | sort --version-sort | sed -n 1p)
-        # The wanted version may have a wildcard.
-        case $installed in $wanted) echo same ;; none | "$oldest") echo newer ;; *) echo older ;; esac
-      args:
-        executable: /bin/bash
-      register: broker_versions
-      changed_when: false
-  always:
-    - name: Remove the copy
-      ansible.builtin.file:
-        path: "{{ broker_file }}"
-        state: absent
-      changed_when: false
-      diff: false
-      when: broker_needs_copy
 
 - name: Refuse to downgrade a single broker that runs on newer data
   ansible.builtin.assert:

@@ -25,3 +25,35 @@ broker_ports: >-
      | combine({'broker_peer_port': broker_peer_port} if broker_cluster_url else {}) }}
 broker_chosen_steps: "{{ broker_rotation_steps | default(['begin', 'switch', 'finish']) | lockgate.cluster.as_list }}"
 broker_apt_name: "{{ 'lockgate=' ~ broker_package_version if broker_package_version else 'lockgate' }}"
+broker_is_other_build: "{{ 'another program' in broker_check.stdout_lines | default([]) and broker_versions.stdout_lines[2] == 'same' }}"
+# The file on this machine, in a loop over broker_files.
+broker_item_source: >-
+  {{ [item.value | expanduser | realpath, inventory_dir | default('.', true) ~ '/' ~ item.value] | select('file') | first | default(item.value) }}
+broker_secret_files:
+  - path: /etc/lockgate/environment
+    content: |
+      {% for name, value in broker_environment | dictsort %}
+      {{ name }}={{ value | lockgate.cluster.to_systemd }}
+      {% endfor %}
+    group: root
+    mode: "0600"
+    wanted: "{{ broker_environment | length > 0 }}"
+  - path: /etc/lockgate/secrets/metrics.token
+    content: "{{ broker_metrics_token | string }}"
+    group: lockgate
+    mode: "0640"
+    wanted: "{{ broker_metrics_token is truthy }}"
+    # The broker reads it at every request, until it is restarted.
+    in_use: "{{ broker_service.running.http_tls | default(false) }}"
+broker_copy_arguments:
+  COPY_FROM: "{{ broker_cluster_url }}"
+  COPY_TO: "{{ broker_backup_url }}"
+  COPY_KEEP: "{{ broker_backup_keep | int }}"
+broker_copy_credentials:
+  path: /etc/lockgate/lockgate-scheduled-copy.env
+  content: |
+    {% for name, value in (broker_backup_environment if broker_backup_url else {}) | combine(broker_copy_arguments) | dictsort %}
+    {{ name }}={{ value | lockgate.cluster.to_systemd }}
+    {% endfor %}
+  mode: "0600"
+  wanted: "{{ broker_backup_url is truthy and inventory_hostname == broker_backup_host }}"

@@ -25,3 +25,7 @@
     that: monitoring_grafana | lockgate.cluster.is_boolean
     fail_msg: "monitoring_grafana is {{ monitoring_grafana | to_json }}: set it to true or false."
     quiet: true
+
+- name: Note whether alerts reach anyone
+  ansible.builtin.set_fact:
+    monitoring_is_silent: "{{ monitoring_receiver is falsy }}"

@@ -54,6 +54,11 @@ const RETRY_DELAY_MS: i64 = 60_000;
 pub enum TlsError {
     #[error("cannot read {path}: {source}")]
     Read { path: PathBuf, source: io::Error },
+    #[error(
+        "cannot read {path}: {reason}. It has to be PEM: convert a key store with `openssl pkcs12 -in STORE -nodes -out \
+         FILE`, and JKS to PKCS12 first with `keytool -importkeystore`"
+    )]
+    NotPem { path: PathBuf, reason: String },
     #[error("{path} cannot be used: {reason}")]
     Unusable { path: PathBuf, reason: String },
     #[error("certificate_file and key_file must be set together; omit both for the broker's own certificate")]
@@ -107,6 +112,20 @@ impl ListenerTlsSettings {
         };
         let mapping = MappingRules::parse(&listener.principal_mapping_rules)?;
         Ok(Self { files, clients, revoked: listener.client_crl_file.clone(), mapping, ..Self::default() })
+    }
+
+    /// Loads the files as [`ListenerTls::new`] does, without the checks that need the cluster's authority.
+    pub fn check_files(&self) -> Result<(), TlsError> {
+        let provider = Arc::new(crypto::provider());
+        if let Some((certificate, key)) = &self.files {
+            identity::from_files(read_certificates(certificate)?, read_key(key)?, (certificate, key), &provider)?;
+        }
+
+        let revocations = Arc::new(Revocations::read(self)?);
+        if let Some(clients) = &self.clients {
+            client_verifier(clients, read_certificates(&clients.ca_file)?, revocations, provider)?;
+        }
+        Ok(())
     }
 
     fn paths(&self) -> impl Iterator<Item = &Path> {
@@ -300,7 +319,11 @@ fn build(settings: &ListenerTlsSettings, trust: &ClusterTrust) -> Result<Listene
     let revocations = Arc::new(Revocations::read(settings)?);
     let builder = match &settings.clients {
         Some(clients) => {
-            builder.with_client_cert_verifier(client_verifier(clients, revocations.clone(), trust, provider.clone())?)
+            let listed = read_certificates(&clients.ca_file)?;
+            if listed.contains(&trust.authority_certificate()) {
+                return Err(TlsError::ClusterAuthority(clients.ca_file.clone()));
+            }
+            builder.with_client_cert_verifier(client_verifier(clients, listed, revocations.clone(), provider.clone())?)
         }
         None => builder.with_no_client_auth(),
     };
@@ -322,15 +345,11 @@ pub fn certificate_expiry_ms(certificate: &CertificateDer<'_>) -> i64 {
 
 fn client_verifier(
     clients: &ClientAuthentication,
+    listed: Vec<CertificateDer<'static>>,
     revocations: Arc<Revocations>,
-    trust: &ClusterTrust,
     provider: Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let path = clients.ca_file.as_path();
-    let listed = read_certificates(path)?;
-    if listed.contains(&trust.authority_certificate()) {
-        return Err(TlsError::ClusterAuthority(path.to_owned()));
-    }
     let verifier = ClientCertificateVerifier::new(path, listed, clients.is_required, revocations, provider);
     Ok(Arc::new(verifier.map_err(|reason| TlsError::Unusable { path: path.to_owned(), reason })?))
 }
@@ -348,7 +367,10 @@ fn pem_error(path: &Path, error: PemError) -> TlsError {
 }
 
 fn read(path: &Path) -> Result<String, TlsError> {
-    text::read(path).map_err(|source| TlsError::Read { path: path.to_owned(), source })
+    text::read(path).map_err(|source| match source.kind() {
+        io::ErrorKind::InvalidData => TlsError::NotPem { path: path.to_owned(), reason: source.to_string() },
+        _ => TlsError::Read { path: path.to_owned(), source },
+    })
 }
 
 #[cfg(test)]

@@ -124,6 +124,18 @@ pub struct PointArgs {
     memory: u16,
 }
 
+impl BackupCommand {
+    /// With `--from`, most commands use only buckets, with the user's own credentials.
+    pub(super) fn needs_cluster(&self) -> bool {
+        match self {
+            Self::Create { .. } => true,
+            Self::List { from } | Self::Delete { from, .. } => from.is_none(),
+            Self::Verify { point, .. } | Self::Copy { point, .. } | Self::Restore { point, .. } => point.from.is_none(),
+            Self::RestoreTopic(args) => args.point.from.is_none(),
+        }
+    }
+}
+
 fn duration_ms(text: &str) -> Result<u64, &'static str> {
     match text.parse() {
         Ok(TimeArgument::Ago(ms)) => Ok(ms.unsigned_abs()),

@@ -19,7 +19,7 @@ pub struct RestoreTopicArgs {
     #[arg(value_parser = TopicName::parse)]
     topic: TopicName,
     #[command(flatten)]
-    point: PointArgs,
+    pub(super) point: PointArgs,
     /// Name of the new topic; by default restored.TOPIC
     #[arg(long = "as", value_name = "NAME", value_parser = TopicName::parse)]
     name: Option<TopicName>,

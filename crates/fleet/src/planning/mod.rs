@@ -174,6 +174,9 @@ fn version_change(payload: &Payload, found: &Inspection) -> Result<Option<Change
     }
     let mut to = wanted.clone();
     match (&found.package, payload.is_package()) {
+        (Some(package), true) if package == wanted && is_other_build(payload, found) => {
+            to.push_str(&format!(" (build {})", &payload.sha256[..8]));
+        }
         (Some(package), _) if package == wanted => return Ok(None),
         (Some(package), false) => {
             return Err(format!(
@@ -193,6 +196,16 @@ fn version_change(payload: &Payload, found: &Inspection) -> Result<Option<Change
         }
     }
     Ok(Some(Change::Version { from: installed.cloned(), to }))
+}
+
+fn is_other_build(payload: &Payload, found: &Inspection) -> bool {
+    let installed = found.files.get(PROGRAM).map(|file| file.sha256.as_str());
+    payload.program_sha256().is_some_and(|wanted| installed != Some(wanted))
+}
+
+/// Whether the host keeps another program than the payload, because only a package can replace a package.
+pub(crate) fn keeps_other_build(payload: &Payload, found: &Inspection) -> bool {
+    !payload.is_package() && found.package.is_some() && is_other_build(payload, found)
 }
 
 pub(crate) const PROGRAM: &str = "/usr/bin/lockgate";

@@ -133,6 +133,18 @@ fn plan_host_reports_all_problems_at_once() {
 }
 
 #[test]
+fn version_change_installs_a_package_with_another_build_of_the_same_version() {
+    let packaged = Inspection { package: Some("1.0.0".to_owned()), ..running() };
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    for (program, is_other) in [(Payload::simulated("1.0.0"), false), (Payload::script("1.0.0", "rebuilt"), true)] {
+        std::fs::write(&file, crate::debian::package(&program).expect("packed")).expect("written");
+        let package = Payload::package(file.path()).expect("a package");
+        assert_eq!(version_change(&package, &packaged).expect("allowed").is_some(), is_other);
+        assert_eq!(keeps_other_build(&program, &packaged), is_other);
+    }
+}
+
+#[test]
 fn version_change_depends_on_how_the_program_came() {
     let package = |version: &str| {
         let mut package = Payload::simulated(version);

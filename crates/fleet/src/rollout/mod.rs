@@ -7,16 +7,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::cluster::{BrokerStatus, ClusterStatus};
-use crate::cluster_url::is_same_cluster;
 use crate::error::{FleetError, HostProblem};
-use crate::files::{CONFIG, ENVIRONMENT, FILES, KEYTAB};
+use crate::home::{BrokerHome, ServiceUse};
 use crate::host::{ConfigCheck, HostError, Readiness};
 use crate::inspection::{Inspection, Mark};
 use crate::payload::Payload;
 use crate::plan::{Change, FleetPlan};
 use crate::planning::{self, HostWork, Scope};
 use crate::progress::Step;
-use crate::run::{FleetState, Member, PARALLEL_INSTALLATIONS, Run, home_of};
+use crate::run::{FleetState, Member, PARALLEL_INSTALLATIONS, Run};
 
 /// Interval at which a waiting run reports the present reason.
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -39,7 +38,7 @@ impl<'a> Run<'a> {
         let (work, mut state) = self.examine(found.results, problems, payload, scope).await?;
         let warnings = self.require_connections(&state.inspections, scope).await?;
         state.warnings.extend(warnings);
-        self.prepare(payload, &work).await?;
+        state.warnings.extend(self.prepare(payload, &work, scope).await?);
         self.carry_out(Some(payload), &work, &state).await?;
         Ok(self.fleet_plan(&work, &state))
     }
@@ -98,6 +97,16 @@ impl<'a> Run<'a> {
             problems.extend(unusable);
             problems
                 .extend(inspections.iter().filter_map(|(name, found)| self.moved_home(&self.members[*name], found)));
+        } else {
+            for (name, found) in &inspections {
+                if planning::keeps_other_build(payload, found) {
+                    warnings.push(format!(
+                        "{name}: a package has installed another build of {}, which stays. To replace it, set `package` to \
+                         the file that `lockgate init package` writes",
+                        payload.version
+                    ));
+                }
+            }
         }
         if !problems.is_empty() {
             problems.sort_by(|one, other| one.host.cmp(&other.host));
@@ -107,22 +116,16 @@ impl<'a> Run<'a> {
         Ok((planned.results, FleetState { inspections, status, warnings }))
     }
 
-    /// The problem of a broker that would get another cluster or folder, and leave its records behind. One that never
-    /// became ready has none.
+    /// A plan uploads no program that could say this on the host.
     fn moved_home(&self, member: &Member, found: &Inspection) -> Option<HostProblem> {
-        let present = found.parsed_config().filter(|_| found.service.is_active)?;
-        let present = home_of(&present);
-        let wanted = home_of(&member.files.config);
-        (!is_same_cluster(&present, &wanted)).then(|| {
-            member.problem(format!(
-                "the broker runs with {present}, and its records would stay there. To start it empty with {wanted}, stop \
-                 it first: systemctl disable --now lockgate"
-            ))
-        })
+        let present = BrokerHome::of(&found.parsed_config()?);
+        let service = ServiceUse { is_active: found.service.is_active, is_enabled: found.service.is_enabled };
+        let refusal = present.check_move(&BrokerHome::of(&member.files.config), service).err()?;
+        Some(member.problem(refusal))
     }
 
-    /// Uploads what is to be installed, and tries the new configurations. Nothing that a broker uses changes.
-    async fn prepare(&self, payload: &Payload, work: &Work<'a>) -> Result<(), FleetError> {
+    /// Uploads what is to be installed, and tries the new configurations. Nothing that a broker uses changes. Returns warnings.
+    async fn prepare(&self, payload: &Payload, work: &Work<'a>, scope: Scope) -> Result<Vec<String>, FleetError> {
         let upload = |member: &'a Member| async move {
             let sent = |bytes, total| self.report(member, Step::Uploading { bytes, total });
             member.host.upload(payload, &sent).await.map_err(|error| member.problem(error))
@@ -131,27 +134,23 @@ impl<'a> Run<'a> {
         let uploaded = self.on_each(installed, PARALLEL_INSTALLATIONS, upload).await;
         let check = |member: &'a Member| async move {
             let payload = work[member.name.as_str()].install.then_some(payload);
-            let files = &member.files.files;
+            let files = if scope == Scope::Everything { &member.files.files[..] } else { &[] };
             self.report(member, Step::Checking);
             member.host.check(ConfigCheck { payload, files }).await
         };
         let is_uploaded = |name: &str| uploaded.results.contains_key(name);
         let is_checked = |name: &str, work: &HostWork| {
-            if work.install {
-                is_uploaded(name)
-            } else {
-                work.files
-                    .iter()
-                    .any(|file| [CONFIG, ENVIRONMENT, KEYTAB].contains(&&*file.path) || file.path.starts_with(FILES))
-            }
+            if work.install { is_uploaded(name) } else { !work.files.is_empty() }
         };
         let checked = work.iter().filter(|(name, work)| is_checked(name, work)).map(|(name, _)| &self.members[*name]);
         let checked = self.call_each(checked, check).await;
         let mut problems = [uploaded.problems, checked.problems].concat();
-        for (name, reasons) in checked.results {
-            problems.extend(reasons.iter().map(|reason| self.members[name].problem(reason)));
+        let mut warnings = Vec::new();
+        for (name, report) in checked.results {
+            problems.extend(report.problems.iter().map(|reason| self.members[name].problem(reason)));
+            warnings.extend(report.warnings.iter().map(|warning| format!("{name}: {warning}")));
         }
-        if problems.is_empty() { Ok(()) } else { Err(FleetError::Refused(problems)) }
+        if problems.is_empty() { Ok(warnings) } else { Err(FleetError::Refused(problems)) }
     }
 
     /// Id of a host's broker in its cluster.

@@ -12,7 +12,8 @@ use crate::archive::ArchiveAction;
 use crate::cluster::ClusterStatus;
 use crate::files::HostFile;
 use crate::host::{
-    ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, ProbeResult, ProbeTarget, Readiness, SentBytes,
+    CheckReport, ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, ProbeResult, ProbeTarget, Readiness,
+    SentBytes,
 };
 use crate::inspection::{Inspection, Mark};
 use crate::payload::Payload;
@@ -125,11 +126,12 @@ impl Host for SimulatedHost {
         .await
     }
 
-    async fn check(&self, check: ConfigCheck<'_>) -> HostResult<Vec<String>> {
-        assert!(check.files.iter().any(|file| file.path == crate::files::CONFIG));
+    async fn check(&self, check: ConfigCheck<'_>) -> HostResult<CheckReport> {
+        assert!(check.files.is_empty() || check.files.iter().any(|file| file.path == crate::files::CONFIG));
         self.act(|state, name| {
             let is_refused = state.machine(name).fault == Some(Fault::RefusedConfig);
-            Ok(is_refused.then(|| "`data` is refused".to_owned()).into_iter().collect())
+            let problems = if is_refused { vec!["`data` is refused".to_owned()] } else { Vec::new() };
+            Ok(CheckReport { problems, warnings: Vec::new() })
         })
         .await
     }

@@ -23,7 +23,8 @@ use crate::cluster::ClusterStatus;
 use crate::definition::DEFAULT_DATA;
 use crate::files::HostFile;
 use crate::host::{
-    ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, ProbeResult, ProbeTarget, Readiness, SentBytes,
+    CheckReport, ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, ProbeResult, ProbeTarget, Readiness,
+    SentBytes,
 };
 use crate::inspection::{Inspection, Mark};
 use crate::payload::{Payload, PayloadKind};
@@ -356,22 +357,34 @@ impl Host for SshHost {
         self.run(script.set("mode", mode).set("sha256", &payload.sha256), input, LONG).await.map(drop)
     }
 
-    async fn check(&self, check: ConfigCheck<'_>) -> HostResult<Vec<String>> {
+    async fn check(&self, check: ConfigCheck<'_>) -> HostResult<CheckReport> {
         let target = check.payload.map_or(planning::PROGRAM.to_owned(), upload_target);
         let is_package = check.payload.is_some_and(Payload::is_package);
         let (program, package) = if is_package { ("", target.as_str()) } else { (target.as_str(), "") };
-        let script = Script::new(include_str!("../scripts/check.sh")).set("program", program).set("package", package);
+        let script = Script::new(concat!(
+            include_str!("../scripts/prepare_check.sh"),
+            include_str!("../../../../ansible/roles/broker/files/check.sh")
+        ));
+        let script = script.set("folder", CHECK_FOLDER).set("program", program).set("package", package);
         let lines: String = check.files.iter().filter_map(|file| file.line_in(CHECK_FOLDER)).collect();
-        let problems = self.run(script, lines.as_bytes(), CHECK).await?;
-        let shorten = |line: &str| line.trim_start_matches("lockgate: ").replace(CHECK_FOLDER, "/etc/lockgate");
-        Ok(problems.lines().map(shorten).filter(|line| !line.is_empty()).collect())
+        let output = self.run(script, lines.as_bytes(), CHECK).await?;
+
+        let mut report = CheckReport::default();
+        for line in output.lines() {
+            match line.split_once(": ") {
+                Some(("problem", text)) => report.problems.push(text.to_owned()),
+                Some(("warning", text)) => report.warnings.push(text.to_owned()),
+                _ => {}
+            }
+        }
+        Ok(report)
     }
 
     async fn install(&self, payload: &Payload, service_files: &[HostFile]) -> HostResult {
         let target = upload_target(payload);
         if payload.is_package() {
-            let script = Script::new(include_str!("../scripts/install_package.sh")).set("package", &target);
-            return self.run(script, empty(), LONG).await.map(drop);
+            let script = Script::new(include_str!("../../../../ansible/roles/broker/files/install_package.sh"));
+            return self.run(script.set("package", &target), empty(), LONG).await.map(drop);
         }
         let script = Script::new(include_str!("../scripts/install_program.sh")).set("staged", &target);
         let lines: String = service_files.iter().map(HostFile::line).collect();

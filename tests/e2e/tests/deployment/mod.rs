@@ -3,6 +3,7 @@
 mod clouds;
 mod dist;
 mod fleet;
+mod guards;
 mod modules;
 mod monitoring;
 mod package;

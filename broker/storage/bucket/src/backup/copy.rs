@@ -38,6 +38,11 @@ impl PointStore {
         Ok(backup)
     }
 
+    /// Fails unless the credentials may write to this backup.
+    pub async fn check_writable(&self) -> Result<(), StoreError> {
+        super::lock::check_writable(&self.bucket).await
+    }
+
     /// Copies a point, and then deletes the earlier ones of its origin that are not to be kept. Returns their ids.
     pub async fn copy_from(
         &self,

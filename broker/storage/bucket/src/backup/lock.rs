@@ -25,6 +25,15 @@ const LIFETIME: Duration = Duration::from_secs(90);
 const EMPTY_LOCK_LIFETIME: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Fails unless a command could write its lock. No command waits for the lock that this writes.
+pub(super) async fn check_writable(bucket: &Bucket) -> Result<(), StoreError> {
+    let path = bucket.path(BACKUP).join("locks").join(format!("check-{}", Uuid::new_v4()));
+    put(bucket, &path, "check".to_owned()).await?;
+    // An immutable bucket keeps it.
+    _ = delete(bucket, &path).await;
+    Ok(())
+}
+
 /// The locks of one command.
 pub(super) struct Locks<'a> {
     bucket: &'a Bucket,

@@ -1,0 +1,23 @@
+---
+# The last step of all other playbooks: it says what is left to do. A playbook adds its own steps in summary_steps.
+- name: Sum up
+  hosts: "{{ groups | select('in', ['lockgate_brokers', 'lockgate_monitoring', 'lockgate_connect']) | sort or '!all' }}"
+  become: true
+  gather_facts: false
+  tasks:
+    - name: Get the state of the brokers that this playbook has used
+      lockgate.cluster.broker_facts:
+      register: summary_service
+      when: broker_service is defined
+
+    - name: Find ports that the firewall keeps open for earlier settings
+      ansible.builtin.set_fact:
+        summary_has_old_ports: >-
+          {{ ['port', 'peer_port', 'http_port'] | map('extract', broker_earlier_settings) | list
+             != ['port', 'peer_port', 'http_port'] | map('extract', summary_service.running) | list }}
+      when: broker_earlier_settings | default({}) is truthy and summary_service.running is truthy
+
+    - name: Show what is left to do  # noqa: run-once[task]
+      ansible.builtin.debug:
+        msg: "{{ lookup('ansible.builtin.template', 'summary.j2').splitlines() | select | list or ['Nothing is left to do.'] }}"
+      run_once: true

@@ -1,0 +1,46 @@
+"""Joins the settings of the role `broker` with the user's own TOML."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from ansible.errors import AnsibleFilterError
+
+TABLE = re.compile(r"\s*\[\[?\s*([\w.\"' -]+?)\s*\]\]?\s*(#.*)?$")
+SETTING = re.compile(r"\s*([\w.]+)\s*=(.*)")
+
+
+def with_extra_config(own: str, extra: Any) -> str:
+    """`own` has lines such as `cluster.url = …`. TOML allows no `[cluster]` after them, so they move into the user's table."""
+    if not extra:
+        return own
+
+    values = dict(line.split(" = ", 1) for line in own.splitlines())
+    at_top = dict(values)
+    lines = []
+    prefix = ""
+    for line in str(extra).lstrip("\ufeff").split("\n"):
+        setting = SETTING.match(line)
+        if setting and prefix + setting[1] in values:
+            name = prefix + setting[1]
+            if setting[2].split(" #")[0].strip().strip("'\"") != values[name].strip('"'):
+                raise AnsibleFilterError(
+                    f"broker_extra_config sets {name}, for which the role writes {values[name]}. Remove it there, and use the role's "
+                    "variable: see `ansible-doc --type role lockgate.cluster.broker`."
+                )
+            continue
+
+        lines.append(line)
+        table = TABLE.match(line)
+        if table:
+            prefix = table[1] + "."
+            for name in [name for name in at_top if name.startswith(prefix)]:
+                lines.append(f"{name[len(prefix):]} = {at_top.pop(name)}")
+
+    return "".join(f"{name} = {value}\n" for name, value in at_top.items()) + "\n".join(lines) + "\n"
+
+
+class FilterModule:
+    def filters(self) -> dict[str, Any]:
+        return {"with_extra_config": with_extra_config}

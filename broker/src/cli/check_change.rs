@@ -1,0 +1,117 @@
+//! `lockgate check-change`: what the Ansible role and `lockgate fleet` ask before they change a host. Their script `check.sh` runs it
+//! there, from the program and with the environment that the host is about to get.
+
+use std::path::{Path, PathBuf};
+
+use lockgate_bucket::{Bucket, ClusterUrl};
+use lockgate_cli::{CliError, CliResult};
+use lockgate_cluster::backup::{BackupError, PointStore};
+use lockgate_common::text;
+use lockgate_fleet::{BrokerHome, ServiceUse};
+
+use super::check_config::{self, in_time};
+
+/// What the command prints if it is not the installed program.
+const ANOTHER_PROGRAM: &str = "another program";
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum CheckChangeCommand {
+    /// Check that the broker would start with a config, and stay in its cluster
+    Broker(BrokerArgs),
+    /// Check that the scheduled copy can read COPY_FROM and write to COPY_TO
+    Copy,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct BrokerArgs {
+    /// The new config
+    config: PathBuf,
+    /// The config that it replaces; without it, the broker may move to another cluster
+    #[arg(long, value_name = "FILE")]
+    replaces: Option<PathBuf>,
+    /// The broker is running
+    #[arg(long)]
+    active: bool,
+    /// The broker starts at boot
+    #[arg(long)]
+    enabled: bool,
+    /// The installed program
+    #[arg(long, value_name = "FILE")]
+    installed: PathBuf,
+    /// The service has variables that this command lacks, so only warn if the bucket cannot be used
+    #[arg(long)]
+    partial_environment: bool,
+}
+
+pub(super) async fn run(command: CheckChangeCommand) -> CliResult {
+    match command {
+        CheckChangeCommand::Broker(args) => check_broker(&args).await,
+        CheckChangeCommand::Copy => check_copy().await,
+    }
+}
+
+async fn check_broker(args: &BrokerArgs) -> CliResult {
+    let config = check_config::load(Some(&args.config)).await?;
+
+    let service = ServiceUse { is_active: args.active, is_enabled: args.enabled };
+    if let Some(present) = args.replaces.as_deref().and_then(read_home)
+        && let Some(wanted) = read_home(&args.config)
+    {
+        present.check_move(&wanted, service).map_err(CliError::Text)?;
+    }
+
+    if let Some(url) = &config.cluster.url
+        && let Err(problem) = in_time(url, check_config::check_bucket(url)).await
+    {
+        if !args.partial_environment {
+            return Err(CliError::Text(problem));
+        }
+        eprintln!("warning: without the variables that the service's own unit files set, {problem}");
+    }
+
+    let program = std::fs::read(std::env::current_exe()?)?;
+    if std::fs::read(&args.installed).is_ok_and(|installed| installed != program) {
+        println!("{ANOTHER_PROGRAM}");
+    }
+    Ok(())
+}
+
+/// Returns `None` for a file that is missing or damaged, with which no broker can run.
+fn read_home(config: &Path) -> Option<BrokerHome> {
+    Some(BrokerHome::of(&text::read(config).ok()?.parse().ok()?))
+}
+
+async fn check_copy() -> CliResult {
+    let (Ok(from), Ok(to)) = (std::env::var("COPY_FROM"), std::env::var("COPY_TO")) else {
+        return Err(CliError::Usage("COPY_FROM and COPY_TO have to be set".to_owned()));
+    };
+
+    let mut problems = Vec::new();
+    if let Err(reason) = in_time(&from, read_cluster(&from)).await {
+        problems.push(format!("the scheduled copy cannot read the cluster {from}; check its credentials: {reason}"));
+    }
+    if let Err(reason) = in_time(&to, write_to_backup(&to)).await {
+        problems.push(format!("the scheduled copy cannot write to the backup {to}; check its credentials: {reason}"));
+    }
+    if problems.is_empty() { Ok(()) } else { Err(CliError::Items(problems)) }
+}
+
+async fn read_cluster(url: &str) -> Result<(), String> {
+    let points = PointStore::find(open(url).await?).await.map_err(reason)?;
+    points.read_valid().await.map_err(reason)?;
+    Ok(())
+}
+
+async fn write_to_backup(url: &str) -> Result<(), String> {
+    let backup = PointStore::for_backup(open(url).await?).await.map_err(reason)?;
+    backup.check_writable().await.map_err(reason)
+}
+
+async fn open(url: &str) -> Result<Bucket, String> {
+    let url = url.parse::<ClusterUrl>().map_err(|error| error.to_string())?;
+    url.open_as_client("public/ca.pem").await.map_err(|error| error.to_string())
+}
+
+fn reason(error: impl Into<BackupError>) -> String {
+    error.into().to_string()
+}

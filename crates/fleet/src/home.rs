@@ -1,0 +1,77 @@
+//! Where a broker keeps its records, and when a change may move it away from them.
+
+use toml::{Table, Value};
+
+use crate::cluster_url::is_same_cluster;
+use crate::definition::DEFAULT_DATA;
+use crate::files;
+
+/// The cluster, or the data folder of a single broker, to which a configuration belongs.
+pub struct BrokerHome {
+    pub(crate) url: String,
+    is_cluster: bool,
+}
+
+/// What systemd does with the broker's service.
+#[derive(Clone, Copy)]
+pub struct ServiceUse {
+    pub is_active: bool,
+    pub is_enabled: bool,
+}
+
+impl BrokerHome {
+    pub fn of(config: &Table) -> Self {
+        if let Some(url) = files::setting(config, "cluster", "url") {
+            return Self { url: url.to_owned(), is_cluster: true };
+        }
+        let data = config.get("data").and_then(Value::as_str).unwrap_or(DEFAULT_DATA);
+        Self { url: format!("file://{data}"), is_cluster: false }
+    }
+
+    /// Fails if the broker would leave its records behind. A broker that does not run may get another URL, since a mistyped one has
+    /// to be corrected. But it loses its URL only after it has been disabled.
+    pub fn check_move(&self, wanted: &Self, service: ServiceUse) -> Result<(), String> {
+        let present = &self.url;
+        let advice = "stop it first: systemctl disable --now lockgate";
+        if self.is_cluster && !wanted.is_cluster && (service.is_active || service.is_enabled) {
+            return Err(format!(
+                "the broker belongs to the cluster {present}, and its records would stay there: the new settings have no \
+                 cluster URL. Check that all variables are loaded. To make it an empty single broker, {advice}"
+            ));
+        }
+
+        if service.is_active && !is_same_cluster(present, &wanted.url) {
+            return Err(format!(
+                "the broker runs with {present}, and its records would stay there. To start it empty with {}, {advice}",
+                wanted.url
+            ));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn check_move_depends_on_the_use_of_the_service() {
+        let running = ServiceUse { is_active: true, is_enabled: true };
+        let crashed = ServiceUse { is_active: false, is_enabled: true };
+        let disabled = ServiceUse { is_active: false, is_enabled: false };
+        let cluster = "cluster.url = 's3://a/b'";
+        let cases = [
+            (cluster, "[cluster]\nurl = 's3://a/b/?region=x'", [true, true, true]),
+            (cluster, "cluster.url = 's3://a/c'", [false, true, true]),
+            (cluster, "", [false, false, true]),
+            ("", cluster, [false, true, true]),
+            ("", "data = '/var/lib/lockgate/'", [true, true, true]),
+            ("data = '/srv/kafka'", "", [false, true, true]),
+        ];
+        for (present, wanted, expected) in cases {
+            let [from, to] = [present, wanted].map(|text| BrokerHome::of(&text.parse().expect("TOML")));
+            let allowed = [running, crashed, disabled].map(|service| from.check_move(&to, service).is_ok());
+            assert_eq!(allowed, expected, "from {present:?} to {wanted:?}");
+        }
+    }
+}
