@@ -40,12 +40,9 @@ build {
 
   # For shells without SSH. It does nothing on machines whose role does not allow them.
   provisioner "shell" {
-    only = ["amazon-ebs.lockgate"]
-    inline = [
-      "${local.apt} install curl",
-      "curl --silent --show-error --fail --output /tmp/agent.deb https://s3.${var.aws_region}.amazonaws.com/amazon-ssm-${var.aws_region}/latest/debian_${local.architecture}/amazon-ssm-agent.deb",
-      "${local.apt} install /tmp/agent.deb && rm /tmp/agent.deb",
-    ]
+    only             = ["amazon-ebs.lockgate"]
+    script           = "${path.root}/ssm-agent"
+    environment_vars = ["APT=${local.apt}", "REGION=${var.aws_region}", "ARCHITECTURE=${local.architecture}"]
   }
 
   # Use the host's clock, since brokers cannot reach time servers. Amazon's and Google's images already use the cloud's time

@@ -12,7 +12,7 @@ packer {
     }
     azure = {
       source  = "github.com/hashicorp/azure"
-      version = "~> 2.0"
+      version = ">= 2.0.5, < 3.0.0"
     }
     googlecompute = {
       source  = "github.com/hashicorp/googlecompute"

@@ -97,6 +97,10 @@ source "azure-arm" "lockgate" {
     }
   }
 
+  security_type       = var.azure_trusted_launch ? "TrustedLaunch" : null
+  secure_boot_enabled = var.azure_trusted_launch
+  vtpm_enabled        = var.azure_trusted_launch
+
   # An existing group has a location.
   location                  = var.azure_build_resource_group == "" ? var.azure_location : null
   build_resource_group_name = var.azure_build_resource_group

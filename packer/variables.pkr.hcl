@@ -1,6 +1,6 @@
 variable "package" {
   type        = string
-  description = "Package to install in the image: lockgate_VERSION_amd64.deb from `make dist` in target/dist/packages. With a package whose name ends with _arm64.deb, the image is for Arm machines."
+  description = "Package to install in the image: lockgate_VERSION_amd64.deb from `lockgate init package`. With a package whose name ends with _arm64.deb, the image is for Arm machines."
 
   validation {
     condition     = length(split("_", basename(var.package))) == 3 && contains(["_amd64.deb", "_arm64.deb"], substr(var.package, -10, 10))
@@ -139,6 +139,12 @@ variable "azure_gallery_image_id" {
     condition     = var.azure_gallery_image_id == "" || length(split("/", var.azure_gallery_image_id)) == 11
     error_message = "The azure_gallery_image_id must be an id such as /subscriptions/.../resourceGroups/lockgate-images/providers/Microsoft.Compute/galleries/acme/images/lockgate."
   }
+}
+
+variable "azure_trusted_launch" {
+  type        = bool
+  description = "Whether the build machine uses Trusted Launch, which some base images require. It needs azure_gallery_image_id, with a definition whose SecurityType is TrustedLaunch."
+  default     = false
 }
 
 variable "google_project" {

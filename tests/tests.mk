@@ -439,7 +439,7 @@ LAB_E2E = $(LONG_E2E) --run-ignored all --config 'target.$(HOST).runner="tests/l
 .PHONY: lab
 lab: lab-deps ## Test the Ansible playbooks and lockgate fleet on machines with systemd while clients are connected
 	$(BUILD)
-	NEXTEST_TEST_THREADS=2 $(LAB_E2E) -E 'not test(/^deployment::playbooks::modules::/)' deployment::playbooks:: deployment::fleet::
+	NEXTEST_TEST_THREADS=2 $(LAB_E2E) -E 'not test(/^deployment::playbooks::modules::/)' deployment::playbooks:: deployment::fleet:: deployment::guards::
 
 .PHONY: lab-terraform
 lab-terraform: $(NEXTEST_BIN) lab-deps ## Test the modules' user data and the resource lockgate_fleet on machines with systemd
@@ -452,9 +452,8 @@ IMAGE := $(TEST_CACHE)/image
 .PHONY: image
 image: $(IMAGE)/base.qcow2 $(ANSIBLE)/done requirements-image ## Build a machine image with Packer and qemu, and start three machines from it; takes minutes, less with QEMU_ACCELERATOR=kvm
 	$(BUILD)
-	rm -rf $(IMAGE)/packages
-	LOCKGATE_BIN=target/debug DIST=$(IMAGE) scripts/package
-	PATH=$(CURDIR)/$(ANSIBLE)/bin:$$PATH packer/test-image $(IMAGE)/packages/*.deb $<
+	strip -o $(IMAGE)/lockgate target/debug/lockgate
+	PATH=$(CURDIR)/$(ANSIBLE)/bin:$$PATH packer/test-image $(IMAGE)/lockgate $<
 
 $(IMAGE)/base.qcow2: packer/base | requirements-image
 	@mkdir -p $(@D)

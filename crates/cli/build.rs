@@ -1,41 +1,71 @@
-//! Generates the table of the Terraform files that `lockgate init` writes.
+//! Generates the tables of the files that `lockgate init` writes.
 
 use std::error::Error;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-/// The modules, and the templates of the configurations that use them.
-const TERRAFORM: [(&str, &str); 2] = [("MODULES", "../../terraform/modules"), ("TEMPLATES", "src/init")];
+/// A folder whose files become a table of paths and texts.
+struct Table {
+    name: &'static str,
+    folder: &'static str,
+    has_file: fn(&str) -> bool,
+}
+
+const TABLES: [Table; 4] = [
+    Table { name: "MODULES", folder: "../../terraform/modules", has_file: is_for_terraform },
+    Table { name: "TEMPLATES", folder: "src/init", has_file: is_for_terraform },
+    Table { name: "COLLECTION", folder: "../../ansible", has_file: is_for_ansible },
+    Table { name: "PACKER", folder: "../../packer", has_file: is_for_packer },
+];
+
+fn is_for_terraform(name: &str) -> bool {
+    name.ends_with(".tf") || name.ends_with(".py") || name == "README.md"
+}
+
+fn is_for_ansible(name: &str) -> bool {
+    let extension = name.rsplit('.').next().unwrap_or_default();
+    ["conf", "j2", "json", "md", "properties", "py", "service", "sh", "yml"].contains(&extension)
+}
+
+fn is_for_packer(name: &str) -> bool {
+    name.ends_with(".pkr.hcl")
+        || ["base", "check", "check-base", "clean", "image.yml", "restrict-ssh", "ssm-agent"].contains(&name)
+}
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut code = String::new();
-    for (name, folder) in TERRAFORM {
-        println!("cargo:rerun-if-changed={folder}");
-        let root = fs::canonicalize(folder)?;
+    for table in TABLES {
+        println!("cargo:rerun-if-changed={}", table.folder);
+        let root = fs::canonicalize(table.folder)?;
         let mut files = Vec::new();
-        find_files(&root, &mut files)?;
+        find_files(&root, &table, &mut files)?;
         files.sort();
-        writeln!(code, "pub(super) static {name}: &[(&str, &str)] = &[")?;
+
+        writeln!(code, "pub(super) static {}: &[(&str, &str)] = &[", table.name)?;
         for file in files {
             let relative = file.strip_prefix(&root)?.display().to_string();
             writeln!(code, "    ({relative:?}, include_str!({:?})),", file.display().to_string())?;
         }
         writeln!(code, "];")?;
     }
-    fs::write(PathBuf::from(env::var("OUT_DIR")?).join("terraform_files.rs"), code)?;
+    fs::write(PathBuf::from(env::var("OUT_DIR")?).join("embedded_files.rs"), code)?;
     Ok(())
 }
 
-/// Leaves out tests and Terraform's working files.
-fn find_files(folder: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
+/// Leaves out tests, links to other folders, and the working files of tools.
+fn find_files(folder: &Path, table: &Table, files: &mut Vec<PathBuf>) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
-        let path = entry?.path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if path.is_dir() && !name.starts_with('.') && name != "tests" {
-            find_files(&path, files)?;
-        } else if name.ends_with(".tf") || name.ends_with(".py") || name == "README.md" {
-            files.push(path);
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.starts_with('.') || name == "tests" {
+            continue;
+        }
+
+        if entry.file_type()?.is_dir() {
+            find_files(&entry.path(), table, files)?;
+        } else if (table.has_file)(&name) {
+            files.push(entry.path());
         }
     }
     Ok(())

@@ -1,11 +1,12 @@
 //! `lockgate init`: writes a folder with everything that `terraform apply` needs for a cluster in a cloud: the root module, the
-//! modules that it uses, the provider, and the package that the machines install.
+//! modules that it uses, the provider, and the package that the machines install. `projects` writes the folders for other tools.
 
 mod binaries;
 mod download;
 pub(crate) mod install;
 mod lock_file;
 mod modules;
+mod projects;
 mod provider;
 mod release;
 mod secrets;
@@ -26,12 +27,13 @@ use super::folder::{NewFile, OutputFolder};
 use super::output::Output;
 use binaries::{Binaries, PACKAGE, Sources};
 use modules::MODULES_FOLDER;
+use projects::Tool;
 pub(crate) use provider::FolderProvider;
 use provider::ProviderAddress;
 use release::{ARM, RELEASE_FILE, Release, X86};
 use size::Size;
 
-include!(concat!(env!("OUT_DIR"), "/terraform_files.rs"));
+include!(concat!(env!("OUT_DIR"), "/embedded_files.rs"));
 
 const GIT_ATTRIBUTES: &str = ".gitattributes";
 
@@ -43,9 +45,25 @@ enum Cloud {
     Gcp,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Kind {
+    /// Terraform, for a cluster in AWS
+    Aws,
+    /// Terraform, for a cluster in Azure
+    Azure,
+    /// Terraform, for a cluster in Google Cloud
+    Gcp,
+    /// Ansible, for brokers on existing machines
+    Ansible,
+    /// Packer, for machine images
+    Packer,
+    /// Only the broker's package. A project for Ansible or Packer in the folder then uses it
+    Package,
+}
+
 #[derive(Debug, Args)]
 pub struct InitArgs {
-    cloud: Cloud,
+    kind: Kind,
     /// Folder for the files; created if it is missing
     #[arg(long, short, value_name = "FOLDER")]
     output: PathBuf,
@@ -79,7 +97,7 @@ pub struct InitArgs {
     /// Folder with the Terraform modules, which are copied, instead of those of this program
     #[arg(long, value_name = "FOLDER", default_value = MODULES_FOLDER)]
     modules: PathBuf,
-    /// Replace modules, provider and package in the folder of an earlier run, and keep all other files
+    /// Replace Lockgate's modules, provider, collection, templates and package in the folder of an earlier run, and keep your own files
     #[arg(long)]
     update: bool,
     /// With --update, change the release even if the folder lacks the package of its current one
@@ -119,8 +137,10 @@ fn parse_id(text: &str) -> Result<String, String> {
 pub(super) fn run(args: InitArgs, output: Output) -> CliResult {
     let mut warnings = Vec::new();
     let (files, line) = write(&args, &std::env::current_exe()?, &mut warnings)?;
-    let configs = terraformrc::files(|name| std::env::var_os(name));
-    warnings.extend(terraformrc::warning(&configs, &args.output, ProviderAddress::of(&args.output)));
+    if matches!(args.kind, Kind::Aws | Kind::Azure | Kind::Gcp) {
+        let configs = terraformrc::files(|name| std::env::var_os(name));
+        warnings.extend(terraformrc::warning(&configs, &args.output, ProviderAddress::of(&args.output)));
+    }
     for warning in warnings {
         eprintln!("lockgate: warning: {warning}");
     }
@@ -139,8 +159,8 @@ struct Changes {
 
 /// Returns the names of the files, and a summary. `program` becomes the provider and the package, unless the user names
 /// others.
-fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResult<(Vec<String>, &'static str)> {
-    if args.project.is_some() && args.cloud != Cloud::Gcp {
+fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResult<(Vec<String>, String)> {
+    if args.project.is_some() && args.kind != Kind::Gcp {
         return Err(CliError::Usage("--project applies only to gcp".to_owned()));
     }
     let is_new = !args.update && !args.restore;
@@ -151,21 +171,30 @@ fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResu
         output: &args.output,
         address: if is_new { ProviderAddress::Local } else { ProviderAddress::of(&args.output) },
     };
+
+    let cloud = match args.kind {
+        Kind::Aws => Cloud::Aws,
+        Kind::Azure => Cloud::Azure,
+        Kind::Gcp => Cloud::Gcp,
+        Kind::Ansible => return projects::write(Tool::Ansible, args, &sources, warnings),
+        Kind::Packer => return projects::write(Tool::Packer, args, &sources, warnings),
+        Kind::Package => return projects::write_only_package(args, &sources, warnings),
+    };
     let Changes { files, records, summary } = match (is_new, args.restore) {
-        (true, _) => create(args, &sources, warnings)?,
+        (true, _) => create(cloud, args, &sources, warnings)?,
         (false, true) => restore(&sources)?,
-        (false, false) => update(args, &sources, warnings)?,
+        (false, false) => update(cloud, args, &sources, warnings)?,
     };
     let folder = |force| OutputFolder::new(args.output.clone(), force, "update it with --update");
     let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
     folder(false).check(&names)?;
     files.iter().try_for_each(|file| folder(false).write_file(file))?;
     records.iter().try_for_each(|file| folder(true).write_file(file))?;
-    Ok((files.into_iter().chain(records).map(|file| file.name).collect(), summary))
+    Ok((files.into_iter().chain(records).map(|file| file.name).collect(), summary.to_owned()))
 }
 
-fn create(args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Changes> {
-    let modules = modules::read(&args.modules, args.cloud)?;
+fn create(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Changes> {
+    let modules = modules::read(&args.modules, cloud)?;
     let package = match sources.package(args.architecture.as_deref()) {
         Ok(package) => Some(package),
         // Folders without a region are older than packages: scripts set an image for them.
@@ -175,7 +204,7 @@ fn create(args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> Cli
         }
         Err(error) => return Err(error),
     };
-    let mut files = render_templates(args, package.as_ref().is_some_and(|package| package.is_arm))?;
+    let mut files = render_templates(cloud, args, package.as_ref().is_some_and(|package| package.is_arm))?;
     let binaries = sources.binaries(package)?;
     warnings.extend(other_version(&binaries.release));
     let records = vec![sources.address.lock_file(&args.output, &binaries.release)?];
@@ -207,8 +236,8 @@ fn restore(sources: &Sources) -> CliResult<Changes> {
 }
 
 /// Collects the files for `--update`. It removes the old files only after all new ones have been read.
-fn update(args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Changes> {
-    let mut files = modules::read(&args.modules, args.cloud)?;
+fn update(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Changes> {
+    let mut files = modules::read(&args.modules, cloud)?;
     let old = Release::read(&args.output)?;
     let names_release = old.is_some() || sources.address == ProviderAddress::Local;
     let binaries = match old {
@@ -227,7 +256,7 @@ fn update(args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> Cli
         summary = "Updated Lockgate's files in FOLDER; `terraform init` and `terraform plan` show what that changes. \
                    Commit the changes; others then need --restore.";
     }
-    modules::remove(&args.output, args.cloud)?;
+    modules::remove(&args.output, cloud)?;
     if let Some(binaries) = binaries {
         warnings.extend(other_version(&binaries.release));
         binaries::remove(&args.output, sources.address)?;
@@ -265,10 +294,10 @@ impl Cloud {
 }
 
 /// Renders the root module and its README.
-fn render_templates(args: &InitArgs, is_arm: bool) -> CliResult<Vec<NewFile>> {
+fn render_templates(cloud: Cloud, args: &InitArgs, is_arm: bool) -> CliResult<Vec<NewFile>> {
     let mut context = Context::new();
     context.insert("name", &args.name);
-    context.insert("cloud", args.cloud.folder());
+    context.insert("cloud", cloud.folder());
     context.insert("region", &args.region);
     context.insert("project", &args.project);
     context.insert("network", &args.network);
@@ -277,7 +306,7 @@ fn render_templates(args: &InitArgs, is_arm: bool) -> CliResult<Vec<NewFile>> {
     context.insert("package", "${var.package}");
     context.insert("provider", ProviderAddress::Local.as_str());
     context.insert("arm", &is_arm);
-    context.insert("size", &args.size.map(|size| size.choice(args.cloud, is_arm)));
+    context.insert("size", &args.size.map(|size| size.choice(cloud, is_arm)));
     context.insert("acknowledge", if args.size == Some(Size::Large) { "auto" } else { "journal" });
     // What all clouds have in common is a variable in their templates.
     for (path, template) in TEMPLATES {
@@ -288,7 +317,7 @@ fn render_templates(args: &InitArgs, is_arm: bool) -> CliResult<Vec<NewFile>> {
     }
     let mut files = Vec::new();
     for (path, template) in TEMPLATES {
-        if let Some(file) = args.cloud.file_of(path) {
+        if let Some(file) = cloud.file_of(path) {
             files.push(NewFile::new(file, render(file, template, &context)?));
         }
     }

@@ -15,9 +15,13 @@ const VARIABLES: &str = "secrets.auto.tfvars";
 /// More bits than an attacker can try, also without the broker's own key derivation.
 const PASSWORD_LENGTH: usize = 32;
 
+pub(super) fn password() -> String {
+    rand::rng().sample_iter(Alphanumeric).take(PASSWORD_LENGTH).map(char::from).collect()
+}
+
 pub(super) fn files(cluster: &str) -> CliResult<Vec<NewFile>> {
     let keys = SshKeyPair::generate(cluster).map_err(|error| CliError::Text(format!("{error}.")))?;
-    let password: String = rand::rng().sample_iter(Alphanumeric).take(PASSWORD_LENGTH).map(char::from).collect();
+    let password = password();
     let variables = format!("# Not for version control.\norders_password = \"{password}\"\n");
     // The binaries are added again with --restore.
     let ignored = [PRIVATE_KEY, VARIABLES, PACKAGE, "terraform.d/", ".terraform/", "*.tfstate", "*.tfstate.*"];

@@ -2,11 +2,12 @@ use std::os::unix::fs::PermissionsExt;
 
 use super::*;
 
+mod projects;
 mod releases;
 
 fn args(cloud: Cloud, output: &Path) -> InitArgs {
     InitArgs {
-        cloud,
+        kind: Kind::from_str(cloud.folder(), false).expect("each cloud is a kind"),
         output: output.to_owned(),
         name: "orders".to_owned(),
         region: None,

@@ -1,10 +1,10 @@
 //! Machines that are set up and operated with the playbooks, as described in docs/ansible.md.
 
 mod connect;
-mod manual;
 mod mistakes;
 mod modules;
 mod offline;
+mod project;
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpListener};
@@ -305,12 +305,12 @@ impl MonitoredCluster {
 #[test]
 #[ignore = "a quarter of an hour: make lab"]
 fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
-    step("install as the page says");
+    step("install");
     let Some(monitored) = MonitoredCluster::boot()? else { return Ok(()) };
     let cluster = &monitored.cluster;
     let lab = &monitored.cluster.lab;
     let first = monitored.inventory(&LabCluster::BROKERS, Some("0.0.1"))?;
-    manual::install(lab, &first)?;
+    lab.play("site", &[])?;
     let again = lab.play("site", &[])?;
     ensure!(again.changes == 0, "the second run changes something:\n{}", again.text);
     let [b1, b2, watch] = ["b1", "b2", "watch"].map(|name| lab.machine(name));

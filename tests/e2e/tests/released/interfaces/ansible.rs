@@ -1,5 +1,5 @@
 //! Playbooks, groups and variables of the Ansible collection: those in the roles' argument specs, and those in
-//! `docs/ansible.md`.
+//! `docs/ansible.md` and in the inventory of a new project.
 
 use std::path::Path;
 
@@ -13,9 +13,10 @@ pub(crate) fn collection(top: &Path) -> Result<Vec<String>> {
     let hosts = Regex::new(r"(?m)^  hosts: (lockgate_(?:brokers|monitoring))$")?;
     let tags = Regex::new(r"tags: \[(\w+)\]")?;
     let named = Regex::new(r"\b(?:broker|hardening|monitoring)_\w+")?;
-    let page = std::fs::read_to_string(workspace().join("docs/ansible.md"))?;
+    let mut page = std::fs::read_to_string(workspace().join("docs/ansible.md"))?;
+    page += &std::fs::read_to_string(workspace().join("crates/cli/src/init/projects/inventory.yml"))?;
     let documented: Vec<&str> = named.find_iter(&page).map(|name| name.as_str()).collect();
-    for file in files(&top.join("playbooks"))? {
+    for file in files(&top.join("playbooks"))?.into_iter().filter(|path| path.is_file()) {
         let text = std::fs::read_to_string(&file)?;
         let name = file.file_stem().context("a playbook has a name")?.to_string_lossy().into_owned();
         found.extend(hosts.captures_iter(&text).map(|group| format!("playbook {name} uses the group {}", &group[1])));

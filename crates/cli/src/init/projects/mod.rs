@@ -1,0 +1,215 @@
+//! Projects for Ansible and Packer, and the package alone.
+//!
+//! A package's name has its version, so that the one before stays for a rollback. A small file tells the project which one to use.
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use lockgate_fleet::BrokerPackage;
+
+use super::binaries::{PACKAGE, Sources};
+use super::download::package_name;
+use super::modules::MODULES_FOLDER;
+use super::release::{PackageId, RELEASE_FILE};
+use super::{COLLECTION, InitArgs, PACKER, secrets};
+use crate::failure::{CliError, CliResult};
+use crate::folder::{NewFile, OutputFolder};
+
+const COLLECTION_FOLDER: &str = "collections/ansible_collections/lockgate/cluster";
+/// The variables with which Packer finds the package. For Ansible, [`PACKAGE`] is a link to it.
+const PACKAGE_VARIABLES: &str = "package.auto.pkrvars.hcl";
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Tool {
+    Ansible,
+    Packer,
+}
+
+impl Tool {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Ansible => "Ansible",
+            Self::Packer => "Packer",
+        }
+    }
+
+    /// The tool whose project is in the folder.
+    fn of(folder: &Path) -> Option<Self> {
+        if folder.join(PACKAGE_VARIABLES).exists() {
+            return Some(Self::Packer);
+        }
+        // A copy of the folder may have a file in place of the link.
+        let has_collection = folder.join(COLLECTION_FOLDER).is_dir() && folder.join("ansible.cfg").exists();
+        let has_package = folder.join(PACKAGE).is_symlink() || has_collection;
+        if has_package && !folder.join(RELEASE_FILE).exists() { Some(Self::Ansible) } else { None }
+    }
+
+    /// The files that `--update` replaces.
+    fn lockgate_files(self) -> Vec<NewFile> {
+        let mut files = Vec::new();
+        for (path, text) in COLLECTION {
+            files.push(NewFile::new(format!("{COLLECTION_FOLDER}/{path}"), *text));
+        }
+
+        if self == Self::Packer {
+            for (path, text) in PACKER {
+                if text.starts_with("#!") {
+                    files.push(NewFile::executable(*path, text.as_bytes().to_vec()));
+                } else {
+                    files.push(NewFile::new(*path, *text));
+                }
+            }
+        }
+        files
+    }
+
+    /// The files that belong to the user once they are written.
+    fn user_files(self, name: &str) -> Vec<NewFile> {
+        match self {
+            Self::Ansible => vec![
+                NewFile::new("README.md", include_str!("ansible.md").replace("@NAME@", name)),
+                NewFile::new("ansible.cfg", include_str!("ansible.cfg")),
+                NewFile::new("inventory.yml", include_str!("inventory.yml").replace("@NAME@", name)),
+                NewFile::secret("metrics.token", &secrets::password()),
+                NewFile::new(".gitignore", "metrics.token\nlockgate_*.deb\n__pycache__/\n"),
+            ],
+            Self::Packer => vec![
+                NewFile::new("README.md", include_str!("packer.md")),
+                NewFile::new("image.auto.pkrvars.hcl", include_str!("image.auto.pkrvars.hcl")),
+                NewFile::new("user-data", include_str!("../../../../../packer/user-data")),
+                NewFile::new(".gitignore", "lockgate_*.deb\nmanifest.json\nqemu/\n__pycache__/\n"),
+            ],
+        }
+    }
+
+    fn next_step(self) -> &'static str {
+        match self {
+            Self::Ansible => "`ansible-playbook lockgate.cluster.upgrade` installs the package.",
+            Self::Packer => "The next `packer build` uses the package.",
+        }
+    }
+}
+
+/// Writes or updates a project. Returns the names of the files, and a summary.
+pub(super) fn write(
+    tool: Tool,
+    args: &InitArgs,
+    sources: &Sources,
+    warnings: &mut Vec<String>,
+) -> CliResult<(Vec<String>, String)> {
+    refuse_options_of_clouds(args)?;
+    let tool_name = tool.name();
+    if args.update && Tool::of(&args.output) != Some(tool) {
+        let folder = args.output.display();
+        return Err(CliError::Text(format!(
+            "{folder} has no project for {tool_name}; without --update a new one is written."
+        )));
+    }
+
+    let mut files = if args.update { Vec::new() } else { tool.user_files(&args.name) };
+    files.extend(tool.lockgate_files());
+    let mut names: Vec<String> = files.iter().map(|file| file.name.clone()).collect();
+    let folder = OutputFolder::new(args.output.clone(), args.update, "update it with --update");
+    folder.check(&Vec::from_iter(names.iter().map(String::as_str).chain([PACKAGE, PACKAGE_VARIABLES])))?;
+    let package = read_package(args, sources, warnings)?;
+
+    if args.update {
+        let collection = args.output.join(COLLECTION_FOLDER);
+        unless_missing(std::fs::remove_dir_all(&collection)).map_err(|error| cannot_replace(&collection, error))?;
+    }
+    for file in &files {
+        folder.write_file(file)?;
+    }
+    names.extend(write_package(&package, &args.output, Some(tool))?);
+
+    let summary = if args.update {
+        format!("Updated Lockgate's files in FOLDER. {}", tool.next_step())
+    } else {
+        format!("Wrote a project for {tool_name} to FOLDER. See FOLDER/README.md for the next steps.")
+    };
+    Ok((names, summary))
+}
+
+/// Returns the names of the files, and a summary.
+pub(super) fn write_only_package(
+    args: &InitArgs,
+    sources: &Sources,
+    warnings: &mut Vec<String>,
+) -> CliResult<(Vec<String>, String)> {
+    refuse_options_of_clouds(args)?;
+    if args.output.join(RELEASE_FILE).exists() {
+        warnings.push(
+            "Terraform does not use this package. For that, run `lockgate init` with its cloud and --update."
+                .to_owned(),
+        );
+    }
+
+    let tool = Tool::of(&args.output);
+    let names = write_package(&read_package(args, sources, warnings)?, &args.output, tool)?;
+    let summary = match tool {
+        Some(tool) => format!("Wrote FOLDER/{}. {}", names[0], tool.next_step()),
+        None => format!("Wrote FOLDER/{}.", names[0]),
+    };
+    Ok((names, summary))
+}
+
+fn refuse_options_of_clouds(args: &InitArgs) -> CliResult {
+    let options = [
+        ("--region", args.region.is_some()),
+        ("--network", args.network.is_some()),
+        ("--size", args.size.is_some()),
+        ("--modules", args.modules != Path::new(MODULES_FOLDER)),
+        ("--restore", args.restore),
+    ];
+    match options.iter().find(|(_, is_given)| *is_given) {
+        Some((option, _)) => Err(CliError::Usage(format!("{option} applies only to aws, azure and gcp"))),
+        None => Ok(()),
+    }
+}
+
+fn read_package(args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> CliResult<BrokerPackage> {
+    let package = sources.package(args.architecture.as_deref())?;
+    // The version becomes a part of a file's name, and of Packer's variables.
+    if !package.version.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-~:".contains(&byte)) {
+        return Err(CliError::Text(format!("The package is damaged: {:?} is not a version.", package.version)));
+    }
+    warnings.extend(package.glibc_warning());
+    Ok(package)
+}
+
+/// Writes the package, and lets the tool's project use it. Returns the names of the files, with the package first.
+fn write_package(package: &BrokerPackage, output: &Path, tool: Option<Tool>) -> CliResult<Vec<String>> {
+    let id = PackageId::of(package);
+    let name = package_name(&id.version, &id.architecture);
+    let folder = OutputFolder::new(output.to_owned(), true, "");
+    folder.write_file(&NewFile::new(&name, package.content.to_vec()))?;
+
+    match tool {
+        Some(Tool::Ansible) => {
+            let link = output.join(PACKAGE);
+            unless_missing(std::fs::remove_file(&link)).map_err(|error| cannot_replace(&link, error))?;
+            std::os::unix::fs::symlink(&name, &link).map_err(|error| cannot_replace(&link, error))?;
+            Ok(vec![name, PACKAGE.to_owned()])
+        }
+        Some(Tool::Packer) => {
+            let text = format!(
+                "# Written by `lockgate init`.\npackage        = \"{name}\"\npackage_sha256 = \"{}\"\n",
+                id.sha256
+            );
+            folder.write(PACKAGE_VARIABLES, &text)?;
+            Ok(vec![name, PACKAGE_VARIABLES.to_owned()])
+        }
+        None => Ok(vec![name]),
+    }
+}
+
+fn unless_missing(removed: io::Result<()>) -> io::Result<()> {
+    match removed {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}
+
+fn cannot_replace(path: &Path, error: io::Error) -> CliError {
+    CliError::File(format!("{} cannot be replaced", path.display()), error)
+}
