@@ -14,7 +14,8 @@ trap 'rm -rf "$root$folder" "$unpacked"' EXIT
 if [ -n "$package" ]; then
     program=$unpacked
     case $package in
-        *.deb) dpkg-deb --fsys-tarfile "$root$package" | tar -xO ./usr/bin/lockgate >"$program" ;;
+        # The paths begin with ./ in a package of dpkg-deb, but not in one of `lockgate init`.
+        *.deb) dpkg-deb --fsys-tarfile "$root$package" | tar -xO --no-anchored usr/bin/lockgate >"$program" ;;
         *) rpm2cpio "$root$package" | cpio --quiet --extract --to-stdout ./usr/bin/lockgate >"$program" ;;
     esac
     chmod 700 "$program"

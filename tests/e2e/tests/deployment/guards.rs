@@ -172,18 +172,24 @@ fn program_refuses_harmful_changes() -> Result<()> {
     Ok(())
 }
 
+/// Installs a broker with one record, and returns its package.
+fn install(lab: &Lab, site: &Site) -> Result<PathBuf> {
+    step("install");
+    let package = site.package("one")?;
+    site.write_inventory(lab, GOOD, &package)?;
+    lab.play("site", &[])?;
+    site.write_fleet(lab, GOOD, &package)?.done(&["plan", "--detailed-exitcode"])?;
+    lab.machine("b1").run("lockgate topic create orders && echo kept | lockgate produce orders")?;
+    Ok(package)
+}
+
 #[test]
 #[ignore = "minutes: make lab"]
-fn role_and_fleet_refuse_the_same_changes_and_install_another_build() -> Result<()> {
-    step("install");
+fn role_and_fleet_refuse_the_same_changes() -> Result<()> {
     let Some(lab) = Lab::boot(&["b1"])? else { return Ok(()) };
     let site = Site::at(HOST)?;
     let host = lab.machine("b1");
-    let first = site.package("one")?;
-    site.write_inventory(&lab, GOOD, &first)?;
-    lab.play("site", &[])?;
-    site.write_fleet(&lab, GOOD, &first)?.done(&["plan", "--detailed-exitcode"])?;
-    host.run("lockgate topic create orders && echo kept | lockgate produce orders")?;
+    let first = install(&lab, &site)?;
 
     let files = "find /etc/lockgate /etc/systemd/system /run/lockgate-check /run/lockgate-fleet -type f | sort | xargs sha256sum";
     let before = (host.run(files)?, started(host)?);
@@ -201,6 +207,16 @@ fn role_and_fleet_refuse_the_same_changes_and_install_another_build() -> Result<
         }
         assert_eq!((host.run(files)?, started(host)?), before);
     }
+    Ok(())
+}
+
+#[test]
+#[ignore = "minutes: make lab"]
+fn another_build_is_installed_and_a_move_is_possible_on_request() -> Result<()> {
+    let Some(lab) = Lab::boot(&["b1"])? else { return Ok(()) };
+    let site = Site::at(HOST)?;
+    let host = lab.machine("b1");
+    let first = install(&lab, &site)?;
 
     step("upgrade to another build with each tool");
     let running_build = "tail -c 3 /proc/$(systemctl show --value --property MainPID lockgate)/exe";
@@ -211,7 +227,7 @@ fn role_and_fleet_refuse_the_same_changes_and_install_another_build() -> Result<
     ensure!(upgraded.contains("Nothing is left to do.") && !upgraded.contains("[WARNING]"), "{upgraded}");
     assert_eq!(host.run(running_build)?, "two");
     assert_eq!(lab.play("upgrade", &[])?.changes, 0);
-    site.write_fleet(&lab, GOOD, &first)?.done(&["upgrade", "--yes"])?;
+    site.write_fleet(&lab, GOOD, &first)?.done(&["upgrade"])?;
     assert_eq!(host.run(running_build)?, "one");
     assert_eq!(host.run("lockgate consume orders --from-beginning --exit-at-end")?, "kept\n");
 
