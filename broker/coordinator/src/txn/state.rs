@@ -258,9 +258,12 @@ impl Transaction {
     ) -> Result<EndAction, ResponseError> {
         let bumps_epoch = client_version >= TRANSACTION_VERSION_2;
         if bumps_epoch && self.is_ended(producer) {
-            let same = self.status
-                == if commit { TransactionStatus::CompleteCommit } else { TransactionStatus::CompleteAbort };
-            return if same { Ok(EndAction::AlreadyEnded) } else { Err(ResponseError::InvalidTxnState) };
+            return match (self.status, commit) {
+                // The transaction has timed out. Kafka Streams recovers from this error, but not from an invalid state.
+                (TransactionStatus::CompleteAbort, true) => Err(ResponseError::ProducerFenced),
+                (TransactionStatus::CompleteCommit, false) => Err(ResponseError::InvalidTxnState),
+                _ => Ok(EndAction::AlreadyEnded),
+            };
         }
         self.check(producer)?;
         let prepare = Ok(EndAction::Prepare { needs_producer_id: bumps_epoch && self.epoch >= LAST_EPOCH });
@@ -406,6 +409,13 @@ mod tests {
         assert_eq!(complete.end((7, 0), true, 1), Ok(EndAction::AlreadyEnded));
         assert_eq!(complete.end((7, 0), false, 1), Err(ResponseError::InvalidTxnState));
         assert_eq!(initialized().end((7, 0), true, 1), Err(ResponseError::InvalidTxnState));
+    }
+
+    #[test]
+    fn commit_after_a_timeout_fences_the_producer() {
+        let aborted = ongoing(2).prepared_with_bump(false, 2, None, 12).completed(14);
+        assert_eq!(aborted.end((7, 0), true, 2), Err(ResponseError::ProducerFenced));
+        assert_eq!(aborted.end((7, 0), false, 2), Ok(EndAction::AlreadyEnded));
     }
 
     #[test]
