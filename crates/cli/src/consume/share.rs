@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use krafka::admin::{AdminClient, ListOffsetsOptions};
 use krafka::share_consumer::{AcknowledgementMode, AcquireMode, ShareConsumer};
-use krafka::{ConsumerRecord, KrafkaError};
+use krafka::{ConsumerRecord, Kafka, KrafkaError};
 use lockgate_client::admin::{GroupKind, OffsetSpec, TopicPartition};
 use lockgate_client::{Admin, ErrorCode};
 
@@ -19,6 +20,7 @@ const MAX_POLL_RECORDS: u16 = 500;
 /// Kafka stores a start offset only with the first acknowledgement. A partition without one has nothing to deliver if no record
 /// has come for this long.
 const IDLE_WITHOUT_START: Duration = Duration::from_secs(10);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum Acknowledgement {
@@ -33,6 +35,8 @@ pub(super) enum Acknowledgement {
 pub(super) struct ShareReader {
     admin: Admin,
     consumer: ShareConsumer,
+    /// Its clients share the cache of leaders with `consumer`.
+    kafka: Kafka,
     read_check: ReadCheck,
     group: String,
     acknowledgement: Acknowledgement,
@@ -55,7 +59,8 @@ impl ShareReader {
         if args.from_beginning {
             start_at_beginning(&admin, group, partitions).await?;
         }
-        let builder = admin.kafka().await?.share_consumer(group).metrics_push(false);
+        let kafka = admin.kafka().await?;
+        let builder = kafka.share_consumer(group).metrics_push(false);
         let mut builder = builder.acknowledgement_mode(AcknowledgementMode::Explicit);
         if let Some(count) = args.max_messages {
             // A record that is acquired and not printed loses one of its deliveries.
@@ -68,11 +73,24 @@ impl ShareReader {
         let acknowledgement = args.acknowledge.unwrap_or(Acknowledgement::Accept);
         let now = Instant::now();
         let group = group.to_owned();
-        Ok(Self { admin, consumer, read_check, group, acknowledgement, ends, next_end_check: now, idle_since: now })
+        Ok(Self {
+            admin,
+            consumer,
+            kafka,
+            read_check,
+            group,
+            acknowledgement,
+            ends,
+            next_end_check: now,
+            idle_since: now,
+        })
     }
 
     pub(super) async fn run(mut self, printer: Printer<'_>) -> CliResult {
+        let leaders = tokio::spawn(follow_leaders(self.kafka.admin(), self.consumer.clone()));
         let read = printer.print_all(&mut self).await;
+        leaders.abort();
+
         // Releases the records that were not printed and leaves the group, also after an error.
         let closed = self.consumer.close().await;
         read?;
@@ -137,6 +155,25 @@ impl RecordSource for ShareReader {
 
     async fn settle(&self, printed: &[ConsumerRecord], _unprinted: &[ConsumerRecord]) -> CliResult {
         self.acknowledge(printed).await
+    }
+}
+
+/// krafka's share consumer stops fetching from a partition whose leader it has once found missing, and never asks again. ListOffsets
+/// renews the leaders that are missing or wrong.
+async fn follow_leaders(client: AdminClient, consumer: ShareConsumer) {
+    loop {
+        tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
+        let mut ends = Vec::new();
+        for (topic, partitions) in consumer.assignment() {
+            for partition in partitions {
+                ends.push((
+                    krafka::consumer::TopicPartition::new(&topic, partition),
+                    krafka::admin::OffsetSpec::Latest,
+                ));
+            }
+        }
+        // `ReadCheck` reports a partition that cannot be read.
+        _ = client.list_offsets(ends, ListOffsetsOptions::default()).await;
     }
 }
 
