@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap_complete::Shell;
+use lockgate::cli::{command, help_command};
 
 fn main() -> anyhow::Result<()> {
     let folder = PathBuf::from(std::env::args_os().nth(1).context("usage: manual FOLDER")?);
@@ -13,10 +14,10 @@ fn main() -> anyhow::Result<()> {
         std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
     }
     // The version lacks the mark of a development build, because the packages have a release build.
-    let command = || lockgate::cli::command().version(env!("CARGO_PKG_VERSION"));
-    clap_mangen::generate_to(command(), &pages)?;
+    let version = env!("CARGO_PKG_VERSION");
+    clap_mangen::generate_to(help_command().version(version), &pages)?;
     for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
-        clap_complete::generate_to(shell, &mut command(), "lockgate", &completions)?;
+        clap_complete::generate_to(shell, &mut command().version(version), "lockgate", &completions)?;
     }
     Ok(())
 }

@@ -330,6 +330,8 @@ tests:
       - {series: 'lockgate_cluster_brokers{cluster="restarted"}', values: '3x30'}
       - {series: 'lockgate_shard_leader_epoch{cluster="recreated",host="a",shard="0"}', values: '50x24 1x5'}
       - {series: 'lockgate_cluster_brokers{cluster="recreated"}', values: '3x30'}
+      - {series: 'lockgate_shard_leader_epoch{cluster="restored",host="a",shard="0"}', values: '7x24 100041x5'}
+      - {series: 'lockgate_cluster_brokers{cluster="restored"}', values: '3x30'}
     alert_rule_test:
       - eval_time: 30m
         alertname: LockgateControllerFlapping
@@ -786,3 +788,54 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: "bad", severity: "critical"}
             exp_annotations: {summary: "bad has 0 controllers"}
+  # Consumers on a healthy day.
+  - interval: 1m
+    input_series:
+      - {series: 'lockgate_group_lag{group="nightly",topic="t"}', values: '0+600x60'}
+      - {series: 'lockgate_group_lag_seconds{group="nightly",topic="t"}', values: '0+60x60'}
+      - {series: 'lockgate_group_max_lag_seconds{group="nightly"}', values: '93600x60'}
+      - {series: 'lockgate_group_lag{group="job",topic="t"}', values: '0+600x60'}
+      - {series: 'lockgate_group_lag_seconds{group="job",topic="t"}', values: '0+60x60'}
+      - {series: 'lockgate_group_exempt{group="job",alerts="without_members"}', values: '1x60'}
+      - {series: 'lockgate_group_lag{group="busy",topic="t"}', values: '2000+500x60'}
+      - {series: 'lockgate_group_lag_seconds{group="busy",topic="t"}', values: '4+0.2x60'}
+      - {series: 'lockgate_group_reading{group="busy",topic="t"}', values: '1x60'}
+      - {series: 'lockgate_group_lag{group="kcat",topic="t"}', values: '0+600x60'}
+      - {series: 'lockgate_group_retention_used_ratio{group="kcat",topic="t"}', values: '0.9x60'}
+      - {series: 'lockgate_group_lost_records_total{group="kcat",topic="t"}', values: '0+600x60'}
+      - {series: 'lockgate_group_exempt{group="kcat",alerts="all"}', values: '1x60'}
+      - {series: 'lockgate_group_uncommitted_lag{group="console",topic="t"}', values: '5000x60'}
+      - {series: 'lockgate_group_exempt{group="console",alerts="all"}', values: '1x60'}
+      - {series: 'lockgate_group_lag_seconds{group="new",topic="t"}', values: '590000-600x60'}
+      - {series: 'lockgate_group_reading{group="new",topic="t"}', values: '1x60'}
+      - {series: 'lockgate_group_retention_used_ratio{group="new",topic="t"}', values: '0.97-0.001x60'}
+      - {series: 'lockgate_group_catching_up{group="new",topic="t"}', values: '1x60'}
+      # It commits every ten minutes.
+      - {series: 'lockgate_group_lag_seconds{group="sink",topic="t",partition="0"}', values: '0+60x9 0+60x9 0+60x9 0+60x9 0+60x9 0+60x9 0+60x9'}
+      - {series: 'lockgate_group_stalled_seconds{group="sink",topic="t",partition="0",member="m"}', values: 'stale 60+60x8 stale 60+60x8 stale 60+60x8 stale 60+60x8 stale 60+60x8 stale 60+60x8 stale 60+60x8'}
+      - {series: 'lockgate_group_reading{group="sink",topic="t"}', values: '1x60'}
+    promql_expr_test:
+      - {expr: 'last_over_time(ALERTS{alertstate="firing",alertname=~"LockgateGroup.*"}[1h])', eval_time: 60m, exp_samples: []}
+  # The member of the first group leaves after five minutes, its coordinator fails over, and the record is skipped after half an hour.
+  - interval: 1m
+    input_series:
+      - {series: 'lockgate_group_lag_seconds{group="hangs",topic="t",partition="0"}', values: '0+60x7 stale 540+60x21 0x9'}
+      - {series: 'lockgate_group_stalled_seconds{group="hangs",topic="t",partition="0",member="app at 10.0.0.7"}', values: '_ 50+60x3 stale'}
+      - {series: 'lockgate_group_exempt{group="hangs",alerts="all"}', values: '_x5 1x35'}
+      - {series: 'lockgate_group_lag_seconds{group="slow",topic="t"}', values: '0+30x40'}
+      - {series: 'lockgate_group_reading{group="slow",topic="t"}', values: '1x40'}
+      - {series: 'lockgate_group_lag_seconds{group="crashed",topic="t"}', values: '0+60x40'}
+      - {series: 'lockgate_group_max_lag_seconds{group="crashed"}', values: '1200x40'}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: LockgateGroupLags
+        exp_alerts:
+          - exp_labels: {group: "hangs", topic: "t", partition: "0", member: "app at 10.0.0.7", reason: "stalled", severity: "warning"}
+            exp_annotations: {summary: "The group hangs makes no progress on t: its member app at 10.0.0.7 is stuck"}
+      - eval_time: 32m
+        alertname: LockgateGroupLags
+        exp_alerts:
+          - exp_labels: {group: "slow", topic: "t", reason: "falling_behind", severity: "warning"}
+            exp_annotations: {summary: "The group slow keeps falling behind on t, now by 16m 0s"}
+          - exp_labels: {group: "crashed", topic: "t", reason: "max_lag", severity: "warning"}
+            exp_annotations: {summary: "The group crashed is behind on t by 32m 0s, more than its alert.max.lag.ms"}

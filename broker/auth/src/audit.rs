@@ -140,9 +140,12 @@ impl AuditLog {
         self.log_made(session, operation, resource, "ok");
     }
 
-    /// Logs a change that was made or has failed. Failures are limited like denials.
+    /// Logs a change that was made or has failed. Failures are limited like denials. A redirect is none.
     pub fn log_result(&self, session: &Session, operation: &str, resource: &str, error: Option<ResponseError>) {
         let Some(error) = error else { return self.log_change(session, operation, resource) };
+        if is_redirect(error) {
+            return;
+        }
         // The change may have been stored after the request gave up.
         if error == ResponseError::RequestTimedOut {
             return self.log_made(session, operation, resource, UNKNOWN);
@@ -258,6 +261,21 @@ impl Drop for PendingChange<'_> {
 /// Text without control characters, cut to `max` characters: a name cannot forge or fill a log line.
 fn printable(text: &str, max: usize) -> String {
     text.chars().take(max).map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
+}
+
+/// Whether the error only sends the client to another broker, or lets it wait for one. Every move of a shard causes some.
+pub fn is_redirect(error: ResponseError) -> bool {
+    use ResponseError::*;
+    matches!(
+        error,
+        NotLeaderOrFollower
+            | LeaderNotAvailable
+            | FencedLeaderEpoch
+            | UnknownLeaderEpoch
+            | NotCoordinator
+            | CoordinatorLoadInProgress
+            | NotController
+    )
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ pub mod token;
 mod token_bucket;
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use kafka_protocol::ResponseError;
 
@@ -59,6 +59,13 @@ pub struct Access {
     audit: Arc<AuditLog>,
     /// Whether the groups of the session's token make it an owner of namespaces.
     owns_through_groups: bool,
+    first_denial: Option<Arc<OnceLock<Denial>>>,
+}
+
+/// A resource on which an operation was denied.
+pub struct Denial {
+    pub resource: ResourceType,
+    pub name: String,
 }
 
 impl Session {
@@ -74,7 +81,7 @@ impl Access {
     pub fn new(session: Arc<Session>, image: Arc<CatalogImage>, super_users: Arc<[Principal]>) -> Self {
         let acls = Arc::new(IndexedAcls::new(image.acls.clone()));
         let audit = Arc::new(AuditLog::new(Arc::new(SystemClock)));
-        Self { session, image, super_users, acls, audit, owns_through_groups: true }
+        Self { session, image, super_users, acls, audit, owns_through_groups: true, first_denial: None }
     }
 
     pub fn session(&self) -> &Session {
@@ -119,6 +126,14 @@ impl Access {
 
     pub fn log_denied(&self, operation: Operation, resource: ResourceType, name: &str) {
         self.audit.log_denied(&self.session, operation, resource, name);
+        if let Some(first) = &self.first_denial {
+            first.get_or_init(|| Denial { resource, name: name.to_owned() });
+        }
+    }
+
+    /// Returns a cell that gets the first denial that this access, or a later copy of it, logs.
+    pub fn watch_denials(&mut self) -> Arc<OnceLock<Denial>> {
+        self.first_denial.get_or_insert_default().clone()
     }
 
     /// Whether the session may do the operation on any resource of the type (Kafka's authorizeByResourceType).

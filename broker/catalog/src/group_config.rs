@@ -10,11 +10,13 @@ use super::share_config::{self, ShareGroupSettings};
 use super::streams_config::{self, StreamsConfig};
 use super::topic_config::{ConfigDefinition, ConfigType, ValidValues};
 
+const MAX_LAG: &str = "alert.max.lag.ms";
 const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 const ASSIGNOR_OFFLOAD: &str = "share.assignor.offload.enable";
 /// The configs that are described only if a group sets them, because Kafka hides them or does not have them.
-pub const DESCRIBED_IF_SET: [&str; 7] = [
+pub const DESCRIBED_IF_SET: [&str; 8] = [
+    MAX_LAG,
     ASSIGNOR_OFFLOAD,
     share_config::REDELIVERY_BACKOFF,
     share_config::REDELIVERY_BACKOFF_MAX,
@@ -28,6 +30,14 @@ const INT: i64 = i32::MAX as i64;
 
 /// Every group config, by name.
 pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
+    ConfigDefinition {
+        name: MAX_LAG,
+        broker_name: "",
+        kind: ConfigType::Long,
+        default: "0",
+        valid: ValidValues::Number(0, i64::MAX),
+        doc: "Age of the oldest unread record above which an alert fires, also without members (ms); 0 for none.",
+    },
     ConfigDefinition {
         name: HEARTBEAT_INTERVAL,
         broker_name: "group.consumer.heartbeat.interval.ms",
@@ -249,6 +259,14 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
 /// The config with this name.
 pub fn find(name: &str) -> Option<&'static ConfigDefinition> {
     GROUP_CONFIGS.iter().find(|config| config.name == name)
+}
+
+/// The greatest lag that the group's owner accepts, if there is one.
+pub fn max_lag(group: &str, image: &CatalogImage) -> Option<Duration> {
+    match image.group_configs.get(group)?.get(MAX_LAG)?.trim().parse().ok()? {
+        0 => None,
+        milliseconds => Some(Duration::from_millis(milliseconds)),
+    }
 }
 
 /// The values of the config file under the names of group configs, without those that are Kafka's defaults.

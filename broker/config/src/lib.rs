@@ -246,6 +246,10 @@ pub struct GroupSettings {
     pub consumer_migration_policy: MigrationPolicy,
     /// Subscriptions by regular expression are resolved again at least this often (milliseconds).
     pub consumer_regex_refresh_interval_ms: u64,
+    /// Whether a growing lag raises an alert although no member reads the topic.
+    pub alert_without_members: bool,
+    /// Patterns for the groups that raise no alerts on their lag or their lost records.
+    pub alert_exempt: Vec<String>,
 }
 
 impl GroupSettings {
@@ -306,6 +310,8 @@ impl Default for GroupSettings {
             consumer_assignors: vec!["uniform".to_owned(), "range".to_owned()],
             consumer_migration_policy: MigrationPolicy::Bidirectional,
             consumer_regex_refresh_interval_ms: 600_000,
+            alert_without_members: true,
+            alert_exempt: vec!["console-consumer-*".to_owned()],
         }
     }
 }

@@ -5,6 +5,9 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
+use lockgate_auth::Denial;
+use lockgate_auth::audit::is_redirect;
+use lockgate_catalog::acl::ResourceType;
 use lockgate_common::display::{code_name, printable};
 use lockgate_messages::*;
 use lockgate_monitoring::metrics::LogLimiter;
@@ -22,13 +25,38 @@ pub fn topic_name(services: &Services, name: &str, id: Uuid) -> String {
     image.topic_by_id(id).or(image.topic(name)).map(|topic| topic.name.to_string()).unwrap_or_default()
 }
 
+/// Whether healthy clients get the error in a rebalance, between two transactions or when a shard moves, and handle it themselves.
+fn is_routine(error: ResponseError) -> bool {
+    use ResponseError::*;
+    is_redirect(error)
+        || matches!(
+            error,
+            MemberIdRequired
+                | RebalanceInProgress
+                | CoordinatorNotAvailable
+                | ConcurrentTransactions
+                | ShareSessionNotFound
+                | InvalidShareSessionEpoch
+        )
+}
+
 impl RequestContext {
     pub(crate) fn count_error(&self, api: ApiKey, code: i16, topic: &str, detail: &str) {
-        match ResponseError::try_from_code(code) {
-            // These two are steps of every rebalance.
-            None | Some(ResponseError::MemberIdRequired | ResponseError::RebalanceInProgress) => {}
-            Some(error) => self.activity.count_error(format!("{api:?} {}", code_name(error)), topic, detail),
+        if let Some(error) = ResponseError::try_from_code(code)
+            && !is_routine(error)
+        {
+            self.activity.count_error(format!("{api:?} {}", code_name(error)), topic, detail);
         }
+    }
+
+    pub(crate) fn count_denial(&self, api: ApiKey, denial: &Denial) {
+        let error = match denial.resource {
+            ResourceType::Topic => ResponseError::TopicAuthorizationFailed,
+            ResourceType::Group => ResponseError::GroupAuthorizationFailed,
+            ResourceType::TransactionalId => ResponseError::TransactionalIdAuthorizationFailed,
+            _ => ResponseError::ClusterAuthorizationFailed,
+        };
+        self.activity.count_error_on(format!("{api:?} {}", code_name(error)), denial.resource, &denial.name, "");
     }
 
     /// Counts the errors in the responses that applications depend on. Kafka's responses have no common field for them.
@@ -58,7 +86,12 @@ impl RequestContext {
             }
         } else if let Some(MetadataResponse { topics, .. }) = response.downcast_ref() {
             for topic in topics {
-                count(topic.error_code, topic.name.as_ref().map_or("", |name| name));
+                let name = topic.name.as_ref().map_or("", |name| name);
+                // Kafka Streams looks for its own topics before it creates them.
+                let is_of_streams = name.ends_with("-repartition") || name.ends_with("-changelog");
+                if !is_of_streams || topic.error_code != ResponseError::UnknownTopicOrPartition.code() {
+                    count(topic.error_code, name);
+                }
             }
         } else if let Some(OffsetCommitResponse { topics, .. }) = response.downcast_ref() {
             for topic in topics {
@@ -77,7 +110,7 @@ impl RequestContext {
             ResponseError::InvalidTimestamp => "the topic's message.timestamp configs do not allow it",
             _ => {
                 // Denials have a counter of their own.
-                if error != ResponseError::TopicAuthorizationFailed {
+                if error != ResponseError::TopicAuthorizationFailed && !is_routine(error) {
                     services.metrics.count_failed_batch();
                 }
                 return self.count_error(ApiKey::Produce, error.code(), topic, "");

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use kafka_protocol::ResponseError;
 use lockgate_auth::authorize;
 use lockgate_messages::*;
 use lockgate_protocol::api::{Handler, for_each_api};
@@ -47,14 +48,18 @@ pub async fn dispatch<M: Send>(
         drop(memory);
         return response;
     }
-    let fetch_request = request.decode()?;
+    let fetch_request: FetchRequest = request.decode()?;
+    // `lockgate consume` tests its rights with a fetch of no bytes beyond the end.
+    let expected_code = if fetch_request.max_bytes == 0 { ResponseError::OffsetOutOfRange.code() } else { 0 };
     let correlation_id = request.correlation_id;
     if memory.is_some() {
         context.detach();
     }
     let response = fetch(&services, &context, fetch_request, (request, memory)).await;
     for topic in &response.topics {
-        if let Some(failed) = topic.partitions.iter().find(|partition| partition.error_code != 0) {
+        if let Some(failed) =
+            topic.partitions.iter().find(|partition| ![0, expected_code].contains(&partition.error_code))
+        {
             context.count_error(ApiKey::Fetch, failed.error_code, &topic_name(&services, &topic.name, topic.id), "");
         }
     }
@@ -124,18 +129,19 @@ async fn handle<R: RequestHandler>(
     request: &EncodedRequest,
 ) -> Result<ThrottledResponse, ProtocolError> {
     let decoded = R::decode_request(request)?;
-    let access = services.access(&context.session);
-    let response = match authorize(decoded, access) {
-        Ok(authorized) => {
-            let response = R::handle(services, context, authorized).await;
-            context.count_errors_in(request.api.key, &response);
-            response
-        }
-        Err((refusal, decoded)) => {
-            context.count_error(request.api.key, refusal.0.code(), "", "");
-            R::refuse(refusal, &decoded, context)
-        }
+    let mut access = services.access(&context.session);
+    let denial = access.watch_denials();
+    let (response, refusal) = match authorize(decoded, access) {
+        Ok(authorized) => (R::handle(services, context, authorized).await, None),
+        Err((refusal, decoded)) => (R::refuse(refusal, &decoded, context), Some(refusal)),
     };
+
+    match (denial.get(), refusal) {
+        (Some(denial), _) => context.count_denial(request.api.key, denial),
+        (None, Some(refusal)) => context.count_error(request.api.key, refusal.0.code(), "", ""),
+        (None, None) => context.count_errors_in(request.api.key, &response),
+    }
+
     let response = R::encode_response(response, request)?;
     // Handlers of quotas, such as CreateTopics, report it in their response.
     let throttle_ms = throttle_time_ms(request.api, context.version, &response);

@@ -177,6 +177,7 @@ impl Server {
             store,
             requests,
             lag_round: Default::default(),
+            wakefulness: Default::default(),
             tls: listener_tls.chain(http_tls.map(|tls| ("http".into(), tls))).collect(),
             stage: watch::Sender::new(StartStage::Starting),
             cluster: cluster.as_ref().map(|cluster| cluster.observer.clone()),

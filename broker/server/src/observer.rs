@@ -24,6 +24,7 @@ use tokio::sync::watch;
 
 use super::lag::LagRound;
 use super::metrics_targets::{metrics_address, targets};
+use super::problems::Wakefulness;
 
 const NO_CONTACT: &str = "no recent contact with the controller";
 
@@ -53,6 +54,7 @@ pub(super) struct ServerObserver {
     /// The host that the first listener advertises.
     pub(super) host: String,
     pub(super) lag_round: ArcSwap<LagRound>,
+    pub(super) wakefulness: Wakefulness,
 }
 
 impl ServerObserver {
@@ -114,14 +116,7 @@ impl ServerObserver {
     /// Groups with their lag, and the number of omitted series.
     fn single_groups(&self, image: &CatalogImage) -> (Vec<ObservedGroup>, usize) {
         let (groups, omitted) = self.services.groups.series(image, MAX_GROUP_SERIES);
-        let observed = groups.into_iter().map(|group| ObservedGroup {
-            state: group.state.name(),
-            members: group.members,
-            rebalances: group.rebalances,
-            lags: self.lags(&group),
-            group: group.group,
-        });
-        (observed.collect(), omitted)
+        (groups.into_iter().map(|group| self.observe_group(group, image)).collect(), omitted)
     }
 
     fn observe(&self) -> ObservedState {

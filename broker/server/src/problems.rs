@@ -1,6 +1,7 @@
 //! Finds this broker's problems, for the cluster's status, the console, the metrics and the log.
 
 use std::io;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use lockgate_cluster::runtime::ClusterObserver;
@@ -8,6 +9,7 @@ use lockgate_common::extensions::BrokerProblem;
 use lockgate_common::ticks::sleep_about;
 use lockgate_monitoring::metrics::LogLimiter;
 use lockgate_store_bucket::requests::RequestKind;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::observer::{ServerObserver, StartStage};
@@ -28,6 +30,31 @@ const CLIENT_ID_POSITION: usize = 8;
 /// Its first request is shorter than this (bytes).
 const MAX_FIRST_REQUEST: u32 = 256;
 
+/// Notices pauses of the process, as during the migration of its machine. The bucket cannot answer a broker that does not run.
+#[derive(Default)]
+pub(super) struct Wakefulness(Mutex<Option<Range<Instant>>>);
+
+impl Wakefulness {
+    /// A gap of this length between two checks is a pause.
+    const PAUSE: Duration = Duration::from_secs(5);
+
+    /// The time since the last pause. Before the first check, none is known.
+    fn awake_for(&self, now: Instant) -> Duration {
+        match &*self.0.lock() {
+            Some(awake) if now - awake.end >= Self::PAUSE => Duration::ZERO,
+            Some(awake) => now - awake.start,
+            None => Duration::MAX,
+        }
+    }
+
+    fn check(&self, now: Instant) {
+        match &mut *self.0.lock() {
+            Some(awake) if now - awake.end < Self::PAUSE => awake.end = now,
+            other => *other = Some(now..now),
+        }
+    }
+}
+
 pub(super) struct BucketOutage {
     pub(super) duration: Duration,
     /// The HTTP status and the error's code.
@@ -42,8 +69,12 @@ impl ServerObserver {
         // After a long wait a shard is released and its pending writes are gone. Then only the bucket's responses
         // show the problem.
         let undurable = self.cluster.as_ref().and_then(ClusterObserver::oldest_pending_write);
-        let duration =
-            unanswered.max(undurable).max(requests.writes_failing_for()).filter(|it| *it >= BUCKET_TIMEOUT)?;
+        let waited = unanswered.max(undurable).max(requests.writes_failing_for())?;
+        let duration = waited.min(self.wakefulness.awake_for(Instant::now()));
+        if duration < BUCKET_TIMEOUT {
+            return None;
+        }
+
         let error = requests.last_error().unwrap_or_else(|| "no response".to_owned());
         let message = if unanswered >= Some(BUCKET_TIMEOUT) {
             format!("the bucket does not answer or refuses requests: {error}")
@@ -75,6 +106,7 @@ impl ServerObserver {
         let limiter = LogLimiter::new(LOG_INTERVAL, LOGGED_PROBLEMS);
         let interval = if self.cluster.is_some() { CHECK_INTERVAL } else { SINGLE_BROKER_CHECK_INTERVAL };
         loop {
+            self.wakefulness.check(Instant::now());
             let problems = self.problems();
             for BrokerProblem { kind, message } in &problems {
                 if limiter.admit(message.clone(), Instant::now()).is_some() {
@@ -124,6 +156,20 @@ mod tests {
         let mut response = Vec::new();
         let _ = explain_refusal(tokio::io::join(request, &mut response), "why").await;
         response
+    }
+
+    #[test]
+    fn time_awake_begins_again_after_a_pause() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let wakefulness = Wakefulness::default();
+        for second in 0..=30 {
+            wakefulness.check(at(second));
+        }
+        assert_eq!(wakefulness.awake_for(at(31)).as_secs(), 31);
+        assert_eq!(wakefulness.awake_for(at(50)).as_secs(), 0, "a scrape may come before the next check");
+        wakefulness.check(at(50));
+        assert_eq!(wakefulness.awake_for(at(51)).as_secs(), 1);
     }
 
     #[tokio::test]

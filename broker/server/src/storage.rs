@@ -61,7 +61,7 @@ pub(super) async fn open(
     }
 
     let bootstrap = ClusterBootstrap::open(bucket, config, &names, clock, &obstacle).await?;
-    Ok(BrokerStorage::join_cluster(bootstrap, config, bound, leave))
+    Ok(BrokerStorage::join_cluster(bootstrap, config, bound, metrics, leave))
 }
 
 impl BrokerStorage {
@@ -109,12 +109,14 @@ impl BrokerStorage {
         bootstrap: ClusterBootstrap,
         config: &Config,
         bound: &[BoundListener],
+        metrics: Arc<Metrics>,
         leave: CancellationToken,
     ) -> Self {
         let bucket = bootstrap.uncounted_bucket.clone();
         let trust = bootstrap.trust.clone();
         let advertised = advertised_listeners(bound, bootstrap.host(), metrics_address(&config.http, bootstrap.host()));
         let joined = bootstrap.join(config, advertised, leave);
+        joined.store.observe_flushes(move |took| metrics.flush_seconds.observe(took.as_secs_f64()));
         Self {
             trust,
             store: joined.store.clone(),

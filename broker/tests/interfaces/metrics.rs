@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lockgate_monitoring::metrics::{
-    AutoChoice, Metrics, ObservedCluster, ObservedGroup, ObservedRequests, ObservedShard, ObservedState,
-    ObservedThrottle, PartitionLag, RequestOutcome,
+    AutoChoice, Exemption, Metrics, ObservedCluster, ObservedGroup, ObservedRequests, ObservedShard, ObservedState,
+    ObservedThrottle, PartitionLag, RequestOutcome, Stall,
 };
 
 /// Every metric of a scrape.
@@ -66,12 +66,18 @@ fn observed() -> ObservedState {
             state: "Stable",
             members: 1,
             rebalances: 1,
+            has_only_sums: false,
+            max_lag_seconds: Some(1),
+            exemption: Some(Exemption::All),
             lags: vec![
                 PartitionLag {
                     topic: "orders".into(),
                     partition: 0,
                     seconds: Some(1),
                     lost: Some(1),
+                    has_member: true,
+                    retention_used: 1.0,
+                    stall: Some(Stall { member: "app".to_owned(), seconds: 1 }),
                     ..Default::default()
                 },
                 PartitionLag { is_uncommitted: true, ..Default::default() },

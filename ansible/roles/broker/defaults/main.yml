@@ -6,6 +6,7 @@ broker_package_version: ""
 broker_cluster_url: ""
 broker_allow_move: false
 broker_topic_deletion_grace_ms: 0
+broker_alert_without_members: true
 broker_acknowledge: ""
 broker_journal_wait_ms: 0
 broker_backup_interval_ms: 0

@@ -33,6 +33,10 @@ argument_specs:
         description: Time for which a deleted topic can be restored, in milliseconds. With 0 the setting is not written, which means none.
         type: int
         default: 0
+      broker_alert_without_members:
+        description: Whether a group without members raises an alert when its lag grows. If false, it needs the config C(alert.max.lag.ms).
+        type: bool
+        default: true
       broker_acknowledge:
         description:
           - What producers with C(acks=all) wait for in a cluster, the bucket or the memory of three brokers.

@@ -39,12 +39,12 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.cluster }} has {{ $value }} controllers"}
       # The epoch of shard 0 also counts controllers between two scrapes, and on brokers that are not scraped.
-      # A rolling restart changes the controller at most once for each broker.
+      # A rolling restart changes the controller at most once for each broker. A restore raises the epoch by about 100,000.
       - alert: LockgateControllerFlapping
         expr: >-
           max by (cluster) (max_over_time(lockgate_shard_leader_epoch{shard="0"}[2m]))
           - min by (cluster) (min_over_time(lockgate_shard_leader_epoch{shard="0"}[10m]))
-          > max by (cluster) (max_over_time(lockgate_cluster_brokers[10m])) + 2
+          > max by (cluster) (max_over_time(lockgate_cluster_brokers[10m])) + 2 < 50000
           unless on (cluster) lockgate:bucket_outage
         labels: {severity: critical}
         annotations: {summary: "The controller of {{ $labels.cluster }} has changed {{ $value }} times in ten minutes"}
@@ -196,24 +196,73 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations: {summary: "The group {{ $labels.group }} keeps rebalancing"}
-      # The lag is missing for some seconds after a failover, which must not begin the wait again.
+      # The series of a group are missing for some seconds after a failover, which must not begin a wait again.
+      - record: partition:lockgate_group_unread_since:timestamp
+        expr: >-
+          min by (cluster, group, topic, partition) (timestamp(lockgate_group_lag_seconds) - lockgate_group_lag_seconds)
+          unless on (cluster, group, topic, partition) lockgate_group_uncommitted_lag
+      - record: group:lockgate_group_lag_seconds:max
+        expr: max by (cluster, group, topic) (lockgate_group_lag_seconds unless lockgate_group_uncommitted_lag)
+      # A consumer that hangs leaves its group after max.poll.interval.ms. So a stall is remembered, with its member and the time of its
+      # record, until the oldest unread record is a later one.
+      - record: partition:lockgate_group_stalled:timestamp
+        expr: >-
+          (last_over_time(partition:lockgate_group_stalled:timestamp[2m])
+          > on (cluster, group, topic, partition) group_left () last_over_time(partition:lockgate_group_unread_since:timestamp[2m]) - 30)
+          or on (cluster, group, topic, partition)
+          (max by (cluster, group, topic, partition, member) (lockgate_group_stalled_seconds > 180) * 0
+          + on (cluster, group, topic, partition) group_left ()
+          (partition:lockgate_group_unread_since:timestamp or max by (cluster, group, topic, partition) (lockgate_group_stalled_seconds) * 0)
+          unless on (cluster, group) lockgate_group_exempt{alerts="all"})
       - alert: LockgateGroupLags
-        expr: last_over_time(group:lockgate_group_lag:sum[2m]) > 1000 and deriv(group:lockgate_group_lag:sum[15m]) > 0
+        expr: partition:lockgate_group_stalled:timestamp unless on (cluster, group) last_over_time(lockgate_group_max_lag_seconds[2m])
+        for: 10m
+        labels: {severity: warning, reason: stalled}
+        annotations: {summary: "The group {{ $labels.group }} makes no progress on {{ $labels.topic }}: its member {{ $labels.member }} is stuck"}
+      - alert: LockgateGroupLags
+        expr: >-
+          last_over_time(group:lockgate_group_lag_seconds:max[2m]) > 300 and deriv(group:lockgate_group_lag_seconds:max[10m]) > 0.02
+          and on (cluster, group, topic) last_over_time(lockgate_group_reading[2m])
+          unless on (cluster, group, topic) partition:lockgate_group_stalled:timestamp
+          unless on (cluster, group) (lockgate_group_max_lag_seconds or lockgate_group_exempt{alerts="all"})
+        for: 15m
+        labels: {severity: warning, reason: falling_behind}
+        annotations: {summary: "The group {{ $labels.group }} keeps falling behind on {{ $labels.topic }}, now by {{ $value | humanizeDuration }}"}
+      - alert: LockgateGroupLags
+        expr: >-
+          last_over_time(group:lockgate_group_lag_seconds:max[2m])
+          > on (cluster, group) group_left () max by (cluster, group) (last_over_time(lockgate_group_max_lag_seconds[2m]))
+        for: 3m
+        labels: {severity: warning, reason: max_lag}
+        annotations: {summary: "The group {{ $labels.group }} is behind on {{ $labels.topic }} by {{ $value | humanizeDuration }}, more than its alert.max.lag.ms"}
+      # For groups without members, and for all groups on brokers before 0.5.0.
+      - alert: LockgateGroupLags
+        expr: >-
+          last_over_time(group:lockgate_group_lag:sum[2m]) > 1000 and deriv(group:lockgate_group_lag:sum[15m]) > 0
+          unless on (cluster, group, topic) lockgate_group_reading
+          unless on (cluster, group) (lockgate_group_max_lag_seconds or lockgate_group_exempt)
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "The group {{ $labels.group }} is behind on {{ $labels.topic }} by {{ $value | humanize }} records"}
       - alert: LockgateGroupNotCommitting
-        expr: sum by (cluster, group, topic) (last_over_time(lockgate_group_uncommitted_lag[1m])) > 1000
+        expr: >-
+          sum by (cluster, group, topic) (last_over_time(lockgate_group_uncommitted_lag[1m])) > 1000
+          unless on (cluster, group) last_over_time(lockgate_group_exempt{alerts="all"}[1m])
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "The group {{ $labels.group }} commits nothing in partitions of {{ $labels.topic }}"}
       - alert: LockgateGroupNearRetention
-        expr: max by (cluster, group, topic) (lockgate_group_retention_used_ratio) > 0.8
+        expr: >-
+          max by (cluster, group, topic) (lockgate_group_retention_used_ratio) > 0.8
+          unless on (cluster, group, topic) lockgate_group_catching_up == 1
+          unless on (cluster, group) lockgate_group_exempt{alerts="all"}
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "Retention will soon delete records of {{ $labels.topic }} that {{ $labels.group }} has not read"}
       - alert: LockgateGroupLostRecords
-        expr: sum by (cluster, group, topic) (increase(lockgate_group_lost_records_total[30m])) > 0
+        expr: >-
+          sum by (cluster, group, topic) (increase(lockgate_group_lost_records_total[30m])) > 0
+          unless on (cluster, group) last_over_time(lockgate_group_exempt{alerts="all"}[30m])
         labels: {severity: warning}
         annotations: {summary: "Records of {{ $labels.topic }} were deleted before {{ $labels.group }} read them"}
       - alert: LockgateGroupsOmitted

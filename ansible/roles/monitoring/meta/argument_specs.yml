@@ -13,6 +13,7 @@ argument_specs:
       monitoring_receiver:
         description:
           - Receiver of alerts in the format of Alertmanager's configuration, without its name, such as one with C(webhook_configs).
+          - If it has another such receiver under the key C(warnings), that one gets the warnings, and this one only critical alerts.
           - Without it Alertmanager shows alerts but sends no notifications.
         type: dict
         default: {}

@@ -365,6 +365,15 @@ const GROUPS: &[Setting] = &[
         "Subscriptions by regular expression are resolved again at least this often, and when topics change \
          (milliseconds). Kafka's `group.consumer.regex.refresh.interval.ms`.",
     ),
+    setting(
+        "alert_without_members",
+        "Whether [groups without members](monitoring.md#alerts-on-consumers) raise an alert when their lag grows. With \
+         `false`, only those with `alert.max.lag.ms` do, and those that have committed for less than an hour raise none.",
+    ),
+    setting(
+        "alert_exempt",
+        "Groups that raise no alerts on their lag, commits or lost records. `*` stands for any text.",
+    ),
 ];
 
 const TRANSACTIONS: &[Setting] = &[

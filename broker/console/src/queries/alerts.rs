@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lockgate_cluster_state::view::Membership;
 use lockgate_common::extensions::{LimitUsage, NoticedDamage};
-use lockgate_monitoring::metrics::{ObservedShare, ObservedState};
+use lockgate_monitoring::metrics::{Exemption, ObservedGroup, ObservedShare, ObservedState};
 use serde::{Deserialize, Serialize};
 
 use super::history::{History, SAMPLE_MS, Sample};
@@ -15,6 +15,8 @@ const RUNBOOKS: &str = include_str!("../../runbooks.md");
 const DAY_SECONDS: i64 = 86_400;
 pub(crate) const BROKER_GONE: &str = "LockgateBrokerGone";
 const BROKER_GONE_FOR: Duration = Duration::from_secs(600);
+const STALLED_SECONDS: u64 = 780;
+const FAR_BEHIND_SECONDS: u64 = 300;
 const RECORD_STUCK_AFTER: Duration = Duration::from_secs(600);
 const RECORDS_DISCARDED_FOR: Duration = Duration::from_secs(900);
 
@@ -86,22 +88,35 @@ fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool)
 
 pub(super) fn firing(state: &ObservedState, history: &History, is_visible: impl Fn(&str) -> bool) -> Vec<Alert> {
     let own = conditions(state, history).into_iter().filter(|(_, holds)| *holds).map(|(name, _)| Alert::new(name));
-    let falls_behind = |group: &str| {
-        history
-            .lags_of(group)
-            .last_chunk::<16>()
-            .is_some_and(|[(_, first), .., (_, last)]| *first > 1_000 && last > first)
-    };
     let mut alerts: Vec<_> = own.collect();
-    for group in state.single_groups.iter().filter(|group| is_visible(&group.group)) {
-        if falls_behind(&group.group) {
+    for group in &state.single_groups {
+        if !is_visible(&group.group) || group.exemption == Some(Exemption::All) {
+            continue;
+        }
+        if lags(group, history) {
             alerts.push(Alert::of_group("LockgateGroupLags", &group.group));
         }
-        if group.lags.iter().any(|lag| lag.retention_used > 0.8) {
+        if group.lags.iter().any(|lag| lag.is_near_retention() && !lag.is_catching_up) {
             alerts.push(Alert::of_group("LockgateGroupNearRetention", &group.group));
         }
     }
     alerts
+}
+
+/// The history has only the lag in records, so its growth stands for that of the lag in time.
+fn lags(group: &ObservedGroup, history: &History) -> bool {
+    let seconds = group.lags.iter().filter(|lag| !lag.is_uncommitted).filter_map(|lag| lag.seconds).max().unwrap_or(0);
+    if let Some(limit) = group.max_lag_seconds {
+        return seconds > limit;
+    }
+    if group.lags.iter().filter_map(|lag| lag.stall.as_ref()).any(|stall| stall.seconds > STALLED_SECONDS) {
+        return true;
+    }
+
+    let samples = history.lags_of(&group.group);
+    let Some([(_, first), .., (_, last)]) = samples.last_chunk::<16>() else { return false };
+    let matters = if group.members > 0 { seconds > FAR_BEHIND_SECONDS } else { group.exemption.is_none() };
+    matters && *first > 1_000 && last > first
 }
 
 pub(super) fn of_lost_brokers(membership: &Membership) -> Vec<Alert> {

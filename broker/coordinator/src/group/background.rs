@@ -144,7 +144,7 @@ impl GroupCoordinator {
                 self.remove_offsets(entry, group, removable, now)
             });
             if let Err(code) = removed {
-                tracing::warn!(group = %group.id, %code, "expired offsets cannot be removed");
+                tracing::info!(group = %group.id, %code, "expired offsets cannot be removed");
                 return false;
             }
             if !group.is_disposable() {
@@ -157,7 +157,7 @@ impl GroupCoordinator {
                 return true;
             }
             if let Err(code) = self.delete(entry, group, now) {
-                tracing::warn!(group = %group.id, %code, "empty group cannot be removed");
+                tracing::info!(group = %group.id, %code, "empty group cannot be removed");
             }
             false
         })

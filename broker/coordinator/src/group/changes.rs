@@ -287,7 +287,9 @@ impl GroupCoordinator {
 
     /// Returns the error code for a failed append.
     pub(super) fn append_failed(&self, entry: &GroupEntry, error: &LogError) -> ResponseError {
-        tracing::warn!(group = %entry.id, partition = entry.partition, %error, "group records cannot be stored");
+        if !error.is_not_leader() {
+            tracing::warn!(group = %entry.id, partition = entry.partition, %error, "group records cannot be stored");
+        }
         append_error_code(error).unwrap_or_else(|| {
             self.runtime.schedule_reload(entry);
             ResponseError::NotCoordinator

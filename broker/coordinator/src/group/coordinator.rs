@@ -176,7 +176,7 @@ impl GroupCoordinator {
         self: &Arc<Self>,
         requester: &Requester,
         identity: &MemberIdentity,
-        offsets: Vec<(TopicPartition, OffsetCommitValue)>,
+        mut offsets: Vec<(TopicPartition, OffsetCommitValue)>,
     ) -> Result<(), ResponseError> {
         if identity.group.len() > MAX_NAME_BYTES {
             return Err(ResponseError::InvalidGroupId);
@@ -191,6 +191,9 @@ impl GroupCoordinator {
             self.place_offsets(&entry, group, now)?;
             if !group.has_room_for(&offsets, self.memory.room(Some(requester))) {
                 return Err(ResponseError::InvalidCommitOffsetSize);
+            }
+            for (_, value) in &mut offsets {
+                value.second_of_first_hour = group.offsets.second_of_first_hour(value.commit_timestamp);
             }
             self.write_offsets(&entry, group, offsets, now).map_err(|code| match code {
                 ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge => {

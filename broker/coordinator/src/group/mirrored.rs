@@ -155,6 +155,7 @@ fn commit_values(
                 metadata: metadata.into(),
                 commit_timestamp: COPIED_TIMESTAMP,
                 expire_timestamp: None,
+                second_of_first_hour: None,
                 topic_id: Some(topic.id),
             };
             values.push(((topic.name.as_str().into(), partition), value));

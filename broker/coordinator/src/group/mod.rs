@@ -11,6 +11,7 @@ mod changes;
 mod classic;
 mod consumer;
 mod coordinator;
+mod first_hour;
 pub mod limits;
 mod loaded;
 mod member;
@@ -53,7 +54,7 @@ pub use queries::{GroupCounts, GroupDescription, GroupListing, GroupType, Member
 pub use records::OffsetCommitValue;
 #[cfg(fuzzing)]
 pub use records::fuzz as fuzz_records;
-pub use series::{CommittedOffset, GroupSeries};
+pub use series::{CommittedOffset, GroupSeries, PartitionOwner};
 pub use share::{
     LoadedShareState, ShareGroupDescription, ShareGroupMemberDescription, ShareHeartbeatRequest, ShareOffset,
     ShareStateLoad, ShareStateWrite, StartOffset,

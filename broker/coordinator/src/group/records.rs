@@ -10,6 +10,7 @@
 //!
 //! Other keys belong to features that Lockgate does not have, and are ignored.
 
+use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -43,6 +44,8 @@ pub struct OffsetCommitValue {
     pub commit_timestamp: i64,
     /// Milliseconds since 1970. Only if an old client has requested its own retention time.
     pub expire_timestamp: Option<i64>,
+    /// For a commit within an hour of the group's first one: the second of that hour, from 1. The coordinator sets it.
+    pub second_of_first_hour: Option<NonZeroU16>,
     /// Id of the topic. `None` in records of older versions, and together with an expiry time.
     pub topic_id: Option<Uuid>,
 }
@@ -82,6 +85,8 @@ const GROUP_VALUE: i16 = 3;
 /// Latest and first flexible version of both values.
 const LATEST: i16 = 4;
 const TOPIC_ID_TAG: u32 = 0;
+/// Far from Kafka's tags. Kafka's tools and earlier releases skip it.
+const FIRST_HOUR_TAG: u32 = 10_000;
 
 impl OffsetsTopicKey {
     pub(super) fn encode(&self) -> Bytes {
@@ -135,7 +140,13 @@ impl OffsetCommitValue {
         value.put_i64(self.commit_timestamp);
         match (self.expire_timestamp, self.topic_id) {
             (Some(expire), _) => value.put_i64(expire),
-            (None, Some(topic)) => value.put_tagged_fields(&[(TOPIC_ID_TAG, Bytes::copy_from_slice(topic.as_bytes()))]),
+            (None, Some(topic)) => {
+                let mut fields = vec![(TOPIC_ID_TAG, Bytes::copy_from_slice(topic.as_bytes()))];
+                if let Some(second) = self.second_of_first_hour {
+                    fields.push((FIRST_HOUR_TAG, Bytes::copy_from_slice(&second.get().to_be_bytes())));
+                }
+                value.put_tagged_fields(&fields);
+            }
             (None, None) => {}
         }
         value.finish()
@@ -149,12 +160,15 @@ impl OffsetCommitValue {
             metadata: reader.read_string()?,
             commit_timestamp: reader.read_i64()?,
             expire_timestamp: if version == 1 { Some(reader.read_i64()?).filter(|expire| *expire >= 0) } else { None },
+            second_of_first_hour: None,
             topic_id: None,
         };
         reader.read_tagged_fields(|tag, field| {
             if tag == TOPIC_ID_TAG {
                 let id = Uuid::from_slice(&field).map_err(|_| RecordError::InvalidLength(field.len() as i64))?;
                 value.topic_id = Some(id).filter(|id| !id.is_nil());
+            } else if let (FIRST_HOUR_TAG, Some(bytes)) = (tag, field.first_chunk()) {
+                value.second_of_first_hour = NonZeroU16::new(u16::from_be_bytes(*bytes));
             }
             Ok(())
         })?;
@@ -276,6 +290,7 @@ mod tests {
             metadata: "m".into(),
             commit_timestamp: 9,
             expire_timestamp: None,
+            second_of_first_hour: None,
             topic_id: None,
         };
         let expected = b"\0\x03\0\0\0\0\0\0\0\x2a\0\0\0\x03\0\x01m\0\0\0\0\0\0\0\x09";
@@ -297,6 +312,8 @@ mod tests {
         assert_eq!((value.offset, value.leader_epoch, &*value.metadata, value.commit_timestamp), (42, 3, "m", 9));
         assert_eq!(value.topic_id, Some(Uuid::from_bytes([7; 16])));
         assert_eq!(value.encode(), bytes);
+        let early = OffsetCommitValue { second_of_first_hour: NonZeroU16::new(3_600), ..value.clone() };
+        assert_eq!(OffsetCommitValue::decode(early.encode()), Ok(early));
         let long = OffsetCommitValue { metadata: "x".repeat(4_096).into(), ..value.clone() };
         assert_eq!(OffsetCommitValue::decode(long.encode()), Ok(long));
         let none =

@@ -1,6 +1,6 @@
 //! Metrics of single groups: state, members and committed offsets, up to a maximum number of series.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -16,6 +16,8 @@ use super::state::{Group, GroupKind, GroupState};
 
 /// Series of a group without those of its offsets: state and members. That of its rebalances is not counted.
 const SERIES_PER_GROUP: usize = 2;
+/// Beyond their limit, groups have a series for each topic instead of each partition, up to this multiple of the limit.
+const SUMS_PER_SERIES: usize = 5;
 
 /// A group with its own series.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +30,25 @@ pub struct GroupSeries {
     pub offsets: Vec<CommittedOffset>,
     /// The assigned partitions without a committed offset, with the offset -1.
     pub uncommitted: Vec<CommittedOffset>,
+    /// The member to which each partition is assigned. A share group has none here.
+    pub owners: BTreeMap<(Arc<str>, i32), PartitionOwner>,
+    /// The group is beyond the limit, so the metrics have only the sums of its topics.
+    pub has_only_sums: bool,
+    /// All its commits were within one hour.
+    pub is_short_lived: bool,
+}
+
+/// A member as its operator knows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionOwner {
+    pub client_id: Arc<str>,
+    pub client_host: Arc<str>,
+}
+
+impl PartitionOwner {
+    pub(super) fn new(client_id: &Arc<str>, client_host: &Arc<str>) -> Self {
+        Self { client_id: client_id.clone(), client_host: client_host.clone() }
+    }
 }
 
 /// A committed offset, or the start offset of a share group.
@@ -53,8 +74,8 @@ impl CommittedOffset {
 }
 
 impl GroupCoordinator {
-    /// Returns groups with at most `max_series` series, and the number of omitted series. Groups with members come
-    /// first, then the order of names, so that each scrape has the same groups. Series of one group are never split.
+    /// Returns groups with at most `max_series` series, further ones with sums, and the number of omitted series. Groups with
+    /// members come first, then the order of names, so that each scrape has the same groups. Series of one group are never split.
     pub fn series(&self, image: &CatalogImage, max_series: usize) -> (Vec<GroupSeries>, usize) {
         let mut entries: Vec<_> = self.runtime.partitions.entries().into_iter().filter_map(with_rank).collect();
         entries.sort_unstable_by(|(rank, a), (other_rank, b)| (rank, &a.id).cmp(&(other_rank, &b.id)));
@@ -62,23 +83,25 @@ impl GroupCoordinator {
         let mut left = max_series;
         // These have a limit of their own, so that they displace no group.
         let mut uncommitted_left = max_series;
+        let mut sums_left = max_series.saturating_mul(SUMS_PER_SERIES);
         let mut omitted = 0;
         for (_, entry) in entries {
-            let group = entry.lock();
-            let offsets = match &group.kind {
-                GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) => group.offsets.len(),
-                GroupKind::Share(share) => share.partition_count(image),
-            };
-            let series = SERIES_PER_GROUP + offsets;
-            if series > left {
+            let mut group = group_series(&entry.lock(), image);
+            let series = SERIES_PER_GROUP + group.offsets.len();
+            let sums = SERIES_PER_GROUP + group.offsets.chunk_by(|a, b| a.topic == b.topic).count();
+            if series <= left {
+                left -= series;
+            } else if sums <= sums_left {
+                sums_left -= sums;
+                group.has_only_sums = true;
+            } else {
                 omitted += series;
                 continue;
             }
-            let mut group = group_series(&group, image);
+
             omitted += group.uncommitted.len().saturating_sub(uncommitted_left);
             group.uncommitted.truncate(uncommitted_left);
             uncommitted_left -= group.uncommitted.len();
-            left -= SERIES_PER_GROUP + group.offsets.len();
             groups.push(group);
         }
         (groups, omitted)
@@ -100,6 +123,7 @@ fn group_series(group: &Group, image: &CatalogImage) -> GroupSeries {
         let topic_id = image.topic(topic)?.id;
         Some(CommittedOffset { topic: Arc::clone(topic), topic_id, partition, offset: value.offset, snapshot: None })
     });
+    let owners = owners(group, image);
     GroupSeries {
         group: Arc::clone(&group.id),
         state: group.state(),
@@ -110,7 +134,10 @@ fn group_series(group: &Group, image: &CatalogImage) -> GroupSeries {
             GroupKind::Streams(streams) => streams.epoch.epoch,
             GroupKind::Share(_) => 0,
         },
-        uncommitted: uncommitted(group, image),
+        uncommitted: uncommitted(group, &owners, image),
+        owners,
+        has_only_sums: false,
+        is_short_lived: group.offsets.are_all_of_first_hour(),
         offsets: match &group.kind {
             GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) => offsets.collect(),
             GroupKind::Share(share) => share.committed_offsets(image),
@@ -118,9 +145,13 @@ fn group_series(group: &Group, image: &CatalogImage) -> GroupSeries {
     }
 }
 
-fn uncommitted(group: &Group, image: &CatalogImage) -> Vec<CommittedOffset> {
+fn uncommitted(
+    group: &Group,
+    owners: &BTreeMap<(Arc<str>, i32), PartitionOwner>,
+    image: &CatalogImage,
+) -> Vec<CommittedOffset> {
     let mut found = Vec::new();
-    for (name, partition) in assigned_partitions(group, image) {
+    for (name, partition) in owners.keys().cloned() {
         let is_committed = group.offsets.get(&name, partition).is_some_and(|value| value.is_current(image, &name));
         // The leader of a classic group can assign partitions that do not exist.
         if !is_committed
@@ -133,20 +164,30 @@ fn uncommitted(group: &Group, image: &CatalogImage) -> Vec<CommittedOffset> {
     found
 }
 
-fn assigned_partitions(group: &Group, image: &CatalogImage) -> BTreeSet<(Arc<str>, i32)> {
+fn owners(group: &Group, image: &CatalogImage) -> BTreeMap<(Arc<str>, i32), PartitionOwner> {
+    let mut owners = BTreeMap::new();
     match &group.kind {
-        GroupKind::Classic(classic) if classic.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE) => classic
-            .members
-            .values()
-            .flat_map(|member| decode_assignment(&member.assignment).unwrap_or_default())
-            .collect(),
-        GroupKind::Consumer(consumer) => {
-            let owned = consumer.members.values().flat_map(|member| member.current.owned());
-            owned.filter_map(|(id, partition)| Some((image.topic_by_id(id)?.name.as_str().into(), partition))).collect()
+        GroupKind::Classic(classic) if classic.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE) => {
+            for member in classic.members.values() {
+                for partition in decode_assignment(&member.assignment).unwrap_or_default() {
+                    owners.insert(partition, PartitionOwner::new(&member.client_id, &member.client_host));
+                }
+            }
         }
-        GroupKind::Streams(streams) => streams.assigned_inputs().into_iter().collect(),
-        GroupKind::Classic(_) | GroupKind::Share(_) => BTreeSet::new(),
+        GroupKind::Consumer(consumer) => {
+            for member in consumer.members.values() {
+                let owner = PartitionOwner::new(&member.metadata.client_id, &member.metadata.client_host);
+                for (id, partition) in member.current.owned() {
+                    if let Some(topic) = image.topic_by_id(id) {
+                        owners.insert((topic.name.as_str().into(), partition), owner.clone());
+                    }
+                }
+            }
+        }
+        GroupKind::Streams(streams) => owners.extend(streams.assigned_inputs()),
+        GroupKind::Classic(_) | GroupKind::Share(_) => {}
     }
+    owners
 }
 
 #[cfg(test)]

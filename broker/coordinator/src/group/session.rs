@@ -114,7 +114,7 @@ impl ClassicGroup {
                 self.answer_pending_syncs(Ok(()), now);
             }
             Err(code) => {
-                tracing::warn!(group = %self.id, leader, generation, %code, "group assignments cannot be stored");
+                tracing::info!(group = %self.id, leader, generation, %code, "group assignments cannot be stored");
                 self.answer_pending_syncs(Err(code), now);
                 self.rebalance(now);
             }

@@ -228,7 +228,9 @@ async fn load<C: Coordinator>(coordinator: Arc<C>, partition: Arc<CoordinatorPar
                 }
                 let topic = runtime.log.topic();
                 let partition = partition.index;
-                tracing::warn!(topic, partition, %error, "coordinator partition cannot be loaded, retrying");
+                if !error.is_not_leader() {
+                    tracing::warn!(topic, partition, %error, "coordinator partition cannot be loaded, retrying");
+                }
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
@@ -247,7 +249,7 @@ async fn reload_failed<C: Coordinator>(coordinator: &Arc<C>) {
                 let Some(entries) = partition.unload(load_epoch, CoordinatorState::Loading) else { continue };
                 coordinator.refuse_waiting(entries);
             }
-            tracing::warn!(topic = runtime.log.topic(), partition = index, "coordinator partition failed, reloading");
+            tracing::info!(topic = runtime.log.topic(), partition = index, "coordinator partition failed, reloading");
             runtime.tasks.spawn(essential("coordinator load", load(Arc::clone(coordinator), Arc::clone(partition))));
         }
     }

@@ -293,7 +293,9 @@ impl TransactionCoordinator {
             durable.await?;
             // The record is in the log. Only a load continues a decision that was not completed.
             persisted.await.map_err(|error| {
-                tracing::warn!(transactional_id = %entry.id, %error, "transaction state not stored in the bucket");
+                if !error.is_not_leader() {
+                    tracing::warn!(transactional_id = %entry.id, %error, "transaction state not stored in the bucket");
+                }
                 coordinator.reload_partition_of(&entry);
                 ResponseError::NotCoordinator
             })
@@ -320,7 +322,9 @@ impl TransactionCoordinator {
     /// Returns the error code for a failed append.
     fn append_failed(&self, entry: &TransactionEntry, error: &LogError) -> ResponseError {
         let partition = entry.partition;
-        tracing::warn!(transactional_id = %entry.id, partition, %error, "transaction state cannot be stored");
+        if !error.is_not_leader() {
+            tracing::warn!(transactional_id = %entry.id, partition, %error, "transaction state cannot be stored");
+        }
         append_error_code(error).unwrap_or_else(|| {
             self.reload_partition_of(entry);
             ResponseError::NotCoordinator

@@ -53,6 +53,7 @@ impl RequestHandler for OffsetCommitRequest {
                         metadata: owned_str(partition.committed_metadata.as_deref().unwrap_or_default()),
                         commit_timestamp: now_ms,
                         expire_timestamp,
+                        second_of_first_hour: None,
                         topic_id: known.map(|topic| topic.id),
                     };
                     offsets.push(((name.clone(), partition.partition_index), value));

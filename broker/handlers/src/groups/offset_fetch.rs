@@ -257,6 +257,7 @@ mod tests {
             metadata: "m".into(),
             commit_timestamp: 0,
             expire_timestamp: None,
+            second_of_first_hour: None,
             topic_id: None,
         };
         let versions = OffsetFetchRequest::VERSIONS;

@@ -34,6 +34,9 @@ impl RequestHandler for InitProducerIdRequest {
                 .await
             {
                 Ok((id, epoch)) => {
+                    if epoch == 0 {
+                        services.metrics.producer_ids.inc();
+                    }
                     InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(epoch)
                 }
                 Err(error) => error_response(error_for_version(error, context.version, FENCED)),
@@ -42,7 +45,10 @@ impl RequestHandler for InitProducerIdRequest {
         // A producer that already has an id only needs a higher epoch (KIP-360). Without transactions, a new id with epoch 0 does the same
         // and needs no stored state.
         match services.producer_ids.allocate().await {
-            Ok(id) => InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(0),
+            Ok(id) => {
+                services.metrics.producer_ids.inc();
+                InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(0)
+            }
             Err(error) => error_response(error),
         }
     }

@@ -147,6 +147,7 @@ fn offset_value(topic: Option<&Topic>, partition: &TxnOffsetCommitRequestPartiti
         metadata: owned_str(partition.committed_metadata.as_deref().unwrap_or_default()),
         commit_timestamp: now_ms,
         expire_timestamp: None,
+        second_of_first_hour: None,
         topic_id: topic.map(|topic| topic.id),
     }
 }

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod format;
+mod lags;
 mod limits;
 mod log_limiter;
 mod logs;
@@ -38,11 +39,12 @@ use prometheus_client::registry::{Metric, Registry, Unit};
 
 pub use cluster::{ObservedCluster, ObservedRestorePoints, ObservedShard};
 pub use format::MetricsFormat;
+pub use lags::{Exemption, ObservedGroup, PartitionLag, Stall};
 pub use log_limiter::LogLimiter;
 pub use logs::ObservedLogs;
 pub use mirrors::{ObservedMirror, ObservedMirrorTopic};
 pub use moves::ObservedMoves;
-pub use observed::{AutoChoice, ObservedGroup, ObservedState, ObservedThrottle, PartitionLag};
+pub use observed::{AutoChoice, ObservedState, ObservedThrottle};
 pub use process::ProcessUsage;
 pub use records::ObservedRecords;
 pub use requests::ObservedRequests;
@@ -159,6 +161,8 @@ pub struct Metrics {
     pub flush_seconds: Histogram,
     /// Connections closed because their session expired.
     pub expired_sessions: Counter,
+    /// Each one stays in the memory of its partitions for a day.
+    pub producer_ids: Counter,
     /// Lines of the log that standard error has refused, or had no room for.
     pub unwritten_log_lines: Counter,
     /// How often this broker became the owner of a shard.
@@ -263,6 +267,7 @@ impl Metrics {
                 "Time to make records durable",
                 duration_histogram(),
             ),
+            producer_ids: register(&mut registry, "lockgate_producer_ids", "Producer ids given to new producers"),
             expired_sessions: register(
                 &mut registry,
                 "lockgate_expired_sessions",
@@ -434,6 +439,7 @@ mod tests {
                 members: 3,
                 rebalances: 2,
                 lags: vec![PartitionLag { topic: "orders".into(), partition: 1, lag: 42, ..Default::default() }],
+                ..ObservedGroup::default()
             }],
             group_series_omitted: 7,
             transactions: vec![("Ongoing", 2)],

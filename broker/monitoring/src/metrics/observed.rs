@@ -1,45 +1,16 @@
 //! The broker's state at a scrape, and its metrics.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
-use std::sync::Arc;
 
 use lockgate_common::extensions::{BrokerProblem, Usage};
 
 use super::cluster::ObservedCluster;
+use super::lags::{self, ObservedGroup};
 use super::process::ProcessUsage;
 use super::records::ObservedRecords;
 use super::requests::ObservedRequests;
 use super::scrape::Scrape;
 use super::{machine, requests, usage};
-
-/// A consumer group with its own series.
-#[derive(Clone, Debug, Default)]
-pub struct ObservedGroup {
-    pub group: Arc<str>,
-    pub state: &'static str,
-    pub members: usize,
-    pub rebalances: i32,
-    /// Sorted by topic.
-    pub lags: Vec<PartitionLag>,
-}
-
-/// How far a group is behind in one partition.
-#[derive(Clone, Debug, Default)]
-pub struct PartitionLag {
-    pub topic: Arc<str>,
-    pub partition: i32,
-    /// The number of records between the committed offset and the high watermark.
-    pub lag: i64,
-    /// The partition is assigned and has no committed offset, so `lag` counts from the log start.
-    pub is_uncommitted: bool,
-    /// The age of the oldest unread record, if it is known.
-    pub seconds: Option<u64>,
-    /// The share of the retention that this record has used up. It is 0 without a committed offset.
-    pub retention_used: f64,
-    /// Records of the whole topic that were deleted before the group had committed them; `None` until that was first checked.
-    pub lost: Option<i64>,
-}
 
 /// How much clients have been throttled because of one kind of quota.
 #[derive(Clone, Copy, Debug)]
@@ -131,7 +102,7 @@ impl ObservedState {
         self.write_storage(scrape);
         self.write_security(scrape);
         self.write_groups(scrape);
-        self.write_lags(scrape);
+        lags::write(scrape, &self.single_groups);
         self.write_transactions(scrape);
         self.write_process(scrape);
         self.cluster.write(scrape);
@@ -196,45 +167,6 @@ impl ObservedState {
         scrape.family("lockgate_group_state", "1 for the state that a group is in");
         for ObservedGroup { group, state, .. } in &self.single_groups {
             scrape.sample(&[("group", group), ("state", state)], 1);
-        }
-    }
-
-    fn write_lags(&self, scrape: &mut Scrape) {
-        let help = "Records between a group's committed offset and the high watermark, by partition";
-        scrape.family("lockgate_group_lag", help);
-        self.write_partitions(scrape, |it| (!it.is_uncommitted).then_some(it.lag));
-        scrape.family("lockgate_group_uncommitted_lag", "Records in an assigned partition without a committed offset");
-        self.write_partitions(scrape, |it| it.is_uncommitted.then_some(it.lag));
-        scrape.family("lockgate_group_lag_seconds", "Age of the oldest record that a group has not committed");
-        self.write_partitions(scrape, |it| it.seconds);
-        scrape.family("lockgate_group_retention_used_ratio", "Share of the retention that this record has used up");
-        self.write_topics(scrape, |it| Some(it.retention_used), f64::max);
-        scrape.family("lockgate_group_lost_records_total", "Records deleted before a group had committed them");
-        self.write_topics(scrape, |it| it.lost, i64::max);
-    }
-
-    fn write_partitions<T: Debug>(&self, scrape: &mut Scrape, value_of: fn(&PartitionLag) -> Option<T>) {
-        for ObservedGroup { group, lags, .. } in &self.single_groups {
-            for lag in lags {
-                if let Some(value) = value_of(lag) {
-                    scrape.sample(&[("group", group), ("topic", &lag.topic), ("partition", &lag.partition)], value);
-                }
-            }
-        }
-    }
-
-    fn write_topics<T: Debug>(
-        &self,
-        scrape: &mut Scrape,
-        value_of: fn(&PartitionLag) -> Option<T>,
-        merge: fn(T, T) -> T,
-    ) {
-        for ObservedGroup { group, lags, .. } in &self.single_groups {
-            for lags in lags.chunk_by(|a, b| a.topic == b.topic) {
-                if let Some(value) = lags.iter().filter_map(value_of).reduce(merge) {
-                    scrape.sample(&[("group", group), ("topic", &lags[0].topic)], value);
-                }
-            }
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use lockgate_auth::Access;
+use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_common::display::printable;
 use lockgate_common::extensions::{CLIENT_COUNTS, ClientEvent};
 use lockgate_messages::ApiKey;
@@ -35,7 +36,8 @@ pub struct ClientActivity {
 struct LatestError {
     at: Instant,
     summary: String,
-    topic: String,
+    resource: ResourceType,
+    name: String,
     detail: String,
 }
 
@@ -62,9 +64,14 @@ impl ClientActivity {
 
     /// The summary must name no resource. Topic and detail may be empty, and are only for viewers who may describe the topic.
     pub fn count_error(&self, summary: String, topic: &str, detail: &str) {
+        self.count_error_on(summary, ResourceType::Topic, topic, detail);
+    }
+
+    /// The same for any kind of resource.
+    pub fn count_error_on(&self, summary: String, resource: ResourceType, name: &str, detail: &str) {
         self.add(Count::Errors, 1);
-        let [topic, detail] = [topic, detail].map(|text| printable(text, ERROR_CHARACTERS));
-        *self.latest_error.lock() = Some(LatestError { at: Instant::now(), summary, topic, detail });
+        let [name, detail] = [name, detail].map(|text| printable(text, ERROR_CHARACTERS));
+        *self.latest_error.lock() = Some(LatestError { at: Instant::now(), summary, resource, name, detail });
     }
 
     pub(super) fn counts(&self) -> BTreeMap<String, u64> {
@@ -82,10 +89,20 @@ impl ClientActivity {
 
     pub(super) fn latest_error(&self, viewer: &Access) -> Option<ClientEvent> {
         let latest = self.latest_error.lock();
-        let LatestError { at, summary, topic, detail } = latest.as_ref()?;
+        let LatestError { at, summary, resource, name, detail } = latest.as_ref()?;
+        let kind = match resource {
+            ResourceType::Topic => Some("topic"),
+            ResourceType::Group => Some("group"),
+            ResourceType::TransactionalId => Some("transactional id"),
+            _ => None,
+        };
+
         let mut reason = summary.clone();
-        if !topic.is_empty() && viewer.sees_topic(topic) {
-            reason += format!(", topic {topic}: {detail}").trim_end_matches(": ");
+        if let Some(kind) = kind
+            && !name.is_empty()
+            && viewer.allows_unaudited(Operation::Describe, *resource, name)
+        {
+            reason += format!(", {kind} {name}: {detail}").trim_end_matches(": ");
         }
         Some(ClientEvent { seconds_ago: at.elapsed().as_secs(), reason })
     }

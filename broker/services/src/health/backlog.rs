@@ -8,8 +8,10 @@ use futures_util::{FutureExt, StreamExt, stream};
 use lockgate_auth::Access;
 use lockgate_cluster_state::Address;
 use lockgate_common::extensions::{Backlog, BacklogQuery, ReadPosition};
+use lockgate_log::Partition;
 use lockgate_log::store::{Offset, PartitionId};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::Query;
 use crate::Services;
@@ -26,12 +28,43 @@ pub(super) type TimestampCache = Mutex<HashMap<(PartitionId, Offset), NextRecord
 
 #[derive(Clone, Copy)]
 pub(super) enum NextRecord {
-    Timestamp(i64),
-    /// There are only markers of transactions and gaps below this high watermark.
+    Found {
+        offset: Offset,
+        timestamp: i64,
+    },
+    /// There are only markers, aborted records and gaps below this high watermark.
     NoneBelow(Offset),
 }
 
+/// The high watermarks of this broker's partitions at one time.
+struct Watermarks {
+    at: Instant,
+    ends: HashMap<PartitionId, Offset>,
+}
+
+/// Shows which records have just arrived. Those of a backfill have old timestamps, but have not waited for their consumers.
+#[derive(Default)]
+pub(super) struct Arrivals {
+    earlier: Option<Watermarks>,
+    later: Option<Watermarks>,
+}
+
+impl Arrivals {
+    /// The longest time for which a record can have been there, if it is known to be new.
+    fn longest_wait(&self, partition: PartitionId, offset: Offset) -> Option<Duration> {
+        let earlier = self.earlier.as_ref()?;
+        if offset >= *earlier.ends.get(&partition)? { Some(earlier.at.elapsed()) } else { None }
+    }
+}
+
 impl Services {
+    /// Called at regular intervals. Records count as new until the second call after their arrival.
+    pub fn note_arrivals(&self) {
+        let now = Watermarks { at: Instant::now(), ends: self.cluster.logs.high_watermarks() };
+        let mut arrivals = self.admin.health.arrivals.lock();
+        arrivals.earlier = arrivals.later.replace(now);
+    }
+
     pub async fn visible_backlogs(
         &self,
         access: &Access,
@@ -86,29 +119,49 @@ impl Services {
     async fn own_backlog(&self, position: ReadPosition) -> Option<Backlog> {
         let image = self.cluster.catalog.image();
         let partition = self.cluster.partition(image.topic(&position.topic)?, position.partition).ok()?;
-        let readable = partition.bounds().readable();
-        let offset = position.offset.max(readable.start);
-        let key = (partition.id(), offset);
-        let cached = self.admin.health.timestamps.lock().get(&key).copied();
-        let timestamp = match cached {
-            Some(NextRecord::Timestamp(timestamp)) => Some(timestamp),
-            Some(NextRecord::NoneBelow(end)) if end == readable.end => None,
-            _ => {
-                let timestamp = partition.next_timestamp(offset).await.ok()?;
-                let mut cache = self.admin.health.timestamps.lock();
-                if cache.len() >= MAX_CACHED {
-                    cache.clear();
-                }
-                cache.insert(key, timestamp.map_or(NextRecord::NoneBelow(readable.end), NextRecord::Timestamp));
-                timestamp
+        let log_start = partition.bounds().log_start;
+        let (offset, timestamp) = match self.next_record(&partition, position.offset.max(log_start)).await? {
+            NextRecord::Found { offset, timestamp } => (offset, timestamp),
+            NextRecord::NoneBelow(end) => {
+                return Some(Backlog { log_start, seconds: Some(0), retention_used: 0.0, next_offset: Some(end) });
             }
         };
-        let age_ms = match timestamp {
-            Some(..0) => None,
-            Some(timestamp) => Some((self.clock.now_ms() - timestamp).max(0) as u64),
-            None => Some(0),
+
+        let age_ms = if timestamp < 0 { None } else { Some((self.clock.now_ms() - timestamp).max(0) as u64) };
+        let longest_wait =
+            self.admin.health.arrivals.lock().longest_wait(partition.id(), offset).unwrap_or(Duration::MAX);
+        Some(Backlog {
+            log_start,
+            seconds: age_ms.map(|age_ms| Duration::from_millis(age_ms).min(longest_wait).as_secs()),
+            retention_used: partition.retention_used(offset, age_ms.unwrap_or(0)),
+            next_offset: Some(offset),
+        })
+    }
+
+    async fn next_record(&self, partition: &Partition, from: Offset) -> Option<NextRecord> {
+        let bounds = partition.bounds();
+        let key = (partition.id(), from);
+        let cached = self.admin.health.timestamps.lock().get(&key).copied();
+        match cached {
+            Some(NextRecord::Found { .. }) => return cached,
+            Some(NextRecord::NoneBelow(end)) if end == bounds.high_watermark => return cached,
+            _ => {}
+        }
+
+        let next = match partition.next_record(from).await.ok()? {
+            Some(record) => NextRecord::Found { offset: record.offset, timestamp: record.timestamp },
+            None => NextRecord::NoneBelow(bounds.high_watermark),
         };
-        let retention_used = partition.retention_used(offset, age_ms.unwrap_or(0));
-        Some(Backlog { log_start: readable.start, seconds: age_ms.map(|ms| ms / 1_000), retention_used })
+        // A record of an open transaction may still be aborted.
+        if matches!(next, NextRecord::Found { offset, .. } if offset >= bounds.last_stable) {
+            return Some(next);
+        }
+
+        let mut cache = self.admin.health.timestamps.lock();
+        if cache.len() >= MAX_CACHED {
+            cache.clear();
+        }
+        cache.insert(key, next);
+        Some(next)
     }
 }

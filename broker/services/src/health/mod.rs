@@ -27,6 +27,7 @@ pub struct Health {
     /// This broker's problems, which the server keeps up to date.
     pub problems: Mutex<Vec<BrokerProblem>>,
     timestamps: backlog::TimestampCache,
+    arrivals: Mutex<backlog::Arrivals>,
 }
 
 impl Health {

@@ -119,6 +119,7 @@ pub struct BucketStore {
     placement: Arc<dyn ShardPlacement>,
     shards: RwLock<BTreeMap<u32, Arc<Shard>>>,
     remote: OnceLock<Arc<dyn RemoteShards>>,
+    flush_observer: OnceLock<memory::FlushObserver>,
     this: Weak<Self>,
 }
 
@@ -129,6 +130,7 @@ impl BucketStore {
             placement,
             shards: RwLock::default(),
             remote: OnceLock::new(),
+            flush_observer: OnceLock::new(),
             this: this.clone(),
         })
     }
@@ -138,9 +140,17 @@ impl BucketStore {
         _ = self.remote.set(remote);
     }
 
+    /// Reports how long records wait for the bucket, in the shards that are inserted from now on. Has an effect only once.
+    pub fn observe_flushes(&self, observer: impl Fn(std::time::Duration) + Send + Sync + 'static) {
+        _ = self.flush_observer.set(Arc::new(observer));
+    }
+
     /// Makes the partitions of a shard available. Returns the replaced shard with the same number, which the caller closes.
     pub fn insert(&self, shard: Arc<Shard>) -> Option<Arc<Shard>> {
         shard.context.moves.attach(self.this.clone());
+        if let Some(observer) = self.flush_observer.get() {
+            _ = shard.context.memory.flush_observer.set(observer.clone());
+        }
         self.shards.write().insert(shard.number(), shard)
     }
 

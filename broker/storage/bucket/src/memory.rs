@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use lockgate_log::store::Offset;
@@ -17,6 +17,9 @@ use super::partition::BucketPartition;
 use super::settings::BucketSettings;
 use super::writer::AppendedBatch;
 use crate::limits::MAX_UNDURABLE_INTERNAL_BYTES;
+
+/// Gets the time for which the oldest of some batches has waited until they became durable.
+pub(super) type FlushObserver = Arc<dyn Fn(Duration) + Send + Sync>;
 
 /// The memory that all shards of a broker use.
 #[derive(Default)]
@@ -98,6 +101,7 @@ pub(super) struct ShardMemory {
     pub(super) broker: Arc<BrokerMemory>,
     id: usize,
     usage: Mutex<ShardUsage>,
+    pub(super) flush_observer: OnceLock<FlushObserver>,
 }
 
 #[derive(Default)]
@@ -119,7 +123,12 @@ struct ShardUsage {
 impl ShardMemory {
     pub(super) fn new(broker: Arc<BrokerMemory>) -> Self {
         broker.shards.fetch_add(1, Ordering::Relaxed);
-        Self { id: broker.next_shard.fetch_add(1, Ordering::Relaxed), broker, usage: Mutex::default() }
+        Self {
+            id: broker.next_shard.fetch_add(1, Ordering::Relaxed),
+            broker,
+            usage: Mutex::default(),
+            flush_observer: OnceLock::new(),
+        }
     }
 
     /// Gives the shard's part to the other shards. Handles may outlive a shard for long.
@@ -157,6 +166,9 @@ impl ShardMemory {
         let internal: usize = batches.iter().filter(|batch| batch.is_internal).map(|batch| batch.bytes).sum();
         {
             let mut usage = self.usage.lock();
+            if let (1.., Some(since), Some(observer)) = (bytes, usage.oldest_undurable, self.flush_observer.get()) {
+                observer(since.elapsed());
+            }
             usage.undurable -= bytes;
             usage.internal -= internal;
             usage.oldest_undurable = (usage.undurable > 0).then(|| oldest.unwrap_or_else(Instant::now));

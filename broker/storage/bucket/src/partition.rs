@@ -25,6 +25,8 @@ use super::tail::LogTail;
 use super::writer::{WriteOp, WriteRoute};
 use super::{rejected, unknown};
 
+const BEING_RELEASED: &str = "the shard is being released";
+
 /// Segments are closed at this size, whatever `segment.bytes` says (bytes): compaction holds a replaced segment in memory and
 /// writes it at once, and a lookup by time reads from the start of a segment.
 pub(super) const MAX_SEGMENT_BYTES: u64 = 32 << 20;
@@ -261,7 +263,7 @@ impl PartitionLog {
 
     /// Refuses appends from now on. Earlier appends still become durable.
     pub(super) fn refuse_appends(&mut self) {
-        self.failure.get_or_insert_with(|| Arc::from("the shard is being released"));
+        self.failure.get_or_insert_with(|| Arc::from(BEING_RELEASED));
     }
 
     /// Refuses appends from now on, because this handle is being closed. Earlier appends still become durable.
@@ -274,6 +276,8 @@ impl PartitionLog {
     pub(super) fn check_usable(&self, generation: u64) -> Result<(), StoreError> {
         match &self.failure {
             _ if generation != self.generation => Err(unknown("the partition was reopened")),
+            // Consumers are sent to the next leader, and see no storage error.
+            Some(reason) if &**reason == BEING_RELEASED => Err(StoreError::NotOwner(reason.clone())),
             Some(reason) => Err(StoreError::Unknown(reason.clone())),
             None => Ok(()),
         }

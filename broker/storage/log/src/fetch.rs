@@ -137,16 +137,24 @@ impl Partition {
         .await
     }
 
-    /// The timestamp of the first record from this offset on. Markers of transactions are skipped, since no consumer gets them.
-    pub async fn next_timestamp(&self, from: Offset) -> Result<Option<i64>, LogError> {
+    /// The first record from this offset on that every consumer gets: markers and aborted transactions are skipped.
+    pub async fn next_record(&self, from: Offset) -> Result<Option<TimestampOffset>, LogError> {
         let handle = self.handle()?;
+        let shared = Arc::clone(&handle);
         let found = self.find_in_batches(&handle, from, move |header, batch, log_start| {
             if header.attributes.control() {
                 return Ok(None);
             }
+            if header.attributes.transactional() {
+                let aborted =
+                    shared.transactions.lock().aborted_transactions_in(header.base_offset, header.base_offset + 1);
+                if aborted.iter().any(|(producer_id, _)| *producer_id == header.producer_id) {
+                    return Ok(None);
+                }
+            }
             first_record_at(header, batch, i64::MIN, from.max(log_start))
         });
-        Ok(found.await?.map(|record| record.timestamp))
+        found.await
     }
 
     /// The record with the largest timestamp (timestamp -3 in ListOffsets).

@@ -92,6 +92,11 @@ pub enum LogError {
 }
 
 impl LogError {
+    /// Whether the partition has left this broker, as at every hand-over, or is opened again after a failure that was logged.
+    pub fn is_not_leader(&self) -> bool {
+        self.code() == ResponseError::NotLeaderOrFollower
+    }
+
     /// The Kafka error for a client.
     pub fn code(&self) -> ResponseError {
         match self {

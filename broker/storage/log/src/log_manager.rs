@@ -219,6 +219,16 @@ impl LogManager {
         self.all_partitions().into_iter().filter_map(size).collect()
     }
 
+    pub fn high_watermarks(&self) -> HashMap<PartitionId, crate::store::Offset> {
+        let mut found = HashMap::new();
+        for partition in self.all_partitions() {
+            if let Ok(handle) = partition.handle() {
+                found.insert(partition.id(), handle.bounds().high_watermark);
+            }
+        }
+        found
+    }
+
     /// Number of partitions whose data is damaged or cannot be read.
     pub fn offline_count(&self) -> usize {
         self.partitions.read().values().filter(|partition| partition.is_offline()).count()

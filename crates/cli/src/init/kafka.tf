@@ -35,3 +35,10 @@ resource "lockgate_acl" "orders_groups" {
   pattern_type  = "Prefixed"
   operations    = ["Describe", "Read"]
 }
+
+# An alert fires if the group's oldest unread record is older than this, also when its service has crashed. Give each group one that fits
+# it, such as 26 hours for a nightly job.
+resource "lockgate_group_config" "orders" {
+  group  = "orders"
+  config = { "alert.max.lag.ms" = 15 * 60 * 1000 }
+}

@@ -39,4 +39,7 @@ pub struct Backlog {
     pub seconds: Option<u64>,
     /// The larger of the shares of `retention.ms` and `retention.bytes` that it has used up. From 1 on, it may be deleted.
     pub retention_used: f64,
+    /// Its offset, or the high watermark if only markers and aborted records are left. Releases before 0.5.0 do not tell it.
+    #[serde(default)]
+    pub next_offset: Option<i64>,
 }

@@ -32,14 +32,23 @@ locals {
     ]
   }
 
+  # The receiver may have a second one under this key.
+  warning_receivers = [for key, receiver in merge(var.receiver, {}) : merge(receiver, { name = key }) if key == "warnings"]
+
   alertmanager = {
     route = {
       receiver        = "operators"
       group_by        = ["alertname", "cluster"]
       repeat_interval = "4h"
-      routes          = [{ matchers = ["severity=\"critical\""], group_wait = "10s", repeat_interval = "1h" }]
+      routes = concat(
+        [{ matchers = ["severity=\"critical\""], group_wait = "10s", repeat_interval = "1h" }],
+        [for receiver in local.warning_receivers : { matchers = ["severity=\"warning\""], receiver = receiver.name }],
+      )
     }
-    receivers = [merge(var.receiver, { name = "operators" })]
+    receivers = concat(
+      [{ for key, value in merge(var.receiver, { name = "operators" }) : key => value if key != "warnings" }],
+      local.warning_receivers,
+    )
   }
 
   # The certificate authority and the token may be replaced at any time. Prometheus rereads both files itself.

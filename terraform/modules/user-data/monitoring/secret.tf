@@ -58,8 +58,8 @@ locals {
     "api_key", "api_secret", "auth_password", "auth_secret", "bearer_token", "bot_token", "client_secret", "credentials", "password",
     "routing_key", "secret_key", "service_key", "token", "user_key", "webhook_url",
   ]
-  exposed_fields = distinct(flatten([
-    for kind, configs in merge(var.receiver, {}) : [
+  exposed_fields = distinct(flatten([for receiver in local.alertmanager.receivers : [
+    for kind, configs in receiver : [
       for config in configs : tolist(setintersection(
         concat(local.secret_fields, kind == "slack_configs" ? ["api_url"] : []),
         concat(
@@ -70,7 +70,7 @@ locals {
         ),
       ))
     ] if endswith(kind, "_configs")
-  ]))
+  ]]))
   exposed_message = "The receiver of alerts contains a secret (${join(", ", local.exposed_fields)}), which Terraform's state and the machine's user data would show. Store it in the cloud's secret store, name it in monitoring.secret, and set the field that ends with _file to /etc/prometheus/receiver.secret."
 }
 

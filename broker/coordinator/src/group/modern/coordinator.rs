@@ -134,7 +134,7 @@ fn fence_expired<P: Protocol>(
     if !expired.is_empty()
         && let Err(code) = fence(group, &expired)
     {
-        tracing::warn!(group = %group.id, %code, "expired group members cannot be removed yet");
+        tracing::info!(group = %group.id, %code, "expired group members cannot be removed yet");
         if let Some(modern) = P::group(&mut group.kind) {
             modern.postpone_fencing(&expired, now);
         }

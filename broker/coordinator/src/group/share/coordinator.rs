@@ -138,7 +138,7 @@ impl GroupCoordinator {
                 }
             }
             Err(GroupError { code, .. }) => {
-                tracing::warn!(group = %entry.id, %code, "expired group members cannot be removed yet");
+                tracing::info!(group = %entry.id, %code, "expired group members cannot be removed yet");
             }
         }
     }

@@ -57,10 +57,6 @@ impl ShareGroup {
         partitions.filter(|key| !self.states.contains_key(key))
     }
 
-    pub(in crate::group) fn partition_count(&self, image: &CatalogImage) -> usize {
-        self.states.len() + self.added_partitions(image).count()
-    }
-
     /// The start offsets of existing topics, for the series of lag.
     pub(in crate::group) fn committed_offsets(&self, image: &CatalogImage) -> Vec<CommittedOffset> {
         let committed = |ShareOffset { topic: topic_id, partition, snapshot, .. }| {

@@ -24,6 +24,7 @@ use super::changes::EncodedRecord;
 use super::consumer::metadata_hash;
 use super::modern::{ModernGroup, Protocol};
 use super::records::OffsetCommitValue;
+use super::series::PartitionOwner;
 use super::state::{CurrentTime, GroupKind, GroupState};
 pub use heartbeat::{StreamsHeartbeat, StreamsHeartbeatResult};
 use member::{MemberMetadata, Role, TaskKey};
@@ -134,14 +135,19 @@ impl Protocol for StreamsProtocol {
 
 impl StreamsGroup {
     /// The partitions that the members' active tasks read.
-    pub(super) fn assigned_inputs(&self) -> Vec<(Arc<str>, i32)> {
+    pub(super) fn assigned_inputs(&self) -> Vec<((Arc<str>, i32), PartitionOwner)> {
         let mut inputs = Vec::new();
-        for (task, partition) in self.members.values().flat_map(|member| member.current.owned()) {
-            if task.role == Role::Active
-                && let Some(topology) = &self.protocol.topology
-                && let Some(subtopology) = topology.subtopology(&task.subtopology)
-            {
-                inputs.extend(subtopology.inputs().map(|topic| (topic.to_string().into(), partition)));
+        for member in self.members.values() {
+            let owner = PartitionOwner::new(&member.metadata.client_id, &member.metadata.client_host);
+            for (task, partition) in member.current.owned() {
+                if task.role == Role::Active
+                    && let Some(topology) = &self.protocol.topology
+                    && let Some(subtopology) = topology.subtopology(&task.subtopology)
+                {
+                    inputs.extend(
+                        subtopology.inputs().map(|topic| ((topic.to_string().into(), partition), owner.clone())),
+                    );
+                }
             }
         }
         inputs

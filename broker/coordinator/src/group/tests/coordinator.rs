@@ -89,6 +89,7 @@ impl CoordinatorFixture {
             metadata: "m".into(),
             commit_timestamp: 1_000_000,
             expire_timestamp: None,
+            second_of_first_hour: None,
             topic_id,
         };
         self.coordinator.commit_offsets(Requester::for_tests(), identity, vec![(partition(), value)]).await
@@ -386,15 +387,16 @@ async fn series_have_whole_groups_with_members_first() {
     let series = |max_series| {
         let (groups, omitted) = fixture.coordinator.series(&image, max_series);
         let offset = |group: &GroupSeries| (group.group.to_string(), group.members, group.offsets[0].offset);
-        (groups.iter().map(offset).collect::<Vec<_>>(), omitted)
+        let (summed, whole): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.has_only_sums);
+        (whole.iter().map(offset).collect::<Vec<_>>(), summed.len(), omitted)
     };
     let g = ("g".to_owned(), 1, 5);
     let a = ("a".to_owned(), 0, 7);
     let b = ("b".to_owned(), 0, 8);
-    assert_eq!(series(9), (vec![g.clone(), a.clone(), b], 0));
-    assert_eq!(series(8), (vec![g.clone(), a], 3));
-    assert_eq!(series(5), (vec![g], 6));
-    assert_eq!(series(2), (Vec::new(), 9));
+    assert_eq!(series(9), (vec![g.clone(), a.clone(), b], 0, 0));
+    assert_eq!(series(8), (vec![g.clone(), a], 1, 0));
+    assert_eq!(series(5), (vec![g], 2, 0));
+    assert_eq!(series(1), (Vec::new(), 1, 6));
     let (groups, _) = fixture.coordinator.series(&CatalogImage::default(), 9);
     assert!(groups.iter().all(|group| group.offsets.is_empty()), "a deleted topic has no lag");
     fixture.stop().await;
@@ -487,6 +489,7 @@ fn offsets_belong_to_topic_id_of_commit() {
         metadata: "".into(),
         commit_timestamp: 0,
         expire_timestamp: None,
+        second_of_first_hour: None,
         topic_id,
     };
     assert!(offset(id(&image)).is_current(&image, "t"));

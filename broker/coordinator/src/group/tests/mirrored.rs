@@ -83,6 +83,7 @@ impl Fixture {
             metadata: "".into(),
             commit_timestamp,
             expire_timestamp: None,
+            second_of_first_hour: None,
             topic_id: Some(TOPIC),
         };
         self.groups

@@ -85,6 +85,7 @@ impl Fixture {
             metadata: "".into(),
             commit_timestamp: self.clock.now_ms(),
             expire_timestamp: None,
+            second_of_first_hour: None,
             topic_id: self.groups.catalog.image().topic(name).map(|topic| topic.id),
         };
         let identity = MemberIdentity { group: "g".into(), generation: -1, member: "".into(), instance: None };

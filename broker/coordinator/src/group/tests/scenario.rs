@@ -561,6 +561,7 @@ fn committed(commit_timestamp: i64, expire_timestamp: Option<i64>) -> OffsetComm
         metadata: "".into(),
         commit_timestamp,
         expire_timestamp,
+        second_of_first_hour: None,
         topic_id: None,
     }
 }

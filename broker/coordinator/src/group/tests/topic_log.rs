@@ -95,6 +95,7 @@ impl Broker {
             metadata: "".into(),
             commit_timestamp: 1_000_000,
             expire_timestamp: None,
+            second_of_first_hour: None,
             topic_id: self.catalog.image().topic("t").map(|topic| topic.id),
         };
         let partitions = (0..3).map(|index| (("t".into(), index), value.clone()));

@@ -274,6 +274,10 @@ fn append(
     for topic in &responses {
         for partition in &topic.partition_responses {
             if let Some(error) = ResponseError::try_from_code(partition.error_code) {
+                // This error asks a producer to retry while the coordinator of its transaction moves.
+                if has_transactional_id && error == ResponseError::NotEnoughReplicas {
+                    continue;
+                }
                 let message = partition.error_message.as_deref().unwrap_or_default();
                 context.report_refused(services, &topic_name(services, &topic.name, topic.topic_id), error, message);
             }

@@ -21,6 +21,9 @@ all:
     broker_journal_wait_ms: 120000
     # A deleted topic can be restored for a day.
     broker_topic_deletion_grace_ms: 86400000
+    # A job between its runs raises no alert. Neither does a crashed service, unless its group has a greatest lag:
+    # sudo lockgate config set --group NAME alert.max.lag.ms=900000
+    broker_alert_without_members: false
     broker_host: "{{ ansible_host }}"
     broker_package: lockgate.deb
     broker_metrics_token: "{{ lookup('ansible.builtin.file', inventory_dir ~ '/metrics.token') }}"

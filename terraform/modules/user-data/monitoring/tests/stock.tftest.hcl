@@ -92,6 +92,27 @@ run "a_secret_in_the_receiver_of_a_monitoring_image" {
   expect_failures = [check.receiver_has_no_secret]
 }
 
+run "a_receiver_of_warnings_with_a_secret" {
+  command = plan
+
+  variables {
+    receiver = {
+      webhook_configs = [{ url = "https://pager.example.com" }]
+      warnings        = { slack_configs = [{ api_url = "https://hooks.example.com/secret" }] }
+    }
+  }
+
+  assert {
+    condition = (
+      local.alertmanager.route.routes[1].receiver == local.alertmanager.receivers[1].name &&
+      [for receiver in local.alertmanager.receivers : join(" ", keys(receiver))] == ["name webhook_configs", "name slack_configs"]
+    )
+    error_message = "Warnings do not have their own receiver."
+  }
+
+  expect_failures = [check.receiver_has_no_secret]
+}
+
 run "a_receiver_that_does_not_fit" {
   command = plan
 

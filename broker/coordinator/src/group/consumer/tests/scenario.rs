@@ -65,6 +65,7 @@ fn offset_of(fixture: &ConsumerGroupFixture, partition: i32) -> [(TopicPartition
         metadata: "".into(),
         commit_timestamp: 0,
         expire_timestamp: None,
+        second_of_first_hour: None,
         topic_id: Some(fixture.id("t")),
     };
     [(("t".into(), partition), value)]

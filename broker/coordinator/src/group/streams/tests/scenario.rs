@@ -129,6 +129,7 @@ fn earlier_epoch_commits_only_tasks_that_the_member_has_kept() {
             metadata: "".into(),
             commit_timestamp: 0,
             expire_timestamp: None,
+            second_of_first_hour: None,
             topic_id: None,
         };
         let commit = |partition| fixture.group.check_commit(&identity, &[(("in".into(), partition), value.clone())]);

@@ -1,0 +1,54 @@
+//! Tells a group that was used once from one that has committed for more than an hour, also after a failover. Only the commits of
+//! the first hour have a mark, so a group from an earlier release or from a mirror counts as one that has lasted.
+
+use std::num::NonZeroU16;
+
+use super::offsets::GroupOffsets;
+
+const HOUR_SECONDS: u16 = 3_600;
+
+impl GroupOffsets {
+    /// The mark for a commit at this time.
+    pub(super) fn second_of_first_hour(&self, commit_ms: i64) -> Option<NonZeroU16> {
+        let Some(earlier) = self.iter().next() else { return Some(NonZeroU16::MIN) };
+        let seconds_since = (commit_ms / 1_000 - earlier.value.commit_timestamp / 1_000).max(0);
+        let second = earlier.value.second_of_first_hour?.checked_add(u16::try_from(seconds_since).ok()?)?;
+        if second.get() <= HOUR_SECONDS { Some(second) } else { None }
+    }
+
+    pub(super) fn are_all_of_first_hour(&self) -> bool {
+        self.iter().next().is_some() && self.iter().all(|stored| stored.value.second_of_first_hour.is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::group::records::OffsetCommitValue;
+
+    fn is_short_lived_after(commits_ms: impl IntoIterator<Item = i64>) -> bool {
+        let mut offsets = GroupOffsets::default();
+        for (number, commit_timestamp) in commits_ms.into_iter().enumerate() {
+            let value = OffsetCommitValue {
+                offset: 0,
+                leader_epoch: -1,
+                metadata: "".into(),
+                commit_timestamp,
+                expire_timestamp: None,
+                second_of_first_hour: offsets.second_of_first_hour(commit_timestamp),
+                topic_id: None,
+            };
+            offsets.apply(vec![(("t".into(), number as i32 % 2), value)]);
+        }
+        offsets.are_all_of_first_hour()
+    }
+
+    #[test]
+    fn group_has_lasted_when_its_commits_span_an_hour() {
+        assert!(is_short_lived_after([5]));
+        assert!(is_short_lived_after((0..3_590_000).step_by(300)));
+        assert!(!is_short_lived_after((0..3_610_000).step_by(300)));
+        assert!(!is_short_lived_after([0, 86_400_000]), "a nightly job");
+        assert!(!is_short_lived_after([]), "a share group has no such offsets");
+    }
+}

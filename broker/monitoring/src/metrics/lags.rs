@@ -1,0 +1,188 @@
+//! How far groups are behind, and what the alerts need to know to tell a fault from a healthy day.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use super::scrape::Scrape;
+
+/// A consumer group with its own series.
+#[derive(Clone, Debug, Default)]
+pub struct ObservedGroup {
+    pub group: Arc<str>,
+    pub state: &'static str,
+    pub members: usize,
+    pub rebalances: i32,
+    /// Sorted by topic.
+    pub lags: Vec<PartitionLag>,
+    /// The group is beyond the limit, so its series have no label `partition`.
+    pub has_only_sums: bool,
+    /// The greatest lag that its owner accepts.
+    pub max_lag_seconds: Option<u64>,
+    pub exemption: Option<Exemption>,
+}
+
+/// The alerts that a group does not raise, by the broker's settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exemption {
+    /// A lag that grows while no member reads the topic.
+    WithoutMembers,
+    /// All alerts on lag, commits and lost records.
+    All,
+}
+
+/// How far a group is behind in one partition.
+#[derive(Clone, Debug, Default)]
+pub struct PartitionLag {
+    pub topic: Arc<str>,
+    pub partition: i32,
+    /// The number of records between the committed offset and the high watermark.
+    pub lag: i64,
+    /// The partition is assigned and has no committed offset, so `lag` counts from the log start.
+    pub is_uncommitted: bool,
+    /// The age of the oldest unread record, if it is known.
+    pub seconds: Option<u64>,
+    /// The share of the retention that this record has used up. It is 0 without a committed offset.
+    pub retention_used: f64,
+    /// Records of the whole topic that were deleted before the group had committed them; `None` until that was first checked.
+    pub lost: Option<i64>,
+    pub has_member: bool,
+    /// The group reads faster than retention follows it.
+    pub is_catching_up: bool,
+    pub stall: Option<Stall>,
+}
+
+/// A member has a partition with unread records, and commits no progress.
+#[derive(Clone, Debug)]
+pub struct Stall {
+    /// Its client id and address.
+    pub member: String,
+    pub seconds: u64,
+}
+
+pub(super) fn write(scrape: &mut Scrape, groups: &[ObservedGroup]) {
+    let help = "Records between a group's committed offset and the high watermark, by partition";
+    scrape.family("lockgate_group_lag", help);
+    write_partitions(scrape, groups, |it| (!it.is_uncommitted).then_some(it.lag), i64::saturating_add);
+    scrape.family("lockgate_group_uncommitted_lag", "Records in an assigned partition without a committed offset");
+    write_partitions(scrape, groups, |it| it.is_uncommitted.then_some(it.lag), i64::saturating_add);
+    scrape.family("lockgate_group_lag_seconds", "Age of the oldest record that a group has not committed");
+    write_partitions(scrape, groups, |it| it.seconds, u64::max);
+
+    scrape.family("lockgate_group_retention_used_ratio", "Share of the retention that this record has used up");
+    write_topics(scrape, groups, |it| Some(it.retention_used), f64::max);
+    scrape.family("lockgate_group_lost_records_total", "Records deleted before a group had committed them");
+    write_topics(scrape, groups, |it| it.lost, i64::max);
+    scrape.family("lockgate_group_reading", "1 if a member of the group has a partition of the topic");
+    write_topics(scrape, groups, |it| it.has_member.then_some(1), u8::max);
+    scrape.family(
+        "lockgate_group_catching_up",
+        "1 if the group gains in all partitions in which it is near the retention",
+    );
+    write_topics(scrape, groups, |it| it.is_near_retention().then_some(u8::from(it.is_catching_up)), u8::min);
+
+    write_stalls(scrape, groups);
+    let limits = groups.iter().filter_map(|it| Some((&it.group, it.max_lag_seconds?)));
+    scrape.by_label("lockgate_group_max_lag_seconds", "The group's config alert.max.lag.ms", "group", limits);
+    scrape.family("lockgate_group_exempt", "1 for the alerts that a group does not raise");
+    for ObservedGroup { group, exemption, .. } in groups {
+        match exemption {
+            Some(Exemption::WithoutMembers) => scrape.sample(&[("group", group), ("alerts", &"without_members")], 1),
+            Some(Exemption::All) => scrape.sample(&[("group", group), ("alerts", &"all")], 1),
+            None => {}
+        }
+    }
+}
+
+impl PartitionLag {
+    /// The share of the retention above which a record is about to be deleted, as in the alert.
+    pub const NEAR_RETENTION: f64 = 0.8;
+
+    pub fn is_near_retention(&self) -> bool {
+        self.retention_used > Self::NEAR_RETENTION
+    }
+}
+
+fn write_stalls(scrape: &mut Scrape, groups: &[ObservedGroup]) {
+    scrape.family(
+        "lockgate_group_stalled_seconds",
+        "Time for which members have had unread records and committed no progress",
+    );
+    for ObservedGroup { group, lags, has_only_sums, .. } in groups {
+        for lags in lags.chunk_by(|a, b| *has_only_sums && a.topic == b.topic) {
+            let longest = lags.iter().filter_map(|lag| lag.stall.as_ref()).max_by_key(|stall| stall.seconds);
+            let Some(Stall { member, seconds }) = longest else { continue };
+            // Prometheus takes an empty label for a missing one.
+            let partition = if *has_only_sums { String::new() } else { lags[0].partition.to_string() };
+            scrape.sample(
+                &[("group", group), ("topic", &lags[0].topic), ("partition", &partition), ("member", member)],
+                seconds,
+            );
+        }
+    }
+}
+
+fn write_partitions<T: Debug>(
+    scrape: &mut Scrape,
+    groups: &[ObservedGroup],
+    value_of: fn(&PartitionLag) -> Option<T>,
+    merge: fn(T, T) -> T,
+) {
+    for observed in groups {
+        if observed.has_only_sums {
+            write_topics(scrape, std::slice::from_ref(observed), value_of, merge);
+            continue;
+        }
+        for lag in &observed.lags {
+            if let Some(value) = value_of(lag) {
+                scrape
+                    .sample(&[("group", &observed.group), ("topic", &lag.topic), ("partition", &lag.partition)], value);
+            }
+        }
+    }
+}
+
+fn write_topics<T: Debug>(
+    scrape: &mut Scrape,
+    groups: &[ObservedGroup],
+    value_of: fn(&PartitionLag) -> Option<T>,
+    merge: fn(T, T) -> T,
+) {
+    for ObservedGroup { group, lags, .. } in groups {
+        for lags in lags.chunk_by(|a, b| a.topic == b.topic) {
+            if let Some(value) = lags.iter().filter_map(value_of).reduce(merge) {
+                scrape.sample(&[("group", group), ("topic", &lags[0].topic)], value);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::{Metrics, ObservedState};
+
+    #[test]
+    fn group_beyond_the_limit_keeps_its_sum_and_its_age() {
+        let lags = [0, 1].map(|partition| PartitionLag {
+            topic: "t".into(),
+            partition,
+            lag: 10,
+            seconds: Some(70 + partition as u64),
+            stall: Some(Stall { member: format!("m{partition}"), seconds: 60 + partition as u64 }),
+            ..PartitionLag::default()
+        });
+        let group =
+            ObservedGroup { group: "g".into(), lags: lags.into(), has_only_sums: true, ..ObservedGroup::default() };
+        let text = Metrics::default().text(&ObservedState { single_groups: vec![group], ..ObservedState::default() });
+
+        let series = text
+            .lines()
+            .filter(|line| line.starts_with("lockgate_group_lag") || line.starts_with("lockgate_group_stalled"));
+        let expected = [
+            r#"lockgate_group_lag{group="g",topic="t"} 20"#,
+            r#"lockgate_group_lag_seconds{group="g",topic="t"} 71"#,
+            r#"lockgate_group_stalled_seconds{group="g",topic="t",partition="",member="m1"} 61"#,
+        ];
+        assert_eq!(Vec::from_iter(series), expected);
+    }
+}

@@ -1,0 +1,260 @@
+//! What is known of one group in one partition, from round to round.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use lockgate_common::extensions::Backlog;
+use lockgate_coordinator::group::CommittedOffset;
+use lockgate_log::store::Offset;
+use lockgate_monitoring::metrics::PartitionLag;
+use tokio::time::Instant;
+
+/// The record at an offset that keeps moving is read only this often, since each read may be a request to the bucket.
+const READ_INTERVAL: Duration = Duration::from_secs(60);
+/// Clients commit every 5 s by default, and Kafka Streams every 30 s. A group whose offset stays for longer makes no progress.
+const LONGEST_COMMIT_INTERVAL: Duration = Duration::from_secs(50);
+
+#[derive(Clone, Default)]
+pub(super) struct Progress {
+    /// The partition's bounds in the last round.
+    pub(super) readable: Range<Offset>,
+    /// Most groups never fall behind, and need no memory for this.
+    delay: Option<Box<Delay>>,
+}
+
+#[derive(Clone)]
+struct Delay {
+    /// The group's offset in the last round in which it was behind, and the time of that round.
+    committed: CommittedOffset,
+    seen: Instant,
+    /// When that offset last rose.
+    moved: Option<Instant>,
+    /// The time at this offset in which the partition had a member and an unread record.
+    stalled: Duration,
+    measured: Option<Measurement>,
+    seconds: Option<u64>,
+    retention_used: f64,
+}
+
+/// What the leader has told about an offset.
+#[derive(Clone, Copy)]
+struct Measurement {
+    offset: Offset,
+    /// When it first did, and the used share of the retention at that time.
+    at: Instant,
+    retention_used: f64,
+    /// That share was lower at the offset that was measured before.
+    has_lost_ground: bool,
+    /// Between `offset` and this one, there are only markers and aborted records.
+    next_offset: Option<Offset>,
+}
+
+impl Progress {
+    /// Begins to follow a group. What was deleted before counts as lost, except for one offset: that is usually a transaction's marker.
+    pub(super) fn new(committed: &CommittedOffset, readable: &Range<Offset>) -> Self {
+        let start = if committed.offset == readable.start - 1 { readable.start } else { 0 };
+        Self { readable: start..readable.end, delay: None }
+    }
+
+    pub(super) fn seconds(&self) -> Option<u64> {
+        self.delay.as_ref().map_or(Some(0), |delay| delay.seconds)
+    }
+
+    pub(super) fn retention_used(&self) -> f64 {
+        self.delay.as_ref().map_or(0.0, |delay| delay.retention_used)
+    }
+
+    pub(super) fn is_catching_up(&self) -> bool {
+        let Some(delay) = &self.delay else { return false };
+        delay.moved.is_some_and(|at| at.elapsed() < LONGEST_COMMIT_INTERVAL)
+            && delay.measured.is_some_and(|measured| !measured.has_lost_ground)
+    }
+
+    /// For how long members have made no progress at this offset, if that is longer than usual.
+    pub(super) fn stall(&self, offset: Offset) -> Option<Duration> {
+        let delay = self.delay.as_ref()?;
+        if delay.committed.offset == offset && delay.stalled >= LONGEST_COMMIT_INTERVAL {
+            Some(delay.stalled)
+        } else {
+            None
+        }
+    }
+
+    /// The first offset from this one on that may have a record, as far as the leader has told.
+    fn next_record(&self, offset: Offset) -> Offset {
+        match self.delay.as_ref().and_then(|delay| delay.measured) {
+            Some(measured) if measured.offset == offset => measured.next_offset.unwrap_or(offset),
+            _ => offset,
+        }
+    }
+
+    /// The unread records that were deleted since the last round.
+    pub(super) fn newly_lost(&self, committed: &CommittedOffset, log_start: Offset) -> i64 {
+        // A running consumer that is overtaken resets its offset within seconds, so only its previous offset shows the loss.
+        let committed = match &self.delay {
+            Some(delay) if delay.retention_used > PartitionLag::NEAR_RETENTION => &delay.committed,
+            _ => committed,
+        };
+        if committed.offset < 0 {
+            return 0;
+        }
+
+        let first_unread = self.readable.start.max(self.next_record(committed.offset));
+        committed.lag(&(first_unread.min(log_start)..log_start))
+    }
+
+    /// Takes the values of a new round, and returns whether the leader has to be asked.
+    pub(super) fn advance(&mut self, committed: &CommittedOffset, readable: Range<Offset>, has_member: bool) -> bool {
+        // A group that has read all that the last round saw is less than a round behind.
+        let keeps_up = committed.lag(&(readable.start..self.readable.end)) == 0;
+        let had_record = self.next_record(committed.offset) < self.readable.end;
+        self.readable = readable;
+        let now = Instant::now();
+        if keeps_up {
+            if let Some(delay) = &mut self.delay {
+                delay.seen = now;
+                delay.stalled = Duration::ZERO;
+                delay.seconds = Some(0);
+                delay.retention_used = 0.0;
+            }
+            return false;
+        }
+
+        let delay = self.delay.get_or_insert_with(|| Box::new(Delay::at(committed, now)));
+        if committed.offset != delay.committed.offset {
+            delay.moved = Some(now);
+            delay.stalled = Duration::ZERO;
+        } else if !had_record || delay.seconds == Some(0) && delay.measured.is_some_and(|it| it.next_offset.is_none()) {
+            // A leader of an earlier release tells only by the age that nothing but a marker is left.
+            delay.stalled = Duration::ZERO;
+        } else if has_member && committed.offset >= 0 {
+            delay.stalled += now - delay.seen;
+        }
+        delay.committed = committed.clone();
+        delay.seen = now;
+        delay
+            .measured
+            .is_none_or(|measured| measured.offset == committed.offset || measured.at.elapsed() >= READ_INTERVAL)
+    }
+
+    /// Takes the leader's answer for the offset of the last [`Self::advance`].
+    pub(super) fn measure(&mut self, backlog: Option<Backlog>) {
+        let Some(delay) = &mut self.delay else { return };
+        delay.seconds = backlog.and_then(|backlog| backlog.seconds);
+        let Some(Backlog { log_start, retention_used, next_offset, .. }) = backlog else { return };
+
+        // Without a commit the position is the log start, which is always about to be deleted.
+        let offset = delay.committed.offset;
+        delay.retention_used = if offset < 0 { 0.0 } else { retention_used };
+        // The leader has also skipped what was deleted a moment ago, which the next round has to count as lost.
+        let next_offset = if log_start > offset.max(self.readable.start) { None } else { next_offset };
+        match &mut delay.measured {
+            Some(measured) if measured.offset == offset => measured.next_offset = next_offset.or(measured.next_offset),
+            earlier => {
+                let has_lost_ground = earlier.is_some_and(|earlier| retention_used > earlier.retention_used);
+                *earlier =
+                    Some(Measurement { offset, at: Instant::now(), retention_used, has_lost_ground, next_offset });
+            }
+        }
+    }
+}
+
+impl Delay {
+    fn at(committed: &CommittedOffset, now: Instant) -> Self {
+        Self {
+            committed: committed.clone(),
+            seen: now,
+            moved: None,
+            stalled: Duration::ZERO,
+            measured: None,
+            seconds: None,
+            retention_used: 0.0,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    fn at(offset: Offset) -> CommittedOffset {
+        CommittedOffset { topic: "t".into(), topic_id: uuid::Uuid::nil(), partition: 0, offset, snapshot: None }
+    }
+
+    fn backlog(next_offset: Offset, retention_used: f64) -> Option<Backlog> {
+        Some(Backlog { log_start: 0, seconds: Some(1), retention_used, next_offset: Some(next_offset) })
+    }
+
+    /// A group at the offset 10 of 100, about which the leader has told this.
+    fn behind(backlog: Option<Backlog>) -> Progress {
+        let mut progress = Progress::new(&at(10), &(0..100));
+        assert!(progress.advance(&at(10), 0..100, true));
+        progress.measure(backlog);
+        progress
+    }
+
+    #[test]
+    fn each_lost_record_counts_once() {
+        let mut progress = behind(backlog(10, 0.5));
+        assert_eq!(progress.newly_lost(&at(50), 50), 0, "the consumer has deleted what it had committed");
+        assert_eq!(progress.newly_lost(&at(-1), 50), 0, "nothing is committed");
+        assert_eq!(progress.newly_lost(&at(10), 50), 40);
+        progress.advance(&at(10), 50..100, true);
+        assert_eq!(progress.newly_lost(&at(10), 50), 0);
+        progress.measure(backlog(50, 0.99));
+        assert_eq!(progress.newly_lost(&at(100), 70), 20, "the consumer has reset its offset");
+    }
+
+    #[test]
+    fn markers_and_aborted_records_are_not_lost() {
+        assert_eq!(behind(backlog(100, 0.0)).newly_lost(&at(10), 100), 0);
+        assert_eq!(behind(backlog(90, 0.0)).newly_lost(&at(10), 100), 10);
+        assert_eq!(Progress::new(&at(99), &(100..100)).newly_lost(&at(99), 100), 0, "after a restart");
+        assert_eq!(Progress::new(&at(90), &(100..100)).newly_lost(&at(90), 100), 10);
+
+        let just_deleted = backlog(100, 0.0).map(|backlog| Backlog { log_start: 100, ..backlog });
+        assert_eq!(behind(just_deleted).newly_lost(&at(10), 100), 90);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stall_needs_a_member_and_a_record_and_ends_with_progress() {
+        for (next_offset, has_member, is_stalled) in [(10, true, true), (10, false, false), (100, true, false)] {
+            let mut progress = behind(backlog(next_offset, 0.0));
+            sleep(LONGEST_COMMIT_INTERVAL).await;
+            progress.advance(&at(10), 0..100, has_member);
+            assert_eq!(progress.stall(10).is_some(), is_stalled, "{next_offset} {has_member}");
+            progress.advance(&at(11), 0..100, has_member);
+            assert_eq!(progress.stall(11), None);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn group_catches_up_while_it_moves_and_gains_on_retention() {
+        let mut progress = behind(backlog(10, 0.95));
+        assert!(!progress.is_catching_up());
+        for (offset, retention_used, is_catching_up) in
+            [(20, 0.9, true), (30, 0.91, false), (40, 0.85, true), (40, 0.85, false)]
+        {
+            sleep(READ_INTERVAL).await;
+            assert!(progress.advance(&at(offset), 0..100, true));
+            progress.measure(backlog(offset, retention_used));
+            assert_eq!(progress.is_catching_up(), is_catching_up, "{offset}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn records_are_read_only_for_groups_that_are_behind_and_once_a_minute() {
+        let mut progress = Progress::default();
+        assert!(!progress.advance(&at(100), 0..100, true));
+        assert!(!progress.advance(&at(150), 0..200, true));
+        assert!(progress.delay.is_none(), "a group that keeps up needs no more memory");
+        assert!(progress.advance(&at(160), 0..300, true));
+        progress.measure(backlog(160, 0.0));
+        assert!(progress.advance(&at(160), 0..400, true), "the leader has this timestamp in its cache");
+        assert!(!progress.advance(&at(170), 0..500, true));
+        sleep(READ_INTERVAL).await;
+        assert!(progress.advance(&at(180), 0..600, true));
+    }
+}
