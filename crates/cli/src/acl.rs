@@ -242,7 +242,20 @@ pub(super) fn describe(acl: &Acl) -> String {
 }
 
 pub(super) fn table(acls: &[Acl]) -> Table {
-    let mut table = Table::new(&["PRINCIPAL", "HOST", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN"]);
+    // A column may be left out only if all ACLs have its default.
+    let mut optional = Vec::new();
+    if acls.iter().all(|acl| acl.permission == AclPermission::Allow) {
+        optional.push("PERMISSION");
+    }
+    if acls.iter().all(|acl| acl.pattern_type == AclPatternType::Literal) {
+        optional.push("PATTERN");
+    }
+    if acls.iter().all(|acl| acl.host == "*") {
+        optional.push("HOST");
+    }
+
+    let mut table = Table::new(&["PRINCIPAL", "HOST", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN"])
+        .optional(&optional);
     for acl in acls {
         table.add_row(vec![
             acl.principal.clone(),

@@ -1,14 +1,16 @@
 //! `lockgate client`.
 
 use std::io::{IsTerminal, stdout};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use lockgate_client::Admin;
 use lockgate_common::extensions::{ClientStatus, ClientsRequest};
 
+use super::cluster::duration;
 use super::limit::require_all_brokers;
-use super::output::Table;
+use super::output::{Layout, Table, dash_if_empty};
 use super::{CliResult, Output};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -16,6 +18,9 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const WATCHED_ROWS: usize = 20;
 /// A group with three causes of rebalances in this time is unsettled.
 const UNSETTLED_SECONDS: u64 = 900;
+/// The columns that follow those which the flags ask about, the most useful one first.
+const USEFUL_COLUMNS: [&str; 8] =
+    ["requests", "errors", "received", "sent", "principal", "connections", "address", "top_request"];
 
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
@@ -43,6 +48,40 @@ pub struct ListArgs {
     /// Show rates per second, rounded up, every 2 seconds. A terminal gets the first 20 rows
     #[arg(long)]
     watch: bool,
+    #[command(flatten)]
+    filter: ClientFilter,
+}
+
+#[derive(Debug, Args)]
+struct ClientFilter {
+    /// Only the clients of this principal, such as User:billing or billing
+    #[arg(long)]
+    principal: Option<String>,
+    /// Only clients whose id contains this text
+    #[arg(long, value_name = "TEXT")]
+    client_id: Option<String>,
+    /// Only clients at this IP address
+    #[arg(long)]
+    address: Option<IpAddr>,
+    /// Only clients that have a connection
+    #[arg(long)]
+    connected: bool,
+    /// Only clients with errors; with --watch, those with new ones
+    #[arg(long)]
+    with_errors: bool,
+}
+
+impl ClientFilter {
+    fn matches(&self, client: &ClientStatus) -> bool {
+        let name = &client.name;
+        let user = name.principal.strip_prefix("User:");
+
+        self.principal.as_deref().is_none_or(|principal| name.principal == principal || user == Some(principal))
+            && self.client_id.as_deref().is_none_or(|text| name.client_id.contains(text))
+            && self.address.is_none_or(|address| name.address.parse() == Ok(address))
+            && (!self.connected || client.connections > 0)
+            && (!self.with_errors || client.count("errors") > 0)
+    }
 }
 
 pub(super) async fn run(command: ClientCommand, admin: &Admin, output: Output) -> CliResult {
@@ -101,6 +140,7 @@ async fn list(admin: &Admin, args: &ListArgs, output: Output) -> CliResult {
 
 /// Prints totals, or rates if the counts are those of an interval.
 fn print(mut clients: Vec<ClientStatus>, args: &ListArgs, interval: Option<Duration>, output: Output) -> CliResult {
+    clients.retain(|client| args.filter.matches(client));
     if args.merge_ids {
         for client in &mut clients {
             client.name.client_id = "*".to_owned();
@@ -108,6 +148,7 @@ fn print(mut clients: Vec<ClientStatus>, args: &ListArgs, interval: Option<Durat
         ClientStatus::merge(&mut clients);
     }
     ClientStatus::sort(&mut clients, &args.sort);
+
     let mut title = String::new();
     if let Some(interval) = interval {
         for count in clients.iter_mut().flat_map(|client| client.counts.values_mut()) {
@@ -120,11 +161,58 @@ fn print(mut clients: Vec<ClientStatus>, args: &ListArgs, interval: Option<Durat
             clients.truncate(WATCHED_ROWS);
         }
     }
+
+    let layout = output.layout();
+    let table = if layout == Layout::Plain { plain_table(&clients) } else { terminal_table(&clients, args) };
+    output.print(&clients, || title + &table.text(layout))
+}
+
+fn plain_table(clients: &[ClientStatus]) -> Table {
     let columns = ClientStatus::columns();
-    let mut table = Table::default();
-    table.add_row(columns.iter().map(|column| column.to_uppercase()).collect());
-    for client in &clients {
+    let headings = Vec::from_iter(columns.iter().map(|column| column.to_uppercase()));
+
+    let mut table = Table::new(&Vec::from_iter(headings.iter().map(String::as_str)));
+    for client in clients {
         table.add_row(columns.iter().map(|column| client.cell(column)).collect());
     }
-    output.print(&clients, || format!("{title}{table}"))
+    table
+}
+
+/// The columns that name a client, and those that the flags ask about.
+fn leading_columns(args: &ListArgs) -> Vec<&str> {
+    let sort = args.sort.as_str();
+    let mut columns = if args.merge_ids { vec!["principal", "address", "software"] } else { vec!["client_id"] };
+    append_missing(&mut columns, &[sort]);
+    if args.filter.with_errors || matches!(sort, "errors" | "latest_error") {
+        append_missing(&mut columns, &["errors", "latest_error"]);
+    }
+    columns
+}
+
+fn append_missing<'a>(columns: &mut Vec<&'a str>, more: &[&'a str]) {
+    for column in more {
+        if !columns.contains(column) {
+            columns.push(column);
+        }
+    }
+}
+
+fn terminal_table(clients: &[ClientStatus], args: &ListArgs) -> Table {
+    let mut columns = leading_columns(args);
+    let leading = columns.len();
+    append_missing(&mut columns, &USEFUL_COLUMNS);
+    append_missing(&mut columns, &ClientStatus::columns());
+
+    let headings = Vec::from_iter(columns.iter().map(|column| column.to_uppercase()));
+    let headings = Vec::from_iter(headings.iter().map(String::as_str));
+    let mut table = Table::new(&headings).optional(&headings[leading..]).shortened(&["CLIENT_ID", "SOFTWARE"]);
+
+    for client in clients {
+        let cells = columns.iter().map(|column| match (*column, &client.latest_error) {
+            ("latest_error", Some(error)) => format!("{} ago: {}", duration(error.seconds_ago), error.reason),
+            _ => dash_if_empty(&client.cell(column)),
+        });
+        table.add_row(cells.collect());
+    }
+    table
 }

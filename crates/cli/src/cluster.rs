@@ -16,7 +16,7 @@ use super::connection::ConnectionArgs;
 use super::damage::{self, BucketAccess};
 use super::failure::{CliError, CliResult};
 use super::logs::line::format_time;
-use super::output::{Output, Table, dash_if_empty, join_list, or_dash};
+use super::output::{Layout, Output, Table, dash_if_empty, join_list, or_dash};
 use super::{rebalance, rollout, rotate};
 
 /// Interval between checks of the cluster's status.
@@ -157,7 +157,7 @@ pub(super) async fn run(
     } else {
         connection.admin().await?.cluster_status().await?
     };
-    output.print(&status, || text(&status))
+    output.print(&status, || text(&status, output.layout()))
 }
 
 /// Waits until `missing` returns `None`, also after transient errors.
@@ -219,22 +219,22 @@ async fn fetch_status(connection: &ConnectionArgs, admin: &mut Option<Admin>) ->
 }
 
 /// Tables of the cluster, its brokers, and its shards if there are any.
-fn text(status: &ClusterStatus) -> String {
-    let mut text = summary(status).to_string();
-    let _ = write!(text, "\n{}", brokers(status));
+fn text(status: &ClusterStatus, layout: Layout) -> String {
+    let mut text = summary(status).text(layout);
+    let _ = write!(text, "\n{}", brokers(status).text(layout));
     for broker in &status.brokers {
         for problem in &broker.problems {
             let _ = writeln!(text, "(!) broker {}: {}", broker.id, problem.message);
         }
     }
     if !status.shards.is_empty() {
-        let _ = write!(text, "\n{}", shards(status));
+        let _ = write!(text, "\n{}", shards(status).text(layout));
     }
     if let Some(balancer) = &status.balancer {
-        let _ = write!(text, "\n{}", rebalance::status_text(balancer));
+        let _ = write!(text, "\n{}", rebalance::status_text(balancer, layout));
     }
     if status.shards.iter().any(|shard| !shard.waits_for.is_empty()) {
-        let _ = write!(text, "\n{}", journal_waits(status));
+        let _ = write!(text, "\n{}", journal_waits(status).text(layout));
     }
     if status.waits_for_running_member() {
         let _ = writeln!(text, "\n{}", JournalMemberStatus::WAY_OUT);
@@ -244,7 +244,7 @@ fn text(status: &ClusterStatus) -> String {
         for row in &status.differing_settings {
             table.add_row(vec![row.setting.clone(), row.value.clone(), row.brokers.join(", ")]);
         }
-        let _ = write!(text, "\n{table}");
+        let _ = write!(text, "\n{}", table.text(layout));
     }
     for default in &status.remembered_defaults {
         let _ = writeln!(text, "\nRemembered topic default: {default}");
@@ -260,7 +260,8 @@ fn text(status: &ClusterStatus) -> String {
 }
 
 fn summary(status: &ClusterStatus) -> Table {
-    let mut table = Table::new(&["CLUSTER", "CONTROLLER", "BALANCED", "CATALOG", "PROTOCOL", "CATALOG FORMAT"]);
+    let mut table = Table::new(&["CLUSTER", "CONTROLLER", "BALANCED", "CATALOG", "PROTOCOL", "CATALOG FORMAT"])
+        .optional(&["CATALOG", "PROTOCOL", "CATALOG FORMAT"]);
     table.add_row(vec![
         status.cluster_id.clone(),
         or_dash(status.controller),
@@ -277,7 +278,7 @@ fn brokers(status: &ClusterStatus) -> Table {
     let mut columns =
         vec!["BROKER", "STATE", "SHARDS", "ZONE", "RELEASE", "ADDRESS", "UP", "CATALOG", "CLOCK", "INCARNATION"];
     columns.extend(has_revisions.then_some("REVISION"));
-    let mut table = Table::new(&columns);
+    let mut table = Table::new(&columns).optional(&["RELEASE", "UP", "CATALOG", "CLOCK", "REVISION", "INCARNATION"]);
     for broker in &status.brokers {
         let shards = status.shards_of(broker.id);
         let mut row = vec![
@@ -419,7 +420,7 @@ mod tests {
     fn example_in_docs_is_up_to_date() {
         let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cluster-operations.md");
         let page = std::fs::read_to_string(page).expect("the page");
-        let shown = format!("```text\n$ lockgate cluster status\n{}```\n", text(&status()));
+        let shown = format!("```text\n$ lockgate cluster status\n{}```\n", text(&status(), Layout::Plain));
         assert!(page.contains(&shown), "docs/cluster-operations.md lacks this:\n{shown}");
     }
 
@@ -437,12 +438,18 @@ mod tests {
         let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/durability.md");
         let page = std::fs::read_to_string(page).expect("the page");
         let table = journal_waits(&status).to_string();
-        assert!(text(&status).ends_with(&table) && page.contains(&table), "docs/durability.md lacks this:\n{table}");
+        assert!(
+            text(&status, Layout::Plain).ends_with(&table) && page.contains(&table),
+            "docs/durability.md lacks this:\n{table}"
+        );
         status.shards[1].waits_for = vec![member(1, "restarted", None)];
-        assert!(text(&status).contains("after `lockgate broker forget 10.0.1.12:9094`"));
-        assert!(!text(&status).contains(JournalMemberStatus::WAY_OUT));
+        assert!(text(&status, Layout::Plain).contains("after `lockgate broker forget 10.0.1.12:9094`"));
+        assert!(!text(&status, Layout::Plain).contains(JournalMemberStatus::WAY_OUT));
         status.shards[1].waits_for = vec![member(1, "running", None)];
-        assert!(text(&status).contains(JournalMemberStatus::WAY_OUT) && !text(&status).contains("forget"));
+        assert!(
+            text(&status, Layout::Plain).contains(JournalMemberStatus::WAY_OUT)
+                && !text(&status, Layout::Plain).contains("forget")
+        );
     }
 
     #[test]

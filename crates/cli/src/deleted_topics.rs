@@ -116,7 +116,8 @@ fn applies_to(acl: &Acl, topic: &str) -> bool {
 }
 
 fn table(topics: &[DeletedTopicStatus]) -> Table {
-    let mut table = Table::new(&["TOPIC", "PARTITIONS", "ID", "DELETED", "BY", "KEPT UNTIL"]);
+    let mut table =
+        Table::new(&["TOPIC", "PARTITIONS", "ID", "DELETED", "BY", "KEPT UNTIL"]).optional(&["ID", "BY", "PARTITIONS"]);
     for topic in topics {
         table.add_row(vec![
             topic.name.clone(),

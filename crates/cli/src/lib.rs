@@ -42,6 +42,7 @@ mod refused;
 mod rollout;
 mod rotate;
 mod schema;
+mod table;
 mod topic;
 mod transaction;
 mod unreadable;
@@ -65,6 +66,9 @@ pub struct GlobalArgs {
     /// Print JSON instead of tables
     #[arg(long, global = true)]
     pub json: bool,
+    /// Show all columns in full, also if the terminal is too narrow
+    #[arg(long, global = true)]
+    wide: bool,
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
@@ -179,7 +183,7 @@ const IN_FILE: &str = "the fleet file names the cluster and its hosts, so this c
 
 /// Runs the command, and returns the exit status.
 pub fn run(global: GlobalArgs, command: Command, bucket: &dyn BucketAccess) -> ExitCode {
-    let output = Output::new(global.json);
+    let output = Output::detect(global.json, global.wide);
     match command {
         Command::Init(args) => global.refuse_connection(NO_CLUSTER).unwrap_or_else(|| report(init::run(args, output))),
         Command::Provider(command) => {
@@ -224,7 +228,7 @@ fn block_on_threads<T>(workers: usize, work: impl Future<Output = CliResult<T>>)
 }
 
 async fn run_client_command(global: GlobalArgs, command: Command, bucket: &dyn BucketAccess) -> CliResult {
-    let output = Output::new(global.json);
+    let output = Output::detect(global.json, global.wide);
     let connection = &global.connection;
     match command {
         // These commands handle Ctrl-C themselves.

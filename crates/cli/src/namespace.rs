@@ -11,7 +11,7 @@ use super::failure::{CliError, CliResult};
 use super::input::confirm;
 use super::limit::require_all_brokers;
 use super::logs::line::printable;
-use super::output::{Output, Table, dash_if_empty, join_list, or_dash};
+use super::output::{Layout, Output, Table, dash_if_empty, join_list, or_dash};
 
 #[derive(Debug, Subcommand)]
 pub enum NamespaceCommand {
@@ -166,7 +166,7 @@ pub(super) async fn run(command: NamespaceCommand, connection: &ConnectionArgs, 
         }
         NamespaceCommand::Usage => {
             let usage = Usage { limits: Vec::new(), ..admin.usage().await? };
-            output.print(&usage, || usage_text(&usage))?;
+            output.print(&usage, || usage_text(&usage, output.layout()))?;
             require_all_brokers(&usage.missing_brokers)
         }
     }
@@ -189,7 +189,8 @@ fn section(title: &str, lines: &[String]) -> String {
 }
 
 fn table(all: &[NamespaceStatus]) -> Table {
-    let mut table = Table::new(&["PREFIX", "OWNERS", "MODE", "LIMITS", "NAME PATTERN", "EXEMPT", "RULES", "PURGE"]);
+    let mut table = Table::new(&["PREFIX", "OWNERS", "MODE", "LIMITS", "NAME PATTERN", "EXEMPT", "RULES", "PURGE"])
+        .optional(&["RULES", "NAME PATTERN", "EXEMPT", "PURGE"]);
     for Namespace { prefix, owners, limits, topics, report_only, owners_may_purge } in
         all.iter().map(|status| &status.namespace)
     {
@@ -220,7 +221,7 @@ fn table(all: &[NamespaceStatus]) -> Table {
     table
 }
 
-fn usage_text(usage: &Usage) -> String {
+fn usage_text(usage: &Usage, layout: Layout) -> String {
     let mut namespaces = Table::new(&[
         "PREFIX",
         "STORED BYTES",
@@ -230,7 +231,8 @@ fn usage_text(usage: &Usage) -> String {
         "GROUPS",
         "TRANSACTIONAL IDS",
         "ACLS",
-    ]);
+    ])
+    .optional(&["GROUPS", "TRANSACTIONAL IDS", "ACLS"]);
     for it in &usage.namespaces {
         let bytes = [it.stored_bytes, it.produced_bytes, it.fetched_bytes].map(|bytes| bytes.to_string());
         namespaces.add_row(
@@ -241,5 +243,5 @@ fn usage_text(usage: &Usage) -> String {
     for it in &usage.principals {
         principals.add_row(vec![it.principal.clone(), it.produced_bytes.to_string(), it.fetched_bytes.to_string()]);
     }
-    format!("{namespaces}\n{principals}")
+    format!("{}\n{}", namespaces.text(layout), principals.text(layout))
 }

@@ -1,21 +1,38 @@
 //! Prints results as tables or JSON.
 
-use std::fmt::Display;
 use std::io::{self, Write};
 
 use serde::Serialize;
 
 use super::failure::CliResult;
+pub(super) use super::table::{Layout, Table};
 
 /// The output format.
 #[derive(Clone, Copy)]
 pub struct Output {
     json: bool,
+    layout: Layout,
 }
 
 impl Output {
     pub fn new(json: bool) -> Self {
-        Self { json }
+        Self { json, layout: Layout::Plain }
+    }
+
+    /// The format that the flags and the kind of standard output ask for.
+    pub(super) fn detect(json: bool, wide: bool) -> Self {
+        let layout = match rustix::termios::tcgetwinsize(io::stdout()) {
+            _ if json => Layout::Plain,
+            _ if wide => Layout::Wide,
+            // A terminal without a size belongs to a program, such as `ssh -tt` in a script.
+            Ok(size) if size.ws_col > 0 => Layout::Fit(size.ws_col.into()),
+            _ => Layout::Plain,
+        };
+        Self { json, layout }
+    }
+
+    pub(super) fn layout(self) -> Layout {
+        self.layout
     }
 
     pub fn is_json(self) -> bool {
@@ -23,13 +40,13 @@ impl Output {
     }
 
     /// Prints the value as JSON, or the result of `table`.
-    pub(super) fn print<T: Serialize, D: Display>(self, value: &T, table: impl FnOnce() -> D) -> CliResult {
+    pub(super) fn print<T: Serialize, D: Printable>(self, value: &T, table: impl FnOnce() -> D) -> CliResult {
         let mut out = io::stdout().lock();
         if self.json {
             serde_json::to_writer_pretty(&mut out, value).map_err(io::Error::from)?;
             out.write_all(b"\n")?;
         } else {
-            out.write_all(table().to_string().as_bytes())?;
+            out.write_all(table().into_text(self.layout).as_bytes())?;
         }
         Ok(out.flush()?)
     }
@@ -40,42 +57,20 @@ impl Output {
     }
 }
 
-/// A table with a heading and aligned columns.
-#[derive(Default)]
-pub(super) struct Table {
-    rows: Vec<Vec<String>>,
+/// The result of a command without `--json`.
+pub(super) trait Printable {
+    fn into_text(self, layout: Layout) -> String;
 }
 
-impl Table {
-    pub(super) fn new(heading: &[&str]) -> Self {
-        Self { rows: vec![heading.iter().map(|&cell| cell.to_owned()).collect()] }
-    }
-
-    pub(super) fn add_row(&mut self, cells: Vec<String>) {
-        // Control characters in names could change the terminal's state.
-        let clean = |cell: String| {
-            if cell.chars().any(char::is_control) { cell.escape_debug().to_string() } else { cell }
-        };
-        self.rows.push(cells.into_iter().map(clean).collect());
+impl Printable for String {
+    fn into_text(self, _: Layout) -> String {
+        self
     }
 }
 
-impl Display for Table {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
-        let width = |column: usize| {
-            self.rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max().unwrap_or(0)
-        };
-        let widths: Vec<usize> = (0..columns).map(width).collect();
-        for row in &self.rows {
-            let mut line = String::new();
-            for (cell, width) in row.iter().zip(&widths) {
-                // A width in a format string has at most 16 bits.
-                line.extend([cell, &" ".repeat(width - cell.chars().count() + 2)].map(String::as_str));
-            }
-            writeln!(f, "{}", line.trim_end())?;
-        }
-        Ok(())
+impl Printable for Table {
+    fn into_text(self, layout: Layout) -> String {
+        self.text(layout)
     }
 }
 
@@ -91,24 +86,4 @@ pub(super) fn dash_if_empty(text: &str) -> String {
 /// The values, separated by commas.
 pub(super) fn join_list<T: ToString>(values: &[T]) -> String {
     values.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn table_aligns_columns_without_trailing_spaces() {
-        let mut table = Table::new(&["NAME", "PARTITIONS"]);
-        table.add_row(vec!["orders".into(), "12".into()]);
-        table.add_row(vec!["a".into(), String::new()]);
-        assert_eq!(table.to_string(), "NAME    PARTITIONS\norders  12\na\n");
-    }
-
-    #[test]
-    fn table_escapes_control_characters() {
-        let mut table = Table::new(&["NAME"]);
-        table.add_row(vec!["a\u{1b}[31m".into()]);
-        assert_eq!(table.to_string(), "NAME\na\\u{1b}[31m\n");
-    }
 }

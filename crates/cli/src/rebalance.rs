@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::cluster::{POLL_INTERVAL, duration, wait_for_status};
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
-use super::output::{Output, Table, dash_if_empty, or_dash};
+use super::output::{Layout, Output, Table, dash_if_empty, or_dash};
 
 /// Moves in the status as text. Its JSON has all that the controller remembers.
 const SHOWN_MOVES: usize = 10;
@@ -48,7 +48,7 @@ pub(super) async fn run(args: RebalanceArgs, connection: &ConnectionArgs, output
         wait_for_status(connection, deadline.saturating_duration_since(Instant::now()), unfinished_moves).await?;
     }
     let result = RebalancePlan { dry_run: args.dry_run, added_shards, moves: moves.into_values().collect() };
-    output.print(&result, || plan_text(&result))
+    output.print(&result, || plan_text(&result, output.layout()))
 }
 
 /// Waits until the cluster is settled and its loads are known.
@@ -84,11 +84,12 @@ fn unfinished_moves(status: &ClusterStatus) -> Option<String> {
     (count > 0).then(|| format!("{count} moves have not finished; the controller continues with them."))
 }
 
-fn plan_text(plan: &RebalancePlan) -> String {
+fn plan_text(plan: &RebalancePlan, layout: Layout) -> String {
     if plan.moves.is_empty() && plan.added_shards == 0 {
         return "Nothing to move.\n".to_owned();
     }
-    let mut table = Table::new(&["TOPIC", "PARTITION", "BROKER", "SHARD", "LOAD", "REASON"]);
+    let mut table =
+        Table::new(&["TOPIC", "PARTITION", "BROKER", "SHARD", "LOAD", "REASON"]).optional(&["REASON", "SHARD"]);
     for planned in &plan.moves {
         let to_shard = planned.to_shard.map_or_else(|| "new".to_owned(), |shard| shard.to_string());
         table.add_row(vec![
@@ -100,11 +101,13 @@ fn plan_text(plan: &RebalancePlan) -> String {
             planned.reason.clone(),
         ]);
     }
+
+    let table = table.text(layout);
     let (moved, added) = if plan.dry_run { ("to move", "to add") } else { ("moved", "added") };
     format!("{table}\nPartitions {moved}: {}. Shards {added}: {}.\n", plan.moves.len(), plan.added_shards)
 }
 
-pub(super) fn status_text(balancer: &BalancerStatus) -> String {
+pub(super) fn status_text(balancer: &BalancerStatus, layout: Layout) -> String {
     let mut text = format!("Balancing: {}\n", balancer.state);
     if balancer.moves_in_progress + balancer.moves_planned > 0 {
         let _ = writeln!(text, "Moves: {} in progress, {} planned", balancer.moves_in_progress, balancer.moves_planned);
@@ -112,7 +115,8 @@ pub(super) fn status_text(balancer: &BalancerStatus) -> String {
     if balancer.moves.is_empty() {
         return text;
     }
-    let mut table = Table::new(&["MOVED", "TOPIC", "PARTITION", "BROKER", "SHARD", "CAUSE", "REASON"]);
+    let mut table = Table::new(&["MOVED", "TOPIC", "PARTITION", "BROKER", "SHARD", "CAUSE", "REASON"])
+        .optional(&["CAUSE", "REASON", "SHARD"]);
     for moved in balancer.moves.iter().take(SHOWN_MOVES) {
         table.add_row(vec![
             moved.finished_seconds_ago.map_or_else(|| "in progress".to_owned(), |ago| format!("{} ago", duration(ago))),
@@ -124,7 +128,7 @@ pub(super) fn status_text(balancer: &BalancerStatus) -> String {
             dash_if_empty(&moved.reason),
         ]);
     }
-    format!("{text}\n{table}")
+    format!("{text}\n{}", table.text(layout))
 }
 
 fn rate(bytes: u64) -> String {
@@ -166,9 +170,9 @@ mod tests {
             planned("orders", 0, 0, 4_400_000),
             planned("orders", 7, 3, 4_100_000),
         ];
-        let text = plan_text(&RebalancePlan { dry_run: true, added_shards: 1, moves });
+        let text = plan_text(&RebalancePlan { dry_run: true, added_shards: 1, moves }, Layout::Plain);
         assert_in_docs(&format!("$ lockgate cluster rebalance --dry-run\n{text}```\n"));
-        assert_eq!(plan_text(&RebalancePlan::default()), "Nothing to move.\n");
+        assert_eq!(plan_text(&RebalancePlan::default(), Layout::Plain), "Nothing to move.\n");
     }
 
     #[test]
@@ -184,11 +188,12 @@ mod tests {
             reason: reason.to_owned(),
             finished_seconds_ago,
         };
-        assert_in_docs(&status_text(&BalancerStatus {
+        let balancer = BalancerStatus {
             state: "waiting: partitions are moving".to_owned(),
             moves_in_progress: 1,
             moves: vec![moved(3, "reassignment", "", None), moved(0, "balancer", "uneven-load", Some(754))],
             ..BalancerStatus::default()
-        }));
+        };
+        assert_in_docs(&status_text(&balancer, Layout::Plain));
     }
 }

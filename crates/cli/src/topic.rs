@@ -165,7 +165,7 @@ async fn list_topics(admin: &Admin, internal: bool, output: Output) -> CliResult
     let mut topics = admin.list_topics().await?;
     topics.retain(|topic| internal || !topic.internal);
     let table = || {
-        let mut table = Table::new(&["TOPIC", "PARTITIONS", "REPLICATION", "ID"]);
+        let mut table = Table::new(&["TOPIC", "PARTITIONS", "REPLICATION", "ID"]).optional(&["REPLICATION", "ID"]);
         for topic in &topics {
             table.add_row(vec![
                 topic.name.clone(),
@@ -257,7 +257,8 @@ fn known(
 }
 
 fn summary(view: &TopicView) -> Table {
-    let mut table = Table::new(&["TOPIC", "PARTITIONS", "REPLICATION", "ID", "CONFIGS"]);
+    let mut table =
+        Table::new(&["TOPIC", "PARTITIONS", "REPLICATION", "ID", "CONFIGS"]).optional(&["REPLICATION", "ID"]);
     let configs: Vec<String> =
         view.configs.iter().map(|entry| format!("{}={}", entry.name, or_dash(entry.value.clone()))).collect();
     table.add_row(vec![
@@ -271,7 +272,8 @@ fn summary(view: &TopicView) -> Table {
 }
 
 fn partitions(view: &TopicView) -> Table {
-    let mut table = Table::new(&["  PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC", "START", "END", "BYTES"]);
+    let mut table = Table::new(&["  PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC", "START", "END", "BYTES"])
+        .optional(&["EPOCH", "REPLICAS", "IN SYNC"]);
     let or_empty = |figure: &Option<i64>| figure.map(|figure| figure.to_string()).unwrap_or_default();
     for PartitionView { partition, start_offset, end_offset, bytes } in &view.partitions {
         table.add_row(vec![

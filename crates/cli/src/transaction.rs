@@ -116,7 +116,7 @@ async fn list(admin: &Admin, filter: FilterArgs, output: Output) -> CliResult {
         transactions.push(ListedTransaction { listing, open_seconds });
     }
     let table = || {
-        let mut table = Table::new(&["TRANSACTIONAL ID", "PRODUCER", "STATE", "AGE"]);
+        let mut table = Table::new(&["TRANSACTIONAL ID", "PRODUCER", "STATE", "AGE"]).optional(&["PRODUCER"]);
         for ListedTransaction { listing, open_seconds } in &transactions {
             table.add_row(vec![
                 listing.transactional_id.clone(),
@@ -145,7 +145,8 @@ async fn describe(admin: &Admin, ids: &[String], output: Output) -> CliResult {
 
 fn details(transactions: &[Transaction]) -> Table {
     let mut table =
-        Table::new(&["TRANSACTIONAL ID", "STATE", "PRODUCER", "EPOCH", "TIMEOUT MS", "STARTED", "PARTITIONS", "AGE"]);
+        Table::new(&["TRANSACTIONAL ID", "STATE", "PRODUCER", "EPOCH", "TIMEOUT MS", "STARTED", "PARTITIONS", "AGE"])
+            .optional(&["PRODUCER", "TIMEOUT MS", "EPOCH", "STARTED"]);
     for transaction in transactions {
         let topics: Vec<String> = transaction
             .topics

@@ -27,3 +27,4 @@ mod schema_registry;
 mod security;
 mod share_workers;
 mod teams;
+mod terminal;

@@ -180,7 +180,9 @@ pub(super) async fn run(
                 return Err(CliError::Text(format!("there is no restore point at {}", transfer.from)));
             }
             let hint = if checksums { "" } else { "The content of objects was not verified; --checksums does that.\n" };
-            let printed = output.print(&points, || format!("{}{}{hint}", table(&points), damage::points_text(&points)));
+            let printed = output.print(&points, || {
+                format!("{}{}{hint}", table(&points).text(output.layout()), damage::points_text(&points))
+            });
             let damaged = Vec::from_iter(points.into_iter().filter(RestorePointStatus::is_damaged));
             if damaged.is_empty() {
                 return printed;
@@ -299,7 +301,8 @@ fn counts(CopiedObjects { objects, bytes, skipped, mended }: CopiedObjects) -> S
 }
 
 fn table(points: &[RestorePointStatus]) -> Table {
-    let mut table = Table::new(&["RESTORE POINT", "CREATED", "EXPIRES", "REASON", "STATE", "ORIGIN"]);
+    let mut table = Table::new(&["RESTORE POINT", "CREATED", "EXPIRES", "REASON", "STATE", "ORIGIN"])
+        .optional(&["REASON", "EXPIRES", "ORIGIN"]);
     for point in points {
         let state = match point.missing_shards.as_slice() {
             [] if point.is_damaged() => "damaged".to_owned(),

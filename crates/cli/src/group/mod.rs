@@ -2,6 +2,8 @@
 
 mod dead_letters;
 mod offsets;
+mod summary;
+mod terminal;
 
 use clap::Subcommand;
 use lockgate_client::Admin;
@@ -16,11 +18,14 @@ use super::cluster::duration;
 use super::connection::ConnectionArgs;
 use super::failure::{CliResult, ItemErrors};
 use super::input::confirm;
-use super::output::{Output, Table, or_dash};
+use super::output::{Layout, Output, Table, or_dash};
 
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
     /// List consumer groups and share groups
+    ///
+    /// On a terminal or with --wide, shows how far each group is behind, with the largest lag first. It waits up to 10
+    /// seconds for the lags.
     List,
     /// Show members, committed offsets (of a share group: start offsets), lag, and dead letters that wait
     Describe {
@@ -70,6 +75,11 @@ pub(super) async fn run(command: GroupCommand, connection: &ConnectionArgs, outp
 
 async fn list(admin: &Admin, output: Output) -> CliResult {
     let groups = admin.list_groups().await?;
+    if output.layout() != Layout::Plain {
+        let table = terminal::list(admin, groups).await;
+        return output.print(&(), || table);
+    }
+
     let table = || {
         let mut table = Table::new(&["GROUP", "STATE", "TYPE", "PROTOCOL"]);
         for group in &groups {
@@ -102,6 +112,9 @@ async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult 
     }
     if output.is_json() {
         output.print_line(&views, "")?;
+    } else if output.layout() != Layout::Plain {
+        let texts = Vec::from_iter(views.iter().map(|view| terminal::describe(view, output.layout())));
+        output.print(&(), || texts.join("\n"))?;
     } else {
         for view in &views {
             output.print(&(), || members(view))?;
@@ -150,28 +163,33 @@ fn lags(view: &GroupView) -> Table {
         GroupKind::Share => &["  TOPIC", "PARTITION", "START", "END", "LAG", "MEMBERS", "LOST", "BEHIND"],
     });
     for lag in view.offsets.iter().chain(&view.uncommitted) {
-        let holds = |member: &&GroupMember| {
-            member
-                .assignment
-                .iter()
-                .any(|topic| topic.topic == lag.partition.topic && topic.partitions.contains(&lag.partition.partition))
-        };
-        let mut holders = view.group.members.iter().filter(holds);
         table.add_row(vec![
             format!("  {}", lag.partition.topic),
             lag.partition.partition.to_string(),
             or_dash(lag.committed),
             or_dash(lag.end),
             or_dash(lag.lag),
-            match kind {
-                GroupKind::Consumer => or_dash(holders.next().map(|member| &member.member_id)),
-                GroupKind::Share => holders.count().to_string(),
-            },
+            holder_cell(&view.group, lag),
             or_dash(lag.lost),
             or_dash(lag.lag_seconds.map(duration)),
         ]);
     }
     table
+}
+
+/// The member that reads a partition, or the number of them in a share group.
+fn holder_cell(group: &Group, lag: &PartitionProgress) -> String {
+    let holds = |member: &&GroupMember| {
+        member
+            .assignment
+            .iter()
+            .any(|topic| topic.topic == lag.partition.topic && topic.partitions.contains(&lag.partition.partition))
+    };
+    let mut holders = group.members.iter().filter(holds);
+    match group.kind() {
+        GroupKind::Consumer => or_dash(holders.next().map(|member| &member.member_id)),
+        GroupKind::Share => holders.count().to_string(),
+    }
 }
 
 async fn delete(admin: &Admin, names: &[String], output: Output) -> CliResult {

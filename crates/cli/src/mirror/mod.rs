@@ -149,7 +149,7 @@ pub(super) async fn run(
         }
         MirrorCommand::Status { name, partitions } => {
             let status = connection.admin().await?.mirror_status(&name).await?;
-            output.print(&status, || view::status(&status, partitions))
+            output.print(&status, || view::status(&status, partitions, output.layout()))
         }
         MirrorCommand::Pause { name } => {
             let status = connection.admin().await?.change_mirror(&MirrorRequest::Pause { name }).await?;
@@ -178,7 +178,7 @@ pub(super) async fn run(
         }
         MirrorCommand::Wait { name, until, timeout } => {
             let status = wait::wait(&connection.admin().await?, &name, &[], until, &timeout).await?;
-            output.print(&status, || view::topics(&status))
+            output.print(&status, || view::topics(&status, output.layout()))
         }
         MirrorCommand::Delete { name, yes } => {
             confirm(&format!("Delete the mirror {name}? Its topics stay, and become writable as they are."), yes)?;
@@ -214,7 +214,7 @@ async fn create(
     let spec = Box::new(MirrorSpec { source, ..spec });
     let status = admin.change_mirror(&MirrorRequest::Create { name, spec, secrets, dry_run }).await?;
     let verb = if dry_run { "Would create" } else { "Created" };
-    output.print(&status, || format!("{verb} the mirror {}.\n{}", status.name, view::created(&status)))
+    output.print(&status, || format!("{verb} the mirror {}.\n{}", status.name, view::created(&status, output.layout())))
 }
 
 async fn alter(
@@ -240,7 +240,7 @@ async fn alter(
 async fn check_promotion(request: &MirrorRequest, connection: &ConnectionArgs, output: Output) -> CliResult {
     let status = connection.admin().await?.change_mirror(request).await?;
     let verdict = if status.problems.is_empty() { "No problems: a promotion would be accepted.\n" } else { "" };
-    let printed = output.print(&status, || view::topics(&status) + verdict);
+    let printed = output.print(&status, || view::topics(&status, output.layout()) + verdict);
     match status.problems.len() {
         0 => printed,
         count => Err(CliError::Text(format!(
@@ -261,12 +261,12 @@ async fn end(
     let before = admin.mirror_status(&args.name).await?;
     let begun = admin.change_mirror(request).await?;
     if args.no_wait {
-        return output.print(&begun, || view::topics(&begun));
+        return output.print(&begun, || view::topics(&begun, output.layout()));
     }
     let mut status = wait::wait(&admin, &args.name, &args.topics, goal, &args.timeout).await?;
     status.topics.retain(|topic| args.topics.is_empty() || args.topics.contains(&topic.name));
     add_source_ends(&mut status, &before);
-    output.print(&status, || view::ends(&status))
+    output.print(&status, || view::ends(&status, output.layout()))
 }
 
 /// Completes the topics that were failed over with the source's ends in an earlier status.

@@ -53,5 +53,5 @@ pub(super) async fn run(RecopyArgs { name, topic, yes }: RecopyArgs, admin: &Adm
         CliError::Text(format!("{topic} is deleted, but not copied again yet. See `lockgate mirror status {name}`."))
     };
     let status = tokio::time::timeout(TIMEOUT, copying).await.map_err(late)??;
-    output.print(&status, || format!("The copy has begun again.\n{}", view::topics(&status)))
+    output.print(&status, || format!("The copy has begun again.\n{}", view::topics(&status, output.layout())))
 }

@@ -9,10 +9,11 @@ use lockgate_client::admin::{
 
 use crate::cluster::duration;
 use crate::logs::line::{format_time, printable};
-use crate::output::{Table, or_dash};
+use crate::output::{Layout, Table, or_dash};
 
 pub(super) fn list(mirrors: &[MirrorStatus]) -> Table {
-    let mut table = Table::new(&["MIRROR", "STATE", "SOURCE", "TOPICS", "LAG", "LAG TIME", "PROBLEMS"]);
+    let mut table = Table::new(&["MIRROR", "STATE", "SOURCE", "TOPICS", "LAG", "LAG TIME", "PROBLEMS"])
+        .optional(&["TOPICS", "SOURCE"]);
     for mirror in mirrors {
         let count = |state| mirror.topics.iter().filter(|topic| topic.state == state).count();
         let problems = [MirrorState::Stopped, MirrorState::Skipped].into_iter().filter(|state| count(*state) > 0);
@@ -35,14 +36,15 @@ pub(super) fn list(mirrors: &[MirrorStatus]) -> Table {
     table
 }
 
-pub(super) fn status(mirror: &MirrorStatus, with_partitions: bool) -> String {
-    let partitions = if with_partitions { format!("\n{}", partitions(mirror)) } else { String::new() };
-    format!("{}\n{}{partitions}", settings(mirror), topics(mirror))
+pub(super) fn status(mirror: &MirrorStatus, with_partitions: bool, layout: Layout) -> String {
+    let partitions = if with_partitions { format!("\n{}", partitions(mirror).text(layout)) } else { String::new() };
+    format!("{}\n{}{partitions}", settings(mirror), topics(mirror, layout))
 }
 
 /// The topics with their lag, and the notes.
-pub(super) fn topics(mirror: &MirrorStatus) -> String {
-    let mut table = Table::new(&["TOPIC", "SOURCE TOPIC", "STATE", "PARTITIONS", "LAG", "LAG TIME"]);
+pub(super) fn topics(mirror: &MirrorStatus, layout: Layout) -> String {
+    let mut table = Table::new(&["TOPIC", "SOURCE TOPIC", "STATE", "PARTITIONS", "LAG", "LAG TIME"])
+        .optional(&["SOURCE TOPIC", "PARTITIONS"]);
     for topic in &mirror.topics {
         table.add_row(vec![
             topic.name.clone(),
@@ -53,24 +55,25 @@ pub(super) fn topics(mirror: &MirrorStatus) -> String {
             or_dash(topic.lag_seconds.map(duration)),
         ]);
     }
-    format!("{table}{}", notes(mirror))
+    format!("{}{}", table.text(layout), notes(mirror))
 }
 
 /// A new mirror. With a stop, it has the end of each partition.
-pub(super) fn created(mirror: &MirrorStatus) -> String {
+pub(super) fn created(mirror: &MirrorStatus, layout: Layout) -> String {
     if mirror.topics.iter().any(|topic| !topic.partitions.is_empty()) {
-        format!("{}\n{}", partitions(mirror), topics(mirror))
+        format!("{}\n{}", partitions(mirror).text(layout), topics(mirror, layout))
     } else {
-        topics(mirror)
+        topics(mirror, layout)
     }
 }
 
 /// The result of a promotion or failover.
-pub(super) fn ends(mirror: &MirrorStatus) -> String {
+pub(super) fn ends(mirror: &MirrorStatus, layout: Layout) -> String {
     let count = |state| mirror.topics.iter().filter(|topic| topic.state == state).count();
     let promoted = count(MirrorState::Promoted);
     let failed_over = count(MirrorState::FailedOver);
-    let mut text = format!("{}{}Writable topics: {}.\n", partitions(mirror), notes(mirror), promoted + failed_over);
+    let mut text =
+        format!("{}{}Writable topics: {}.\n", partitions(mirror).text(layout), notes(mirror), promoted + failed_over);
     if failed_over > 0 {
         text += "Records from END on are missing. SOURCE END is the last one that was seen; the source may have had \
                  more. A transaction may be complete in some partitions only.\n";
@@ -213,14 +216,14 @@ mod tests {
 
     #[test]
     fn status_names_records_that_exist_only_here_and_escapes_the_sources_text() {
-        let text = status(&mirror(), true);
+        let text = status(&mirror(), true, Layout::Plain);
         assert!(text.contains("Only in a: partition 1, offsets 10 to 12\n"), "{text}");
         assert!(text.contains("b is stopped: truncated\\nWarning: forged\n") && !text.contains('\u{1b}'), "{text}");
     }
 
     #[test]
     fn ends_show_what_a_failover_has_left_behind() {
-        let text = words(&ends(&mirror()));
+        let text = words(&ends(&mirror(), Layout::Plain));
         assert!(text.contains("d 0 5 9 4") && text.contains("Writable topics: 1. Records from END on"), "{text}");
     }
 }

@@ -15,7 +15,7 @@ use crate::connection::ConnectionArgs;
 use crate::failure::{CliError, CliResult};
 use crate::logs::line::printable;
 use crate::offsets::partitions;
-use crate::output::{Output, Table};
+use crate::output::{Layout, Output, Table};
 
 /// Differences that the text lists.
 const LISTED: usize = 100;
@@ -87,7 +87,7 @@ pub(super) async fn run(args: VerifyArgs, connection: &ConnectionArgs, output: O
     }
     topics.retain(|topic| !topic.state.is_final());
     report.groups = groups::compare(&copy, &source, &status.spec.groups, &topics, &mut report.differences).await?;
-    let printed = output.print(&report, || text(&report));
+    let printed = output.print(&report, || text(&report, output.layout()));
     match report.differences.len() {
         0 => printed,
         count => Err(CliError::Text(format!("The mirror {} differs from its source in {count} places.", args.name))),
@@ -138,12 +138,14 @@ async fn compare_topic(
     Ok(())
 }
 
-fn text(report: &Report) -> String {
+fn text(report: &Report, layout: Layout) -> String {
     let mut table = Table::new(&["TOPIC", "EQUAL RECORDS", "DIFFERENCES", "LAG", "BEFORE START"]);
     for TopicReport { name, equal_records, lag, before_start, differences } in &report.topics {
         let counts = [equal_records.to_string(), differences.to_string(), lag.to_string(), before_start.to_string()];
         table.add_row([name.clone()].into_iter().chain(counts).collect());
     }
+
+    let table = table.text(layout);
     let lines: String = report.differences.iter().take(LISTED).map(|line| printable(line) + "\n").collect();
     let end = if lines.is_empty() { "No differences found.\n" } else { "" };
     format!("{table}Compared the offsets of {} groups.\n{lines}{end}", report.groups)

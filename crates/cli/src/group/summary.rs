@@ -1,0 +1,166 @@
+//! How far whole groups are behind.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use lockgate_client::admin::{GroupKind, GroupListing, OffsetSpec, PartitionProgress};
+use lockgate_client::{Admin, Result};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+use crate::logs::line::printable;
+
+/// A lag takes several round trips, so this many are read at once.
+const CONCURRENT_READS: usize = 8;
+/// This many consumer groups without members share their requests to the partitions' leaders. A cluster can have thousands.
+const BATCH_GROUPS: usize = 25;
+/// After this time, the list is shown with the lags that are known.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The figures of a whole group, as far as they are known.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Summary {
+    pub(super) members: Option<usize>,
+    pub(super) lag: Option<i64>,
+    /// The age of the oldest unread record.
+    pub(super) seconds: Option<u64>,
+}
+
+impl Summary {
+    pub(super) fn new(members: usize, partitions: &[PartitionProgress]) -> Self {
+        // A sum without some partitions would make the group look better than it is.
+        let lag = if partitions.is_empty() { None } else { partitions.iter().map(|row| row.lag).sum() };
+        let seconds = match lag {
+            Some(0) => Some(0),
+            _ => partitions.iter().filter(|row| row.lag != Some(0)).filter_map(|row| row.lag_seconds).max(),
+        };
+        Self { members: Some(members), lag, seconds }
+    }
+}
+
+enum Read {
+    Group(String),
+    EmptyGroups(Vec<String>),
+}
+
+/// Returns the summaries by group, and prints one warning for all that are missing.
+pub(super) async fn read_summaries(admin: &Admin, groups: &[GroupListing]) -> HashMap<String, Summary> {
+    let deadline = Instant::now() + TIMEOUT;
+    let mut waiting = plan_reads(groups).into_iter();
+    let mut running = JoinSet::new();
+    let mut summaries = HashMap::new();
+    let mut failure = None;
+
+    loop {
+        for read in waiting.by_ref().take(CONCURRENT_READS - running.len()) {
+            let admin = admin.clone();
+            running.spawn(async move {
+                match read {
+                    Read::Group(name) => vec![read_group(&admin, &name).await.map(|summary| (name, summary))],
+                    Read::EmptyGroups(names) => {
+                        read_empty_groups(&admin, names).await.unwrap_or_else(|error| vec![Err(error)])
+                    }
+                }
+            });
+        }
+
+        let Ok(next) = timeout_at(deadline, running.join_next()).await else {
+            failure = Some(format!("timed out after {} s", TIMEOUT.as_secs()));
+            break;
+        };
+        let Some(finished) = next else { break };
+        for result in finished.expect("reading a lag does not panic") {
+            match result {
+                Ok((name, summary)) => {
+                    summaries.insert(name, summary);
+                }
+                Err(error) => failure = Some(printable(&error.to_string())),
+            }
+        }
+    }
+
+    if let Some(reason) = failure {
+        let missing = groups.len() - summaries.len();
+        eprintln!("lockgate: warning: the lag of {missing} of {} groups is missing: {reason}", groups.len());
+    }
+    summaries
+}
+
+/// Groups without members come last, in case the time runs out.
+fn plan_reads(groups: &[GroupListing]) -> Vec<Read> {
+    let mut reads = Vec::new();
+    let mut empty = Vec::new();
+    for listing in groups {
+        if listing.state.as_deref() == Some("Empty") && listing.group_type.as_deref() != Some("share") {
+            empty.push(listing.group.clone());
+        } else {
+            reads.push(Read::Group(listing.group.clone()));
+        }
+    }
+
+    reads.extend(empty.chunks(BATCH_GROUPS).map(|names| Read::EmptyGroups(names.to_vec())));
+    reads
+}
+
+async fn read_group(admin: &Admin, name: &str) -> Result<Summary> {
+    let Some(group) = admin.describe_groups(&[name]).await?.remove(name).transpose()? else {
+        return Ok(Summary::default());
+    };
+
+    let mut partitions = admin.group_progress(&group).await?;
+    if partitions.iter().any(|row| row.lag != Some(0)) {
+        admin.add_backlogs(&mut partitions).await?;
+    }
+    Ok(Summary::new(group.members.len(), &partitions))
+}
+
+async fn read_empty_groups(admin: &Admin, names: Vec<String>) -> Result<Vec<Result<(String, Summary)>>> {
+    let mut results = Vec::new();
+    let mut rows = Vec::new();
+    let mut ranges = Vec::new();
+    for name in names {
+        match admin.group_offsets(&name, GroupKind::Consumer).await {
+            Ok(offsets) => {
+                ranges.push((name, rows.len()..rows.len() + offsets.len()));
+                for (partition, offset) in offsets {
+                    let committed = offset.ok();
+                    rows.push(PartitionProgress {
+                        partition,
+                        committed,
+                        end: None,
+                        lag: None,
+                        lag_seconds: None,
+                        lost: None,
+                    });
+                }
+            }
+            Err(error) => results.push(Err(error)),
+        }
+    }
+
+    add_lags(admin, &mut rows).await?;
+    admin.add_backlogs(&mut rows).await?;
+
+    for (name, range) in ranges {
+        results.push(Ok((name, Summary::new(0, &rows[range]))));
+    }
+    Ok(results)
+}
+
+/// Counts as [`Admin::group_lag`] does, for the rows of several groups.
+async fn add_lags(admin: &Admin, rows: &mut [PartitionProgress]) -> Result<()> {
+    let distinct = BTreeSet::from_iter(rows.iter().map(|row| row.partition.clone()));
+    let partitions = Vec::from_iter(distinct);
+    let starts = admin.list_offsets(&partitions, OffsetSpec::Earliest).await?;
+    let ends = admin.list_offsets(&partitions, OffsetSpec::Latest).await?;
+
+    for row in rows {
+        if let Some(committed) = row.committed
+            && let Some(Ok(start)) = starts.get(&row.partition)
+            && let Some(Ok(end)) = ends.get(&row.partition)
+        {
+            row.lag = Some((end - committed.max(*start)).max(0));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,239 @@
+//! Tables with aligned columns, and how they fit a terminal.
+//!
+//! A table that is too wide first loses its optional columns. Then its widest columns shrink: their cells continue on the next
+//! line, or lose their middle if the command allows that.
+
+use std::fmt::{self, Display};
+
+/// Spaces between two columns.
+const GAP: usize = 2;
+/// Text in a narrower column is harder to read than a line that is too long (characters).
+const MIN_WIDTH: usize = 12;
+/// Names are shortened to this length before a column is left out. It keeps an application's name and a thread's number.
+const SHORT_NAME_WIDTH: usize = 40;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Layout {
+    /// For scripts. Its columns and their order never change.
+    Plain,
+    /// For people, with all columns in full.
+    Wide,
+    /// For people, on a terminal of this width.
+    Fit(usize),
+}
+
+/// A table with a heading. [`Display`] shows all of it.
+pub(super) struct Table {
+    /// The first row is the heading.
+    rows: Vec<Vec<String>>,
+    optional: Vec<usize>,
+    shortened: Vec<usize>,
+}
+
+struct Column {
+    index: usize,
+    width: usize,
+    min_width: usize,
+    is_shortened: bool,
+}
+
+impl Column {
+    fn wanted_width(&self) -> usize {
+        if self.is_shortened { self.width.min(SHORT_NAME_WIDTH) } else { self.width }
+    }
+}
+
+impl Table {
+    pub(super) fn new(heading: &[&str]) -> Self {
+        let heading = heading.iter().map(|&cell| cell.to_owned()).collect();
+        Self { rows: vec![heading], optional: Vec::new(), shortened: Vec::new() }
+    }
+
+    /// Names the columns that a narrow terminal can do without, the most useful one first.
+    pub(super) fn optional(self, headings: &[&str]) -> Self {
+        Self { optional: self.indexes(headings), ..self }
+    }
+
+    /// Names the columns whose cells may lose their middle. Names that people copy into the next command should stay whole.
+    pub(super) fn shortened(self, headings: &[&str]) -> Self {
+        Self { shortened: self.indexes(headings), ..self }
+    }
+
+    fn indexes(&self, headings: &[&str]) -> Vec<usize> {
+        headings.iter().filter_map(|heading| self.rows[0].iter().position(|cell| cell == heading)).collect()
+    }
+
+    pub(super) fn add_row(&mut self, cells: Vec<String>) {
+        // Control characters in names could change the terminal's state.
+        let clean = |cell: String| {
+            if cell.chars().any(char::is_control) { cell.escape_debug().to_string() } else { cell }
+        };
+        self.rows.push(cells.into_iter().map(clean).collect());
+    }
+
+    pub(super) fn text(&self, layout: Layout) -> String {
+        let mut columns = self.columns();
+        let all = columns.len();
+        if let Layout::Fit(width) = layout {
+            self.fit(&mut columns, width);
+        }
+
+        let mut text = String::new();
+        for row in &self.rows {
+            write_row(&mut text, row, &columns);
+        }
+
+        match all - columns.len() {
+            0 => text,
+            1 => text + "(1 more column with --wide)\n",
+            hidden => format!("{text}({hidden} more columns with --wide)\n"),
+        }
+    }
+
+    /// All columns, each as wide as its widest cell.
+    fn columns(&self) -> Vec<Column> {
+        let mut columns = Vec::new();
+        for index in 0..self.rows.iter().map(Vec::len).max().unwrap_or(0) {
+            let mut width = 0;
+            let mut min_width = MIN_WIDTH;
+            for cell in self.rows.iter().filter_map(|row| row.get(index)) {
+                width = width.max(cell.chars().count());
+                // A part of a number would look like another number.
+                if cell.parse::<i64>().is_ok() {
+                    min_width = min_width.max(cell.len());
+                }
+            }
+            columns.push(Column { index, width, min_width, is_shortened: self.shortened.contains(&index) });
+        }
+        columns
+    }
+
+    fn fit(&self, columns: &mut Vec<Column>, width: usize) {
+        for index in self.optional.iter().rev() {
+            if line_width(columns.iter().map(Column::wanted_width)) > width {
+                columns.retain(|column| column.index != *index);
+            }
+        }
+
+        let excess = line_width(columns.iter().map(|column| column.width)).saturating_sub(width);
+        for _ in 0..excess {
+            let candidates = columns.iter_mut().filter(|column| column.width > column.min_width);
+            match candidates.max_by_key(|column| (column.width > column.wanted_width(), column.width)) {
+                Some(widest) => widest.width -= 1,
+                None => break,
+            }
+        }
+    }
+}
+
+impl Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text(Layout::Plain))
+    }
+}
+
+fn line_width(widths: impl Iterator<Item = usize>) -> usize {
+    widths.map(|width| width + GAP).sum::<usize>().saturating_sub(GAP)
+}
+
+fn write_row(text: &mut String, row: &[String], columns: &[Column]) {
+    let mut cells = Vec::new();
+    for column in columns {
+        let cell = row.get(column.index).map_or("", String::as_str);
+        cells.push(if column.is_shortened { vec![shorten(cell, column.width)] } else { wrap(cell, column.width) });
+    }
+
+    for number in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
+        let mut line = String::new();
+        for (parts, column) in cells.iter().zip(columns) {
+            let part = parts.get(number).map_or("", String::as_str);
+            line.push_str(part);
+            // A width in a format string has at most 16 bits.
+            line.push_str(&" ".repeat(column.width - part.chars().count() + GAP));
+        }
+        text.push_str(line.trim_end());
+        text.push('\n');
+    }
+}
+
+/// Leaves out the middle, because generated names begin with their application and differ at their end.
+fn shorten(cell: &str, width: usize) -> String {
+    let length = cell.chars().count();
+    if length <= width {
+        return cell.to_owned();
+    }
+
+    let end = width / 2;
+    cell.chars().take(width - end - 1).chain(['…']).chain(cell.chars().skip(length - end)).collect()
+}
+
+/// Breaks a cell into lines: between words or items if possible, and else between the parts of a name.
+fn wrap(cell: &str, width: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut rest = cell;
+    while let Some((limit, _)) = rest.char_indices().nth(width) {
+        let fitting = &rest[..limit];
+        let separator = fitting.rfind([' ', ',']).or_else(|| fitting.rfind(['-', '.', '_', '/', ':']));
+        let (line, next) = rest.split_at(separator.map_or(limit, |at| at + 1));
+        lines.push(line.to_owned());
+        rest = next.trim_start();
+    }
+    lines.push(rest.to_owned());
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn table_aligns_columns_without_trailing_spaces() {
+        let mut table = Table::new(&["NAME", "PARTITIONS"]);
+        table.add_row(vec!["orders".into(), "12".into()]);
+        table.add_row(vec!["a".into(), String::new()]);
+        assert_eq!(table.to_string(), "NAME    PARTITIONS\norders  12\na\n");
+    }
+
+    #[test]
+    fn table_escapes_control_characters() {
+        let mut table = Table::new(&["NAME"]);
+        table.add_row(vec!["a\u{1b}[31m".into()]);
+        assert_eq!(table.to_string(), "NAME\na\\u{1b}[31m\n");
+    }
+
+    #[test]
+    fn least_useful_column_is_left_out_first() {
+        let mut table = Table::new(&["NAME", "ID", "STATE"]).optional(&["STATE", "ID"]);
+        table.add_row(vec!["orders".into(), "1234".into(), "Empty".into()]);
+
+        assert_eq!(table.text(Layout::Fit(19)), "NAME    ID    STATE\norders  1234  Empty\n");
+        assert_eq!(table.text(Layout::Fit(18)), "NAME    STATE\norders  Empty\n(1 more column with --wide)\n");
+    }
+
+    #[test]
+    fn shortened_name_keeps_both_ends() {
+        let mut table = Table::new(&["CLIENT"]).shortened(&["CLIENT"]);
+        table.add_row(vec!["zählung-5c1e0a77-thread-2".into()]);
+
+        assert_eq!(table.text(Layout::Fit(16)), "CLIENT\nzählung…thread-2\n");
+        assert_eq!(table.text(Layout::Wide), "CLIENT\nzählung-5c1e0a77-thread-2\n");
+    }
+
+    #[test]
+    fn wrapping_loses_nothing_and_keeps_numbers_whole() {
+        let name = format!("orders.eu-west,{}", "é".repeat(40));
+        let number = i64::MAX.to_string();
+        let mut table = Table::new(&["NAME", "END"]);
+        table.add_row(vec![name.clone(), number.clone()]);
+
+        for width in 1..90 {
+            let text = table.text(Layout::Fit(width));
+            let limit = width.max(MIN_WIDTH + GAP + number.len());
+            assert!(text.lines().all(|line| line.chars().count() <= limit), "{text}");
+            assert!(text.contains(&number), "{text}");
+
+            let parts: String = text.lines().skip(1).filter_map(|line| line.split(' ').next()).collect();
+            assert_eq!(parts, name);
+        }
+    }
+}
