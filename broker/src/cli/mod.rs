@@ -5,6 +5,7 @@ mod check_config;
 mod completion;
 mod console;
 mod direct;
+mod examples;
 mod own_broker;
 mod panics;
 #[cfg(target_os = "linux")]
@@ -16,16 +17,18 @@ mod systemd;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use lockgate_cli::{ConnectionArgs, EXIT_USAGE, GlobalArgs, NO_CLUSTER, Output, block_on, report, until_interrupted};
 
-/// These commands refuse the connection options, so their help does not list them.
+/// These commands refuse the connection options, so neither their help nor their completion mentions them.
 const WITHOUT_CONNECTION: [&str; 5] = ["serve", "check-config", "init", "provider", "fleet"];
+const CONNECTION_HINT: &str = "`lockgate --help` lists the connection options and their LOCKGATE_ variables.";
 
 /// A broker that speaks the Kafka protocol, and the tools to run it.
 #[derive(Debug, Parser)]
 #[command(name = "lockgate", version = lockgate_common::version::DESCRIPTION, propagate_version = true)]
-#[command(after_help = "--help lists the connection options, which can also be set with LOCKGATE_ variables.")]
+#[command(after_help = CONNECTION_HINT)]
 pub struct Cli {
     #[command(flatten)]
     global: GlobalArgs,
@@ -84,7 +87,13 @@ fn parse(args: &[OsString]) -> Result<Cli, clap::Error> {
         Ok(ServeCli { global, command: ServeCommand::Serve(serve) }) => {
             Ok(Cli { global, command: Command::Serve(serve) })
         }
-        Err(_) => command().try_get_matches_from(args).and_then(|matches| Cli::from_arg_matches(&matches)),
+        Err(_) => match command().try_get_matches_from(args) {
+            Ok(matches) => Cli::from_arg_matches(&matches),
+            Err(help) if help.kind() == ErrorKind::DisplayHelp => {
+                Err(help_command().try_get_matches_from(args).err().unwrap_or(help))
+            }
+            Err(error) => Err(error),
+        },
     }
 }
 
@@ -124,13 +133,11 @@ pub fn run() -> ExitCode {
     }
 }
 
-/// The command tree, from which man pages, completions and `docs/cli.md` are generated.
+/// The command tree, from which completions and `docs/cli.md` are generated.
 pub fn command() -> clap::Command {
-    Cli::command().mut_subcommands(|mut group| {
+    examples::add_to(Cli::command(), "lockgate").mut_subcommands(|mut group| {
         if WITHOUT_CONNECTION.contains(&group.get_name()) {
-            // A command's own option takes the place of the global one.
-            let connection = ConnectionArgs::augment_args(clap::Command::default());
-            group = group.args(connection.get_arguments().map(|arg| arg.clone().hide(true)));
+            group = hide_connection(group);
         }
         let names: Vec<_> =
             group.get_subcommands().filter(|one| !one.is_hide_set()).map(|one| one.get_name()).collect();
@@ -139,6 +146,29 @@ pub fn command() -> clap::Command {
             None => group,
         }
     })
+}
+
+/// The tree for help and man pages. Only its root lists the connection options, which shells still complete everywhere.
+pub fn help_command() -> clap::Command {
+    command().mut_subcommands(|group| match group.get_name() {
+        name if WITHOUT_CONNECTION.contains(&name) => group,
+        "completion" => hide_connection(group),
+        _ => add_connection_hint(hide_connection(group)),
+    })
+}
+
+fn hide_connection(group: clap::Command) -> clap::Command {
+    // A command's own option takes the place of the global one.
+    let connection = ConnectionArgs::augment_args(clap::Command::default());
+    group.args(connection.get_arguments().map(|arg| arg.clone().hide(true)))
+}
+
+fn add_connection_hint(command: clap::Command) -> clap::Command {
+    let text = match command.get_after_help() {
+        Some(examples) => format!("{examples}\n\n{CONNECTION_HINT}"),
+        None => CONNECTION_HINT.to_owned(),
+    };
+    command.after_help(text).mut_subcommands(add_connection_hint)
 }
 
 #[cfg(test)]

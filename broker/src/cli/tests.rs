@@ -1,7 +1,5 @@
 //! Tests of the whole command tree.
 
-use clap::error::ErrorKind;
-
 use super::*;
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
@@ -11,6 +9,7 @@ fn parse(line: &str) -> Result<Cli, clap::Error> {
 #[test]
 fn command_tree_is_valid() {
     command().debug_assert();
+    help_command().debug_assert();
 }
 
 #[test]
@@ -111,7 +110,9 @@ fn page() -> String {
          may stand before or after the command. `--cluster` excludes the TLS and SASL settings but for \
          `--tls-server-name`. What is not given is taken from the `LOCKGATE_` variables, never mixing one cluster's \
          settings with another's.\n\nOne sentence on stderr says what went wrong. Exit status: 0 done, 1 failed, 2 wrong \
-         usage, 64 wrong broker config, 130 interrupted.\n",
+         usage, 64 wrong broker config, 130 interrupted.\n\n\
+         On a terminal, tables fit its width: they leave out minor columns, wrap long cells, and shorten long ids with `…`. \
+         `--wide` shows everything. For scripts, use `--json` or a pipe without `--wide`, whose columns do not change.\n",
     );
     let root = command().term_width(100);
     page.push_str("\n| command | purpose |\n| --- | --- |\n");
@@ -159,16 +160,30 @@ fn help_lists_the_commands_of_each_group() {
     assert!(line("acl").ends_with("ACLs: list, create, delete") && line("serve").ends_with("Run the broker"), "{help}");
 }
 
+fn help(line: &str) -> String {
+    let args = Vec::from_iter(line.split(' ').chain(["--help"]).map(OsString::from));
+    let help = super::parse(&args).expect_err("it prints the help");
+    assert_eq!(help.kind(), ErrorKind::DisplayHelp, "{help}");
+    help.to_string().split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
 #[test]
-fn help_lists_connection_options_only_where_they_apply() {
-    let lists_them = |words: &str| {
-        let args = format!("lockgate {words} --help");
-        let help = command().try_get_matches_from(args.split(' ')).expect_err("it prints the help");
-        assert_eq!(help.kind(), clap::error::ErrorKind::DisplayHelp);
-        help.to_string().contains("--bootstrap-servers <")
-    };
-    for words in ["serve", "check-config", "init", "provider install", "fleet apply"] {
-        assert!(!lists_them(words), "{words}");
+fn help_lists_connection_options_once() {
+    assert!(help("lockgate").contains("--tls-ca-file <"));
+
+    for (words, connects) in
+        [("topic", true), ("topic list", true), ("console", true), ("serve", false), ("fleet apply", false)]
+    {
+        let text = help(&format!("lockgate {words}"));
+        assert!(!text.contains("--tls-ca-file <"), "{text}");
+        assert_eq!(text.contains(CONNECTION_HINT), connects, "{text}");
     }
-    assert!(lists_them("topic list") && lists_them("console"));
+}
+
+#[test]
+fn examples_are_valid_and_in_the_help_of_their_commands() {
+    for example in examples::EXAMPLES {
+        parse(example).expect(example);
+        assert!(help(example).contains(example), "{example}");
+    }
 }
