@@ -89,8 +89,10 @@ class Tab {
       const violations = await this.page.evaluate("axe.run({ resultTypes: ['violations'], preload: false }).then((result) => result.violations)");
       assert.deepEqual(violations.map((violation) => `${name}${suffix}: ${violation.help}: ${violation.nodes[0].html}`), []);
       assert.ok(await this.page.evaluate("document.documentElement.scrollWidth <= innerWidth"), `${name}${suffix} is wider than the screen`);
+      const header = await this.page.locator("body > header").boundingBox();
+      const isSidebar = viewport === DESKTOP && (await this.page.locator("#menu").count()) > 0;
+      assert.ok(isSidebar ? header.width < 200 : header.height < 65, `the header of ${name}${suffix} is too large`);
     }
-    assert.ok((await this.page.locator("body > header").boundingBox()).height < 65, `the header of ${name} wraps`);
   }
 }
 

@@ -69,6 +69,12 @@ module.exports = {
     assert.match(await preview({ to: "latest", partition: 2 }), /has the partitions 0 to 1/);
   },
 
+  // This is the manual's picture, so it comes before the share group below raises an alert.
+  async "groups with a little lag raise no alert"({ admin }) {
+    assert.match(await admin.visit("", { minutes: 15 }), /Nothing needs attention/);
+    await admin.inspect("overview");
+  },
+
   async "emptying a topic needs its name, and keeps later records"({ admin }) {
     await admin.visit("topic", { topic: "refunds" });
     assert.deepEqual(await admin.page.locator(".destructive").allTextContents(), ["Empty the topic", "Delete the topic"]);

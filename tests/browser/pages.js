@@ -38,11 +38,47 @@ module.exports = {
     await admin.visit("");
     await admin.page.getByText(/refused batches: \d/).click({ timeout: 120_000 });
     await admin.follow("Latest error");
-    assert.match(await admin.text(), /Produce MESSAGE_TOO_LARGE, topic tiny/);
     await admin.inspect("connections");
+    await admin.visit("connections", { search: "topic tiny" });
+    assert.match(await admin.follow(await admin.page.innerText("#clients td a")), /Latest error, \d+ (s|min) ago: Produce MESSAGE_TOO_LARGE, topic tiny/);
+    await admin.inspect("client");
+    await admin.follow("Clients");
     await admin.follow("Connections");
-    const connections = (await admin.rows("Clients")).map((row) => Number(row[4]));
+    const connections = (await admin.rows("Clients")).map((row) => Number(row[5]));
     assert.deepEqual(connections, [...connections].sort((one, other) => other - one));
+  },
+
+  async "clients have rates, and a page each"({ admin }) {
+    await admin.visit("connections", { sort: "requests" });
+    const rates = (await admin.rows("Clients")).map((row) => parseFloat(row[1].replaceAll(",", "")) || 0);
+    assert.ok(rates[0] > 0, `${rates}`);
+    assert.deepEqual(rates, [...rates].sort((one, other) => other - one));
+
+    await admin.follow("shop");
+    const [[api, total]] = await admin.rows("Requests");
+    const [[, rate]] = await admin.rows("Activity");
+    // The shop writes to three brokers, at most every 400 ms.
+    assert.equal(api, "Produce");
+    assert.ok(parseFloat(rate) < 15 && Number(total.replaceAll(",", "")) > 15, `${rate} of ${total}`);
+
+    await admin.follow("Clients");
+    await admin.follow(HOSTILE);
+    assert.equal(await admin.page.innerText("h1"), HOSTILE);
+    await admin.inspect("hostile-client");
+    await admin.visit("client", { client_id: "missing" }, 404);
+  },
+
+  async "the sidebar has groups, and is a menu on a phone, also without scripts"({ open }) {
+    const tab = await open(undefined, { javaScriptEnabled: false });
+    await tab.logIn("billing", PASSWORD);
+    const links = tab.page.getByRole("group", { name: "Data" }).getByRole("link");
+    assert.deepEqual(await links.allInnerTexts(), ["Topics", "Schemas", "Mirrors"]);
+
+    await tab.page.setViewportSize({ width: 400, height: 800 });
+    assert.equal(await links.count(), 0);
+    await tab.page.getByRole("button", { name: "Menu" }).click();
+    assert.match(await tab.follow("Groups"), /billing/);
+    await tab.page.close();
   },
 
   async "mirrors show their lag"({ admin }) {
@@ -109,7 +145,7 @@ module.exports = {
     await tab.follow("Groups");
     assert.deepEqual((await tab.rows("Groups")).map((row) => row.slice(0, 2)), [["billing", "12"]]);
     assert.doesNotMatch(await tab.follow("billing"), /numbers|Reset|\b132\b/);
-    for (const path of ["records", "topic-access", "group", "mirrors", "mirror", "namespaces", "users", "acls", "quotas", "connections"]) await tab.visit(path, { topic: "payments", group: "analytics" }, 403);
+    for (const path of ["records", "topic-access", "group", "mirrors", "mirror", "namespaces", "users", "acls", "quotas", "connections", "client"]) await tab.visit(path, { topic: "payments", group: "analytics" }, 403);
     for (const topic of ["clicks", "missing"]) await tab.visit("topic", { topic }, 403);
     const acl = { principal: "billing", permission: "Allow", operation: "Read", type: "Topic", name: "ord", pattern: "Prefixed" };
     const form = { ...acl, topic: "orders", group: "billing", user: "billing", password: PASSWORD, key: "producer_byte_rate", config: "retention.ms", value: 1 };
@@ -119,6 +155,7 @@ module.exports = {
   },
 
   async "groups have members and lag"({ admin }) {
+    assert.match(await admin.visit("groups"), /billing\t132\t\d+ (s|min)\tEmpty/);
     await admin.visit("group", { group: "billing" });
     assert.match((await admin.rows("Offsets"))[0].join(), /^numbers,0,120,\d+ min,0,120,Move$/);
     assert.match(await admin.visit("group", { group: "analytics" }), /Stable[^]*clicks: 0, 1, 2, 3, 4, 5, 6, 7/);
@@ -137,7 +174,7 @@ module.exports = {
     assert.deepEqual((await admin.rows("Brokers")).map((row) => row[1]).sort(), ["zone-0", "zone-1", "zone-2"]);
     assert.ok((await admin.rows("Shards")).every((row) => /^broker \d/.test(row[1])));
     const points = await admin.page.locator("polyline").first().getAttribute("points");
-    await admin.inspect("overview");
+    await admin.inspect("hostile-overview");
     const lost = parseInt((await admin.rows("Brokers")).find((row) => row[1] === "zone-2")[0]);
     await stopClients();
     process.kill(Number(process.env.LAST_BROKER), "SIGKILL");

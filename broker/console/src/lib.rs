@@ -7,6 +7,7 @@
 mod assets;
 mod changes;
 mod chart;
+mod client_rates;
 mod context;
 mod destination;
 #[cfg(fuzzing)]
@@ -67,6 +68,7 @@ pub struct Console {
     schemas: Arc<Replica>,
     history: queries::History,
     rates: queries::TopicRates,
+    client_rates: client_rates::ClientRates,
     pages: Semaphore,
     scans: Arc<Semaphore>,
 }
@@ -79,6 +81,7 @@ impl Console {
             listener: OnceLock::new(),
             history: Default::default(),
             rates: Default::default(),
+            client_rates: Default::default(),
             pages: Semaphore::new(CONCURRENT_PAGES),
             scans: Arc::new(Semaphore::new(CONCURRENT_SCANS)),
         }

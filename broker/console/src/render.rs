@@ -2,6 +2,7 @@
 
 use lockgate_client::time_argument::TimeArgument;
 pub(super) use lockgate_common::display::bytes;
+use lockgate_common::extensions::ClientEvent;
 use time::OffsetDateTime;
 
 use super::{PageError, ROOT};
@@ -16,6 +17,10 @@ pub(super) fn duration(seconds: u64) -> String {
         .find(|(size, _)| seconds >= 2 * size)
         .unwrap_or((1, "s"));
     format!("{} {unit}", seconds / size)
+}
+
+pub(super) fn ago(event: &ClientEvent) -> String {
+    format!("{} ago", duration(event.seconds_ago))
 }
 
 pub(super) fn count(value: i64) -> String {

@@ -99,9 +99,14 @@ pub(crate) struct Frame<'a> {
     pub(crate) cluster: &'a str,
     /// The user's name, which is empty before the login.
     pub(crate) user: &'a str,
-    /// The highlighted link of the navigation bar.
+    /// The highlighted link of the sidebar.
     pub(crate) section: &'a str,
     pub(crate) follows_change: bool,
+}
+
+pub(crate) struct NavigationGroup {
+    pub(crate) heading: &'static str,
+    pub(crate) links: Vec<NavigationLink>,
 }
 
 pub(crate) struct NavigationLink {
@@ -115,7 +120,7 @@ pub(crate) struct NavigationLink {
 struct Layout<'a> {
     frame: &'a Frame<'a>,
     view: &'a View,
-    navigation: Vec<NavigationLink>,
+    navigation: Vec<NavigationGroup>,
     needs_login: bool,
 }
 
@@ -173,6 +178,23 @@ pub(crate) struct Search {
 
 impl HtmlSafe for Search {}
 
+/// A name that can wrap after its dots and underscores. Browsers do that only after hyphens, and else break a word.
+#[derive(Template)]
+#[template(source = "{% for part in parts %}{% if !loop.first %}<wbr>{% endif %}{{ part }}{% endfor %}", ext = "html")]
+pub(crate) struct WrappingName<'a> {
+    parts: Vec<&'a str>,
+}
+
+impl HtmlSafe for WrappingName<'_> {}
+
+pub(crate) fn wrapping(name: &str) -> WrappingName<'_> {
+    /// A name of this length fits a column on a phone (bytes).
+    const SHORT_NAME: usize = 16;
+
+    let parts = if name.len() <= SHORT_NAME { vec![name] } else { name.split_inclusive(['.', '_']).collect() };
+    WrappingName { parts }
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -189,6 +211,11 @@ mod tests {
         assert!(body.contains(r#"<a href="/console/topics" aria-current="true">Topics</a>"#), "{body}");
         assert!(body.contains(r#"<a href="/console/acls">ACLs</a>"#), "{body}");
         assert!(body.matches("production").count() == 2 && !body.contains("<b>"), "{body}");
+    }
+
+    #[test]
+    fn long_name_wraps_between_its_parts_and_stays_text() {
+        assert_eq!(html(&wrapping("shop.orders_<b>.changelog")), "shop.<wbr>orders_<wbr>&#60;b&#62;.<wbr>changelog");
     }
 
     #[test]

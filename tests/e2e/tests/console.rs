@@ -156,7 +156,9 @@ fn pages_with_ten_thousand_topics_take_about_as_long_as_listing_them() -> Result
     for path in ["", "topics", "topics?sort=size&page=50", "topic?topic=topic-9999", "records?topic=topic-9999"] {
         let took = timed(&mut curl(&format!("{session}/{path}")))?;
         println!("/console/{path}: {took:.0?}, beside {floor:.0?} for lockgate topic list");
-        assert!(took < 10 * floor);
+        // The first page with rates measures them for a second.
+        let wait = if path == "topics" { Duration::from_secs(1) } else { Duration::ZERO };
+        assert!(took < 10 * floor + wait);
     }
     Ok(())
 }

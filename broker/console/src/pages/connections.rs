@@ -1,27 +1,177 @@
-//! The clients of all brokers.
+//! The clients of all brokers, and the page of one client.
+
+use std::cmp::Reverse;
 
 use askama::Template;
-use lockgate_common::extensions::{ClientStatus, ClientsRequest};
+use lockgate_common::extensions::{ClientName, ClientStatus, ClientsResponse};
 
 use super::Page;
+use crate::PageError;
+use crate::client_rates::Baseline;
 use crate::context::PageContext;
+use crate::render::{ago, bytes, count, duration, link};
 use crate::view::{Paging, View};
+
+/// The list's columns: the value of `sort`, and the heading.
+const COLUMNS: [(&str, &str); 8] = [
+    ("client_id", "Client"),
+    ("requests", "Requests"),
+    ("received", "Received"),
+    ("sent", "Sent"),
+    ("connects", "Connects"),
+    ("connections", "Connections"),
+    ("errors", "Errors"),
+    ("latest_error", "Latest error"),
+];
+/// The counts that the list shows as rates. Errors are too rare for that.
+const RATES: [&str; 4] = ["requests", "received", "sent", "connects"];
+/// The counts on a client's page, with their labels.
+const ACTIVITY: [(&str, &str); 6] = [
+    ("requests", "Requests"),
+    ("received", "Received"),
+    ("sent", "Sent"),
+    ("connects", "Connects"),
+    ("throttled_ms", "Throttled"),
+    ("errors", "Errors"),
+];
 
 #[derive(Template)]
 #[template(path = "connections.html")]
 struct Connections<'a> {
     context: &'a PageContext,
-    sort: &'a str,
-    clients: &'a [ClientStatus],
+    headings: Vec<Heading>,
+    clients: Vec<ClientRow<'a>>,
     paging: Paging,
+    interval: String,
+}
+
+struct Heading {
+    label: &'static str,
+    link: String,
+    is_sorted: bool,
+}
+
+struct ClientRow<'a> {
+    name: &'a ClientName,
+    title: &'a str,
+    link: String,
+    is_throttled: bool,
+    figures: Vec<String>,
 }
 
 pub(super) async fn list(context: &PageContext) -> Page {
-    let mut all = context.admin.clients(&ClientsRequest::List).await?;
-    let sort = context.request.fields.get("sort").map_or("requests", String::as_str);
+    let (mut all, baseline) = context.console.client_rates.list(&context.admin).await?;
     all.clients.retain(|client| ClientStatus::columns().iter().any(|column| context.matches(&client.cell(column))));
+
+    // Clients with equal rates stay in the order of their totals.
+    let sort = context.request.fields.get("sort").map_or("requests", String::as_str);
     ClientStatus::sort(&mut all.clients, sort);
+    if RATES.contains(&sort) {
+        let rate = |client: &ClientStatus| baseline.rate(client, sort).unwrap_or(0.0);
+        all.clients.sort_by(|one, other| rate(other).total_cmp(&rate(one)));
+    }
+
+    let mut headings = Vec::new();
+    for (column, label) in COLUMNS {
+        headings.push(Heading { label, link: context.link_with("sort", column), is_sorted: column == sort });
+    }
+
     let (clients, paging) = context.page_of(&all.clients)?;
-    let notes = all.missing_brokers.iter().map(|broker| format!("The list is incomplete: {broker}.")).collect();
-    Ok(View::new("Clients", &Connections { context, sort, clients, paging }).live().notes(notes).into())
+    let clients = clients.iter().map(|client| client_row(client, &baseline)).collect();
+    let content = Connections { context, headings, clients, paging, interval: duration(baseline.age.as_secs()) };
+    Ok(View::new("Clients", &content).live().notes(notes(&all)).into())
+}
+
+fn client_row<'a>(client: &'a ClientStatus, baseline: &Baseline) -> ClientRow<'a> {
+    let mut figures = Vec::from(RATES.map(|name| rate_text(client, name, baseline)));
+    figures.push(count(client.connections as i64));
+    figures.push(total_text(client, "errors"));
+    figures.push(client.latest_error.as_ref().map_or_else(|| "–".to_owned(), ago));
+
+    ClientRow {
+        name: &client.name,
+        title: title(&client.name),
+        link: link("client", fields(&client.name)),
+        is_throttled: baseline.rate(client, "throttled_ms").is_some_and(|rate| rate > 0.0),
+        figures,
+    }
+}
+
+#[derive(Template)]
+#[template(path = "client.html")]
+struct ClientDetails<'a> {
+    client: &'a ClientStatus,
+    activity: Vec<ActivityRow>,
+    /// The name of each API with the number of its requests.
+    requests: Vec<(&'a str, String)>,
+    interval: String,
+}
+
+struct ActivityRow {
+    label: &'static str,
+    rate: String,
+    total: String,
+}
+
+pub(super) async fn details(context: &PageContext) -> Page {
+    let (all, baseline) = context.console.client_rates.list(&context.admin).await?;
+    let found = all
+        .clients
+        .iter()
+        .find(|client| fields(&client.name).into_iter().all(|(field, value)| context.request.field(field) == value));
+    let Some(client) = found else {
+        if !all.missing_brokers.is_empty() {
+            return Err(PageError::unavailable(notes(&all).join(" ")));
+        }
+        return Err(PageError::new(404, "There is no such client. Brokers forget a client an hour after it has left."));
+    };
+
+    let mut activity = Vec::new();
+    for (name, label) in ACTIVITY {
+        activity.push(ActivityRow { label, rate: rate_text(client, name, &baseline), total: total_text(client, name) });
+    }
+
+    let mut apis = Vec::from_iter(client.counts.keys().filter(|name| name.starts_with(char::is_uppercase)));
+    apis.sort_by_key(|api| Reverse(client.count(api)));
+    let requests = apis.into_iter().map(|api| (api.as_str(), total_text(client, api))).collect();
+
+    let content = ClientDetails { client, activity, requests, interval: duration(baseline.age.as_secs()) };
+    Ok(View::new(title(&client.name), &content).live().notes(notes(&all)).into())
+}
+
+/// The fields that name a client in the link to its page.
+fn fields(name: &ClientName) -> [(&str, &str); 4] {
+    [
+        ("client_id", &name.client_id),
+        ("principal", &name.principal),
+        ("address", &name.address),
+        ("software", &name.software),
+    ]
+}
+
+fn title(name: &ClientName) -> &str {
+    if name.client_id.trim().is_empty() { "(no client id)" } else { &name.client_id }
+}
+
+fn notes(all: &ClientsResponse) -> Vec<String> {
+    all.missing_brokers.iter().map(|broker| format!("The list is incomplete: {broker}.")).collect()
+}
+
+fn rate_text(client: &ClientStatus, name: &str, baseline: &Baseline) -> String {
+    let Some(rate) = baseline.rate(client, name) else { return "–".to_owned() };
+    match name {
+        "received" | "sent" => format!("{}/s", bytes(rate)),
+        "throttled_ms" => format!("{rate:.0} ms/s"),
+        _ if rate > 0.0 && rate < 10.0 => format!("{rate:.1}/s"),
+        _ => format!("{}/s", count(rate.round() as i64)),
+    }
+}
+
+fn total_text(client: &ClientStatus, name: &str) -> String {
+    let total = client.count(name);
+    match name {
+        "received" | "sent" => bytes(total as f64),
+        "throttled_ms" => duration(total.div_ceil(1_000)),
+        _ => count(total as i64),
+    }
 }

@@ -35,12 +35,16 @@ struct GroupRow<'a> {
     state: &'a str,
     kind: &'a str,
     lag: String,
+    behind: String,
 }
 
 pub(super) async fn list(context: &PageContext) -> Page {
-    let query = Query::Lags;
-    let (listed, (answers, lag_notes)) =
-        tokio::join!(context.admin.list_available_groups(), context.ask_all::<HashMap<String, i64>>(&query));
+    // Earlier releases refuse the query for seconds, which is not worth a note.
+    let (listed, (answers, lag_notes), (seconds, _)) = tokio::join!(
+        context.admin.list_available_groups(),
+        context.ask_all::<HashMap<String, i64>>(&Query::Lags),
+        context.ask_all::<HashMap<String, u64>>(&Query::LagSeconds),
+    );
     let (mut groups, errors) = listed?;
     let note = |(broker, error): (Option<i32>, lockgate_client::Error)| match broker {
         Some(id) => format!("Groups of broker {id} are missing: {error}"),
@@ -49,6 +53,8 @@ pub(super) async fn list(context: &PageContext) -> Page {
     // A broker that is down needs only one note.
     let notes = if errors.is_empty() { lag_notes } else { errors.into_iter().map(note).collect() };
     let lags: HashMap<_, _> = answers.into_iter().flat_map(|(_, lags)| lags).collect();
+    let seconds: HashMap<_, _> = seconds.into_iter().flat_map(|(_, seconds)| seconds).collect();
+
     groups.retain(|listing| context.matches(&listing.group));
     let is_by_name = context.request.field("sort") == "name";
     if !is_by_name {
@@ -57,8 +63,9 @@ pub(super) async fn list(context: &PageContext) -> Page {
     let (groups, paging) = context.page_of(&groups)?;
     let rows = groups.iter().map(|listing| {
         let lag = lags.get(&listing.group).map_or_else(|| "–".to_owned(), |lag| count(*lag));
+        let behind = seconds.get(&listing.group).copied().map_or_else(|| "–".to_owned(), duration);
         let [state, kind] = [&listing.state, &listing.group_type].map(|text| text.as_deref().unwrap_or_default());
-        GroupRow { name: &listing.group, state, kind, lag }
+        GroupRow { name: &listing.group, state, kind, lag, behind }
     });
     let content = Groups { search: context.search(), is_by_name, groups: rows.collect(), paging };
     Ok(View::new("Groups", &content).live().notes(notes).into())

@@ -1,4 +1,4 @@
-//! The pages. [`PAGES`] lists them; routing and the navigation bar come from it.
+//! The pages. [`PAGES`] lists them; routing and the sidebar come from it.
 
 mod access;
 mod clients;
@@ -22,7 +22,7 @@ use lockgate_auth::Session;
 use lockgate_services::Services;
 
 use super::context::PageContext;
-use super::view::{Frame, NavigationLink, Reply};
+use super::view::{Frame, NavigationGroup, NavigationLink, Reply};
 use super::{Console, PageError, PageRequest, PageResponse, changes, cluster_name};
 
 #[cfg(fuzzing)]
@@ -56,19 +56,19 @@ impl Route {
     }
 }
 
-/// How a page appears in the navigation bar.
+/// How a page appears in the sidebar.
 enum Navigation {
-    /// It has a link with this label.
-    Link(&'static str),
+    /// It has a link below this heading, with this label.
+    Link(&'static str, &'static str),
     /// It highlights another page's link, which has this label.
     Under(&'static str),
     Hidden,
 }
 
-/// All pages, in the order of the navigation bar.
+/// All pages, in the order of the sidebar.
 const PAGES: &[Route] = &[
-    Route::get("", Navigation::Link("Overview"), |context| overview::overview(context).boxed()),
-    Route::get("topics", Navigation::Link("Topics"), |context| topics::list(context).boxed()),
+    Route::get("", Navigation::Link("Cluster", "Overview"), |context| overview::overview(context).boxed()),
+    Route::get("topics", Navigation::Link("Data", "Topics"), |context| topics::list(context).boxed()),
     Route::get("topic", Navigation::Under("Topics"), |context| topics::details(context).boxed()),
     Route::get("records", Navigation::Under("Topics"), |context| records::records(context).boxed()),
     Route::get("record", Navigation::Under("Topics"), |context| records::detail::record(context).boxed()),
@@ -82,33 +82,45 @@ const PAGES: &[Route] = &[
     Route::post("delete-key", Navigation::Under("Topics"), |context| records::send::delete_key(context).boxed()),
     Route::get("topic-access", Navigation::Under("Topics"), |context| access::of_topic(context).boxed()),
     Route::get("consumers", Navigation::Under("Topics"), |context| groups::of_topic(context).boxed()),
-    Route::get("groups", Navigation::Link("Groups"), |context| groups::list(context).boxed()),
-    Route::get("group", Navigation::Under("Groups"), |context| groups::details(context).boxed()),
-    Route::get("transactions", Navigation::Link("Transactions"), |context| transactions::list(context).boxed()),
-    Route::get("schemas", Navigation::Link("Schemas"), |context| schemas::list(context).boxed()),
+    Route::get("schemas", Navigation::Link("Data", "Schemas"), |context| schemas::list(context).boxed()),
     Route::get("schema", Navigation::Under("Schemas"), |context| schemas::version(context).boxed()),
     Route::get("schema-diff", Navigation::Under("Schemas"), |context| schemas::differences(context).boxed()),
     Route::get("schema-check", Navigation::Under("Schemas"), |context| schemas::check::check(context).boxed()),
     Route::get("schema-download", Navigation::Under("Schemas"), |context| schemas::download(context).boxed()),
-    Route::get("mirrors", Navigation::Link("Mirrors"), |context| mirrors::list(context).boxed()),
+    Route::get("mirrors", Navigation::Link("Data", "Mirrors"), |context| mirrors::list(context).boxed()),
     Route::get("mirror", Navigation::Under("Mirrors"), |context| mirrors::details(context).boxed()),
-    Route::get("namespaces", Navigation::Link("Namespaces"), |context| namespaces::list(context).boxed()),
-    Route::get("users", Navigation::Link("Users"), |context| access::users(context).boxed()),
-    Route::get("acls", Navigation::Link("ACLs"), |context| access::acls(context).boxed()),
-    Route::get("quotas", Navigation::Link("Quotas"), |context| access::quotas(context).boxed()),
-    Route::get("connections", Navigation::Link("Clients"), |context| connections::list(context).boxed()),
-    Route::get("clients", Navigation::Link("Client config"), |context| clients::config(context).boxed()),
+    Route::get("groups", Navigation::Link("Applications", "Groups"), |context| groups::list(context).boxed()),
+    Route::get("group", Navigation::Under("Groups"), |context| groups::details(context).boxed()),
+    Route::get("transactions", Navigation::Link("Applications", "Transactions"), |context| {
+        transactions::list(context).boxed()
+    }),
+    Route::get("connections", Navigation::Link("Applications", "Clients"), |context| {
+        connections::list(context).boxed()
+    }),
+    Route::get("client", Navigation::Under("Clients"), |context| connections::details(context).boxed()),
+    Route::get("clients", Navigation::Link("Applications", "Client config"), |context| {
+        clients::config(context).boxed()
+    }),
     Route::get("client-ca", Navigation::Under("Client config"), |context| clients::authorities(context).boxed()),
+    Route::get("namespaces", Navigation::Link("Access", "Namespaces"), |context| namespaces::list(context).boxed()),
+    Route::get("users", Navigation::Link("Access", "Users"), |context| access::users(context).boxed()),
+    Route::get("acls", Navigation::Link("Access", "ACLs"), |context| access::acls(context).boxed()),
+    Route::get("quotas", Navigation::Link("Access", "Quotas"), |context| access::quotas(context).boxed()),
     Route::get("change", Navigation::Hidden, |context| changes::form(context).boxed()),
     Route::post("change", Navigation::Hidden, |context| changes::apply(context).boxed()),
 ];
 
-pub(super) fn navigation(section: &str) -> Vec<NavigationLink> {
-    let links = PAGES.iter().filter_map(|route| match route.navigation {
-        Navigation::Link(label) => Some(NavigationLink { label, path: route.path, is_current: label == section }),
-        Navigation::Under(_) | Navigation::Hidden => None,
-    });
-    links.collect()
+pub(super) fn navigation(section: &str) -> Vec<NavigationGroup> {
+    let mut groups: Vec<NavigationGroup> = Vec::new();
+    for route in PAGES {
+        let Navigation::Link(heading, label) = route.navigation else { continue };
+        let link = NavigationLink { label, path: route.path, is_current: label == section };
+        match groups.iter_mut().find(|group| group.heading == heading) {
+            Some(group) => group.links.push(link),
+            None => groups.push(NavigationGroup { heading, links: vec![link] }),
+        }
+    }
+    groups
 }
 
 /// Finds the route of a request. A page without a route for POST is also shown for a POST.
@@ -130,7 +142,7 @@ pub(super) async fn respond(
     let route = route_of(&request.path, request.is_post);
     let user = session.principal.name().to_owned();
     let section = match route.map(|route| &route.navigation) {
-        Some(Navigation::Link(label) | Navigation::Under(label)) => *label,
+        Some(Navigation::Link(_, label) | Navigation::Under(label)) => *label,
         Some(Navigation::Hidden) | None => "",
     };
     let frame = Frame { cluster: cluster_name(services), user: &user, section, follows_change: false };
@@ -173,7 +185,7 @@ mod tests {
             let same = PAGES.iter().filter(|other| (other.path, other.is_post) == (route.path, route.is_post));
             assert_eq!(same.count(), 1, "{}", route.path);
             if let Navigation::Under(label) = route.navigation {
-                let exists = navigation(label).iter().any(|link| link.is_current);
+                let exists = navigation(label).iter().flat_map(|group| &group.links).any(|link| link.is_current);
                 assert!(exists, "{}: no link is labelled {label}", route.path);
             }
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use lockgate_monitoring::metrics::{ObservedGroup, ObservedShare};
+use lockgate_monitoring::metrics::{ObservedGroup, ObservedShare, PartitionLag};
 use serde::{Deserialize, Serialize};
 
 /// A group that has offsets in a topic.
@@ -35,6 +35,18 @@ pub(super) fn consumers(
         })
     };
     groups.into_iter().filter_map(consumer).filter(|consumer| is_visible(&consumer.group)).collect()
+}
+
+/// The age of a group's oldest unread record in the visible topics, if it is known.
+pub(super) fn seconds_behind(lags: &[PartitionLag], sees_topic: impl Fn(&str) -> bool) -> Option<u64> {
+    let visible = Vec::from_iter(lags.iter().filter(|partition| sees_topic(&partition.topic)));
+    let oldest = visible.iter().filter_map(|partition| partition.seconds).max()?;
+
+    // Partitions without lag say nothing about one that has not been measured yet.
+    if oldest == 0 && visible.iter().any(|partition| partition.seconds.is_none()) {
+        return None;
+    }
+    Some(oldest)
 }
 
 /// Numbers of a share group's records.
@@ -88,6 +100,16 @@ mod tests {
     use lockgate_monitoring::metrics::{OpenRecords, ShareCounts};
 
     use super::*;
+
+    #[test]
+    fn group_is_as_far_behind_as_its_oldest_visible_record() {
+        let lags = [("read", Some(0)), ("new", None), ("slow", Some(60)), ("hidden", Some(900))]
+            .map(|(topic, seconds)| PartitionLag { topic: topic.into(), seconds, ..PartitionLag::default() });
+
+        assert_eq!(seconds_behind(&lags, |topic| topic != "hidden"), Some(60));
+        assert_eq!(seconds_behind(&lags[..2], |_| true), None);
+        assert_eq!(seconds_behind(&lags[..1], |_| true), Some(0));
+    }
 
     #[test]
     fn deliveries_of_visible_topics_add_up_with_the_oldest_age() {

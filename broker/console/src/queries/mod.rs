@@ -65,6 +65,8 @@ pub(super) enum Query {
     },
     /// The total lag of groups by name.
     Lags,
+    /// The age of the oldest unread record of groups by name.
+    LagSeconds,
     /// Times and the total lag of a group.
     LagHistory {
         group: String,
@@ -182,6 +184,12 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
         Query::Lags => {
             let lags = total_lags(source.groups(), sees_topic).into_iter().filter(|(group, _)| is_visible(group));
             lags.map(|(group, lag)| (group.to_string(), lag)).collect()
+        }
+        Query::LagSeconds => {
+            let visible = source.groups().into_iter().filter(|group| is_visible(&group.group));
+            visible
+                .filter_map(|group| Some((group.group.to_string(), groups::seconds_behind(&group.lags, sees_topic)?)))
+                .collect()
         }
         Query::LagHistory { group } => {
             require(access, Operation::Describe, ResourceType::Group, &group)?;

@@ -14,8 +14,8 @@ use uuid::Uuid;
 /// Rates are reused for `MIN_INTERVAL`, and a reading that is older than `MAX_INTERVAL` is of no use.
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
-/// The first page waits this long for a second reading.
-const FIRST_INTERVAL: Duration = Duration::from_millis(250);
+/// The first page waits this long for a second reading. In less time, a topic with a batch a second would look idle.
+const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TopicLoad {
