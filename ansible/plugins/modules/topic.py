@@ -135,7 +135,7 @@ def main() -> None:
         before = {"partitions": len(topic["partitions"]), "config": own_configs(topic)}
         present = topic["replication_factor"]
         if factor not in (None, present) and cli.params["state"] == "present":
-            cli.warnings.append(f"Topic {name} keeps its replication factor of {present}: {factor} applies only to a new topic.")
+            cli.warnings.append(f"Topic {name} keeps its replication factor of {present}: {factor} applies only to new topics of Kafka.")
     if cli.params["state"] == "absent":
         if before:
             cli.refuse_if_protected(f"Topic {name}")

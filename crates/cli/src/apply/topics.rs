@@ -139,7 +139,7 @@ impl Plan {
         {
             let present = topic.replication_factor;
             warn(vec![format!(
-                "Topic {name} keeps its replication factor of {present}: {wanted} applies only to a new topic."
+                "Topic {name} keeps its replication factor of {present}: {wanted} applies only to new topics of Kafka."
             )]);
         }
 

@@ -70,7 +70,7 @@ pub struct InitArgs {
     /// Name of the cluster, used for its resources and as its prefix in the bucket
     #[arg(long, value_name = "NAME", default_value = "events", value_parser = parse_cluster_name)]
     name: String,
-    /// Region of all resources, such as eu-central-1; without it, Terraform asks for the region
+    /// For a cloud: the region of all resources, such as eu-central-1; without it, Terraform asks for the region
     #[arg(long, alias = "location", value_name = "REGION", value_parser = parse_id)]
     region: Option<String>,
     /// Project in Google Cloud; without it, Terraform asks for the project
@@ -103,7 +103,7 @@ pub struct InitArgs {
     /// With --update, change the release even if the folder lacks the package of its current one
     #[arg(long, requires = "update")]
     force: bool,
-    /// Add the package and the provider of the release that the folder names, after a clone or a pull; changes no other file
+    /// For a cloud: add the package and the provider of the release that the folder names, after a clone or a pull; changes no other file
     #[arg(long, conflicts_with = "update")]
     restore: bool,
 }

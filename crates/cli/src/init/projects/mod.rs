@@ -99,7 +99,8 @@ pub(super) fn write(
 ) -> CliResult<(Vec<String>, String)> {
     refuse_options_of_clouds(args)?;
     let tool_name = tool.name();
-    if args.update && Tool::of(&args.output) != Some(tool) {
+    let has_project = Tool::of(&args.output) == Some(tool);
+    if args.update && !has_project {
         let folder = args.output.display();
         return Err(CliError::Text(format!(
             "{folder} has no project for {tool_name}; without --update a new one is written."
@@ -109,7 +110,9 @@ pub(super) fn write(
     let mut files = if args.update { Vec::new() } else { tool.user_files(&args.name) };
     files.extend(tool.lockgate_files());
     let mut names: Vec<String> = files.iter().map(|file| file.name.clone()).collect();
-    let folder = OutputFolder::new(args.output.clone(), args.update, "update it with --update");
+    let alternative =
+        if has_project { "update it with --update" } else { "move these files away, and merge them afterwards" };
+    let folder = OutputFolder::new(args.output.clone(), args.update, alternative);
     folder.check(&Vec::from_iter(names.iter().map(String::as_str).chain([PACKAGE, PACKAGE_VARIABLES])))?;
     let package = read_package(args, sources, warnings)?;
 
