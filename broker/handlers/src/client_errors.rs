@@ -42,6 +42,12 @@ fn is_routine(error: ResponseError) -> bool {
 
 impl RequestContext {
     pub(crate) fn count_error(&self, api: ApiKey, code: i16, topic: &str, detail: &str) {
+        // A new coordinator knows nothing of a rebalance that was running. Members that were removed see that in other responses.
+        let is_rebalance = matches!(api, ApiKey::JoinGroup | ApiKey::SyncGroup);
+        if is_rebalance && code == ResponseError::UnknownMemberId.code() {
+            return;
+        }
+
         if let Some(error) = ResponseError::try_from_code(code)
             && !is_routine(error)
         {

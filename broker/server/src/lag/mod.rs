@@ -113,7 +113,7 @@ impl ServerObserver {
             // A partition that is not open has the bounds 0..0.
             let earlier_start = progress.as_ref().map_or(0, |progress| progress.readable.start);
             if let Some(readable) = self.readable(committed).filter(|it| it.end >= earlier_start) {
-                let progress = progress.get_or_insert_with(|| Progress::new(committed, &readable));
+                let progress = progress.get_or_insert_with(|| Progress::new(committed, &readable, series.members > 0));
                 let records = progress.newly_lost(committed, readable.start);
                 // Only the first partition of a topic is logged in a round.
                 if records > 0 && is_watched && lost_before == Some(*lost) {

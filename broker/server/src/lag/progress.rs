@@ -50,9 +50,10 @@ struct Measurement {
 }
 
 impl Progress {
-    /// Begins to follow a group. What was deleted before counts as lost, except for one offset: that is usually a transaction's marker.
-    pub(super) fn new(committed: &CommittedOffset, readable: &Range<Offset>) -> Self {
-        let start = if committed.offset == readable.start - 1 { readable.start } else { 0 };
+    /// Begins to follow a group. What was deleted before counts as lost, unless it is probably the end of a transaction: one offset is
+    /// a marker, and a running member has passed aborted records without a commit. Its earlier coordinator has counted real losses.
+    pub(super) fn new(committed: &CommittedOffset, readable: &Range<Offset>, has_member: bool) -> Self {
+        let start = if has_member || committed.offset == readable.start - 1 { readable.start } else { 0 };
         Self { readable: start..readable.end, delay: None }
     }
 
@@ -189,7 +190,7 @@ mod tests {
 
     /// A group at the offset 10 of 100, about which the leader has told this.
     fn behind(backlog: Option<Backlog>) -> Progress {
-        let mut progress = Progress::new(&at(10), &(0..100));
+        let mut progress = Progress::new(&at(10), &(0..100), false);
         assert!(progress.advance(&at(10), 0..100, true));
         progress.measure(backlog);
         progress
@@ -211,8 +212,9 @@ mod tests {
     fn markers_and_aborted_records_are_not_lost() {
         assert_eq!(behind(backlog(100, 0.0)).newly_lost(&at(10), 100), 0);
         assert_eq!(behind(backlog(90, 0.0)).newly_lost(&at(10), 100), 10);
-        assert_eq!(Progress::new(&at(99), &(100..100)).newly_lost(&at(99), 100), 0, "after a restart");
-        assert_eq!(Progress::new(&at(90), &(100..100)).newly_lost(&at(90), 100), 10);
+        assert_eq!(Progress::new(&at(99), &(100..100), false).newly_lost(&at(99), 100), 0, "after a restart");
+        assert_eq!(Progress::new(&at(90), &(100..100), false).newly_lost(&at(90), 100), 10);
+        assert_eq!(Progress::new(&at(90), &(100..100), true).newly_lost(&at(90), 100), 0);
 
         let just_deleted = backlog(100, 0.0).map(|backlog| Backlog { log_start: 100, ..backlog });
         assert_eq!(behind(just_deleted).newly_lost(&at(10), 100), 90);

@@ -130,7 +130,9 @@ impl ColdReads {
     /// Logs a failed read, because a fetch response has only an error code.
     pub(super) fn warn(&self, id: PartitionId, offset: Offset, error: &StoreError) {
         let mut last = self.last_warning.lock();
-        if !matches!(error, StoreError::Unknown(_)) && last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+        if !matches!(error, StoreError::Unknown(_) | StoreError::NotOwner(_))
+            && last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL)
+        {
             *last = Some(Instant::now());
             tracing::warn!(topic_id = %id.topic, partition = id.index, offset, %error, "records not readable");
         }

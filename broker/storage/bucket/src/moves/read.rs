@@ -2,8 +2,10 @@
 //! objects, which the reader gets from the bucket itself.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use lockgate_log::store::{Offset, StoreError};
+use tokio::time::{Instant, sleep};
 
 use super::super::cold::scan::StoredRows;
 use super::super::context::ShardContext;
@@ -16,7 +18,26 @@ use super::invalid_response;
 use super::messages::{LentRows, LoanRead, ROW_OVERHEAD_BYTES, Request, Response};
 use crate::limits::MAX_SHARD_RESPONSE_BYTES;
 
+const HAND_OVER_TIME: Duration = Duration::from_secs(4);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
 impl BucketPartitionHandle {
+    /// Retries for a short time, because the shard has no owner during each hand-over.
+    async fn ask_home(&self, shard: u32, read: LoanRead) -> Result<Response, StoreError> {
+        let patience = HAND_OVER_TIME.min(self.shard.settings.read_timeout / 2);
+        let began = Instant::now();
+        loop {
+            let answer = self.shard.call(shard, Request::Read(read.clone())).await;
+            if answer.is_ok() || began.elapsed() >= patience {
+                return answer;
+            }
+            if self.shard.is_ending() {
+                return Err(StoreError::NotOwner("its shard is released".into()));
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
     /// The first rows with last offsets in a range, at least one if there is any, and the size of the next batch in the range.
     pub(crate) async fn read_loan(
         &self,
@@ -27,8 +48,7 @@ impl BucketPartitionHandle {
     ) -> Result<(Vec<BatchRow>, Option<usize>), StoreError> {
         let max_bytes = u32::try_from(max_bytes).unwrap_or(u32::MAX);
         let read = LoanRead { id: self.partition.id, number: home.number, prefix, offsets: offsets.clone(), max_bytes };
-        let Response::Read(LentRows { rows, next_len }) = self.shard.call(home.shard, Request::Read(read)).await?
-        else {
+        let Response::Read(LentRows { rows, next_len }) = self.ask_home(home.shard, read).await? else {
             return Err(invalid_response());
         };
         let is_ordered = rows.is_sorted_by(|(one, _), (two, _)| one < two);
