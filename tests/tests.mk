@@ -391,7 +391,12 @@ random-drill: $(NEXTEST_BIN) $(TEST_CACHE)/venv.done requirements-kcat ## Run ra
 .PHONY: test-incidents
 test-incidents: $(NEXTEST_BIN) need-java $(UPGRADE_FROM) $(TEST_CACHE)/venv.done requirements-faults requirements-kcat requirements-prometheus requirements-alertmanager requirements-terraform ## Cause incidents beside Prometheus and Alertmanager, and follow the first alert's runbook; builds the release before unless BASELINE=path/to/lockgate
 	$(BUILD)
-	$(THREE_AT_ONCE) LOCKGATE_BASELINE=$(abspath $(UPGRADE_FROM)) $(LONG_E2E) --run-ignored all -E 'test(/^incidents::/)'
+	$(THREE_AT_ONCE) LOCKGATE_BASELINE=$(abspath $(UPGRADE_FROM)) $(LONG_E2E) --run-ignored all -E 'test(/^incidents::/) - test(/::healthy::/)'
+
+.PHONY: test-company
+test-company: $(NEXTEST_BIN) streams-deps tools-deps requirements-kcat requirements-prometheus ## Run a healthy company for half an hour beside Prometheus, and a consumer that hangs, with the alerts' real waits
+	$(BUILD)
+	NEXTEST_TEST_THREADS=2 $(LONG_E2E) --run-ignored only incidents::healthy::
 
 # Only the program is kept: its build takes gigabytes.
 $(LAST_RELEASE_FOLDER)/lockgate:

@@ -10,6 +10,7 @@ pub mod bucket;
 pub mod cloud;
 pub mod cluster;
 pub mod command;
+pub mod company;
 pub mod console;
 pub mod emulator;
 pub mod fleet_file;

@@ -49,15 +49,36 @@ fn endless_rebalances() -> Result<()> {
 
 #[test]
 #[ignore = "make test-incidents"]
-fn broker_of_an_earlier_release_is_named() -> Result<()> {
+fn brokers_of_this_and_the_earlier_release_list_each_others_clients() -> Result<()> {
     let earlier = std::env::var("LOCKGATE_BASELINE").context("LOCKGATE_BASELINE must name the release before")?;
     let mut cluster = Cluster::of_folder(1, |_| Options { program: Some(earlier.clone()), ..Options::default() })?;
     cluster.join(&Options::default())?;
     cluster.brokers.reverse();
     let prompt = prompt(&cluster)?;
-    assert!(prompt.fails("lockgate client list", "it runs an earlier release")?.contains("User:admin"));
-    prompt.fails("lockgate client disconnect billing", "it runs an earlier release")?;
-    let old = cluster.brokers[1].bootstrap();
-    prompt.fails(&format!("LOCKGATE_BOOTSTRAP_SERVERS={old} lockgate client list"), &old)?;
+    for broker in &cluster.brokers {
+        prompt
+            .prints(&format!("LOCKGATE_BOOTSTRAP_SERVERS={} lockgate client list", broker.bootstrap()), "User:admin")?;
+    }
+    Ok(())
+}
+
+#[test]
+fn denials_are_errors_with_the_name_of_their_resource() -> Result<()> {
+    let cluster = Cluster::of_folder(1, |_| Options::default())?;
+    let prompt = prompt(&cluster)?;
+    prompt.run("echo a-strangers-password >password; lockgate user create stranger --password-file password")?;
+    let stranger = format!(
+        "env -i $(command -v lockgate) --bootstrap-servers {} --tls-ca-file {} --sasl-username stranger --sasl-password-file password",
+        cluster.bootstrap(),
+        cluster.brokers[0].ca_path().display()
+    );
+
+    for (command, error) in [
+        ("topic create secrets", "CreateTopics TOPIC_AUTHORIZATION_FAILED, topic secrets"),
+        ("group describe billing", "GROUP_AUTHORIZATION_FAILED, group billing"),
+    ] {
+        prompt.fails(&format!("{stranger} {command}"), "AUTHORIZATION_FAILED")?;
+        prompt.prints("lockgate client list", error)?;
+    }
     Ok(())
 }

@@ -9,6 +9,7 @@ use lockgate_common::extensions::{BACKLOG_TAG, LOCKGATE_TAG};
 use lockgate_harness::batch::{Batch, now_ms};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::command::Process;
+use lockgate_harness::guide::Prompt;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::program::installed;
 use lockgate_harness::requests::produce;
@@ -139,6 +140,29 @@ fn transaction_stays_open() -> Result<()> {
     watched.until_true("count_over_time((lockgate_group_lag == 2)[1m:1s]) > 2")?;
     watched.prompt.run("lockgate group reset-offsets billing --topic orders --to-offset 1")?;
     watched.prompt.prints("lockgate group describe billing", "orders 0 1 2 1 - 0 0s").map(drop)
+}
+
+#[test]
+#[ignore = "make test-incidents"]
+fn record_of_a_backfill_has_its_age_only_after_it_has_waited() -> Result<()> {
+    let broker = Broker::start(&Options::default())?;
+    let prompt = Prompt::new(format!("export LOCKGATE_CLUSTER=file://{}", broker.data().display()))?;
+    prompt.run("lockgate topic create orders --partitions 1; lockgate group reset-offsets billing --topic orders --to-earliest")?;
+    // The broker notes the ends of its partitions every 10 s.
+    std::thread::sleep(std::time::Duration::from_secs(23));
+    let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(&broker)?)?;
+    produce(
+        &mut connection,
+        "orders",
+        0,
+        Batch { timestamp: now_ms() - 144 * HOUR_MS, ..Batch::of(["x"]) }.encode().freeze(),
+    )?;
+
+    let hours = "lockgate --json group describe billing | jq -c '[.[0].offsets[0].lag_seconds / 3600 | floor]'";
+    prompt.prints(hours, "[0]")?;
+    prompt.until(hours, "[144]")?;
+    let metric = r#"lockgate_group_lag_seconds{group="billing",topic="orders",partition="0"} 518"#;
+    until(TIMEOUT, "the metric agrees", || broker.metrics().ok()?.contains(metric).then_some(()))
 }
 
 #[test]

@@ -15,7 +15,7 @@ use lockgate_harness::command::{Process, stdout_of};
 use lockgate_harness::console::{LinkSession, ask};
 use lockgate_harness::guide::{Guide, Prompt};
 use lockgate_harness::http::{Request, reply};
-use lockgate_harness::program::workspace;
+use lockgate_harness::program::{needs, workspace};
 use lockgate_harness::until;
 use regex::{Captures, Regex};
 use serde_json::Value;
@@ -30,27 +30,37 @@ pub(super) struct Alert {
     pub(super) summary: String,
 }
 
+/// How long the rules wait before an alert fires.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Waits {
+    Shortened,
+    /// Only those for lag and commits are shortened.
+    ShortenedForConsumers,
+    Real,
+}
+
 pub(super) struct WatchedCluster {
     pub(super) cluster: Cluster,
     /// A shell in which `lockgate` is the cluster's administrator.
     pub(super) prompt: Prompt,
     prometheus_url: String,
     received: Arc<Mutex<Vec<Alert>>>,
-    _servers: [Process; 2],
+    _servers: Vec<Process>,
 }
 
 impl WatchedCluster {
     /// Returns when Prometheus has scraped all brokers. `options` returns those of the broker with a number.
     pub(super) fn start(options: impl Fn(usize) -> Options) -> Result<Self> {
-        Self::watch(Cluster::of_folder(3, |number| Options { real_timing: true, ..options(number) })?)
+        Self::watch(Cluster::of_folder(3, |number| Options { real_timing: true, ..options(number) })?, Waits::Shortened)
     }
 
     /// The same on an S3-compatible store, with a proxy for each broker.
     pub(super) fn start_on_store(options: impl Fn(usize) -> Options) -> Result<Self> {
-        Self::watch(Cluster::of_store(3, |number| Options { real_timing: true, ..options(number) })?)
+        Self::watch(Cluster::of_store(3, |number| Options { real_timing: true, ..options(number) })?, Waits::Shortened)
     }
 
-    fn watch(cluster: Cluster) -> Result<Self> {
+    /// There is an Alertmanager only with [`Waits::Shortened`]. Other tests ask [`Self::fired`].
+    pub(super) fn watch(cluster: Cluster, waits: Waits) -> Result<Self> {
         cluster.settled()?;
         let prompt = Prompt::new(format!(
             "export LOCKGATE_CLUSTER=file://{} LOCKGATE_BOOTSTRAP_SERVERS={}",
@@ -60,10 +70,13 @@ impl WatchedCluster {
         let [prometheus_port, alertmanager_port] = free_ports();
         let received = Arc::default();
         let folder = prompt.folder.path();
-        let alertmanager = start_alertmanager(folder, alertmanager_port, start_receiver(Arc::clone(&received))?)?;
-        let prometheus = start_prometheus(folder, prometheus_port, alertmanager_port, &cluster)?;
+        let mut servers = Vec::new();
+        if waits == Waits::Shortened {
+            servers.push(start_alertmanager(folder, alertmanager_port, start_receiver(Arc::clone(&received))?)?);
+        }
+        servers.push(start_prometheus(folder, prometheus_port, alertmanager_port, &cluster, waits)?);
         let prometheus_url = format!("http://127.0.0.1:{prometheus_port}");
-        let watched = Self { cluster, prompt, prometheus_url, received, _servers: [prometheus, alertmanager] };
+        let watched = Self { cluster, prompt, prometheus_url, received, _servers: servers };
         watched.until_true(r#"sum(up{job="lockgate", cluster!="", host!=""}) == 3"#)?;
         Ok(watched)
     }
@@ -83,6 +96,12 @@ impl WatchedCluster {
             std::thread::sleep(Duration::from_secs(1));
             self.query(query).ok()?.pop().map(drop)
         })
+    }
+
+    /// The labels of all alerts about the brokers that have fired in Prometheus.
+    pub(super) fn fired(&self) -> Result<Vec<Value>> {
+        let series = self.query(r#"last_over_time(ALERTS{alertstate="firing", alertname!~"Host.*"}[1d])"#)?;
+        Ok(series.into_iter().map(|series| series["metric"].clone()).collect())
     }
 
     /// The alerts about the brokers that the receiver has got, in order.
@@ -161,7 +180,7 @@ fn start_receiver(received: Arc<Mutex<Vec<Alert>>>) -> Result<u16> {
 /// Uses the configuration of the monitoring role, without its delays.
 fn start_alertmanager(folder: &Path, port: u16, receiver_port: u16) -> Result<Process> {
     let template = fs::read_to_string(workspace().join("ansible/roles/monitoring/templates/alertmanager.yml.j2"))?;
-    let (config, _) = template.split_once("receivers:").context("no receivers")?;
+    let (config, _) = template.split_once("{% if").context("no receivers")?;
     let config = Regex::new(r"(group_wait|group_interval): \w+")?.replace_all(config, "$1: 1s");
     let webhook = format!("{{url: 'http://127.0.0.1:{receiver_port}', send_resolved: false}}");
     let config = format!("{config}receivers: [{{name: operators, webhook_configs: [{webhook}]}}]\n");
@@ -170,8 +189,15 @@ fn start_alertmanager(folder: &Path, port: u16, receiver_port: u16) -> Result<Pr
     start_server(Command::new("prometheus-alertmanager").args(options), folder, port)
 }
 
-fn start_prometheus(folder: &Path, port: u16, alertmanager_port: u16, cluster: &Cluster) -> Result<Process> {
-    fs::write(folder.join("lockgate.rules.yml"), shortened_rules()?)?;
+fn start_prometheus(
+    folder: &Path,
+    port: u16,
+    alertmanager_port: u16,
+    cluster: &Cluster,
+    waits: Waits,
+) -> Result<Process> {
+    needs("prometheus");
+    fs::write(folder.join("lockgate.rules.yml"), rules(waits)?)?;
     fs::write(folder.join("lockgate.token"), "not needed on loopback")?;
     fs::copy(cluster.brokers[0].ca_path(), folder.join("lockgate-ca.pem"))?;
     let documented = Guide::read("docs/monitoring.md")?.section("## Prometheus")?.block("yaml")?;
@@ -181,21 +207,39 @@ fn start_prometheus(folder: &Path, port: u16, alertmanager_port: u16, cluster: &
         .replace("refresh_interval: 30s", "refresh_interval: 2s")
         // All brokers are on one machine, so the port stays in the label `host`.
         .replace(r"(.*):\d+", "(.*)");
-    let config = format!(
-        "global: {{scrape_interval: 2s, evaluation_interval: 1s}}\n\
-         alerting: {{alertmanagers: [{{static_configs: [{{targets: ['127.0.0.1:{alertmanager_port}']}}]}}]}}\n{documented}"
-    );
+    let (scrape, evaluation) = match waits {
+        Waits::Shortened => (2, 1),
+        Waits::ShortenedForConsumers => (3, 3),
+        Waits::Real => (15, 15),
+    };
+    let mut config = format!("global: {{scrape_interval: {scrape}s, evaluation_interval: {evaluation}s}}\n");
+    if waits == Waits::Shortened {
+        config += &format!(
+            "alerting: {{alertmanagers: [{{static_configs: [{{targets: ['127.0.0.1:{alertmanager_port}']}}]}}]}}\n"
+        );
+    }
+    config += &documented;
     fs::write(folder.join("prometheus.yml"), config)?;
     let options = ["--config.file=prometheus.yml", "--storage.tsdb.path=series"];
     start_server(Command::new("prometheus").args(options), folder, port)
 }
 
 /// A wait of N minutes becomes one of 20 + N seconds. That keeps the order of the waits, and the brokers' own timeouts stay shorter.
-fn shortened_rules() -> Result<String> {
+fn rules(waits: Waits) -> Result<String> {
     let rules = fs::read_to_string(workspace().join("ansible/roles/monitoring/files/lockgate.rules.yml"))?;
-    let shorten = |wait: &Captures| format!("for: {}s", 20 + wait[1].parse::<u32>().expect("digits"));
-    let rules = Regex::new(r"for: (\d+)m")?.replace_all(&rules, shorten);
-    Ok(rules.replace("open_transaction_seconds) > 300", "open_transaction_seconds) > 5"))
+    let shorten = |wait: &Captures| format!("{}for: {}s", &wait[1], 20 + wait[2].parse::<u32>().expect("digits"));
+    match waits {
+        Waits::Real => Ok(rules),
+        Waits::ShortenedForConsumers => {
+            let waits = Regex::new(r"(?s)(alert: LockgateGroup(?:Lags|NotCommitting).*?)for: \d+m")?;
+            // These rules look back for a minute, so a shorter wait would fire at a single sample.
+            Ok(waits.replace_all(&rules, "${1}for: 90s").into_owned())
+        }
+        Waits::Shortened => {
+            let rules = Regex::new(r"( )for: (\d+)m")?.replace_all(&rules, shorten);
+            Ok(rules.replace("open_transaction_seconds) > 300", "open_transaction_seconds) > 5"))
+        }
+    }
 }
 
 fn start_server(command: &mut Command, folder: &Path, port: u16) -> Result<Process> {

@@ -4,3 +4,4 @@ mod brokers;
 mod clients;
 mod consumers;
 mod fixture;
+mod healthy;
