@@ -2,10 +2,14 @@
 
 import json
 import os
+import queue
+import re
 import shutil
 import subprocess
+import tempfile
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -14,13 +18,16 @@ from store import Json
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
+PROVIDERS = {"aws": "aws", "azure": "azurerm", "gcp": "google"}
 PLACES = {
     "aws": ["--region", "eu-central-1"],
     "azure": ["--region", "westeurope"],
     "gcp": ["--region", "europe-west3", "--project", "acme-events"],
 }
-# Plans compute, while applies mostly wait for the providers' pauses.
-PLANNING = threading.Semaphore(int(os.environ.get("JOBS", "2")))
+# A plan computes all the time. An apply does so at its start, and then mostly waits for the provider's pauses.
+APPLY_COMPUTES_SECONDS = 6
+COMPUTING = threading.Semaphore(int(os.environ.get("JOBS", "2")))
+IDLE_EMULATORS: queue.LifoQueue[subprocess.Popen[str]] = queue.LifoQueue()
 
 
 class Failure(Exception):
@@ -39,7 +46,29 @@ class Plan:
 
 def diagnostics(messages: list[Json], level: str) -> str:
     found = [message["diagnostic"] for message in messages if message["type"] == "diagnostic" and message["@level"] == level]
-    return "\n".join(f"{item['summary']}: {item['detail']} {item.get('address', '')}" for item in found)
+    return "\n".join(f"{item['summary']}: {item['detail']} {item.get('address', '')} {item.get('snippet', {}).get('code', '')}" for item in found)
+
+
+def run_beside_emulator(command: list[str], folder: Path) -> subprocess.CompletedProcess[str]:
+    try:
+        emulator = IDLE_EMULATORS.get_nowait()
+    except queue.Empty:
+        start: list[str | Path] = [HERE / "offline", ROOT / ".cache/emulator/bin/python", HERE / "mock_aws.py", "21001"]
+        home = tempfile.mkdtemp(prefix="emulator-", dir=folder.parent)
+        with open(f"{home}/emulator.log", "w") as log:
+            emulator = subprocess.Popen(start, cwd=home, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
+    assert emulator.stdin and emulator.stdout
+    print(json.dumps([str(folder.resolve()), command]), file=emulator.stdin, flush=True)
+    result = emulator.stdout.readline()
+    if not result:
+        raise Failure(f"The emulator has stopped. See {folder.parent}/emulator-*/emulator.log.")
+    IDLE_EMULATORS.put(emulator)
+    return subprocess.CompletedProcess(command, *json.loads(result))
+
+
+def stop_emulators() -> None:
+    while not IDLE_EMULATORS.empty():
+        IDLE_EMULATORS.get().communicate()
 
 
 @dataclass
@@ -55,7 +84,7 @@ class Folder:
         subprocess.run(["dpkg-deb", "--build", "package", "built.deb"], cwd=self.path, check=True, stdout=subprocess.DEVNULL)
         init = [str(lockgate), "init", self.cloud, *PLACES[self.cloud], "--package", "built.deb", "--output", "."]
         subprocess.run(init, cwd=self.path, check=True, stdout=subprocess.DEVNULL)
-        shutil.rmtree(self.path / "terraform.d", ignore_errors=True)
+        self.remove_other_providers()
 
         self.write("other.deb", "another package")
         self.write("terraform.tfvars", 'access_cidrs = ["203.0.113.7/32"]')
@@ -63,6 +92,15 @@ class Folder:
             shutil.copy(ROOT / "tests/emulator/override.tf", self.path)
             self.write("zone.tf", 'resource "aws_route53_zone" "company" { name = "example.com" }')
         self.initialize()
+
+    def remove_other_providers(self) -> None:
+        """The mock starts no brokers, and with access_cidrs the folder does not look up the caller's address."""
+        shutil.rmtree(self.path / "terraform.d", ignore_errors=True)
+        for name in "kafka.tf", ".terraform.lock.hcl":
+            (self.path / name).unlink(missing_ok=True)
+        for file in self.path.glob("*.tf"):
+            text = re.sub(r'(?ms)^( *)(lockgate = {|http = {|provider "lockgate"|data "http").*?^\1}$', "", file.read_text())
+            file.write_text(re.sub(r"data\.http\.\w+", '[{ response_body = "203.0.113.9" }]', text))
 
     def initialize(self) -> None:
         subprocess.run([HERE / "adapt", self.path], check=True)
@@ -107,8 +145,13 @@ class Folder:
 
     def run(self, *arguments: str) -> list[Json]:
         """Runs Terraform, and returns what it prints with -json."""
-        emulator: list[str | Path] = [ROOT / ".cache/emulator/bin/python", HERE / "mock_aws.py", "21001"] if self.cloud == "aws" else []
-        done = subprocess.run([HERE / "offline", *emulator, "terraform", *arguments], cwd=self.path, capture_output=True, text=True)
+        command = ["terraform", *arguments]
+        if arguments[0] in ("plan", "apply"):
+            command = [str(ROOT / ".cache/providers/.tools/bin/python"), str(HERE / "relay.py"), PROVIDERS[self.cloud], *command]
+        if self.cloud == "aws":
+            done = run_beside_emulator(command, self.path)
+        else:
+            done = subprocess.run([HERE / "offline", *command], cwd=self.path, capture_output=True, text=True)
         with (self.path / "terraform.log").open("a") as log:
             log.write(done.stdout + done.stderr)
         messages = [json.loads(line) for line in done.stdout.splitlines() if line.startswith("{")]
@@ -117,14 +160,17 @@ class Folder:
         return messages
 
     def plan(self, *options: str) -> Plan:
-        with PLANNING:
+        with COMPUTING:
             messages = self.run("plan", "-json", "-out=plan", *options)
         changes = [message["change"] for message in messages if message["type"] == "planned_change"]
         actions = {change["resource"]["addr"]: change["action"] for change in changes if change["action"] != "read"}
         return Plan(actions, diagnostics(messages, "warn"))
 
     def apply_plan(self) -> None:
-        self.run("apply", "-json", "-parallelism=40", "plan")
+        with ThreadPoolExecutor(1) as thread, COMPUTING:
+            applied = thread.submit(self.run, "apply", "-json", "-parallelism=40", "plan")
+            wait([applied], APPLY_COMPUTES_SECONDS)
+        applied.result()
 
     def apply(self, *options: str) -> Plan:
         plan = self.plan(*options)

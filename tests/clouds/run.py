@@ -12,10 +12,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from changes import Test, check_table, configure, generate, options
-from folder import HERE, ROOT, Failure, Folder
+from folder import HERE, PROVIDERS, ROOT, Failure, Folder, stop_emulators
 from scenarios import SCENARIOS
 
-PROVIDERS = {"aws": "aws", "azure": "azurerm", "gcp": "google"}
 # With default inputs and with all options, from this code and from the last release.
 STATES = ["default", "all", "released", "released-all"]
 SHORT = {"default": ["name", "region", "new_zone", "private_link", "schema_registry"], "all": ["depends_on", "unknown_ids"]}
@@ -102,6 +101,7 @@ def main() -> None:
     arguments.folder = arguments.folder or Path(tempfile.mkdtemp())
     with ThreadPoolExecutor(TESTS_AT_ONCE) as pool, ThreadPoolExecutor(len(selected)) as states:
         results = list(states.map(lambda state: test_state(state, selected[state], arguments, pool), selected))
+    stop_emulators()
     if not all(results):
         sys.exit(f"Tests have failed. Their folders in {arguments.folder} have terraform.log and cloud.log.")
     if is_temporary:
