@@ -127,6 +127,8 @@ def unknown_ids(folder: Folder) -> None:
 
 def new_zone(folder: Folder) -> None:
     folder.write("new.tf", f'resource "terraform_data" "zone" {{ input = "{zone_id(folder.cloud)}" }}')
+    folder.set_inputs(dns={"name": "new.example.com", "zone_id": "${terraform_data.zone.output}"})
+    folder.expect_refusal("instead of dns.zone_id")
     folder.set_inputs(dns={"name": "new.example.com", "zone": {"id": "${terraform_data.zone.output}"}})
     folder.apply()
     kind = {"aws": "aws_route53_record", "azure": "azurerm_resource_group_template_deployment", "gcp": "google_dns_record_set"}[

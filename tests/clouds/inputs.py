@@ -130,11 +130,11 @@ def changes(cloud: str) -> dict[str, Change]:
     }
 
     network = f"{AZURE}/Microsoft.Network/virtualNetworks/a"
+    key = {"id": "https://acme.vault.cloud.test/keys/a", "identity_id": f"{AZURE}/Microsoft.ManagedIdentity/userAssignedIdentities/a"}
     azure = {
         "backup_readers": Change([OTHER_ID], needs=["backup"]),
-        "bucket_key": Change(
-            {"id": "https://acme.vault.cloud.test/keys/a", "identity_id": f"{AZURE}/Microsoft.ManagedIdentity/userAssignedIdentities/a"}
-        ),
+        "bucket_key": Change(key),
+        "bucket_key/subscription": Change(key | {"id": "https://elsewhere.vault.cloud.test/keys/a"}, "vault of bucket_key was not found"),
         "disk_key": Change(f"{AZURE}/Microsoft.Compute/diskEncryptionSets/a", PROTECTED + "disk_key"),
         "disk_type": Change("Premium_LRS", PROTECTED + "disk_type"),
         "dns/subscription": Change({"name": "kafka.example.com", "zone_id": zone["id"].replace(ID, OTHER_ID)}, "another subscription"),
@@ -150,6 +150,7 @@ def changes(cloud: str) -> dict[str, Change]:
         "private_endpoint": Change(False),
         "proximity_placement_group_id": Change(f"{AZURE}/Microsoft.Compute/proximityPlacementGroups/a", PROTECTED + "proximity"),
         "resource_group": Change("company", PROTECTED + "resource_group"),
+        "secrets/subscription": Change({name: (secret % name).replace(ID, OTHER_ID) for name in "ab"}),
         "security_groups": Change(
             dict.fromkeys(groups, f"{AZURE}/Microsoft.Network/networkSecurityGroups/a"), PROTECTED + "security_groups"
         ),

@@ -14,7 +14,7 @@ from mock_azure import ID
 
 def destroy(folder: Folder) -> None:
     folder.set_inputs(deletion_protection=False)
-    folder.apply()
+    assert "Check block" not in folder.apply().warnings
     for path, policy in folder.read("cloud.json").items():
         for binding in policy.get("bindings", []):
             # That role only lists names.
@@ -25,11 +25,31 @@ def destroy(folder: Folder) -> None:
     assert not left, f"the cloud still has {left}"
 
 
+def never_protected(folder: Folder) -> None:
+    """Starts without a cluster, and follows the warning's advice."""
+    for name in "terraform.tfstate", "cloud.json":
+        (folder.path / name).unlink()
+    folder.set_inputs(deletion_protection=False)
+    assert "apply once with deletion_protection = true" in folder.apply().warnings
+    folder.expect_empty_plan()
+    folder.add_record()
+    folder.set_inputs(deletion_protection=True)
+    folder.apply()
+    destroy(folder)
+
+
 def no_email(folder: Folder) -> None:
     """Plans the first apply, as in Cloud Shell."""
     (folder.path / "terraform.tfstate").unlink()
     folder.write("cloud.json", '{"/userinfo": {}}')
     assert not any(".admins" in address for address in folder.plan().actions)
+
+
+def new_monitoring_image(folder: Folder) -> None:
+    """The same apply may create the image."""
+    folder.write("new.tf", 'resource "terraform_data" "image" {}')
+    folder.set_inputs(monitoring={"image": "${terraform_data.image.id}"})
+    assert any("module.monitoring" in address for address in folder.plan("-refresh=false").actions)
 
 
 def upgrade(folder: Folder) -> None:
@@ -68,13 +88,19 @@ def package_to_image(folder: Folder) -> None:
     folder.expect_empty_plan()
 
 
-def azure_warnings(folder: Folder) -> None:
-    key = changes("azure")["bucket_key"].value
-    folder.set_inputs(bucket_key=key, backup={})
+def backup_without_endpoint(folder: Folder) -> None:
+    folder.set_inputs(backup={})
     assert "Check block" not in folder.plan("-refresh=false").warnings
-    folder.set_inputs(bucket_key=key | {"id": "https://elsewhere.vault.cloud.test/keys/a"}, private_endpoint=False)
-    warnings = folder.plan("-refresh=false").warnings
-    assert "vault of bucket_key was not found" in warnings and "backup machine cannot reach" in warnings, warnings
+    folder.set_inputs(private_endpoint=False)
+    assert "backup machine cannot reach" in folder.plan("-refresh=false").warnings
+
+
+def unreadable_vault(folder: Folder) -> None:
+    """Only the apply that sets a key has to find its vault."""
+    folder.set_inputs(bucket_key=changes("azure")["bucket_key"].value)
+    folder.apply()
+    folder.write("modules/azure/hidden_override.tf", 'data "azurerm_resources" "key_vault" { name = "hidden" }')
+    folder.expect_empty_plan()
 
 
 def azure_user_data(folder: Folder) -> str:
@@ -90,6 +116,10 @@ def azure_team(folder: Folder) -> None:
     """The folder's variables reach the resources, and a second identity plans no change."""
     [group] = folder.resources("azurerm_monitor_action_group")
     assert {alarm["action"][0]["action_group_id"] for alarm in folder.resources("azurerm_monitor_metric_alert")} == {group["id"]}
+    [copier] = [machine["id"] for machine in folder.resources("azurerm_linux_virtual_machine") if machine["name"] == "events-backup"]
+    stops = folder.resources("azurerm_monitor_activity_log_alert")
+    assert [(alarm["scopes"], alarm["action"][0]["action_group_id"]) for alarm in stops] == [([copier], group["id"])] * 2
+    assert "Endpoints stay connected" in json.dumps(folder.resources("terraform_data"))
     [network] = folder.resources("azurerm_virtual_network")
     assert any(subnet["security_group"].endswith("events-subnet") for subnet in network["subnet"])
     assert "events-monitoring" in [address["name"] for address in folder.resources("azurerm_public_ip")]
@@ -193,11 +223,11 @@ def restore_with_another_name(folder: Folder) -> None:
 SCENARIOS: dict[str, list[Test]] = {
     "aws/released": [upgrade],
     "aws/released-all": [upgrade],
-    "azure/default": [azure_warnings, package_to_image, removed_block, renamed_block],
+    "azure/default": [backup_without_endpoint, new_monitoring_image, package_to_image, removed_block, renamed_block, unreadable_vault],
     "azure/all": [azure_team, destroy, restore, restore_with_another_name],
     "azure/released": [upgrade],
     "azure/released-all": [upgrade],
-    "gcp/default": [destroy, no_email],
+    "gcp/default": [destroy, never_protected, new_monitoring_image, no_email],
     "gcp/all": [destroy, restore],
     "gcp/released": [upgrade, registry_on_old_rule],
     "gcp/released-all": [upgrade],

@@ -242,7 +242,8 @@ resource "aws_vpc_security_group_ingress_rule" "auto_scaling_neighbours" {
 }
 
 resource "aws_route53_record" "this" {
-  count = length(local.dns_zone_ids)
+  # Terraform's error shows the next line with its comment.
+  count = length(local.dns_zone_ids) # If this is unknown, set dns.zone = { id = ... } instead of dns.zone_id.
 
   zone_id = local.dns_zone_ids[0]
   name    = var.dns.name

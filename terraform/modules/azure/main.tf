@@ -53,11 +53,24 @@ data "azurerm_resources" "key_vault" {
   name = regex("^(?:https://)?([^.]*)", var.bucket_key.id)[0]
 }
 
-# Only a warning, because Terraform's identity may be unable to list a vault that the account can use.
-check "bucket_key" {
-  assert {
-    condition     = alltrue([for found in data.azurerm_resources.key_vault : length(found.resources) > 0])
-    error_message = "The vault of bucket_key was not found in this subscription. Azure's provider looks for it only there, so the apply may fail. Use a vault in this subscription, or pass a storage account that has the key as bucket."
+locals {
+  # The provider does not look for a managed HSM.
+  has_key_vault = alltrue([for found in data.azurerm_resources.key_vault : length(found.resources) > 0 || strcontains(var.bucket_key.id, ".managedhsm.")])
+}
+
+# The provider looks for the vault when it sets the key, in the middle of an apply. The state keeps the result for each key, so that
+# colleagues who may not read the vault can still plan.
+resource "terraform_data" "key_vault" {
+  input            = local.has_key_vault
+  triggers_replace = var.bucket_key[*].id
+
+  lifecycle {
+    ignore_changes = [input]
+
+    postcondition {
+      condition     = self.input || local.has_key_vault
+      error_message = "The vault of bucket_key was not found in this subscription, and Azure's provider looks for it only there. Use a vault in this subscription that Terraform may read, or pass a storage account that has the key as bucket."
+    }
   }
 }
 

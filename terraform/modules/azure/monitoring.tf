@@ -88,6 +88,32 @@ resource "azurerm_monitor_metric_alert" "this" {
   }
 }
 
+# A machine that is stopped through Azure's portal or API has no availability metric, and a missing metric raises no alarm.
+resource "azurerm_monitor_activity_log_alert" "backup" {
+  for_each = var.backup == null ? {} : { deallocated = "deallocate/action", stopped = "powerOff/action" }
+
+  name                = "${var.name}-backup-${each.key}"
+  resource_group_name = local.resource_group.name
+  location            = "global"
+  description         = "The backup machine was ${each.key}"
+  scopes              = azurerm_linux_virtual_machine.backup[*].id
+  tags                = var.tags
+
+  criteria {
+    category       = "Administrative"
+    operation_name = "Microsoft.Compute/virtualMachines/${each.value}"
+    status         = "Succeeded"
+  }
+
+  dynamic "action" {
+    for_each = var.alarm_receivers
+
+    content {
+      action_group_id = action.value
+    }
+  }
+}
+
 module "monitoring" {
   source = "./monitoring"
   count  = var.monitoring == null ? 0 : 1

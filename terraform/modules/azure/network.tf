@@ -326,7 +326,8 @@ removed {
 
 # An update of a deployment would leave the records with the old names behind.
 resource "terraform_data" "record_names" {
-  for_each = local.records
+  # Terraform's error shows the next line with its comment.
+  for_each = local.records # If this is unknown, set dns.zone = { id = ... } instead of dns.zone_id.
 
   input = concat([lower(each.value.zone)], each.value.names)
 }

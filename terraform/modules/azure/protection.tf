@@ -12,6 +12,7 @@ module "lock" {
   depends_on = [
     azurerm_linux_virtual_machine.backup,
     azurerm_linux_virtual_machine_scale_set.this,
+    azurerm_monitor_activity_log_alert.backup,
     azurerm_monitor_autoscale_setting.this,
     azurerm_monitor_metric_alert.this,
     azurerm_private_link_service.this,
@@ -25,6 +26,7 @@ module "lock" {
     module.monitoring,
     terraform_data.account_name,
     terraform_data.connected_endpoints,
+    terraform_data.key_vault,
     terraform_data.package,
     terraform_data.unchanged,
     terraform_data.zones,

@@ -116,7 +116,8 @@ resource "google_compute_address" "this" {
 }
 
 resource "google_dns_record_set" "this" {
-  count = length(local.dns_zone_ids)
+  # Terraform's error shows the next line with its comment.
+  count = length(local.dns_zone_ids) # If this is unknown, set dns.zone = { id = ... } instead of dns.zone_id.
 
   project      = split("/", local.dns_zone_ids[0])[1]
   managed_zone = basename(local.dns_zone_ids[0])

@@ -58,7 +58,7 @@ resource "google_storage_bucket" "this" {
 # empties the bucket. This one outlasts the bucket, because the bucket depends on it. So it can be added only to a bucket that exists:
 # when its protection is turned off.
 resource "google_storage_bucket_iam_member" "owners" {
-  count = var.deletion_protection || var.restoring ? 0 : anytrue(terraform_data.began_protected[*].input) ? 1 : 0
+  count = var.deletion_protection || var.restoring ? 0 : local.protection_has_changed ? 1 : 0
 
   bucket = var.name
   role   = "roles/storage.admin"
@@ -74,14 +74,26 @@ data "google_storage_project_service_account" "this" {
   count = var.exclude_editors && !var.deletion_protection ? 1 : 0
 }
 
-resource "terraform_data" "began_protected" {
-  count = var.exclude_editors ? 1 : 0
+locals {
+  protection_has_changed = length(distinct([for time in terraform_data.times : time.input])) > 1
+}
 
-  input            = var.deletion_protection
-  triggers_replace = [var.name, var.region]
+# The state keeps when the bucket was created, and when its protection last changed.
+resource "terraform_data" "times" {
+  for_each = var.exclude_editors ? { created = null, changed = var.deletion_protection } : {}
+
+  input            = plantimestamp()
+  triggers_replace = [var.name, var.region, each.value]
 
   lifecycle {
     ignore_changes = [input]
+  }
+}
+
+check "owners" {
+  assert {
+    condition     = !var.exclude_editors || var.deletion_protection || local.protection_has_changed
+    error_message = "A destroy would take the owners' access to the bucket ${var.name} before it is empty. They get a lasting role when deletion_protection is turned off. Before you destroy, apply once with deletion_protection = true and once with false, or get the role Storage Admin in the project."
   }
 }
 
