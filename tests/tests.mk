@@ -224,13 +224,21 @@ test-terraform: providers
 	$(BUILD)
 	scripts/test-modules
 
-.PHONY: test-module-pairs
-test-module-pairs: providers ## Apply and remove each pair of options of the modules for Azure and Google Cloud; test-aws has those for AWS
+# Runs the following command for each cloud in the argument. They run at the same time, because the providers mostly wait.
+for_clouds = printf '%s\n' $(1) | xargs -P 0 -n 1
+
+.PHONY: test-cloud-examples
+test-cloud-examples: providers requirements-clouds ## Apply the examples for Azure and Google Cloud with the real providers, against mocks
 	$(BUILD)
-	MODULE_TESTS=pairs scripts/test-modules azure gcp
+	$(call for_clouds,azure gcp) tests/clouds/examples
+
+.PHONY: test-module-pairs
+test-module-pairs: providers requirements-clouds ## Apply each pair of options of the modules for Azure and Google Cloud; test-aws has those for AWS
+	$(BUILD)
+	$(call for_clouds,azure gcp) tests/modules/pairs $(CURDIR)/target/debug/lockgate
 
 .PHONY: test-team
-test-team: providers ## Apply a folder of lockgate init, and plan it in a second person's clone; CLOUD=azure instead of gcp
+test-team: providers requirements-clouds ## Apply a folder of lockgate init, and plan it in a second person's clone; CLOUD=azure instead of gcp
 	$(BUILD)
 	scripts/test-team $(CLOUD)
 
@@ -258,9 +266,9 @@ test-aws: $(EMULATOR)/done providers ## Apply the folder of lockgate init and th
 test-account: ## Take a cluster through its life in a real account, which costs money: CLOUD=aws REGION=eu-central-1, after make dist
 	PATH="$(CURDIR)/target/release:$$PATH" scripts/test-account $(CLOUD)
 
-test-account-emulated: $(EMULATOR)/done providers ## Run the script of test-account against an emulator and stand-ins
+test-account-emulated: $(EMULATOR)/done providers requirements-clouds ## Run the script of test-account with the real providers, against mocks
 	$(BUILD)
-	tests/account/emulated
+	$(call for_clouds,aws azure gcp) tests/account/emulated
 
 $(EMULATOR)/done: tests/emulator/requirements.txt | requirements-python
 	$(PYTHON) -m venv $(EMULATOR)
@@ -372,9 +380,9 @@ test-cloud-folder: providers requirements-clouds ## Apply and destroy a default 
 	$(BUILD)
 	tests/clouds/run.py gcp/default/destroy
 
-# Both wait much of the time.
-test-applies: $(UPGRADE_FROM) $(EMULATOR)/done providers ## Run test-aws and test-clouds at the same time
-	@$(MAKE) -j2 timed-test-aws timed-test-clouds
+# They wait much of the time.
+test-applies: $(UPGRADE_FROM) $(EMULATOR)/done providers requirements-clouds ## Run test-aws, test-clouds, test-cloud-examples and test-module-pairs at the same time
+	@$(MAKE) -j4 $(addprefix timed-,test-aws test-clouds test-cloud-examples test-module-pairs)
 
 .PHONY: test-drill
 test-drill: $(NEXTEST_BIN) $(UPGRADE_FROM) $(TEST_CACHE)/venv.done requirements-faults requirements-kcat ## Run seven routine operations under load, each with six faults; builds the release before unless BASELINE=path/to/lockgate

@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # Replaces the functions of scripts/test-account that need machines, for tests/account/emulated.
-sources=()
+sources=(--package "$work/lockgate.deb")
 
 stop_broker() {
     [ ! -e "$work/pid" ] || while kill "$(cat "$work/pid")" 2>/dev/null; do sleep 0.1; done
@@ -8,14 +8,14 @@ stop_broker() {
 restart_broker() {
     stop_broker
     LOCKGATE_REVISION=running LOCKGATE_LISTENERS__0__BIND=127.0.0.1:29198 LOCKGATE_HTTP__ENABLED=false LOCKGATE_CLUSTER__BIND=127.0.0.1:29199 \
-        LOCKGATE_CLUSTER__URL=file://$work/$name.data setsid lockgate serve 2>>"$work/broker.log" &
+        LOCKGATE_CLUSTER__URL=file://$work/$name.data lockgate serve 2>>"$work/broker.log" &
     echo $! >"$work/pid"
     connect
     until has_brokers; do sleep 1; done
 }
 prepare_folder() {
     restart_broker
-    [ "$cloud" != aws ] || cp "$root/tests/emulator/override.tf" .
+    if [ "$cloud" = aws ]; then cp "$root/tests/emulator/override.tf" .; else "$root/tests/clouds/adapt" . --quick; fi
     printf 'provider "lockgate" {\n  cluster = replace(module.cluster.cluster_url, "/^.+$/", "%s")\n  ssh = null\n}\n' "$LOCKGATE_CLUSTER" >broker_override.tf
     printf 'resource "lockgate_rollout" "cluster" {\n  revision = replace(module.cluster.rollout.revision, "/^.+$/", "running")\n  brokers = 1\n}\n' >rollout_override.tf
 }

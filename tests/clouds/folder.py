@@ -79,8 +79,9 @@ class Folder:
     def create(self, lockgate: Path) -> None:
         package = self.path / "package/DEBIAN"
         package.mkdir(mode=0o755, parents=True)
+        version = subprocess.check_output([lockgate, "--version"], text=True).split()[1]
         # No machine installs it.
-        (package / "control").write_text("Package: lockgate\nVersion: 0.4.0\nArchitecture: amd64\nMaintainer: tests\nDescription: broker\n")
+        (package / "control").write_text(f"Package: lockgate\nVersion: {version}\nArchitecture: amd64\nMaintainer: tests\nDescription: broker\n")
         subprocess.run(["dpkg-deb", "--build", "package", "built.deb"], cwd=self.path, check=True, stdout=subprocess.DEVNULL)
         init = [str(lockgate), "init", self.cloud, *PLACES[self.cloud], "--package", "built.deb", "--output", "."]
         subprocess.run(init, cwd=self.path, check=True, stdout=subprocess.DEVNULL)

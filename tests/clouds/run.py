@@ -18,8 +18,8 @@ from scenarios import SCENARIOS
 # With default inputs and with all options, from this code and from the last release.
 STATES = ["default", "all", "released", "released-all"]
 SHORT = {"default": ["name", "region", "new_zone", "private_link", "schema_registry"], "all": ["depends_on", "unknown_ids"]}
-# Each takes up to 1 GiB.
-TESTS_AT_ONCE = 10
+# Each takes up to 600 MiB.
+TESTS_AT_ONCE = 16
 
 
 def select(pattern: str, is_short: bool) -> dict[str, dict[str, Test]]:
@@ -92,8 +92,7 @@ def main() -> None:
         parser.error("no test matches the pattern")
     if not arguments.released and any("released" in state for state in selected):
         parser.error("these tests need --released")
-    if not shutil.which("micromamba") or subprocess.call(["unshare", "--net", "--map-root-user", "true"]) != 0:
-        print("SKIPPED: the real providers need micromamba, and permission to create a network namespace")
+    if subprocess.call([HERE / "available"]) != 0:
         return
     subprocess.run([HERE / "install", *{PROVIDERS[state.split("/")[0]] for state in selected}], check=True)
 
