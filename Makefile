@@ -104,7 +104,7 @@ timed-%:
 	@$(NICE) scripts/timed $* $(MAKE) $*
 
 .PHONY: test-release
-test-release: $(NEXTEST_BIN) ## Run every suite that has not passed for this code, and print a table; has a budget of nine hours and needs root. ONLY="lab fuzz" runs these, ONLY=--table none, ONLY=--keep continues after a fix
+test-release: $(NEXTEST_BIN) ## Run every suite that has not passed for this code, and print a table; has a budget of ten hours and needs root. ONLY="lab fuzz" runs these, ONLY=--table none, ONLY=--keep continues after a fix
 	@scripts/test-release $(ONLY)
 
 .PHONY: check
