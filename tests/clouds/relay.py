@@ -25,6 +25,8 @@ NO_LIMIT = [("grpc.max_receive_message_length", -1)]
 def used_schemas(program: Path, get_schemas: Any) -> bytes:
     text = "\n".join(file.read_text() for file in Path().rglob("*.tf"))
     used = set(re.findall(r'^(?:resource|data) "(\w+)"', text, re.M))
+    for state in Path().glob("terraform.tfstate"):
+        used |= {resource["type"] for resource in json.loads(state.read_text() or "{}").get("resources", [])}
     cached = MIRROR / f"{program.name}-{hashlib.sha256(str(sorted(used)).encode()).hexdigest()[:12]}.schema"
     if not cached.exists():
         response = GetProviderSchema.Response.FromString(get_schemas(b""))
