@@ -1,7 +1,7 @@
 //! `lockgate client`.
 
 use std::io::{IsTerminal, stdout};
-use std::net::IpAddr;
+use std::net::{AddrParseError, IpAddr};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
@@ -20,7 +20,7 @@ const WATCHED_ROWS: usize = 20;
 const UNSETTLED_SECONDS: u64 = 900;
 /// The columns that follow those which the flags ask about, the most useful one first.
 const USEFUL_COLUMNS: [&str; 8] =
-    ["requests", "errors", "received", "sent", "principal", "connections", "address", "top_request"];
+    ["principal", "requests", "errors", "received", "sent", "connections", "address", "top_request"];
 
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
@@ -57,11 +57,11 @@ struct ClientFilter {
     /// Only the clients of this principal, such as User:billing or billing
     #[arg(long)]
     principal: Option<String>,
-    /// Only clients whose id contains this text
+    /// Only clients whose id contains this text, in any case
     #[arg(long, value_name = "TEXT")]
     client_id: Option<String>,
     /// Only clients at this IP address
-    #[arg(long)]
+    #[arg(long, value_parser = parse_address)]
     address: Option<IpAddr>,
     /// Only clients that have a connection
     #[arg(long)]
@@ -71,13 +71,18 @@ struct ClientFilter {
     with_errors: bool,
 }
 
+/// `group describe` shows a member's host with a leading slash, as Kafka does.
+fn parse_address(text: &str) -> Result<IpAddr, AddrParseError> {
+    text.trim_start_matches('/').parse()
+}
+
 impl ClientFilter {
     fn matches(&self, client: &ClientStatus) -> bool {
         let name = &client.name;
         let user = name.principal.strip_prefix("User:");
 
         self.principal.as_deref().is_none_or(|principal| name.principal == principal || user == Some(principal))
-            && self.client_id.as_deref().is_none_or(|text| name.client_id.contains(text))
+            && self.client_id.as_deref().is_none_or(|text| name.client_id.to_lowercase().contains(&text.to_lowercase()))
             && self.address.is_none_or(|address| name.address.parse() == Ok(address))
             && (!self.connected || client.connections > 0)
             && (!self.with_errors || client.count("errors") > 0)

@@ -5,6 +5,8 @@
 
 use std::fmt::{self, Display};
 
+use unicode_width::UnicodeWidthChar;
+
 /// Spaces between two columns.
 const GAP: usize = 2;
 /// Text in a narrower column is harder to read than a line that is too long (characters).
@@ -20,6 +22,31 @@ pub(super) enum Layout {
     Wide,
     /// For people, on a terminal of this width.
     Fit(usize),
+}
+
+impl Layout {
+    /// The cells that a text takes. A terminal gives two to each character of Chinese, for example.
+    fn width_of(self, text: &str) -> usize {
+        if self == Self::Plain { text.chars().count() } else { text.chars().map(cells).sum() }
+    }
+}
+
+fn cells(character: char) -> usize {
+    character.width().unwrap_or(0)
+}
+
+/// The bytes of the first characters that fit into this width on a terminal.
+fn fitting_bytes(characters: impl Iterator<Item = char>, width: usize) -> usize {
+    let mut used = 0;
+    let mut bytes = 0;
+    for character in characters {
+        used += cells(character);
+        if used > width {
+            break;
+        }
+        bytes += character.len_utf8();
+    }
+    bytes
 }
 
 /// A table with a heading. [`Display`] shows all of it.
@@ -72,7 +99,7 @@ impl Table {
     }
 
     pub(super) fn text(&self, layout: Layout) -> String {
-        let mut columns = self.columns();
+        let mut columns = self.columns(layout);
         let all = columns.len();
         if let Layout::Fit(width) = layout {
             self.fit(&mut columns, width);
@@ -80,7 +107,7 @@ impl Table {
 
         let mut text = String::new();
         for row in &self.rows {
-            write_row(&mut text, row, &columns);
+            write_row(&mut text, row, &columns, layout);
         }
 
         match all - columns.len() {
@@ -91,13 +118,13 @@ impl Table {
     }
 
     /// All columns, each as wide as its widest cell.
-    fn columns(&self) -> Vec<Column> {
+    fn columns(&self, layout: Layout) -> Vec<Column> {
         let mut columns = Vec::new();
         for index in 0..self.rows.iter().map(Vec::len).max().unwrap_or(0) {
             let mut width = 0;
             let mut min_width = MIN_WIDTH;
             for cell in self.rows.iter().filter_map(|row| row.get(index)) {
-                width = width.max(cell.chars().count());
+                width = width.max(layout.width_of(cell));
                 // A part of a number would look like another number.
                 if cell.parse::<i64>().is_ok() {
                     min_width = min_width.max(cell.len());
@@ -136,11 +163,17 @@ fn line_width(widths: impl Iterator<Item = usize>) -> usize {
     widths.map(|width| width + GAP).sum::<usize>().saturating_sub(GAP)
 }
 
-fn write_row(text: &mut String, row: &[String], columns: &[Column]) {
+fn write_row(text: &mut String, row: &[String], columns: &[Column], layout: Layout) {
     let mut cells = Vec::new();
     for column in columns {
         let cell = row.get(column.index).map_or("", String::as_str);
-        cells.push(if column.is_shortened { vec![shorten(cell, column.width)] } else { wrap(cell, column.width) });
+        if layout.width_of(cell) <= column.width {
+            cells.push(vec![cell.to_owned()]);
+        } else if column.is_shortened {
+            cells.push(vec![shorten(cell, column.width)]);
+        } else {
+            cells.push(wrap(cell, column.width));
+        }
     }
 
     for number in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
@@ -149,7 +182,7 @@ fn write_row(text: &mut String, row: &[String], columns: &[Column]) {
             let part = parts.get(number).map_or("", String::as_str);
             line.push_str(part);
             // A width in a format string has at most 16 bits.
-            line.push_str(&" ".repeat(column.width - part.chars().count() + GAP));
+            line.push_str(&" ".repeat(column.width - layout.width_of(part) + GAP));
         }
         text.push_str(line.trim_end());
         text.push('\n');
@@ -158,20 +191,20 @@ fn write_row(text: &mut String, row: &[String], columns: &[Column]) {
 
 /// Leaves out the middle, because generated names begin with their application and differ at their end.
 fn shorten(cell: &str, width: usize) -> String {
-    let length = cell.chars().count();
-    if length <= width {
-        return cell.to_owned();
-    }
-
-    let end = width / 2;
-    cell.chars().take(width - end - 1).chain(['…']).chain(cell.chars().skip(length - end)).collect()
+    let start = fitting_bytes(cell.chars(), width - width / 2 - 1);
+    let end = fitting_bytes(cell.chars().rev(), width / 2);
+    format!("{}…{}", &cell[..start], &cell[cell.len() - end..])
 }
 
 /// Breaks a cell into lines: between words or items if possible, and else between the parts of a name.
 fn wrap(cell: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
     let mut rest = cell;
-    while let Some((limit, _)) = rest.char_indices().nth(width) {
+    loop {
+        let limit = fitting_bytes(rest.chars(), width);
+        if limit == rest.len() {
+            break;
+        }
         let fitting = &rest[..limit];
         let separator = fitting.rfind([' ', ',']).or_else(|| fitting.rfind(['-', '.', '_', '/', ':']));
         let (line, next) = rest.split_at(separator.map_or(limit, |at| at + 1));
@@ -185,6 +218,14 @@ fn wrap(cell: &str, width: usize) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wide_characters_take_two_cells_of_a_terminal() {
+        let mut table = Table::new(&["NAME", "LAG"]);
+        table.add_row(vec!["注文処理注文処理".into(), "1".into()]);
+        assert_eq!(table.text(Layout::Fit(17)), "NAME          LAG\n注文処理注文  1\n処理\n");
+        assert_eq!(table.shortened(&["NAME"]).text(Layout::Fit(17)), "NAME          LAG\n注文…文処理   1\n");
+    }
 
     #[test]
     fn table_aligns_columns_without_trailing_spaces() {

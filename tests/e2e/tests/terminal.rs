@@ -79,7 +79,7 @@ fn clients_are_filtered_and_begin_with_the_sorted_column() -> Result<()> {
     let mut connection = Connection::plain(broker.plaintext_address())?;
     connection.call(&fetch_request(TOPIC, 0, 99, 0, 1_000), 11)?;
 
-    fits_and_prints(&prompt, "client list --sort throttled_ms", "CLIENT_ID THROTTLED_MS REQUESTS")?;
+    fits_and_prints(&prompt, "client list --sort throttled_ms", "CLIENT_ID THROTTLED_MS PRINCIPAL")?;
     fits_and_prints(&prompt, "client list --sort errors", "Fetch OFFSET_OUT_OF_RANGE")?;
     prompt.prints("lockgate client list --sort errors", "PRINCIPAL CLIENT_ID SOFTWARE ADDRESS CONNECTIONS")?;
 
