@@ -3,6 +3,7 @@ use rand::rngs::StdRng;
 
 use super::*;
 use crate::definition::FleetDefinition;
+use crate::files::CONFIG;
 use crate::simulation::{Fault, Machine, World, payload, run};
 
 fn cluster(hosts: usize) -> FleetDefinition {

@@ -180,13 +180,13 @@ fn compare_traffic(watched: &WatchedCluster, company: &mut Company) -> Result<Op
 
 /// Runs each query of each dashboard.
 fn empty_panels(watched: &WatchedCluster) -> Result<Vec<String>> {
+    let variable = regex::Regex::new(r"\$\w+")?;
     let mut findings = Vec::new();
     for file in fs::read_dir(workspace().join("ansible/roles/monitoring/files/dashboards"))? {
         let dashboard: Value = serde_json::from_slice(&fs::read(file?.path())?)?;
         for panel in dashboard["panels"].as_array().context("no panels")? {
             for target in panel["targets"].as_array().context("no targets")? {
-                let query =
-                    regex::Regex::new(r"\$\w+")?.replace_all(target["expr"].as_str().context("no query")?, ".*");
+                let query = variable.replace_all(target["expr"].as_str().context("no query")?, ".*");
                 let has_values = watched.query(&query)?.iter().any(|series| series["value"][1] != "NaN");
                 if !has_values && !UNUSED_IN_DASHBOARDS.iter().any(|part| query.contains(part)) {
                     findings.push(format!("the panel {} is empty", panel["title"]));
