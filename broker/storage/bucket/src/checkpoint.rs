@@ -6,6 +6,7 @@
 //! Invariant: a checkpoint never replaces an entry that a later append has written.
 
 use std::collections::HashMap;
+use std::hash::BuildHasher;
 
 use bytes::Bytes;
 use lockgate_log::store::{Offset, StateEntry, StoreError};
@@ -18,53 +19,94 @@ use super::writer::WriteOp;
 impl BucketPartitionHandle {
     pub(super) async fn store_state(&self, end: Offset, state: Vec<StateEntry>) -> Result<(), StoreError> {
         self.wait_durable(end).await?;
-        {
-            let mut log = self.partition.log.lock();
-            log.check_usable(self.generation)?;
-            log.begin_checkpoint();
-        }
-        let stored = self.read_latest_state().await;
         let written = {
             let mut log = self.partition.log.lock();
-            let changed = log.end_checkpoint();
-            let stored = stored?;
             log.check_usable(self.generation)?;
-            let ops = checkpoint_ops(self.partition.number, end, state, &stored, |key| changed.contains(key));
+            let ops = log.stored_state.checkpoint(self.partition.number, end, state);
             self.shard.write_durably(ops, log.next_route())?
         };
         written.await
     }
-
-    /// The stored state, including all appends before this call.
-    async fn read_latest_state(&self) -> Result<HashMap<Bytes, StateRow>, StoreError> {
-        self.shard.wait_readable().await?;
-        let rows = self.read_state().await?;
-        Ok(rows.into_iter().collect())
-    }
 }
 
-/// The writes that turn the stored state into the state at `end`, without entries that later appends have changed.
-/// `changed` tells whether an append has changed an entry since the checkpoint began.
-fn checkpoint_ops(
-    number: PartitionNumber,
+/// What was written of an open partition's state, so that a checkpoint reads nothing from the bucket.
+#[derive(Default)]
+pub(super) struct StoredState {
+    rows: HashMap<Box<[u8]>, StoredRow>,
+    /// State entries of the last append. Equal entries of the next one are not written again.
+    last_delta: Vec<StateEntry>,
+}
+
+struct StoredRow {
     end: Offset,
-    state: Vec<StateEntry>,
-    stored: &HashMap<Bytes, StateRow>,
-    changed: impl Fn(&Bytes) -> bool,
-) -> Vec<WriteOp> {
-    let is_newer = |key: &Bytes| changed(key) || stored.get(key).is_some_and(|row| row.end > end);
-    let state: HashMap<Bytes, Bytes> =
-        state.into_iter().filter(|entry| !entry.value.is_empty()).map(|entry| (entry.key, entry.value)).collect();
-    let removed = stored.keys().filter(|key| !state.contains_key(*key) && !is_newer(key));
-    let mut ops: Vec<WriteOp> = removed.map(|key| WriteOp::Delete(keys::state(number, key))).collect();
-    let differs = |(key, value): &(&Bytes, &Bytes)| stored.get(*key).is_none_or(|row| row.value != **value);
-    let changed = state.iter().filter(|(key, _)| !is_newer(key)).filter(differs);
-    ops.extend(
-        changed.map(|(key, value)| {
-            WriteOp::Put(keys::state(number, key), StateRow { end, value: value.clone() }.encode())
-        }),
-    );
-    ops
+    /// The log has the value itself. The hash has a random key, so producers cannot cause a collision.
+    value_hash: u64,
+}
+
+impl StoredState {
+    pub(super) fn of(rows: &[(Bytes, StateRow)]) -> Self {
+        let mut state = Self::default();
+        for (key, row) in rows {
+            state.remember(key, row);
+        }
+        state
+    }
+
+    fn remember(&mut self, key: &[u8], row: &StateRow) {
+        let stored = StoredRow { end: row.end, value_hash: self.rows.hasher().hash_one(&row.value) };
+        if let Some(earlier) = self.rows.get_mut(key) {
+            *earlier = stored;
+        } else {
+            self.rows.insert(key.into(), stored);
+        }
+    }
+
+    fn put(&mut self, number: PartitionNumber, key: &[u8], row: StateRow) -> WriteOp {
+        self.remember(key, &row);
+        WriteOp::Put(keys::state(number, key), row.encode())
+    }
+
+    /// Adds the writes for the changes of an append that ends at `end`.
+    pub(super) fn append(
+        &mut self,
+        number: PartitionNumber,
+        end: Offset,
+        delta: Vec<StateEntry>,
+        ops: &mut Vec<WriteOp>,
+    ) {
+        for entry in &delta {
+            if !self.last_delta.contains(entry) {
+                // A removed entry keeps an empty row until the next checkpoint, so that an earlier state cannot restore it.
+                ops.push(self.put(number, &entry.key, StateRow { end, value: entry.value.clone() }));
+            }
+        }
+        self.last_delta = delta;
+    }
+
+    /// The writes that turn the stored state into the state at `end`, without entries that later appends have changed.
+    fn checkpoint(&mut self, number: PartitionNumber, end: Offset, state: Vec<StateEntry>) -> Vec<WriteOp> {
+        // The next append writes all its entries: the checkpoint may delete rows that equal those of the last append.
+        self.last_delta.clear();
+        let state: HashMap<Bytes, Bytes> =
+            state.into_iter().filter(|entry| !entry.value.is_empty()).map(|entry| (entry.key, entry.value)).collect();
+
+        let mut ops = Vec::new();
+        self.rows.retain(|key, row| {
+            let stays = row.end > end || state.contains_key(&**key);
+            if !stays {
+                ops.push(WriteOp::Delete(keys::state(number, key)));
+            }
+            stays
+        });
+
+        for (key, value) in state {
+            let value_hash = self.rows.hasher().hash_one(&value);
+            if self.rows.get(&*key).is_none_or(|row| row.end <= end && row.value_hash != value_hash) {
+                ops.push(self.put(number, &key, StateRow { end, value }));
+            }
+        }
+        ops
+    }
 }
 
 #[cfg(test)]
@@ -78,17 +120,21 @@ mod tests {
     /// Keys that a checkpoint at offset 10 writes and deletes.
     fn changes(state: Vec<StateEntry>, stored: &[(&'static str, Offset, &'static str)]) -> (Vec<String>, Vec<String>) {
         let row = |end, value: &'static str| StateRow { end, value: Bytes::from_static(value.as_bytes()) };
-        let stored =
+        let rows: Vec<_> =
             stored.iter().map(|(key, end, value)| (Bytes::from_static(key.as_bytes()), row(*end, value))).collect();
+        let mut stored = StoredState::of(&rows);
+        stored.append(7, 11, vec![entry("racing", "2")], &mut Vec::new());
+
         let mut put = Vec::new();
         let mut deleted = Vec::new();
-        for op in checkpoint_ops(7, 10, state, &stored, |key| key == "racing") {
+        for op in stored.checkpoint(7, 10, state.clone()) {
             let name = |key: Bytes| String::from_utf8_lossy(&key[keys::STATE_PREFIX_LEN..]).into_owned();
             match op {
                 WriteOp::Put(key, _) => put.push(name(key)),
                 WriteOp::Delete(key) => deleted.push(name(key)),
             }
         }
+        assert!(stored.checkpoint(7, 10, state).is_empty(), "a repeated checkpoint writes nothing");
         (put, deleted)
     }
 

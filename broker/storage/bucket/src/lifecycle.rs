@@ -9,6 +9,7 @@ use lockgate_log::store::{
 };
 use lockgate_log::store::{PartitionMove, ShardStore};
 
+use super::checkpoint::StoredState;
 use super::context::ShardContext;
 use super::keys::{self, PartitionNumber};
 use super::moves::PartitionPlacement;
@@ -116,6 +117,7 @@ impl Shard {
         let loaded = {
             let mut log = handle.partition.log.lock();
             log.finish_opening(generation)?;
+            log.stored_state = StoredState::of(&state);
             // Nothing has to be replayed: every append stores its changes of state together with its batch.
             LoadedLog {
                 log_start: log.log_start,

@@ -5,22 +5,21 @@
 //! Invariant: only the handle with the current generation works. Opening the partition again invalidates earlier handles, and
 //! the shard's single writer task keeps the order of all their appends.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 
 use bytes::Bytes;
-use lockgate_log::store::{
-    DurableEnd, LogSegment, NewBatch, Offset, PartitionId, PartitionOptions, StateEntry, StoreError,
-};
+use lockgate_log::store::{DurableEnd, LogSegment, NewBatch, Offset, PartitionId, PartitionOptions, StoreError};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::checkpoint::StoredState;
 use super::keys::{self, PartitionNumber, RetentionClass, SegmentPrefix};
 use super::merges::failures::FailingMerges;
 use super::moves::MoveNumber;
-use super::rows::{PartitionRow, RowMoves, Seal, SegmentRow, StateRow};
+use super::rows::{PartitionRow, RowMoves, Seal, SegmentRow};
 use super::tail::LogTail;
 use super::writer::{WriteOp, WriteRoute};
 use super::{rejected, unknown};
@@ -77,10 +76,7 @@ pub(super) struct PartitionLog {
     pub(super) segments: Vec<BucketSegment>,
     pub(super) tail: LogTail,
     pub(super) durable: watch::Sender<DurableEnd>,
-    /// The keys of the state entries that appends have changed since the running checkpoint began, if there is one.
-    changed_keys: Option<HashSet<Bytes>>,
-    /// State entries of the last append. Equal entries of the next one are not written again.
-    last_delta: Vec<StateEntry>,
+    pub(super) stored_state: StoredState,
     /// The last write was not given to the journal.
     is_left_out: bool,
     pub(super) bypasses_journal: bool,
@@ -126,8 +122,7 @@ impl BucketPartition {
             segments,
             tail: LogTail::new(end),
             durable: watch::Sender::new(DurableEnd { end, failed: None }),
-            changed_keys: None,
-            last_delta: Vec::new(),
+            stored_state: StoredState::default(),
             is_left_out: false,
             bypasses_journal: false,
             has_writes: false,
@@ -212,7 +207,6 @@ impl PartitionLog {
     pub(super) fn start_opening(&mut self, options: PartitionOptions) -> Result<u64, StoreError> {
         self.check_unsealed()?;
         self.options = options;
-        self.changed_keys = None;
         self.counted_segments.clear();
         Ok(self.invalidate_handle("the partition was reopened"))
     }
@@ -233,6 +227,7 @@ impl PartitionLog {
     /// Ends the current handle, and returns the next generation.
     pub(super) fn invalidate_handle(&mut self, reason: &str) -> u64 {
         self.fail(&Arc::from(reason));
+        self.stored_state = StoredState::default();
         self.generation += 1;
         self.generation
     }
@@ -370,7 +365,7 @@ impl PartitionLog {
         let segment = *segment;
         let key = keys::batch(segment.row.prefix, number, batch.last_offset);
         let mut ops = vec![WriteOp::Put(key, bytes.clone()), segment.put_op(number, self.moves)];
-        self.push_state_ops(number, (batch.delta)(), segment.row.end, &mut ops);
+        self.stored_state.append(number, segment.row.end, (batch.delta)(), &mut ops);
         let append = AppendOps { ops, end: segment.row.end, bytes: bytes.len() };
         self.tail.push(batch.last_offset, bytes);
         append
@@ -408,38 +403,12 @@ impl PartitionLog {
         open.row.bytes + size > limit || open.row.prefix != prefix || is_old || is_wide
     }
 
-    fn push_state_ops(&mut self, number: PartitionNumber, delta: Vec<StateEntry>, end: Offset, ops: &mut Vec<WriteOp>) {
-        for entry in &delta {
-            if self.last_delta.contains(entry) {
-                continue;
-            }
-            // A removed entry keeps an empty row until the next checkpoint, so that an earlier state cannot restore it.
-            let row = StateRow { end, value: entry.value.clone() };
-            ops.push(WriteOp::Put(keys::state(number, &entry.key), row.encode()));
-            if let Some(changed) = &mut self.changed_keys {
-                changed.insert(entry.key.clone());
-            }
-        }
-        self.last_delta = delta;
-    }
-
     /// Closes the open segment, unless it is empty. Returns the write that makes this durable.
     pub(super) fn roll(&mut self, number: PartitionNumber) -> Option<WriteOp> {
         let open = self.segments.last().filter(|open| open.row.bytes > 0)?;
         let segment = BucketSegment::empty(open.row.end, open.row.prefix);
         self.segments.push(segment);
         Some(segment.put_op(number, self.moves))
-    }
-
-    pub(super) fn begin_checkpoint(&mut self) {
-        self.changed_keys = Some(HashSet::new());
-        // The next append writes all its entries: the checkpoint may delete rows that equal those of the last append.
-        self.last_delta.clear();
-    }
-
-    /// Returns the keys of the state entries that appends have changed since the checkpoint began.
-    pub(super) fn end_checkpoint(&mut self) -> HashSet<Bytes> {
-        self.changed_keys.take().unwrap_or_default()
     }
 
     /// The segments that have any of these offsets.
