@@ -122,11 +122,10 @@ impl ServerObserver {
     fn observe(&self) -> ObservedState {
         let image = self.services.cluster.catalog.image();
         let sizes = self.services.cluster.logs.sizes();
-        let mut by_topic = HashMap::new();
+        let mut by_topic: HashMap<_, u64> = HashMap::new();
         for (id, bytes) in &sizes {
             *by_topic.entry(id.topic).or_default() += bytes;
         }
-        let bytes_of = |topic: &uuid::Uuid| by_topic.get(topic).copied().unwrap_or(0);
         let counts = self.services.groups.counts();
         let (single_groups, group_series_omitted) = self.single_groups(&image);
         let space = self.store.space();
@@ -139,7 +138,7 @@ impl ServerObserver {
             topic_bytes: image
                 .topics
                 .values()
-                .map(|topic| (topic.name.as_str().to_owned(), bytes_of(&topic.id)))
+                .map(|topic| (topic.name.as_str().to_owned(), by_topic.get(&topic.id).copied()))
                 .collect(),
             partitions: sizes.len(),
             partitions_offline: self.services.cluster.logs.offline_count(),

@@ -59,7 +59,7 @@ fn observed() -> ObservedState {
     ObservedState {
         usage: serde_json::from_value(usage).expect("a usage"),
         expiring_token_keys: vec![("issuer".to_owned(), 1)],
-        topic_bytes: vec![("orders".to_owned(), 1)],
+        topic_bytes: vec![("orders".to_owned(), Some(1))],
         groups: vec![("Stable".to_owned(), 1)],
         single_groups: vec![ObservedGroup {
             group: "billing".into(),

@@ -1,5 +1,6 @@
 //! DeleteRecords: deletes old records by moving the log start offset.
 
+use futures_util::{StreamExt, stream};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_records_request::DeleteRecordsTopic;
 use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
@@ -11,6 +12,9 @@ use lockgate_services::{Services, mirrors, schemas, topics};
 
 use crate::{RequestContext, RequestHandler};
 
+/// On a bucket, each deletion waits for two flushes of its shard, so many run at once and share them.
+const DELETIONS_AT_ONCE_ON_BUCKET: usize = 1_024;
+
 impl RequestHandler for DeleteRecordsRequest {
     async fn handle(
         services: &Services,
@@ -20,12 +24,26 @@ impl RequestHandler for DeleteRecordsRequest {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let refuse = |topic: &DeleteRecordsTopic| topic_error(topic, ResponseError::TopicAuthorizationFailed);
         let mut responses: Vec<_> = denied.iter().map(refuse).collect();
+
+        let mut deletions = Vec::new();
+        for topic in &request.topics {
+            for partition in &topic.partitions {
+                deletions.push((topic.name.clone(), partition.partition_index, partition.offset));
+            }
+        }
+        let image = access.image();
+        let at_once = if services.cluster.logs.has_shared_store() { DELETIONS_AT_ONCE_ON_BUCKET } else { 1 };
+        let mut results = stream::iter(deletions)
+            .map(|(topic, index, before)| async move {
+                delete_partition_records(services, image, &topic, index, before).await
+            })
+            .buffered(at_once);
+
         for topic in request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 let index = partition.partition_index;
-                let deleted =
-                    delete_partition_records(services, access.image(), &topic.name, index, partition.offset).await;
+                let deleted = results.next().await.expect("a result for each partition");
                 let resource = format!(
                     "Topic:{} partition={index} before={}",
                     topic.name.as_str(),

@@ -431,7 +431,7 @@ mod tests {
 
     fn observed(topics: &[&str]) -> ObservedState {
         ObservedState {
-            topic_bytes: topics.iter().map(|topic| (topic.to_string(), 4096)).collect(),
+            topic_bytes: topics.iter().map(|topic| (topic.to_string(), Some(4096))).collect(),
             groups: vec![("Stable".to_owned(), 2)],
             single_groups: vec![ObservedGroup {
                 group: "a\"b".into(),

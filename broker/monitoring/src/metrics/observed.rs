@@ -33,8 +33,8 @@ pub struct AutoChoice {
 /// The broker's state at a scrape.
 #[derive(Clone, Debug, Default)]
 pub struct ObservedState {
-    /// All topics with their stored bytes.
-    pub topic_bytes: Vec<(String, u64)>,
+    /// All topics with their stored bytes; `None` if this broker leads no partition of one.
+    pub topic_bytes: Vec<(String, Option<u64>)>,
     pub partitions: usize,
     pub partitions_offline: usize,
     pub scrubbed_bytes: u64,
@@ -113,7 +113,8 @@ impl ObservedState {
     }
 
     fn write_storage(&self, scrape: &mut Scrape) {
-        scrape.by_label("lockgate_topic_size_bytes", "Stored bytes, by topic", "topic", self.topic_bytes.clone());
+        let led_topics = self.topic_bytes.iter().filter_map(|(topic, bytes)| Some((topic.clone(), (*bytes)?)));
+        scrape.by_label("lockgate_topic_size_bytes", "Stored bytes, by topic", "topic", led_topics);
         scrape.single("lockgate_partitions", "Open partitions", self.partitions);
         let help = "Partitions that cannot be used, because their data is damaged or cannot be read";
         scrape.single("lockgate_partitions_offline", help, self.partitions_offline);

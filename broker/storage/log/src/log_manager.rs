@@ -53,7 +53,7 @@ impl LogManager {
         })
     }
 
-    pub(super) fn has_shared_store(&self) -> bool {
+    pub fn has_shared_store(&self) -> bool {
         self.store.is_shared()
     }
 

@@ -32,7 +32,8 @@ impl LogManager {
     pub async fn run_maintenance(self: Arc<Self>, interval: Duration, stop: CancellationToken) {
         let reopening = self.reopen_failed_partitions(&stop);
         let rounds = self.maintain_partitions(interval, &stop);
-        tokio::join!(reopening, rounds);
+        let compactions = self.compact_partitions(interval, &stop);
+        tokio::join!(reopening, rounds, compactions);
     }
 
     /// Reopens failed partitions in a loop of its own: compaction may take minutes, and a failed partition must not wait for it.
@@ -55,12 +56,21 @@ impl LogManager {
     }
 
     async fn maintain_partitions(&self, interval: Duration, stop: &CancellationToken) {
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = tokio::time::sleep(interval) => {}
-            }
+        while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
             self.maintain_once(stop).await;
+        }
+    }
+
+    /// Compacts one partition at a time, because each needs memory for its keys. Retention does not wait for this loop.
+    async fn compact_partitions(&self, interval: Duration, stop: &CancellationToken) {
+        while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
+            // In the same order, retention on a disk would queue behind each compaction.
+            for partition in self.all_partitions().iter().rev() {
+                if stop.is_cancelled() {
+                    return;
+                }
+                partition.compact_when_due(stop).await;
+            }
         }
     }
 
@@ -70,8 +80,6 @@ impl LogManager {
         let partitions = self.all_partitions();
         let running = || stream::iter(partitions.iter().take_while(|_| !stop.is_cancelled()));
         running().for_each_concurrent(at_once, |partition| partition.expire()).await;
-        // Partitions are compacted one at a time, because each needs memory for its keys.
-        running().for_each(|partition| partition.compact_when_due(stop)).await;
         running().for_each_concurrent(at_once, |partition| partition.checkpoint_when_due()).await;
     }
 }
@@ -150,7 +158,9 @@ impl Partition {
     }
 
     fn log_failure(&self, result: Result<(), LogError>, what: &str) {
-        if let Err(error) = result {
+        if let Err(error) = result
+            && !error.is_not_leader()
+        {
             let id = self.id();
             tracing::warn!(topic = %id.topic, partition = id.index, %error, "{what} failed: it will be retried");
         }

@@ -14,6 +14,7 @@ mod joining;
 mod journal;
 mod logs;
 mod lost_coordinator;
+mod many_partitions;
 mod moves;
 mod operating;
 mod settings;
