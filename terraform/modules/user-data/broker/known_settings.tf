@@ -37,6 +37,8 @@ locals {
     "data",
     "default_partitions",
     "durability",
+    "groups.alert_exempt",
+    "groups.alert_without_members",
     "groups.consumer_assignors",
     "groups.consumer_heartbeat_interval_ms",
     "groups.consumer_max_size",
