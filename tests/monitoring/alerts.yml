@@ -838,4 +838,4 @@ tests:
           - exp_labels: {group: "slow", topic: "t", reason: "falling_behind", severity: "warning"}
             exp_annotations: {summary: "The group slow keeps falling behind on t, now by 16m 0s"}
           - exp_labels: {group: "crashed", topic: "t", reason: "max_lag", severity: "warning"}
-            exp_annotations: {summary: "The group crashed is behind on t by 32m 0s, more than its alert.max.lag.ms"}
+            exp_annotations: {summary: "The group crashed is behind on t by 32m 0s, above its alert.max.lag.ms"}

@@ -234,7 +234,7 @@ groups:
           > on (cluster, group) group_left () max by (cluster, group) (last_over_time(lockgate_group_max_lag_seconds[2m]))
         for: 3m
         labels: {severity: warning, reason: max_lag}
-        annotations: {summary: "The group {{ $labels.group }} is behind on {{ $labels.topic }} by {{ $value | humanizeDuration }}, more than its alert.max.lag.ms"}
+        annotations: {summary: "The group {{ $labels.group }} is behind on {{ $labels.topic }} by {{ $value | humanizeDuration }}, above its alert.max.lag.ms"}
       # For groups without members, and for all groups on brokers before 0.5.0.
       - alert: LockgateGroupLags
         expr: >-
