@@ -134,7 +134,8 @@ async fn partition_that_is_added_without_members_has_lag() {
     assert_eq!(fixture.start_offsets().await, [Some(5), Some(0)]);
     let series = |max_series| fixture.groups.series(&fixture.catalog.image(), max_series);
     assert_eq!(series(4).0[0].offsets[1].lag(&(3..12)), 9);
-    assert_eq!(series(3), (Vec::new(), 4));
+    assert!(series(3).0[0].has_only_sums);
+    assert_eq!(series(0), (Vec::new(), 4));
 }
 
 #[tokio::test]
