@@ -96,6 +96,7 @@ run "a_receiver_of_warnings_with_a_secret" {
   command = plan
 
   variables {
+    package = null
     receiver = {
       webhook_configs = [{ url = "https://pager.example.com" }]
       warnings        = { slack_configs = [{ api_url = "https://hooks.example.com/secret" }] }
