@@ -128,6 +128,9 @@ final class CompanyClients {
                     isDone |= record.timestamp() > start;
                 }
             }
+
+            // A short run can end before all leaders have answered, and only known positions are committed.
+            consumer.assignment().forEach(consumer::position);
             consumer.commitSync();
         }
     }
