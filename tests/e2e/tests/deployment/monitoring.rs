@@ -225,6 +225,12 @@ fn metrics_in_dashboards_and_docs_exist() -> Result<()> {
         "lockgate_shard_journal_copies",
         "lockgate_shard_journal_copies_wanted",
         "lockgate_setting_differs",
+        // These need a group with members or with a greatest lag, as in `make test-company`.
+        "lockgate_group_catching_up",
+        "lockgate_group_exempt",
+        "lockgate_group_max_lag_seconds",
+        "lockgate_group_reading",
+        "lockgate_group_stalled_seconds",
         // `make test-incidents` reads these.
         "lockgate_broker_problem",
         "lockgate_bucket_outage_seconds",
