@@ -152,7 +152,7 @@ class GateTest(Repository):
         self.write("scripts/test-release", script.replace("\nSUITES = {", '\nSUITES = {"new": Suite(121),'))
         self.expect(1, "new has 121 minutes", "--check")
         self.write("scripts/test-release", script.replace("\nSUITES = {", '\nSUITES = {**dict.fromkeys("abcde", Suite(120)),'))
-        self.expect(1, "but the budget is 540", "--check")
+        self.expect(1, "but the budget is 600", "--check")
 
     def test_table_shows_a_suite_that_ran_over(self) -> None:
         self.expect(0, "| lab | passed | 0 |", "lab")

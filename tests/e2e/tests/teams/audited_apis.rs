@@ -72,8 +72,8 @@ def remove_member():
 exec(sys.argv[2])
 "#;
 
-fn send(cluster: &Cluster, api: &str) -> Result<()> {
-    let mut connection = cluster.connect(0)?;
+fn send(cluster: &Cluster, broker: usize, api: &str) -> Result<()> {
+    let mut connection = cluster.connect(broker)?;
     if api == "WriteTxnMarkers" {
         let topic = WritableTxnMarkerTopic::default().with_name(topic_name("a")).with_partition_indexes(vec![0]);
         let marker = WritableTxnMarker::default().with_topics(vec![topic]);
@@ -118,7 +118,10 @@ fn every_api_that_changes_something_has_an_entry() -> Result<()> {
         };
         let before = count();
         if command.is_empty() {
-            send(&cluster, api)?;
+            // A broker that only redirects the request logs nothing.
+            for number in 0..cluster.brokers.len() {
+                send(&cluster, number, api)?;
+            }
         } else {
             prompt.run(command)?;
         }
