@@ -24,11 +24,11 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 impl BucketPartitionHandle {
     /// Retries for a short time, because the shard has no owner during each hand-over.
     async fn ask_home(&self, shard: u32, read: LoanRead) -> Result<Response, StoreError> {
-        let patience = HAND_OVER_TIME.min(self.shard.settings.read_timeout / 2);
+        let retry_time = HAND_OVER_TIME.min(self.shard.settings.read_timeout / 2);
         let began = Instant::now();
         loop {
             let answer = self.shard.call(shard, Request::Read(read.clone())).await;
-            if answer.is_ok() || began.elapsed() >= patience {
+            if answer.is_ok() || began.elapsed() >= retry_time {
                 return answer;
             }
             if self.shard.is_ending() {
