@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use crate::balancer::limits::BATCH_WEIGHT;
+
 pub type BrokerId = i32;
 pub type ShardId = u32;
 
@@ -36,6 +38,12 @@ impl Load {
     /// Bytes in and out. The bound keeps sums from overflowing for any report.
     pub(crate) fn bytes(self) -> u64 {
         ((self.bytes_in + self.bytes_out).round() as u64).min(1 << 36)
+    }
+
+    /// The work that this load causes, expressed in bytes. With small batches, it depends on their number.
+    pub(crate) fn weight(self) -> u64 {
+        let of_batches = (self.writes * BATCH_WEIGHT as f64).round() as u64;
+        self.bytes().max(of_batches.min(1 << 36))
     }
 }
 

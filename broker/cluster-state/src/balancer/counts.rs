@@ -1,11 +1,31 @@
-//! Spreads partitions without a load by their number: first those of each topic, then all. Only the command does that.
+//! Spreads partitions without a load by their number: first those of each topic, then all.
 
 use crate::balancer::Reason;
 use crate::balancer::layout::Layout;
-use crate::balancer::limits::{IDLE_LOAD, SIGNIFICANT_LOAD};
+use crate::balancer::limits::{IDLE_LOAD, SIGNIFICANT_LOAD, SIGNIFICANT_PARTITIONS, START_DIFFERENCE};
 
 /// The maximum number of passes, which bounds the time for a plan. A few are usual.
 const MAX_PASSES: usize = 8;
+
+/// Whether moves would lower the difference between two brokers' numbers of partitions significantly.
+pub(crate) fn are_uneven(layout: &Layout) -> bool {
+    let mean = layout.partitions.len() as f64 / layout.brokers.len() as f64;
+    let allowed = SIGNIFICANT_PARTITIONS.max((mean * START_DIFFERENCE) as usize);
+    if largest_difference(layout) <= allowed {
+        return false;
+    }
+
+    // Zones, loads or pinned partitions may demand the difference.
+    let mut evened = layout.clone();
+    even_out(&mut evened);
+    let mut brokers = layout.brokers.iter().zip(&evened.brokers);
+    brokers.any(|(now, then)| then.partitions > now.partitions + allowed / 2)
+}
+
+fn largest_difference(layout: &Layout) -> usize {
+    let counts = layout.brokers.iter().map(|broker| broker.partitions);
+    counts.clone().max().unwrap_or(0) - counts.min().unwrap_or(0)
+}
 
 pub(crate) fn even_out(layout: &mut Layout) {
     let topics: Vec<_> = (0..layout.topics.len()).filter(|topic| layout.is_spread_by_count(*topic)).collect();
@@ -39,7 +59,7 @@ fn target(layout: &Layout, partition: usize, counts: &[u32]) -> Option<usize> {
     let is_allowed = |at: &usize| {
         let to = &layout.brokers[*at];
         // A significant load would have to be moved away again.
-        let has_room = load.bytes < IDLE_LOAD || to.bytes + load.bytes <= SIGNIFICANT_LOAD;
+        let has_room = load.weight < IDLE_LOAD || to.weight + load.weight <= SIGNIFICANT_LOAD;
         has_room && (to.zone == from.zone || in_zone[to.zone] < in_zone[from.zone])
     };
     let to = (0..counts.len()).filter(is_allowed).min_by_key(|at| (counts[*at], layout.brokers[*at].partitions))?;

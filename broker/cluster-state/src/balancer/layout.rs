@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::balancer::history::LoadHistory;
-use crate::balancer::limits::{BUSY_WRITES, IDLE_LOAD, SIGNIFICANT_LOAD};
+use crate::balancer::limits::{BUSY_WRITES, IDLE_LOAD, SIGNIFICANT_LOAD, SIGNIFICANT_PARTITIONS};
 use crate::balancer::placement::zone_positions;
 use crate::balancer::{BrokerId, Cluster, Partition, Reason, ShardId};
 
@@ -13,7 +13,7 @@ use crate::balancer::{BrokerId, Cluster, Partition, Reason, ShardId};
 pub(crate) struct Layout {
     pub(crate) brokers: Vec<BrokerLoad>,
     pub(crate) zones: Vec<ZoneLoad>,
-    /// The topics and the partitions are both sorted with the most bytes first.
+    /// The topics with the most bytes come first, and so do the partitions with the most weight.
     pub(crate) topics: Vec<TopicLoad>,
     pub(crate) partitions: Vec<PartitionLoad>,
     /// The loads of the shards before the plan.
@@ -28,15 +28,15 @@ pub(crate) struct BrokerLoad {
     pub(crate) zone: usize,
     /// The shard that receives partitions; `None` until one is added.
     pub(crate) shard: Option<ShardId>,
-    pub(crate) bytes: u64,
+    pub(crate) weight: u64,
     pub(crate) partitions: usize,
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct ZoneLoad {
-    /// Bytes and position of each broker.
+    /// Weight and position of each broker.
     pub(crate) brokers: BTreeSet<(u64, usize)>,
-    pub(crate) bytes: u64,
+    pub(crate) weight: u64,
 }
 
 #[derive(Clone)]
@@ -52,6 +52,7 @@ pub(crate) struct PartitionLoad {
     pub(crate) partition: Partition,
     pub(crate) topic: usize,
     pub(crate) bytes: u64,
+    pub(crate) weight: u64,
     pub(crate) writes: f64,
     /// The partition's broker before the plan. `broker` is the one after it.
     pub(crate) origin: usize,
@@ -75,14 +76,16 @@ impl ShardLoad {
 }
 
 impl Layout {
-    /// The layout of a settled cluster. Brokers without a shard are a part of it if `may_add_shards` and the cluster is not quiet.
+    /// The layout of a settled cluster. Brokers without a shard are a part of it if `may_add_shards`, and if another broker has
+    /// a significant load or number of partitions.
     pub(crate) fn new(cluster: &Cluster, history: &LoadHistory, may_add_shards: bool) -> Self {
         let mut shards: BTreeMap<_, _> = cluster
             .owners
             .iter()
             .map(|(shard, owner)| (*shard, ShardLoad { owner: *owner, ..ShardLoad::default() }))
             .collect();
-        let mut broker_bytes: BTreeMap<BrokerId, u64> = BTreeMap::new();
+        let mut broker_weight: BTreeMap<BrokerId, u64> = BTreeMap::new();
+        let mut broker_partitions: BTreeMap<BrokerId, usize> = BTreeMap::new();
         let mut topic_bytes: HashMap<u128, u64> = HashMap::new();
         let mut loads = Vec::with_capacity(cluster.partitions.len());
         for partition in &cluster.partitions {
@@ -91,12 +94,16 @@ impl Layout {
             shard.partitions += 1;
             shard.writes += load.writes;
             shard.has_pinned |= partition.is_pinned;
-            *broker_bytes.entry(shard.owner).or_default() += load.bytes();
+            *broker_weight.entry(shard.owner).or_default() += load.weight();
+            *broker_partitions.entry(shard.owner).or_default() += 1;
             *topic_bytes.entry(partition.key.topic).or_default() += load.bytes();
             loads.push((*partition, load));
         }
-        let is_quiet = broker_bytes.values().all(|bytes| *bytes <= SIGNIFICANT_LOAD);
-        let (brokers, zones) = empty_brokers(cluster, &shards, may_add_shards && !is_quiet);
+
+        let has_many = broker_partitions.values().any(|count| *count > SIGNIFICANT_PARTITIONS);
+        let is_quiet = broker_weight.values().all(|weight| *weight <= SIGNIFICANT_LOAD);
+        let (brokers, zones) = empty_brokers(cluster, &shards, may_add_shards && (has_many || !is_quiet));
+
         let mut topics: Vec<_> = topic_bytes.into_iter().collect();
         topics.sort_unstable_by_key(|(id, bytes)| (Reverse(*bytes), *id));
         let topic_at: HashMap<_, _> = topics.iter().enumerate().map(|(at, (id, _))| (*id, at)).collect();
@@ -104,16 +111,17 @@ impl Layout {
         let topic = |(_, bytes)| TopicLoad { partitions: Vec::new(), bytes, in_zone: vec![0; zones.len()] };
         let topics = topics.into_iter().map(topic).collect();
         let mut layout = Self { brokers, zones, topics, partitions: Vec::with_capacity(loads.len()), shards, is_quiet };
-        loads.sort_unstable_by_key(|(partition, load)| (Reverse(load.bytes()), partition.key));
+        loads.sort_unstable_by_key(|(partition, load)| (Reverse(load.weight()), partition.key));
         for (at, (partition, load)) in loads.into_iter().enumerate() {
             let topic = topic_at[&partition.key.topic];
             let broker = broker_at[&layout.shards[&partition.shard].owner];
-            let bytes = load.bytes();
+            let weight = load.weight();
             let writes = load.writes;
             layout.partitions.push(PartitionLoad {
                 partition,
                 topic,
-                bytes,
+                bytes: load.bytes(),
+                weight,
                 writes,
                 origin: broker,
                 broker,
@@ -131,11 +139,11 @@ impl Layout {
         partition.reason.get_or_insert(reason);
         let broker = &mut self.brokers[partition.broker];
         let zone = &mut self.zones[broker.zone];
-        zone.brokers.remove(&(broker.bytes, partition.broker));
-        broker.bytes -= partition.bytes;
+        zone.brokers.remove(&(broker.weight, partition.broker));
+        broker.weight -= partition.weight;
         broker.partitions -= 1;
-        zone.brokers.insert((broker.bytes, partition.broker));
-        zone.bytes -= partition.bytes;
+        zone.brokers.insert((broker.weight, partition.broker));
+        zone.weight -= partition.weight;
         self.topics[partition.topic].in_zone[broker.zone] -= 1;
     }
 
@@ -144,11 +152,11 @@ impl Layout {
         partition.broker = to;
         let broker = &mut self.brokers[to];
         let zone = &mut self.zones[broker.zone];
-        zone.brokers.remove(&(broker.bytes, to));
-        broker.bytes += partition.bytes;
+        zone.brokers.remove(&(broker.weight, to));
+        broker.weight += partition.weight;
         broker.partitions += 1;
-        zone.brokers.insert((broker.bytes, to));
-        zone.bytes += partition.bytes;
+        zone.brokers.insert((broker.weight, to));
+        zone.weight += partition.weight;
         self.topics[partition.topic].in_zone[broker.zone] += 1;
     }
 
@@ -191,8 +199,8 @@ impl Layout {
         let by_count = self.is_spread_by_count(topic);
         let rank = |at: &usize| {
             let broker = &self.brokers[*at];
-            let bytes = if by_count { 0 } else { broker.bytes };
-            (Some(broker.zone) != zone, self.topics[topic].in_zone[broker.zone], bytes, counts[*at], broker.partitions)
+            let weight = if by_count { 0 } else { broker.weight };
+            (Some(broker.zone) != zone, self.topics[topic].in_zone[broker.zone], weight, counts[*at], broker.partitions)
         };
         (0..self.brokers.len()).min_by_key(rank).expect("a partition has an owner")
     }
@@ -219,7 +227,7 @@ fn empty_brokers(
         let zone = zone_at[&*broker.zone];
         zones[zone].brokers.insert((0, brokers.len()));
         let shard = receiving.get(&broker.id).copied();
-        brokers.push(BrokerLoad { id: broker.id, zone, shard, bytes: 0, partitions: 0 });
+        brokers.push(BrokerLoad { id: broker.id, zone, shard, weight: 0, partitions: 0 });
     }
     (brokers, zones)
 }

@@ -5,12 +5,11 @@
 //!
 //! 1. If more shards are busy than there are brokers, each broker keeps one, and its other busy shards are emptied.
 //! 2. Each topic gets equally many partitions in each zone.
-//! 3. Bytes are evened out within each zone, and between zones as far as step 2 leaves a choice.
-//! 4. Only for the command: partitions without a load are spread by their number.
+//! 3. Weights, which count bytes and batches, are evened out within each zone, and between zones as far as step 2 leaves a choice.
+//! 4. Partitions without a load are spread by their number, for the command or if the numbers differ much.
 //!
 //! Whole shards are spread over brokers by their number, by the controller.
 
-mod bytes;
 mod cluster;
 mod counts;
 mod history;
@@ -22,6 +21,7 @@ mod shards;
 #[cfg(test)]
 mod tests;
 mod trigger;
+mod weights;
 mod zones;
 
 pub use cluster::{Broker, BrokerId, Cluster, Load, Partition, PartitionKey, ShardId, Unsettled};

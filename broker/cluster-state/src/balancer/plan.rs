@@ -5,13 +5,14 @@ use std::fmt;
 
 use crate::balancer::history::LoadHistory;
 use crate::balancer::layout::Layout;
-use crate::balancer::{BrokerId, Cluster, PartitionKey, ShardId, bytes, counts, shards, zones};
+use crate::balancer::{BrokerId, Cluster, PartitionKey, ShardId, counts, shards, weights, zones};
 
 /// An imbalance that is worth moves if it lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Finding {
     BusyShards,
     Zones,
+    PartitionCounts,
     Overloaded(BrokerId),
 }
 
@@ -20,6 +21,7 @@ impl fmt::Display for Finding {
         match self {
             Self::BusyShards => formatter.write_str("more shards are busy than there are brokers"),
             Self::Zones => formatter.write_str("topics are spread unevenly over the zones"),
+            Self::PartitionCounts => formatter.write_str("some brokers have many more partitions than others"),
             Self::Overloaded(broker) => write!(formatter, "broker {broker} has more load than others"),
         }
     }
@@ -85,19 +87,26 @@ pub(crate) struct Findings {
 pub(crate) fn examine(cluster: &Cluster, history: &LoadHistory) -> Findings {
     let layout = Layout::new(cluster, history, room_for_shards(cluster) > 0);
     let mut found: Vec<_> =
-        bytes::overloaded(&layout).into_iter().map(|broker| Finding::Overloaded(layout.brokers[broker].id)).collect();
+        weights::overloaded(&layout).into_iter().map(|broker| Finding::Overloaded(layout.brokers[broker].id)).collect();
     found.extend((!zones::costly_topics(&layout).is_empty()).then_some(Finding::Zones));
     found.extend(has_surplus_shards(cluster, &layout).then_some(Finding::BusyShards));
+    found.extend(counts::are_uneven(&layout).then_some(Finding::PartitionCounts));
     Findings { found, is_quiet: layout.is_quiet }
 }
 
 pub(crate) fn plan(cluster: &Cluster, history: &LoadHistory, trigger: Trigger) -> Plan {
     let room = room_for_shards(cluster);
-    let mut moves = plan_moves(cluster, Layout::new(cluster, history, room > 0), trigger);
+    let layout = Layout::new(cluster, history, room > 0);
+    let has_uneven_counts = counts::are_uneven(&layout);
+    let mut moves = plan_moves(cluster, layout, trigger);
+
     let without_shard = moves.iter().filter(|planned| planned.to_shard.is_none());
-    let receivers: BTreeSet<_> =
-        without_shard.clone().filter(|planned| planned.bytes > 0).map(|planned| planned.to_broker).collect();
-    // Idle partitions are no reason for a shard.
+    let receivers: BTreeSet<_> = without_shard
+        .clone()
+        .filter(|planned| planned.bytes > 0 || has_uneven_counts)
+        .map(|planned| planned.to_broker)
+        .collect();
+    // A few idle partitions are no reason for a shard.
     if receivers.is_empty() && without_shard.count() > 0 {
         moves = plan_moves(cluster, Layout::new(cluster, history, false), trigger);
     }
@@ -135,8 +144,8 @@ fn even_out(layout: &mut Layout, trigger: Trigger) {
     for topic in topics {
         zones::spread(layout, topic);
     }
-    bytes::even_out(layout);
-    if trigger == Trigger::Command {
+    weights::even_out(layout);
+    if trigger == Trigger::Command || counts::are_uneven(layout) {
         counts::even_out(layout);
     }
 }

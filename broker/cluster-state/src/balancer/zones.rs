@@ -29,13 +29,13 @@ pub(crate) fn costly_topics(layout: &Layout) -> Vec<usize> {
 pub(crate) fn spread(layout: &mut Layout, topic: usize) {
     let mut counts = layout.count_by_broker(&layout.topics[topic].partitions);
     move_to_preferred_zones(layout, topic, &mut counts);
-    let mut zone_bytes = vec![0; layout.zones.len()];
+    let mut zone_weight = vec![0; layout.zones.len()];
     let mut movable = vec![BTreeSet::new(); layout.brokers.len()];
     for &at in &layout.topics[topic].partitions {
         let load = &layout.partitions[at];
-        zone_bytes[layout.brokers[load.broker].zone] += load.bytes;
+        zone_weight[layout.brokers[load.broker].zone] += load.weight;
         if !load.partition.is_pinned {
-            movable[load.broker].insert((load.bytes, at));
+            movable[load.broker].insert((load.weight, at));
         }
     }
     let by_count = layout.is_spread_by_count(topic);
@@ -43,7 +43,7 @@ pub(crate) fn spread(layout: &mut Layout, topic: usize) {
         let in_zone = &layout.topics[topic].in_zone;
         let rank = |at: &usize| {
             let broker = &layout.brokers[*at];
-            (in_zone[broker.zone], if by_count { 0 } else { broker.bytes }, counts[*at], broker.partitions)
+            (in_zone[broker.zone], if by_count { 0 } else { broker.weight }, counts[*at], broker.partitions)
         };
         let Some(from) = (0..movable.len()).filter(|at| !movable[*at].is_empty()).max_by_key(rank) else { return };
         let to = layout.receiver(topic, None, &counts);
@@ -53,17 +53,17 @@ pub(crate) fn spread(layout: &mut Layout, topic: usize) {
         if difference < 2 {
             return;
         }
-        // With partitions of this size, the two zones get equal bytes when they have equal numbers.
-        let ideal = zone_bytes[from_zone].saturating_sub(zone_bytes[to_zone]) / u64::from(difference);
+        // With partitions of this size, the two zones get equal weight when they have equal numbers.
+        let ideal = zone_weight[from_zone].saturating_sub(zone_weight[to_zone]) / u64::from(difference);
         let nearest = [movable[from].range(..(ideal, 0)).next_back(), movable[from].range((ideal, 0)..).next()];
-        let nearest = nearest.into_iter().flatten().min_by_key(|(bytes, _)| bytes.abs_diff(ideal));
-        let (bytes, partition) = *nearest.expect("the broker has a movable partition");
-        movable[from].remove(&(bytes, partition));
+        let nearest = nearest.into_iter().flatten().min_by_key(|(weight, _)| weight.abs_diff(ideal));
+        let (weight, partition) = *nearest.expect("the broker has a movable partition");
+        movable[from].remove(&(weight, partition));
         layout.relocate(partition, to, Reason::Zones);
         counts[from] -= 1;
         counts[to] += 1;
-        zone_bytes[from_zone] -= bytes;
-        zone_bytes[to_zone] += bytes;
+        zone_weight[from_zone] -= weight;
+        zone_weight[to_zone] += weight;
     }
 }
 

@@ -138,6 +138,36 @@ fn new_broker_gets_its_share_after_20_seconds() {
 }
 
 #[test]
+fn new_brokers_get_their_share_of_small_batches_and_then_nothing_moves() {
+    for seed in 0..SEEDS {
+        let mut simulated = SimulatedCluster::new(seed, "abc", 4);
+        simulated.noise = 0.2;
+        simulated.batch_bytes = 270.0;
+        let topic = simulated.create_topic(&[2.0 * 270.0 * 2_000.0 / 60.0; 60]);
+        simulated.assert_stable(LONG, "three brokers");
+
+        simulated.join("abc");
+        simulated.run(120);
+        let leaders = simulated.leaders(topic);
+        assert!(leaders.iter().all(|count| (9..=11).contains(count)), "seed {seed}: {leaders:?}");
+        simulated.assert_stable(LONG, "six brokers");
+    }
+}
+
+#[test]
+fn new_brokers_get_their_share_of_many_idle_partitions() {
+    let mut simulated = SimulatedCluster::new(0, "abc", 4);
+    let topic = simulated.create_topic(&[0.0; 3_000]);
+    for (zones, expected) in [("a", vec![500, 1_000, 1_000, 500]), ("bc", vec![500; 6])] {
+        simulated.join(zones);
+        simulated.run(120);
+        assert_eq!(simulated.leaders(topic), expected);
+        simulated.assert_stable(LONG / 4, zones);
+        assert_eq!(simulated.step(), Decision::Wait(Wait::NothingToMove));
+    }
+}
+
+#[test]
 fn quiet_cluster_gets_no_shards_and_no_moves() {
     let mut simulated = SimulatedCluster::new(0, "abc", 4);
     simulated.create_topic_in(&[1], &[0.9 * MIB / 24.0; 24]);

@@ -18,6 +18,7 @@ pub(super) struct SimulatedCluster {
     pub(super) random: StdRng,
     /// Mean bytes per second of each partition, in the order of the cluster's list.
     pub(super) rates: Vec<f64>,
+    pub(super) batch_bytes: f64,
     /// Each report is off by up to this share.
     pub(super) noise: f64,
     pub(super) silent: Option<BrokerId>,
@@ -27,8 +28,8 @@ pub(super) struct SimulatedCluster {
     positions: BTreeMap<PartitionKey, usize>,
 }
 
-fn load(bytes: f64) -> Load {
-    Load { bytes_in: bytes / 2.0, bytes_out: bytes / 2.0, writes: bytes / 2_000.0 }
+fn load(bytes: f64, batch_bytes: f64) -> Load {
+    Load { bytes_in: bytes / 2.0, bytes_out: bytes / 2.0, writes: bytes / 2.0 / batch_bytes }
 }
 
 impl SimulatedCluster {
@@ -39,6 +40,7 @@ impl SimulatedCluster {
             balancer: Balancer::new(BalancerTiming::scaled(1.0)),
             random: lockgate_seed::rng(seed),
             rates: Vec::new(),
+            batch_bytes: 2_048.0,
             noise: 0.0,
             silent: None,
             is_automatic: true,
@@ -130,7 +132,8 @@ impl SimulatedCluster {
             else {
                 continue;
             };
-            report.push((partition.key, load(rate * (1.0 + self.noise * self.random.random_range(-1.0..=1.0)))));
+            let rate = rate * (1.0 + self.noise * self.random.random_range(-1.0..=1.0));
+            report.push((partition.key, load(rate, self.batch_bytes)));
         }
         reports.retain(|id, _| Some(*id) != self.silent);
         self.balancer.record(&self.cluster, LOAD_POLL_INTERVAL, &reports);
@@ -162,8 +165,12 @@ impl SimulatedCluster {
 
     /// The loads without noise.
     pub(super) fn history(&self) -> LoadHistory {
-        let loads =
-            self.cluster.partitions.iter().zip(&self.rates).map(|(partition, rate)| (partition.key, load(*rate)));
+        let loads = self
+            .cluster
+            .partitions
+            .iter()
+            .zip(&self.rates)
+            .map(|(partition, rate)| (partition.key, load(*rate, self.batch_bytes)));
         let mut history = LoadHistory::default();
         history.add(LOAD_POLL_INTERVAL, LOAD_POLL_INTERVAL, loads.collect::<Vec<_>>().iter());
         history

@@ -1,4 +1,4 @@
-//! Evens out the bytes of brokers. Each move lowers the sum of their squared loads, so moves end while the loads stay.
+//! Evens out the weights of brokers. Each move lowers the sum of their squared loads, so moves end while the loads stay.
 //!
 //! A partition changes its zone only for one with fewer partitions of its topic. Partitions of different zones are never
 //! swapped: the load of clients that stay in their zone does not move with a partition, so swaps would not end.
@@ -9,22 +9,22 @@ use crate::balancer::Reason;
 use crate::balancer::layout::Layout;
 use crate::balancer::limits::{END_DIFFERENCE, SIGNIFICANT_LOAD, START_DIFFERENCE};
 
-/// Share of a partition's bytes by which a move has to lower the higher load. Otherwise noise would move it back.
+/// Share of a partition's weight by which a move has to lower the higher load. Otherwise noise would move it back.
 const MIN_GAIN: f64 = 0.25;
-/// The smallest partitions of a broker stay, up to this share of its bytes: many moves would gain little.
+/// The smallest partitions of a broker stay, up to this share of its weight: many moves would gain little.
 const SMALL_SHARE: f64 = 0.05;
 /// The maximum number of passes, which bounds the time for a plan. A few are usual.
 const MAX_PASSES: usize = 32;
 
-/// The difference between two brokers that is worth a move: above a share of the mean, and above some bytes.
+/// The difference between two brokers that is worth a move: above a share of the mean, and above some weight.
 #[derive(Clone, Copy)]
 struct Threshold {
     share: f64,
-    bytes: u64,
+    weight: u64,
 }
 
-const START: Threshold = Threshold { share: START_DIFFERENCE, bytes: SIGNIFICANT_LOAD };
-const END: Threshold = Threshold { share: END_DIFFERENCE, bytes: 0 };
+const START: Threshold = Threshold { share: START_DIFFERENCE, weight: SIGNIFICANT_LOAD };
+const END: Threshold = Threshold { share: END_DIFFERENCE, weight: 0 };
 
 struct Target {
     broker: usize,
@@ -60,7 +60,7 @@ fn move_partitions(layout: &mut Layout, zones: &BTreeSet<usize>, must_fit: bool)
         if zones.contains(&layout.brokers[load.broker].zone)
             && let Some(target) = pass.target(layout, partition).filter(|target| target.fits || !must_fit)
         {
-            pass.largest[target.broker] = pass.largest[target.broker].max(load.bytes);
+            pass.largest[target.broker] = pass.largest[target.broker].max(load.weight);
             layout.relocate(partition, target.broker, Reason::Load);
             has_moved = true;
         }
@@ -70,7 +70,7 @@ fn move_partitions(layout: &mut Layout, zones: &BTreeSet<usize>, must_fit: bool)
 
 struct Pass {
     threshold: Threshold,
-    /// The mean bytes of all brokers.
+    /// The mean weight of all brokers.
     mean: f64,
     /// The largest partition that each broker has had during the pass.
     largest: Vec<u64>,
@@ -80,10 +80,10 @@ impl Pass {
     fn new(layout: &Layout, threshold: Threshold) -> Self {
         let mut largest = vec![0; layout.brokers.len()];
         for load in &layout.partitions {
-            largest[load.broker] = load.bytes.max(largest[load.broker]);
+            largest[load.broker] = load.weight.max(largest[load.broker]);
         }
-        let bytes: u64 = layout.zones.iter().map(|zone| zone.bytes).sum();
-        Self { threshold, mean: bytes as f64 / layout.brokers.len() as f64, largest }
+        let weight: u64 = layout.zones.iter().map(|zone| zone.weight).sum();
+        Self { threshold, mean: weight as f64 / layout.brokers.len() as f64, largest }
     }
 
     /// The partitions that have a target now, the largest first.
@@ -92,8 +92,9 @@ impl Pass {
         let mut candidates = Vec::new();
         for (partition, load) in layout.partitions.iter().enumerate().rev() {
             let Some(target) = self.target(layout, partition) else { continue };
-            smaller[load.broker] += load.bytes;
-            if target.is_urgent || smaller[load.broker] as f64 >= layout.brokers[load.broker].bytes as f64 * SMALL_SHARE
+            smaller[load.broker] += load.weight;
+            if target.is_urgent
+                || smaller[load.broker] as f64 >= layout.brokers[load.broker].weight as f64 * SMALL_SHARE
             {
                 candidates.push(partition);
             }
@@ -105,7 +106,7 @@ impl Pass {
     /// The least loaded broker to which a move of the partition is allowed and worthwhile.
     fn target(&self, layout: &Layout, partition: usize) -> Option<Target> {
         let load = &layout.partitions[partition];
-        if load.partition.is_pinned || load.bytes == 0 {
+        if load.partition.is_pinned || load.weight == 0 {
             return None;
         }
         let own = layout.brokers[load.broker].zone;
@@ -113,24 +114,24 @@ impl Pass {
         let others = layout.zones.iter().zip(in_zone).filter(|(_, count)| **count < in_zone[own]);
         let elsewhere = others.filter_map(|(zone, _)| zone.brokers.first()).min();
         let zone = &layout.zones[own];
-        let choices = [(zone.brokers.first(), zone.bytes as f64 / zone.brokers.len() as f64), (elsewhere, self.mean)];
+        let choices = [(zone.brokers.first(), zone.weight as f64 / zone.brokers.len() as f64), (elsewhere, self.mean)];
         let targets =
             choices.into_iter().filter_map(|(lightest, mean)| self.judge(layout, partition, lightest?.1, mean));
-        targets.min_by_key(|target| layout.brokers[target.broker].bytes)
+        targets.min_by_key(|target| layout.brokers[target.broker].weight)
     }
 
     fn judge(&self, layout: &Layout, partition: usize, broker: usize, mean: f64) -> Option<Target> {
         let load = &layout.partitions[partition];
-        let from = layout.brokers[load.broker].bytes as f64;
-        let to = layout.brokers[broker].bytes as f64;
-        let bytes = load.bytes as f64;
+        let from = layout.brokers[load.broker].weight as f64;
+        let to = layout.brokers[broker].weight as f64;
+        let weight = load.weight as f64;
         let difference = from - to;
         let bound = (mean * (1.0 + START_DIFFERENCE)).max(mean + self.largest[load.broker] as f64);
         let is_urgent = from > bound.max(SIGNIFICANT_LOAD as f64) && to < mean;
         let is_worthwhile = from > mean
-            && difference > (mean * self.threshold.share).max(self.threshold.bytes as f64)
-            && difference >= bytes * (1.0 + MIN_GAIN);
-        let fits = bytes <= (from - mean).min(mean - to) + mean * END_DIFFERENCE / 2.0;
+            && difference > (mean * self.threshold.share).max(self.threshold.weight as f64)
+            && difference >= weight * (1.0 + MIN_GAIN);
+        let fits = weight <= (from - mean).min(mean - to) + mean * END_DIFFERENCE / 2.0;
         (is_urgent || is_worthwhile).then_some(Target { broker, is_urgent, fits })
     }
 }
