@@ -1,7 +1,7 @@
 //! High watermarks of partitions that other brokers lead. The coordinator of a group needs them for the metric of the
 //! group's lag.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
 use lockgate_common::limits::PEER_WATERMARKS;
@@ -32,8 +32,13 @@ async fn query_leaders(services: &Services, mesh: &PeerMesh) -> HashMap<Partitio
     let image = services.cluster.catalog.image();
     let mut by_leader: HashMap<_, Vec<_>> = HashMap::new();
     let (groups, _) = services.groups.series(&image, MAX_GROUP_SERIES);
+    let mut seen = HashSet::new();
     for offset in groups.into_iter().flat_map(|group| group.offsets.into_iter().chain(group.uncommitted)) {
         let id = PartitionId { topic: offset.topic_id, index: offset.partition };
+        if !seen.insert(id) {
+            continue;
+        }
+
         let shard = image.topic(&offset.topic).and_then(|topic| topic.shard(offset.partition));
         let leader = services
             .cluster
@@ -47,7 +52,6 @@ async fn query_leaders(services: &Services, mesh: &PeerMesh) -> HashMap<Partitio
     let mut found = HashMap::new();
     for (address, mut partitions) in by_leader {
         partitions.sort_unstable();
-        partitions.dedup();
         for partitions in partitions.chunks(PEER_WATERMARKS) {
             match mesh.high_watermarks(&address, partitions.to_vec()).await {
                 Ok(offsets) => found.extend(offsets),

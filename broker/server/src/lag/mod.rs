@@ -18,7 +18,7 @@ use lockgate_log::store::{Offset, PartitionId};
 use lockgate_monitoring::metrics::{Exemption, ObservedGroup, PartitionLag, Stall};
 use tokio::time::sleep;
 
-use self::progress::Progress;
+use self::progress::{Progress, Retention};
 use super::observer::ServerObserver;
 
 /// About the usual interval between two scrapes.
@@ -38,6 +38,33 @@ impl LagRound {
     fn progress(&self, group: &str, id: PartitionId) -> Option<&Progress> {
         self.groups.get(group)?.get(&id)
     }
+}
+
+/// An offset about which its leader has to be asked.
+struct Question<'a> {
+    group: &'a Arc<str>,
+    committed: &'a CommittedOffset,
+    retention: Retention,
+}
+
+/// A round that is being made.
+struct NewRound<'a> {
+    image: &'a CatalogImage,
+    last: &'a LagRound,
+    result: LagRound,
+    questions: Vec<Question<'a>>,
+    /// Many groups read the same topics, whose configs are parsed once.
+    retentions: HashMap<&'a str, Retention>,
+}
+
+/// The unread records of one topic that were deleted since the last round.
+struct Loss {
+    first_partition: i32,
+    records: i64,
+}
+
+fn by_topic(offsets: &[CommittedOffset]) -> impl Iterator<Item = &[CommittedOffset]> {
+    offsets.chunk_by(|one, other| one.topic_id == other.topic_id)
 }
 
 fn owner<'a>(series: &'a GroupSeries, committed: &CommittedOffset) -> Option<&'a PartitionOwner> {
@@ -70,58 +97,83 @@ impl ServerObserver {
     async fn next_round(&self, last: &LagRound) -> LagRound {
         let image = self.services.cluster.catalog.image();
         let (groups, _) = self.services.groups.series(&image, MAX_GROUP_SERIES);
-        let mut round = LagRound::default();
-        let mut keys = Vec::new();
-        let mut positions = Vec::new();
+        let mut round = NewRound {
+            image: &image,
+            last,
+            result: LagRound::default(),
+            questions: Vec::new(),
+            retentions: HashMap::new(),
+        };
         for series in &groups {
-            let is_watched = self.exemption(series, &image) != Some(Exemption::All);
-            for committed in self.advance_group(series, is_watched, last, &mut round) {
-                keys.push((&series.group, partition_id(committed)));
+            self.advance_group(series, &mut round);
+        }
+
+        for questions in round.questions.chunks(BacklogQuery::MAX_POSITIONS) {
+            let mut positions = Vec::new();
+            for Question { committed, .. } in questions {
                 let topic = committed.topic.to_string();
                 positions.push(ReadPosition { topic, partition: committed.partition, offset: committed.offset });
             }
-        }
 
-        let mut backlogs = Vec::new();
-        for positions in positions.chunks(BacklogQuery::MAX_POSITIONS) {
-            backlogs.extend(self.services.backlogs(positions, |_| true).await);
+            let backlogs = self.services.backlogs(&positions, |_| true).await;
+            for (question, backlog) in questions.iter().zip(backlogs) {
+                let partitions = round.result.groups.entry(question.group.clone()).or_default();
+                partitions.entry(partition_id(question.committed)).or_default().measure(backlog, question.retention);
+            }
         }
-        for ((group, id), backlog) in keys.into_iter().zip(backlogs) {
-            round.groups.entry(group.clone()).or_default().entry(id).or_default().measure(backlog);
-        }
-        round
+        round.result
     }
 
-    /// Adds a group to the new round. Returns the offsets about which their leaders have to be asked.
-    fn advance_group<'a>(
+    fn advance_group<'a>(&self, series: &'a GroupSeries, round: &mut NewRound<'a>) {
+        let group = &series.group;
+        let is_watched = self.exemption(series, round.image) != Some(Exemption::All);
+        let mut partitions = HashMap::with_capacity(series.offsets.len() + series.uncommitted.len());
+        for offsets in by_topic(&series.offsets).chain(by_topic(&series.uncommitted)) {
+            let topic = &offsets[0].topic;
+            let loss = self.advance_topic(series, offsets, &mut partitions, round);
+
+            let key = (group.clone(), topic.clone());
+            let lost_before = round.last.lost.get(&key).copied();
+            let lost = round.result.lost.entry(key).or_insert(lost_before.unwrap_or(0));
+            if let Some(Loss { first_partition, records }) = loss {
+                *lost += records;
+                if is_watched && lost_before.is_some() {
+                    tracing::warn!(?group, %topic, partition = first_partition, records, "unread records deleted");
+                }
+            }
+        }
+        round.result.groups.insert(group.clone(), partitions);
+    }
+
+    /// Adds the progress at a group's offsets in one topic to `partitions`.
+    fn advance_topic<'a>(
         &self,
         series: &'a GroupSeries,
-        is_watched: bool,
-        last: &LagRound,
-        round: &mut LagRound,
-    ) -> Vec<&'a CommittedOffset> {
-        let group = &series.group;
-        let mut partitions = HashMap::with_capacity(series.offsets.len() + series.uncommitted.len());
-        let mut behind = Vec::new();
-        for committed in series.offsets.iter().chain(&series.uncommitted) {
+        offsets: &'a [CommittedOffset],
+        partitions: &mut HashMap<PartitionId, Progress>,
+        round: &mut NewRound<'a>,
+    ) -> Option<Loss> {
+        let topic = &offsets[0].topic;
+        let retention = *round.retentions.entry(topic).or_insert_with(|| self.retention(topic, round.image));
+        let earlier = round.last.groups.get(&series.group);
+
+        let mut loss = None;
+        for committed in offsets {
             let id = partition_id(committed);
-            let mut progress = last.progress(group, id).cloned();
-            let key = (group.clone(), committed.topic.clone());
-            let lost_before = last.lost.get(&key).copied();
-            let lost = round.lost.entry(key).or_insert(lost_before.unwrap_or(0));
+            let mut progress = earlier.and_then(|earlier| earlier.get(&id)).cloned();
 
             // A partition that is not open has the bounds 0..0.
             let earlier_start = progress.as_ref().map_or(0, |progress| progress.readable.start);
             if let Some(readable) = self.readable(committed).filter(|it| it.end >= earlier_start) {
                 let progress = progress.get_or_insert_with(|| Progress::new(committed, &readable, series.members > 0));
                 let records = progress.newly_lost(committed, readable.start);
-                // Only the first partition of a topic is logged in a round.
-                if records > 0 && is_watched && lost_before == Some(*lost) {
-                    tracing::warn!(?group, topic = %committed.topic, partition = committed.partition, records, "unread records deleted");
+                if records > 0 {
+                    loss.get_or_insert(Loss { first_partition: committed.partition, records: 0 }).records += records;
                 }
-                *lost += records;
-                if progress.advance(committed, readable, owner(series, committed).is_some()) {
-                    behind.push(committed);
+
+                let is_due = progress.advance(committed, readable, owner(series, committed).is_some());
+                if is_due && (series.members > 0 || !progress.extrapolate(retention)) {
+                    round.questions.push(Question { group: &series.group, committed, retention });
                 }
             }
 
@@ -129,8 +181,12 @@ impl ServerObserver {
                 partitions.insert(id, progress);
             }
         }
-        round.groups.insert(group.clone(), partitions);
-        behind
+        loss
+    }
+
+    fn retention(&self, topic: &str, image: &CatalogImage) -> Retention {
+        let defaults = image.config_defaults(&self.services.config.topic_defaults);
+        image.topic(topic).map(|topic| Retention::of(&topic.log_config(&defaults))).unwrap_or_default()
     }
 
     /// `None` if the partition is not open and its leader has not reported the high watermark yet.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lockgate_common::extensions::Backlog;
 use lockgate_coordinator::group::CommittedOffset;
+use lockgate_log::LogConfig;
 use lockgate_log::store::Offset;
 use lockgate_monitoring::metrics::PartitionLag;
 use tokio::time::Instant;
@@ -13,6 +14,26 @@ use tokio::time::Instant;
 const READ_INTERVAL: Duration = Duration::from_secs(60);
 /// Clients commit every 5 s by default, and Kafka Streams every 30 s. A group whose offset stays for longer makes no progress.
 const LONGEST_COMMIT_INTERVAL: Duration = Duration::from_secs(50);
+/// The leader gives a record that has just arrived a lower age than its timestamp has, but only below this (seconds).
+const SETTLED_AGE: u64 = 30;
+/// A partition that grows is asked about a stopped group this often, because the group's next record may have been aborted.
+const STOPPED_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The limits at which a topic's records are deleted.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Retention {
+    ms: Option<u64>,
+    bytes: Option<u64>,
+}
+
+impl Retention {
+    pub(super) fn of(config: &LogConfig) -> Self {
+        if !config.cleanup.delete {
+            return Self::default();
+        }
+        Self { ms: config.retention_ms.try_into().ok(), bytes: config.retention_bytes.try_into().ok() }
+    }
+}
 
 #[derive(Clone, Default)]
 pub(super) struct Progress {
@@ -32,6 +53,7 @@ struct Delay {
     /// The time at this offset in which the partition had a member and an unread record.
     stalled: Duration,
     measured: Option<Measurement>,
+    answer: Option<Answer>,
     seconds: Option<u64>,
     retention_used: f64,
 }
@@ -47,6 +69,15 @@ struct Measurement {
     has_lost_ground: bool,
     /// Between `offset` and this one, there are only markers and aborted records.
     next_offset: Option<Offset>,
+}
+
+/// The leader's last answer for the group's present offset, and what it depends on.
+#[derive(Clone)]
+struct Answer {
+    at: Instant,
+    seconds: u64,
+    readable: Range<Offset>,
+    retention: Retention,
 }
 
 impl Progress {
@@ -117,6 +148,7 @@ impl Progress {
                 delay.stalled = Duration::ZERO;
                 delay.seconds = Some(0);
                 delay.retention_used = 0.0;
+                delay.answer = None;
             }
             return false;
         }
@@ -124,6 +156,7 @@ impl Progress {
         let delay = self.delay.get_or_insert_with(|| Box::new(Delay::at(committed, now)));
         if committed.offset != delay.committed.offset {
             delay.moved = Some(now);
+            delay.answer = None;
             delay.stalled = Duration::ZERO;
         } else if !had_record || delay.seconds == Some(0) && delay.measured.is_some_and(|it| it.next_offset.is_none()) {
             // A leader of an earlier release tells only by the age that nothing but a marker is left.
@@ -138,10 +171,40 @@ impl Progress {
             .is_none_or(|measured| measured.offset == committed.offset || measured.at.elapsed() >= READ_INTERVAL)
     }
 
+    /// Lets the leader's last answer age, if only time has changed it. Returns false if the leader has to be asked.
+    pub(super) fn extrapolate(&mut self, retention: Retention) -> bool {
+        let Some(delay) = &mut self.delay else { return false };
+        let Some(answer) = &delay.answer else { return false };
+        if answer.retention != retention || answer.readable.start != self.readable.start {
+            return false;
+        }
+
+        let has_grown = answer.readable.end != self.readable.end;
+        if answer.seconds < SETTLED_AGE {
+            let has_only_markers = delay.measured.is_some_and(|it| it.next_offset == Some(self.readable.end));
+            return has_only_markers && !has_grown;
+        }
+        let elapsed = delay.seen - answer.at;
+        if has_grown && (retention.bytes.is_some() || elapsed >= STOPPED_INTERVAL) {
+            return false;
+        }
+
+        let seconds = answer.seconds + elapsed.as_secs();
+        delay.seconds = Some(seconds);
+        if let Some(ms) = retention.ms
+            && delay.committed.offset >= 0
+        {
+            delay.retention_used = delay.retention_used.max(seconds as f64 * 1_000.0 / ms.max(1) as f64);
+        }
+        true
+    }
+
     /// Takes the leader's answer for the offset of the last [`Self::advance`].
-    pub(super) fn measure(&mut self, backlog: Option<Backlog>) {
+    pub(super) fn measure(&mut self, backlog: Option<Backlog>, retention: Retention) {
         let Some(delay) = &mut self.delay else { return };
         delay.seconds = backlog.and_then(|backlog| backlog.seconds);
+        let readable = self.readable.clone();
+        delay.answer = delay.seconds.map(|seconds| Answer { at: Instant::now(), seconds, readable, retention });
         let Some(Backlog { log_start, retention_used, next_offset, .. }) = backlog else { return };
 
         // Without a commit the position is the log start, which is always about to be deleted.
@@ -168,6 +231,7 @@ impl Delay {
             moved: None,
             stalled: Duration::ZERO,
             measured: None,
+            answer: None,
             seconds: None,
             retention_used: 0.0,
         }
@@ -192,8 +256,33 @@ mod tests {
     fn behind(backlog: Option<Backlog>) -> Progress {
         let mut progress = Progress::new(&at(10), &(0..100), false);
         assert!(progress.advance(&at(10), 0..100, true));
-        progress.measure(backlog);
+        progress.measure(backlog, Retention::default());
         progress
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stopped_group_ages_without_its_leader_until_something_changes() {
+        let by_time = Retention { ms: Some(1_000_000), bytes: None };
+        let by_size = Retention { bytes: Some(1), ..by_time };
+        for (offset, readable, before, after, is_known) in [
+            (10, 0..100, by_size, by_size, true),
+            (10, 0..200, by_time, by_time, true),
+            (10, 0..200, by_size, by_size, false),
+            (10, 0..100, by_time, by_size, false),
+            (10, 20..100, by_time, by_time, false),
+            (11, 0..100, by_time, by_time, false),
+        ] {
+            let mut progress = behind(backlog(10, 0.0));
+            assert!(!progress.extrapolate(Retention::default()), "the record may have just arrived");
+            progress.measure(backlog(10, 0.1).map(|backlog| Backlog { seconds: Some(100), ..backlog }), before);
+
+            sleep(Duration::from_secs(150)).await;
+            progress.advance(&at(offset), readable, false);
+            assert_eq!(progress.extrapolate(after), is_known);
+            if is_known {
+                assert_eq!((progress.seconds(), progress.retention_used()), (Some(250), 0.25));
+            }
+        }
     }
 
     #[test]
@@ -204,7 +293,7 @@ mod tests {
         assert_eq!(progress.newly_lost(&at(10), 50), 40);
         progress.advance(&at(10), 50..100, true);
         assert_eq!(progress.newly_lost(&at(10), 50), 0);
-        progress.measure(backlog(50, 0.99));
+        progress.measure(backlog(50, 0.99), Retention::default());
         assert_eq!(progress.newly_lost(&at(100), 70), 20, "the consumer has reset its offset");
     }
 
@@ -241,7 +330,7 @@ mod tests {
         {
             sleep(READ_INTERVAL).await;
             assert!(progress.advance(&at(offset), 0..100, true));
-            progress.measure(backlog(offset, retention_used));
+            progress.measure(backlog(offset, retention_used), Retention::default());
             assert_eq!(progress.is_catching_up(), is_catching_up, "{offset}");
         }
     }
@@ -253,7 +342,7 @@ mod tests {
         assert!(!progress.advance(&at(150), 0..200, true));
         assert!(progress.delay.is_none(), "a group that keeps up needs no more memory");
         assert!(progress.advance(&at(160), 0..300, true));
-        progress.measure(backlog(160, 0.0));
+        progress.measure(backlog(160, 0.0), Retention::default());
         assert!(progress.advance(&at(160), 0..400, true), "the leader has this timestamp in its cache");
         assert!(!progress.advance(&at(170), 0..500, true));
         sleep(READ_INTERVAL).await;
