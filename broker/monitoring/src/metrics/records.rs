@@ -53,8 +53,7 @@ impl ObservedRecords {
         let help = "Series with advice omitted because the limit was reached";
         scrape.single("lockgate_topic_advice_omitted", help, advice.len().saturating_sub(MAX_ADVICE_SERIES));
         let choices = auto.iter().map(|it| (it.shard, u8::from(it.uses_bucket)));
-        let help =
-            "1 while the partitions of a shard with acknowledge=auto use the bucket, 0 while they use the journal";
+        let help = "1 while a topic with acknowledge=auto uses the bucket in this shard, 0 while all use the journal";
         scrape.by_label("lockgate_shard_auto_uses_bucket", help, "shard", choices);
     }
 }

@@ -1,4 +1,4 @@
-//! Chooses between journal and bucket for the partitions of each shard that have `acknowledge = "auto"`.
+//! Chooses between journal and bucket for each topic with `acknowledge = "auto"`, separately in each shard.
 //!
 //! Whether producers send larger batches when they have to wait cannot be seen in advance, so the bucket is tried. Nothing is stored.
 
@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use lockgate_monitoring::metrics::AutoChoice;
 use tokio::time::Instant;
+use uuid::Uuid;
 
-use super::load::{ConnectionLoad, ShardLoad};
-use super::{FULL_PIPELINES, Prices, SMALL_FULL_BATCH, is_cheaper};
+use super::load::{ConnectionLoad, SampledBatch};
+use super::{FULL_PIPELINES, MIN_SAVING, Prices, SMALL_FULL_BATCH, is_cheaper};
 use crate::limits::AUTO_CONNECTIONS;
 
 /// Time between decisions.
@@ -25,17 +26,19 @@ const FULL_REQUEST: u64 = 768 << 10;
 const JAVA_BATCH: u64 = 16 << 10;
 /// Full batches have at least this share of the largest one's size on average.
 const FULL_SHARE: f64 = 0.9;
-/// Producers that always wait are held back if their shard gets less than this share of its average requests and bytes.
+/// Producers that always wait are held back if their topic gets less than this share of its average requests and bytes.
 const SLOWED: f64 = 0.75;
-/// A switch or one slow write, and the backlog after it, also slow a shard and fill requests, but for fewer windows.
+/// A switch or one slow write, and the backlog after it, also slow a topic and fill requests, but for fewer windows.
 const STRAINED_WINDOWS: u32 = 3;
+/// The waits of a producer with one request in flight add up to at most this multiple of the time in which it waits.
+const MAX_OVERLAP: f64 = 1.05;
 
 #[derive(Default)]
 pub(super) struct AutoChoices {
     /// Costs are those of the average load of this time, and a new leader stays in the journal for as long.
     averaged: Duration,
     window_start: Option<Instant>,
-    shards: BTreeMap<u32, ShardChoice>,
+    shards: BTreeMap<u32, ShardChoices>,
     connections: HashMap<usize, Producer>,
 }
 
@@ -43,20 +46,43 @@ pub(super) struct AutoChoices {
 #[derive(Default)]
 struct Producer {
     load: ConnectionLoad,
-    shards: BTreeSet<u32>,
+    /// The shards and topics that it has written to.
+    targets: BTreeSet<(u32, Uuid)>,
     /// Time with at least one request in flight.
     busy: Duration,
     last_response: Option<Instant>,
 }
 
-struct ShardChoice {
-    /// The leader epoch in which the choice was made. A new leader starts over.
+#[derive(Default)]
+struct ShardChoices {
+    /// The leader epoch in which the choices were made. A new leader starts over.
     epoch: i32,
-    uses_bucket: bool,
-    window: ShardLoad,
-    /// `requests` and `bytes` are averages for a second, over the time `measured`.
+    topics: HashMap<Uuid, TopicChoice>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Traffic {
     requests: f64,
+    batches: f64,
     bytes: f64,
+}
+
+/// What has happened to a topic since the last decision.
+#[derive(Default)]
+struct Window {
+    traffic: Traffic,
+    /// The most that the bucket has held back one of its producers.
+    strain: u32,
+    /// The bucket would hold back one of its producers.
+    would_be_limited: bool,
+}
+
+/// The choice for the partitions of one topic in one shard.
+struct TopicChoice {
+    uses_bucket: bool,
+    window: Window,
+    /// The traffic of a second, on average over the time `measured`.
+    average: Traffic,
     measured: Duration,
     /// Rises in windows in which a producer cannot put more into its requests, and falls in others.
     strain: u32,
@@ -65,49 +91,70 @@ struct ShardChoice {
     stay_ends: Instant,
 }
 
+/// What all decisions at the end of a window have in common.
+struct Round<'a> {
+    now: Instant,
+    elapsed: Duration,
+    averaged: Duration,
+    prices: &'a Prices,
+}
+
 impl AutoChoices {
     pub(super) fn new(averaged: Duration) -> Self {
         Self { averaged, ..Self::default() }
     }
 
-    /// `prices` is called once in a window.
-    pub(super) fn uses_bucket(&mut self, shard: u32, epoch: i32, prices: impl FnOnce() -> Prices) -> bool {
+    /// Decides for all topics, if the window has ended.
+    pub(super) fn advance(&mut self, prices: impl FnOnce() -> Prices) {
         let now = Instant::now();
         let elapsed = now - *self.window_start.get_or_insert(now);
-        if elapsed >= WINDOW {
-            self.decide(now, elapsed, &prices());
+        if elapsed < WINDOW {
+            return;
         }
-        let new = || ShardChoice {
-            epoch,
-            uses_bucket: false,
-            window: ShardLoad::default(),
-            requests: 0.0,
-            bytes: 0.0,
-            measured: Duration::ZERO,
-            strain: 0,
-            stay: self.averaged,
-            stay_ends: now + self.averaged,
-        };
-        let choice = self.shards.entry(shard).or_insert_with(new);
-        if choice.epoch != epoch {
-            *choice = new();
-        }
-        choice.uses_bucket
-    }
 
-    /// Counts a request, with shard and size of its batches, sorted.
-    pub(super) fn add(&mut self, connection: usize, batches: &[(u32, u64)], waited: Duration) {
-        for batches in batches.chunk_by(|one, other| one.0 == other.0) {
-            if let Some(choice) = self.shards.get_mut(&batches[0].0) {
-                choice.window.requests += 1;
-                choice.window.bytes += batches.iter().map(|(_, bytes)| bytes).sum::<u64>();
+        let round = Round { now, elapsed, averaged: self.averaged, prices: &prices() };
+        for producer in std::mem::take(&mut self.connections).values() {
+            for (shard, topic) in &producer.targets {
+                if let Some(choice) = self.choice(*shard, *topic) {
+                    choice.examine(producer, &round);
+                }
             }
         }
+
+        for (shard, choices) in &mut self.shards {
+            choices.decide(*shard, &round);
+        }
+        self.window_start = Some(now);
+    }
+
+    pub(super) fn uses_bucket(&mut self, shard: u32, epoch: i32, topic: Uuid) -> bool {
+        let choices = self.shards.entry(shard).or_default();
+        if choices.epoch != epoch {
+            *choices = ShardChoices { epoch, topics: HashMap::new() };
+        }
+        choices.topics.entry(topic).or_insert_with(|| TopicChoice::new(self.averaged)).uses_bucket
+    }
+
+    fn choice(&mut self, shard: u32, topic: Uuid) -> Option<&mut TopicChoice> {
+        self.shards.get_mut(&shard)?.topics.get_mut(&topic)
+    }
+
+    /// Counts a request with these sorted batches.
+    pub(super) fn add(&mut self, connection: usize, batches: &[SampledBatch], waited: Duration) {
+        for batches in batches.chunk_by(|one, other| one.topic == other.topic && one.shard == other.shard) {
+            if let Some(choice) = self.choice(batches[0].shard, batches[0].topic) {
+                let traffic = &mut choice.window.traffic;
+                traffic.requests += 1.0;
+                traffic.batches += batches.len() as f64;
+                traffic.bytes += batches.iter().map(|batch| batch.bytes as f64).sum::<f64>();
+            }
+        }
+
         if self.connections.len() < AUTO_CONNECTIONS || self.connections.contains_key(&connection) {
             let producer = self.connections.entry(connection).or_default();
             let now = Instant::now();
-            producer.load.add(batches.iter().map(|(_, bytes)| *bytes), waited);
-            producer.shards.extend(batches.iter().map(|(shard, _)| *shard));
+            producer.load.add(batches.iter().map(|batch| batch.bytes), waited);
+            producer.targets.extend(batches.iter().map(|batch| (batch.shard, batch.topic)));
             // Requests overlap, so only the part of the wait after the previous response counts.
             producer.busy += match producer.last_response {
                 Some(last) => waited.min(now - last),
@@ -117,71 +164,125 @@ impl AutoChoices {
         }
     }
 
-    /// Returns the choices of the shards for which `is_current` accepts the leader epoch that they were made in.
+    /// Says whether any topic uses the bucket, for the shards whose leader epoch `is_current` accepts.
     pub(super) fn choices(&self, is_current: impl Fn(u32, i32) -> bool) -> Vec<AutoChoice> {
-        let current = self.shards.iter().filter(|(shard, choice)| is_current(**shard, choice.epoch));
-        current.map(|(&shard, choice)| AutoChoice { shard, uses_bucket: choice.uses_bucket }).collect()
-    }
-
-    fn decide(&mut self, now: Instant, elapsed: Duration, prices: &Prices) {
-        for (shard, choice) in &mut self.shards {
-            let mut producers = self.connections.values().filter(|producer| producer.shards.contains(shard));
-            // A producer that has less to send keeps the number of its requests.
-            let is_below = |count: u64, average: f64| (count as f64) < average * elapsed.as_secs_f64() * SLOWED;
-            let is_slowed =
-                is_below(choice.window.requests, choice.requests) && is_below(choice.window.bytes, choice.bytes);
-            let rate = |count: u64| count as f64 / elapsed.as_secs_f64();
-            // The average stays high for a while after the load has fallen.
-            let is_cheaper_now = is_cheaper(
-                prices.of_flushes(rate(choice.window.requests)),
-                prices.of_copies(rate(choice.window.bytes)),
-            );
-            choice.update_averages(elapsed, self.averaged);
-            let bucket = prices.of_flushes(choice.requests);
-            let journal = prices.of_copies(choice.bytes);
-            let used_bucket = choice.uses_bucket;
-            if !used_bucket {
-                let waits = (prices.flush_interval + WRITE_TIME).div_duration_f64(elapsed);
-                if producers.any(|producer| would_be_limited(&producer.load, waits)) {
-                    // The next window does not count either: if the load falls in it, it has many bytes and small batches.
-                    choice.stay_ends = choice.stay_ends.max(now + 2 * WINDOW);
-                }
-                choice.uses_bucket = now >= choice.stay_ends && is_cheaper_now && is_cheaper(bucket, journal);
-                choice.strain = 0;
-            } else if choice.is_held_back(producers.map(|producer| producer.strain(elapsed, is_slowed)).max()) {
-                // Each return pauses the shard's journal.
-                let last_stay = if now >= choice.stay_ends + STAY_RESET { self.averaged } else { choice.stay };
-                choice.stay = MAX_STAY.min(last_stay * 2);
-                choice.uses_bucket = false;
-                choice.stay_ends = now + choice.stay;
-            } else if journal <= bucket {
-                choice.uses_bucket = false;
-                choice.stay_ends = now + choice.stay;
-            }
-            if choice.uses_bucket != used_bucket {
-                tracing::info!(shard, uses_bucket = choice.uses_bucket, "acknowledgement switched");
+        let mut found = Vec::new();
+        for (&shard, choices) in &self.shards {
+            if is_current(shard, choices.epoch) {
+                found.push(AutoChoice { shard, uses_bucket: choices.topics.values().any(|topic| topic.uses_bucket) });
             }
         }
-        self.connections.clear();
-        self.window_start = Some(now);
+        found
     }
 }
 
-impl ShardChoice {
-    fn is_held_back(&mut self, strain: Option<u32>) -> bool {
-        self.strain = match strain {
-            None | Some(0) => self.strain.saturating_sub(1),
-            Some(strain) => self.strain + strain,
-        };
-        self.strain >= STRAINED_WINDOWS
+impl ShardChoices {
+    fn decide(&mut self, shard: u32, round: &Round<'_>) {
+        let mut bulk = Traffic::default();
+        for choice in self.topics.values_mut() {
+            choice.update(round);
+            if choice.shares_flushes(round) {
+                bulk.requests += choice.average.requests;
+                bulk.bytes += choice.average.bytes;
+            }
+        }
+
+        for (topic_id, choice) in &mut self.topics {
+            let used_bucket = choice.uses_bucket;
+            choice.decide(bulk, round);
+            if choice.uses_bucket != used_bucket {
+                tracing::info!(shard, %topic_id, uses_bucket = choice.uses_bucket, "acknowledgement switched");
+            }
+        }
+
+        // Topics that were deleted, have moved or are idle need no memory.
+        self.topics.retain(|_, choice| choice.average.bytes >= 1.0 || round.now < choice.stay_ends + STAY_RESET);
+    }
+}
+
+impl Traffic {
+    fn per_second(self, elapsed: Duration) -> Self {
+        let seconds = elapsed.as_secs_f64();
+        Self { requests: self.requests / seconds, batches: self.batches / seconds, bytes: self.bytes / seconds }
+    }
+}
+
+impl TopicChoice {
+    fn new(first_stay: Duration) -> Self {
+        Self {
+            uses_bucket: false,
+            window: Window::default(),
+            average: Traffic::default(),
+            measured: Duration::ZERO,
+            strain: 0,
+            stay: first_stay,
+            stay_ends: Instant::now() + first_stay,
+        }
     }
 
-    fn update_averages(&mut self, elapsed: Duration, averaged: Duration) {
-        let ShardLoad { requests, bytes } = std::mem::take(&mut self.window);
-        self.measured = (self.measured + elapsed).min(averaged).max(elapsed);
-        let weight = elapsed.div_duration_f64(self.measured);
-        for (average, count) in [(&mut self.requests, requests), (&mut self.bytes, bytes)] {
-            *average += (count as f64 / elapsed.as_secs_f64() - *average) * weight;
+    /// Notes what the bucket does, or would do, to one of the topic's producers.
+    fn examine(&mut self, producer: &Producer, round: &Round<'_>) {
+        if self.uses_bucket {
+            // A producer that has less to send keeps the number of its requests.
+            let current = self.window.traffic.per_second(round.elapsed);
+            let is_slowed =
+                current.requests < self.average.requests * SLOWED && current.bytes < self.average.bytes * SLOWED;
+            self.window.strain = self.window.strain.max(producer.strain(round.elapsed, is_slowed));
+        } else {
+            let waits = (round.prices.flush_interval + WRITE_TIME).div_duration_f64(round.elapsed);
+            self.window.would_be_limited |= would_be_limited(&producer.load, waits);
+        }
+    }
+
+    /// Adds the window to what is known of the earlier ones.
+    fn update(&mut self, round: &Round<'_>) {
+        let current = self.window.traffic.per_second(round.elapsed);
+        self.measured = (self.measured + round.elapsed).min(round.averaged).max(round.elapsed);
+        let weight = round.elapsed.div_duration_f64(self.measured);
+        self.average.requests += (current.requests - self.average.requests) * weight;
+        self.average.batches += (current.batches - self.average.batches) * weight;
+        self.average.bytes += (current.bytes - self.average.bytes) * weight;
+
+        self.strain = match self.window.strain {
+            0 => self.strain.saturating_sub(1),
+            strain => self.strain + strain,
+        };
+        if self.window.would_be_limited {
+            // The next window does not count either: if the load falls in it, it has many bytes and small batches.
+            self.stay_ends = self.stay_ends.max(round.now + 2 * WINDOW);
+        }
+    }
+
+    /// Topics with large batches share the price of the flushes. Others have to be worth it alone: otherwise every small topic
+    /// would follow a large one into the bucket, and lose its latency.
+    fn shares_flushes(&self, round: &Round<'_>) -> bool {
+        round.now >= self.stay_ends && self.average.bytes > self.average.batches * JAVA_BATCH as f64
+    }
+
+    /// `bulk` is the traffic of the shard's topics that share their flushes.
+    fn decide(&mut self, bulk: Traffic, round: &Round<'_>) {
+        let Round { now, prices, .. } = *round;
+        let current = std::mem::take(&mut self.window).traffic.per_second(round.elapsed);
+        let journal = prices.of_copies(self.average.bytes);
+        let mut bucket = prices.of_flushes(self.average.requests);
+        if self.shares_flushes(round) {
+            bucket = bucket.min(prices.of_flushes(bulk.requests) * self.average.bytes / bulk.bytes);
+        }
+
+        if !self.uses_bucket {
+            // The average stays high for a while after the load has fallen.
+            let is_cheaper_now = is_cheaper(bucket, prices.of_copies(current.bytes));
+            self.uses_bucket = now >= self.stay_ends && is_cheaper_now && is_cheaper(bucket, journal);
+            self.strain = 0;
+        } else if self.strain >= STRAINED_WINDOWS {
+            // Each return pauses the shard's journal.
+            let last_stay = if now >= self.stay_ends + STAY_RESET { round.averaged } else { self.stay };
+            self.stay = MAX_STAY.min(last_stay * 2);
+            self.uses_bucket = false;
+            self.stay_ends = now + self.stay;
+        } else if journal <= bucket || journal < MIN_SAVING / 2.0 {
+            self.uses_bucket = false;
+            self.stay_ends = now + self.stay;
         }
     }
 }
@@ -205,6 +306,8 @@ impl Producer {
         let [one, five] = FULL_PIPELINES.map(|full| full.contains(&load.waited.div_duration_f64(elapsed)));
         // Several requests in a part of the window, as at a producer's start or end, also average one.
         let one = one && self.busy.div_duration_f64(elapsed) >= FULL_PIPELINES[0].start;
+        // A producer whose requests overlap can send more of them.
+        let one = one && load.waited <= self.busy.mul_f64(MAX_OVERLAP);
         // A single small request may be that of a program that waits for each record.
         if one && load.batch_bytes() < SMALL_FULL_BATCH.end || five && SMALL_FULL_BATCH.contains(&load.batch_bytes()) {
             return STRAINED_WINDOWS;
@@ -222,12 +325,58 @@ mod tests {
     /// Requests in a second, and KiB in each.
     type Load = (u32, u64);
 
+    const TOPIC: Uuid = Uuid::nil();
+
+    impl AutoChoices {
+        fn route(&mut self, topic: Uuid) -> bool {
+            self.advance(|| PRICES);
+            self.uses_bucket(1, 1, topic)
+        }
+    }
+
+    /// Gives each load a topic and a producer in one shard. Returns which of them use the bucket after two minutes.
+    async fn side_by_side(choices: &mut AutoChoices, loads: &[Load]) -> Vec<bool> {
+        let mut routes = vec![false; loads.len()];
+        for _ in 0..120 {
+            for (index, &(requests, kib)) in loads.iter().enumerate() {
+                let topic = Uuid::from_u128(index as u128);
+                routes[index] = choices.route(topic);
+                for _ in 0..requests {
+                    choices.add(index, &[SampledBatch { topic, shard: 1, bytes: kib << 10 }], Duration::from_millis(1));
+                }
+            }
+            tokio::time::advance(WINDOW).await;
+        }
+        routes
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_topic_has_its_own_choice() {
+        let mut choices = AutoChoices::new(Duration::from_secs(20));
+        let loads = [(16, 256), (32, 16), (200, 3), (1, 50)];
+        assert_eq!(side_by_side(&mut choices, &loads).await, [true, false, false, false]);
+        assert!(choices.choices(|_, _| true)[0].uses_bucket);
+
+        assert_eq!(side_by_side(&mut choices, &[(0, 0), (32, 16)]).await, [false, false]);
+        tokio::time::advance(2 * STAY_RESET).await;
+        choices.advance(|| PRICES);
+        assert!(!choices.choices(|_, _| true)[0].uses_bucket);
+        assert!(!choices.shards[&1].topics.contains_key(&TOPIC), "an idle topic is forgotten");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn topics_with_large_batches_share_the_price_of_flushes() {
+        let mut choices = AutoChoices::new(Duration::from_secs(20));
+        assert_eq!(side_by_side(&mut choices, &[(10, 64)]).await, [false]);
+        assert_eq!(side_by_side(&mut choices, &[(10, 64); 5]).await, [true; 5]);
+    }
+
     /// Returns the seconds at which the choice has changed. The bucket answers after 150 ms.
     async fn switches(choices: &mut AutoChoices, seconds: u32, in_journal: Load, in_bucket: Load) -> Vec<u32> {
         let mut found = Vec::new();
         let mut before = choices.choices(|_, _| true).first().is_some_and(|choice| choice.uses_bucket);
         for second in 0..seconds {
-            let now = choices.uses_bucket(1, 1, || PRICES);
+            let now = choices.route(TOPIC);
             found.extend((std::mem::replace(&mut before, now) != now).then_some(second));
             let ((requests, kib), waited) = if now { (in_bucket, 150) } else { (in_journal, 1) };
             send(choices, (requests, kib), waited, WINDOW).await;
@@ -240,7 +389,11 @@ mod tests {
         let began = Instant::now();
         for number in 1..=requests {
             tokio::time::advance(began + duration * number / requests - Instant::now()).await;
-            choices.add(7, &[(1, kib << 10)], Duration::from_millis(waited_ms));
+            choices.add(
+                7,
+                &[SampledBatch { topic: TOPIC, shard: 1, bytes: kib << 10 }],
+                Duration::from_millis(waited_ms),
+            );
         }
     }
 
@@ -258,7 +411,7 @@ mod tests {
         for kib in [32, 515] {
             let mut choices = settled_in_bucket().await;
             for _ in 0..STRAINED_WINDOWS {
-                assert!(choices.uses_bucket(1, 1, || PRICES));
+                assert!(choices.route(TOPIC));
                 send(&mut choices, (7, kib), 150, WINDOW / 5).await;
                 tokio::time::advance(WINDOW * 4 / 5).await;
             }
@@ -270,7 +423,7 @@ mod tests {
     async fn one_slow_write_and_less_traffic_cause_no_return() {
         let mut choices = settled_in_bucket().await;
         for (load, waited_ms) in [((15, 515), 300), ((33, 800), 150)] {
-            assert!(choices.uses_bucket(1, 1, || PRICES));
+            assert!(choices.route(TOPIC));
             send(&mut choices, load, waited_ms, WINDOW).await;
         }
         assert_eq!(switches(&mut choices, 60, STEADY, (33, 200)).await, Vec::<u32>::new());
@@ -280,7 +433,7 @@ mod tests {
     async fn falling_load_stays_in_the_journal() {
         let mut choices = AutoChoices::new(Duration::from_secs(20));
         assert_eq!(switches(&mut choices, 60, (1_000, 16), (33, 16)).await, Vec::<u32>::new());
-        assert!(!choices.uses_bucket(1, 1, || PRICES));
+        assert!(!choices.route(TOPIC));
         send(&mut choices, (125, 16), 1, WINDOW / 8).await;
         send(&mut choices, (175, 1), 1, WINDOW * 7 / 8).await;
         assert_eq!(switches(&mut choices, 60, (200, 1), (200, 1)).await, Vec::<u32>::new());
@@ -291,10 +444,10 @@ mod tests {
         for (sizes, uses_bucket) in [([12, 20], true), ([12, 16], false), ([31, 32], false)] {
             let mut choices = AutoChoices::new(Duration::from_secs(20));
             for kib in sizes.into_iter().cycle().take(60) {
-                choices.uses_bucket(1, 1, || PRICES);
+                choices.route(TOPIC);
                 send(&mut choices, (100, kib), 1, WINDOW / 2).await;
             }
-            assert_eq!(choices.uses_bucket(1, 1, || PRICES), uses_bucket, "{sizes:?}");
+            assert_eq!(choices.route(TOPIC), uses_bucket, "{sizes:?}");
         }
     }
 
@@ -345,6 +498,6 @@ mod tests {
         assert_eq!(switches(&mut choices, 30, (20, 500), (20, 500)).await, [20]);
         assert_eq!(switches(&mut choices, 100, (20, 1), (20, 1)).await.len(), 1);
         assert_eq!(switches(&mut choices, 30, (20, 500), (20, 500)).await.len(), 1);
-        assert!(choices.uses_bucket(1, 1, || PRICES) && !choices.uses_bucket(1, 2, || PRICES));
+        assert!(choices.route(TOPIC) && !choices.uses_bucket(1, 2, TOPIC));
     }
 }

@@ -107,16 +107,16 @@ pub struct ProduceSample {
     connection: usize,
     started: Instant,
     batches: Vec<SampledBatch>,
-    /// Shard and size of the batches whose topics have `acknowledge = "auto"`.
-    auto_batches: Vec<(u32, u64)>,
+    /// The batches whose topics have `acknowledge = "auto"`.
+    auto_batches: Vec<SampledBatch>,
 }
 
 /// Batches are sorted by these fields in this order, which brings those of a topic, and of its shards, together.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct SampledBatch {
-    topic: Uuid,
-    shard: u32,
-    bytes: u64,
+pub(super) struct SampledBatch {
+    pub(super) topic: Uuid,
+    pub(super) shard: u32,
+    pub(super) bytes: u64,
 }
 
 impl ProduceSample {
@@ -141,11 +141,14 @@ impl ProduceSample {
             && let Some(shard) = topic.shard(partition.id().index)
             && let Some(leader) = cluster.membership.leader(shard)
         {
-            let prices = || cluster.membership.view().map(|view| Prices::of(config, &view)).unwrap_or_default();
-            let new = || Mutex::new(AutoChoices::new(Duration::from_millis(config.cluster.auto_average_ms)));
-            let uses_bucket = self.load.auto.get_or_init(new).lock().uses_bucket(shard, leader.epoch, prices);
+            let averaged = Duration::from_millis(config.cluster.auto_average_ms);
+            let uses_bucket = {
+                let mut auto = self.load.auto.get_or_init(|| Mutex::new(AutoChoices::new(averaged))).lock();
+                auto.advance(|| Prices::current(services));
+                auto.uses_bucket(shard, leader.epoch, topic.id)
+            };
             partition.bypass_journal(uses_bucket);
-            self.auto_batches.push((shard, bytes));
+            self.auto_batches.push(SampledBatch { topic: topic.id, shard, bytes });
         } else if self.load.auto.get().is_some() {
             // The topic may have had `auto` before.
             partition.bypass_journal(false);

@@ -63,7 +63,10 @@ pub fn advise(services: &Services) -> Vec<(TopicName, Advice)> {
 pub fn auto_choices(services: &Services) -> Vec<AutoChoice> {
     let Some(auto) = services.clients.produce_load.auto.get() else { return Vec::new() };
     let membership = &services.cluster.membership;
-    auto.lock().choices(|shard, epoch| membership.leader(shard).is_some_and(|leader| leader.epoch == epoch))
+    let mut auto = auto.lock();
+    // Without records, nothing else would end the window.
+    auto.advance(|| Prices::current(services));
+    auto.choices(|shard, epoch| membership.leader(shard).is_some_and(|leader| leader.epoch == epoch))
 }
 
 fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &View) -> Vec<(TopicName, Advice)> {
@@ -117,6 +120,10 @@ struct Prices {
 }
 
 impl Prices {
+    fn current(services: &Services) -> Self {
+        services.cluster.membership.view().map(|view| Self::of(&services.config, &view)).unwrap_or_default()
+    }
+
     fn of(config: &Config, view: &View) -> Self {
         let zones: BTreeSet<_> = view.brokers.values().map(|broker| &broker.zone).collect();
         let is_free = config.cluster.url.as_ref().is_some_and(|url| url.starts_with("az://"));
