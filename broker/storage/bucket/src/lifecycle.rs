@@ -103,16 +103,23 @@ impl Shard {
             // An earlier owner or handle may have ended before the sweep learned of a replacement.
             self.context.objects.sweep.add_replacement(partition.number, 0..i64::MAX);
         }
-        let (generation, has_writes) = {
+
+        let generation;
+        let has_writes;
+        let is_new;
+        {
             let mut log = partition.log.lock();
-            (log.start_opening(options)?, log.has_writes())
-        };
+            generation = log.start_opening(options)?;
+            has_writes = log.has_writes();
+            is_new = std::mem::take(&mut log.is_new);
+        }
+
         // Appends of the earlier handle become durable first, so that the returned end is durable.
         if has_writes || !partition.is_move_durable(made_by) {
             self.context.wait_durable().await?;
         }
         let handle = BucketPartitionHandle::new(self.context.clone(), partition, generation);
-        let state = self.preloaded.take_or_read(&handle, has_writes).await;
+        let state = if is_new { Ok(Vec::new()) } else { self.preloaded.take_or_read(&handle, has_writes).await };
         let state = self.context.health.state_read(handle.partition.number, state)?;
         let loaded = {
             let mut log = handle.partition.log.lock();

@@ -1,4 +1,5 @@
-//! Opening a shard: one scan over its headers returns all partitions.
+//! Opening a shard: one scan over its headers returns all partitions. An old shard has millions of them, so the writes
+//! from its journal are applied to the result, without a second scan.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -12,69 +13,127 @@ use super::keys::{self, PartitionNumber, ShardKey};
 use super::partition::{BucketPartition, BucketSegment};
 use super::registry::ShardPartitions;
 use super::rows::{Compacted, FORMAT_ROW, PartitionRow, SegmentRow, ShardRow};
+use super::writer::WriteOp;
 use super::{corrupt, unknown};
 
 /// The headers of a shard.
 #[derive(Default)]
-struct ShardHeaders {
+pub(super) struct ShardHeaders {
+    /// The latest time at which a header was written (cluster clock, ms since 1970; `i64::MIN` in a new shard).
+    pub(super) written_ms: i64,
     next_number: PartitionNumber,
     formats: HashSet<Feature>,
-    partitions: BTreeMap<PartitionNumber, (PartitionRow, Vec<BucketSegment>)>,
+    partitions: BTreeMap<PartitionNumber, PartitionRow>,
+    /// The segments of each partition, sorted by their starts.
+    segments: BTreeMap<PartitionNumber, Vec<BucketSegment>>,
 }
 
-/// Returns the partitions of a shard, and the latest time at which a header was written (cluster clock, ms since 1970;
-/// `i64::MIN` in a new shard).
-pub(super) async fn load_partitions(db: &Db) -> Result<(ShardPartitions, i64), StoreError> {
-    let mut headers = ShardHeaders::default();
-    let mut written_ms = i64::MIN;
-    let failed = |error: slatedb::Error| match error.kind() {
+fn scan_error(error: slatedb::Error) -> StoreError {
+    match error.kind() {
         slatedb::ErrorKind::Data => corrupt(format_args!("the headers of the shard cannot be read: {error}")),
         _ => unknown(format_args!("the headers of the shard cannot be read: {error}")),
-    };
-    let mut rows = db.scan_with_options(keys::header_range(), &scan_once_options()).await.map_err(failed)?;
-    while let Some(row) = rows.next().await.map_err(failed)? {
-        written_ms = written_ms.max(row.create_ts);
-        headers.add(&row.key, &row.value).ok_or_else(|| {
-            corrupt(format_args!(
-                "the shard has a header that this version does not support ({:02x?}); use the version that wrote it",
-                &row.key[..]
-            ))
-        })?;
     }
-    Ok((headers.into_partitions()?, written_ms))
+}
+
+fn unsupported(key: &[u8]) -> StoreError {
+    corrupt(format_args!(
+        "the shard has a header that this version does not support ({key:02x?}); use the version that wrote it"
+    ))
 }
 
 impl ShardHeaders {
-    /// Adds a row. Returns `None` for an unknown or misplaced one: a partition's row comes before those of its segments.
+    pub(super) async fn read(db: &Db) -> Result<Self, StoreError> {
+        let mut headers = Self { written_ms: i64::MIN, ..Self::default() };
+        let mut rows = db.scan_with_options(keys::header_range(), &scan_once_options()).await.map_err(scan_error)?;
+        while let Some(row) = rows.next().await.map_err(scan_error)? {
+            headers.written_ms = headers.written_ms.max(row.create_ts);
+            headers.add(&row.key, &row.value).ok_or_else(|| unsupported(&row.key))?;
+        }
+        Ok(headers)
+    }
+
+    /// Follows a write that the database gets after the scan.
+    pub(super) fn apply(&mut self, ops: &[WriteOp]) -> Result<(), StoreError> {
+        let range = keys::header_range();
+        for op in ops {
+            match op {
+                WriteOp::Put(key, value) if range.contains(key) => {
+                    self.add(key, value).ok_or_else(|| unsupported(key))?
+                }
+                WriteOp::Delete(key) if range.contains(key) => self.remove(key).ok_or_else(|| unsupported(key))?,
+                WriteOp::Put(..) | WriteOp::Delete(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds or replaces a row. Returns `None` for an unknown one.
     fn add(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         match ShardKey::parse(key)? {
             ShardKey::Shard => self.next_number = ShardRow::decode(value)?.next_number,
             ShardKey::Format(feature) => _ = self.formats.insert((FORMAT_ROW == value).then_some(feature)?),
-            ShardKey::Partition(number) => {
-                self.partitions.insert(number, (PartitionRow::decode(value)?, Vec::new()));
-            }
+            ShardKey::Partition(number) => _ = self.partitions.insert(number, PartitionRow::decode(value)?),
             ShardKey::Segment(number, start) => {
-                let row = SegmentRow::decode(value)?;
-                let (_, segments) = self.partitions.get_mut(&number)?;
-                segments.push(BucketSegment { start, row });
+                self.add_segment(number, BucketSegment { start, row: SegmentRow::decode(value)? });
             }
-            // Opening a shard has removed the members of its last owner.
-            ShardKey::JournalMembers | ShardKey::State(_) | ShardKey::Batch(..) | ShardKey::Object(_) => return None,
+            // The recovery of the journal reads and removes this row.
+            ShardKey::JournalMembers => {}
+            ShardKey::State(_) | ShardKey::Batch(..) | ShardKey::Object(_) => return None,
         }
         Some(())
     }
 
-    fn into_partitions(self) -> Result<ShardPartitions, StoreError> {
+    fn add_segment(&mut self, number: PartitionNumber, segment: BucketSegment) {
+        let segments = self.segments.entry(number).or_default();
+        if segments.last().is_none_or(|last| last.start < segment.start) {
+            segments.push(segment);
+            return;
+        }
+
+        match segments.binary_search_by_key(&segment.start, |known| known.start) {
+            Ok(index) => segments[index] = segment,
+            Err(index) => segments.insert(index, segment),
+        }
+    }
+
+    /// Removes a row, if it exists. Returns `None` for a kind of row that is never removed.
+    fn remove(&mut self, key: &[u8]) -> Option<()> {
+        match ShardKey::parse(key)? {
+            ShardKey::Partition(number) => _ = self.partitions.remove(&number),
+            ShardKey::Segment(number, start) => {
+                let segments = self.segments.entry(number).or_default();
+                if let Ok(index) = segments.binary_search_by_key(&start, |known| known.start) {
+                    segments.remove(index);
+                }
+            }
+            ShardKey::JournalMembers => {}
+            ShardKey::Shard | ShardKey::Format(_) | ShardKey::State(_) | ShardKey::Batch(..) | ShardKey::Object(_) => {
+                return None;
+            }
+        }
+        Some(())
+    }
+
+    pub(super) fn into_partitions(mut self) -> Result<ShardPartitions, StoreError> {
+        for (number, segments) in &self.segments {
+            if !segments.is_empty() && !self.partitions.contains_key(number) {
+                return Err(corrupt(format_args!("partition number {number} has segments, but no header")));
+            }
+        }
+
         let mut partitions = ShardPartitions {
             next_number: self.next_number,
             loaded: true,
             formats: self.formats.clone(),
             ..ShardPartitions::default()
         };
-        for (number, (row, mut segments)) in self.partitions {
+        for (number, row) in self.partitions {
             if number >= self.next_number {
                 return Err(corrupt(format_args!("partition number {number} was never assigned")));
             }
+
+            let mut segments = self.segments.remove(&number).unwrap_or_default();
+            segments.shrink_to_fit();
             let damage = find_damage(&row, &segments);
             if let Some(open) = segments.last_mut() {
                 open.row.compacted = Compacted::Never;
@@ -168,10 +227,29 @@ mod tests {
     }
 
     #[test]
+    fn recovered_writes_change_the_scanned_headers() {
+        let mut changed = headers(&[segment(0, 5), segment(5, 9), segment(9, 10)]);
+        let mut ops = vec![WriteOp::Delete(keys::segment(0, 0)), WriteOp::Delete(keys::state(0, b"other"))];
+        let expected = [segment(5, 7), segment(7, 9), segment(9, 12), segment(12, 13)];
+        ops.extend(expected.iter().map(|segment| segment.put_op(0, RowMoves::default())));
+        changed.apply(&ops).expect("known");
+        assert_eq!(changed.segments, headers(&expected).segments);
+    }
+
+    #[test]
+    fn partition_is_removed_only_with_its_segments() {
+        let ops = [WriteOp::Delete(keys::partition(0)), WriteOp::Delete(keys::segment(0, 0))];
+        for (count, left) in [(0, Some(1)), (1, None), (2, Some(0))] {
+            let mut headers = headers(&[segment(0, 5)]);
+            headers.apply(&ops[..count]).expect("known");
+            assert_eq!(headers.into_partitions().ok().map(|partitions| partitions.by_id.len()), left);
+        }
+    }
+
+    #[test]
     fn unknown_or_misplaced_headers_are_refused() {
         let mut headers = headers(&[segment(0, 5)]);
         assert_eq!(headers.add(b"\0\0\0\0\0\x02", b""), None);
-        assert_eq!(headers.add(&keys::segment(3, 0), &segment(0, 5).row.encode()), None);
         assert_eq!(headers.add(&keys::partition(0), b"\x09"), None);
         headers.add(&keys::partition(1), &partition_row().encode()).expect("known");
         assert!(headers.into_partitions().is_err(), "a number that was never assigned");

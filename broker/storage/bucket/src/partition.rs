@@ -82,6 +82,8 @@ pub(super) struct PartitionLog {
     pub(super) bypasses_journal: bool,
     /// A write was sent since the shard was opened.
     has_writes: bool,
+    /// The partition was created by this owner and has never been opened, so it has no stored state.
+    pub(super) is_new: bool,
     /// Replacements of foreign segments whose batches SlateDB may still lack. Scans have to wait for them.
     pub(super) unwritten_replacements: usize,
     /// Whether the segments with these starts have all their bytes, see [`super::gaps`].
@@ -126,6 +128,7 @@ impl BucketPartition {
             is_left_out: false,
             bypasses_journal: false,
             has_writes: false,
+            is_new: false,
             unwritten_replacements: 0,
             counted_segments: HashMap::new(),
         };
@@ -151,7 +154,9 @@ impl BucketPartition {
         let row = PartitionRow { id, aside: false, log_start: 0, moves: RowMoves::default() };
         let ops = [WriteOp::Put(keys::partition(number), row.encode()), segment.put_op(number, row.moves)];
         let mut partition = Self::new(number, row, vec![segment], None);
-        partition.log.get_mut().has_writes = true;
+        let log = partition.log.get_mut();
+        log.has_writes = true;
+        log.is_new = true;
         (partition, ops)
     }
 
@@ -349,7 +354,7 @@ impl PartitionLog {
         prefix: SegmentPrefix,
     ) -> AppendOps {
         if self.must_roll(bytes.len() as u64, batch.last_offset, prefix, now_ms) {
-            self.segments.push(BucketSegment::empty(batch.base_offset, prefix));
+            self.push_segment(BucketSegment::empty(batch.base_offset, prefix));
         }
         let segment = self.open_segment(prefix);
         // A segment gets its prefix with its first batch.
@@ -369,6 +374,14 @@ impl PartitionLog {
         let append = AppendOps { ops, end: segment.row.end, bytes: bytes.len() };
         self.tail.push(batch.last_offset, bytes);
         append
+    }
+
+    /// The segments are most of an old shard's memory, so their list grows by an eighth instead of doubling.
+    fn push_segment(&mut self, segment: BucketSegment) {
+        if self.segments.len() == self.segments.capacity() {
+            self.segments.reserve_exact(self.segments.len() / 8 + 1);
+        }
+        self.segments.push(segment);
     }
 
     fn open_segment(&mut self, prefix: SegmentPrefix) -> &mut BucketSegment {
@@ -407,7 +420,7 @@ impl PartitionLog {
     pub(super) fn roll(&mut self, number: PartitionNumber) -> Option<WriteOp> {
         let open = self.segments.last().filter(|open| open.row.bytes > 0)?;
         let segment = BucketSegment::empty(open.row.end, open.row.prefix);
-        self.segments.push(segment);
+        self.push_segment(segment);
         Some(segment.put_op(number, self.moves))
     }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Either, Shared, select};
+use futures_util::future::{BoxFuture, Either, Shared, select, try_join};
 use lockgate_bucket::Bucket;
 use lockgate_common::features::Feature;
 use lockgate_log::store::StoreError;
@@ -33,9 +33,9 @@ use super::database_store::DatabaseStore;
 use super::floor::run_floor;
 use super::flusher::{run_flusher, run_memtable_flusher};
 use super::integrity::{check_complete, name_damage, read_manifest};
-use super::journal::recover;
+use super::journal::{read_journal, recover};
 use super::keys::{self, SegmentPrefixExtractor};
-use super::load::load_partitions;
+use super::load::ShardHeaders;
 use super::merges::ShardMerges;
 use super::merges::polls::MergePolls;
 use super::moves::ShardMoves;
@@ -123,14 +123,22 @@ impl Shard {
         let writer_epoch = db.manifest().writer_epoch();
         let epoch = i32::try_from(writer_epoch)
             .map_err(|_| rejected("the shard's writer epoch exceeds the largest leader epoch"))?;
-        let recovering = async {
+
+        let reading = async {
             warm_headers(&db).await;
-            recover(&db, number, clock, journal.as_deref(), settings.open_timeout).await
+            try_join(read_journal(&db, number, journal.as_deref(), settings.open_timeout), ShardHeaders::read(&db))
+                .await
         };
         // The timeout is longer than the wait for journal members, so that the error names them and not the bucket.
-        progress.watch(number, 2 * settings.open_timeout, recovering).await??;
-        let (partitions, written_ms) = progress.watch(number, settings.open_timeout, load_partitions(&db)).await??;
-        clock.observe(written_ms).map_err(|error| unknown(format_args!("shard {number}: {error}")))?;
+        let (writes, mut headers) = progress.watch(number, 2 * settings.open_timeout, reading).await??;
+
+        // SlateDB refuses writes with an earlier time than the last one.
+        clock.observe(headers.written_ms).map_err(|error| unknown(format_args!("shard {number}: {error}")))?;
+        if let Some(writes) = writes {
+            progress.watch(number, settings.open_timeout, recover(&db, number, clock, writes, &mut headers)).await??;
+        }
+        let partitions = headers.into_partitions()?;
+
         let objects = DataObjects::new(
             bucket.store.clone(),
             &shard_path(bucket, number),

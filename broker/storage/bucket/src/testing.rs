@@ -61,6 +61,8 @@ pub struct TestStore {
     refusals: AtomicUsize,
     refused: Mutex<BTreeMap<Path, usize>>,
     pub puts: AtomicUsize,
+    /// Reads of SlateDB's data files.
+    pub file_reads: AtomicUsize,
 }
 
 impl TestStore {
@@ -77,6 +79,7 @@ impl TestStore {
             refusals: AtomicUsize::new(0),
             refused: Mutex::default(),
             puts: AtomicUsize::new(0),
+            file_reads: AtomicUsize::new(0),
         })
     }
 
@@ -128,6 +131,12 @@ impl TestStore {
         *times += 1;
         let source = "409 ConditionalRequestConflict".into();
         Err(Error::AlreadyExists { path: location.to_string(), source })
+    }
+
+    fn count_read(&self, location: &Path) {
+        if location.as_ref().contains("/compacted/") {
+            self.file_reads.fetch_add(1, Ordering::SeqCst);
+        }
     }
 
     fn check(&self) -> Result<()> {
@@ -226,11 +235,13 @@ impl ObjectStore for TestStore {
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         self.wait_and_check().await?;
+        self.count_read(location);
         self.inner.get_opts(location, options).await
     }
 
     async fn get_ranges(&self, location: &Path, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
         self.wait_and_check().await?;
+        self.count_read(location);
         self.inner.get_ranges(location, ranges).await
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{BufMut, BytesMut};
 use futures_util::stream::{self, BoxStream, SelectAll};
@@ -13,6 +14,7 @@ use futures_util::{FutureExt, StreamExt};
 use lockgate_cluster_state::journal::Sequence;
 use lockgate_common::limits::{PEER_FRAME_BYTES, PEER_REQUEST_BYTES};
 use lockgate_common::ticks::sleep_about;
+use lockgate_store_bucket::{pack_write, unpack_write};
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -46,10 +48,11 @@ type Listeners = Mutex<BTreeMap<u64, Listener>>;
 pub(super) async fn run_owner(socket: impl AsyncRead + AsyncWrite, new_streams: mpsc::UnboundedReceiver<NewStream>) {
     let (reader, writer) = tokio::io::split(socket);
     let listeners = Listeners::default();
+    let member_unpacks = AtomicBool::new(false);
     let ended = tokio::select! {
         biased;
-        ended = send_requests(writer, new_streams, &listeners) => ended,
-        ended = receive_answers(reader, &listeners) => ended,
+        ended = send_requests(writer, new_streams, &listeners, &member_unpacks) => ended,
+        ended = receive_answers(reader, &listeners, &member_unpacks) => ended,
     };
     if let Err(error) = ended {
         for listener in listeners.into_inner().into_values() {
@@ -62,6 +65,7 @@ async fn send_requests(
     mut socket: impl AsyncWrite + Unpin,
     mut new_streams: mpsc::UnboundedReceiver<NewStream>,
     listeners: &Listeners,
+    member_unpacks: &AtomicBool,
 ) -> io::Result<()> {
     let pings = stream::repeat(()).then(|()| sleep_about(PING_INTERVAL)).map(|()| OwnerFrame::default());
     let mut frames = SelectAll::from_iter([pings.boxed()]);
@@ -75,7 +79,7 @@ async fn send_requests(
                 id += 1;
                 listeners.lock().insert(id, listener);
                 let requests = requests.map(Some).chain(stream::iter([None]));
-                frames.push(requests.map(move |request| OwnerFrame { id, request }).boxed());
+                frames.push(requests.map(move |request| owner_frame(id, request, member_unpacks)).boxed());
             }
             Some(first) = frames.next() => {
                 put_frame(&mut output, &first);
@@ -90,14 +94,43 @@ async fn send_requests(
     }
 }
 
-async fn receive_answers(mut socket: impl AsyncRead + Unpin, listeners: &Listeners) -> io::Result<()> {
+fn owner_frame(id: u64, mut request: Option<KeepWritesRequest>, member_unpacks: &AtomicBool) -> OwnerFrame {
+    let is_packed = member_unpacks.load(Ordering::Relaxed) && request.as_mut().is_some_and(pack);
+    OwnerFrame { id, request, is_packed }
+}
+
+/// Packs all writes of the request or none, and returns whether it did.
+fn pack(request: &mut KeepWritesRequest) -> bool {
+    let packed: Option<Vec<_>> = request.writes.iter().map(|numbered| pack_write(&numbered.write)).collect();
+    let Some(packed) = packed else { return false };
+
+    for (numbered, packed) in request.writes.iter_mut().zip(packed) {
+        numbered.write = packed;
+    }
+    true
+}
+
+fn unpack(request: &mut KeepWritesRequest) -> io::Result<()> {
+    for numbered in &mut request.writes {
+        numbered.write = unpack_write(&numbered.write).ok_or(io::ErrorKind::InvalidData)?;
+    }
+    Ok(())
+}
+
+async fn receive_answers(
+    mut socket: impl AsyncRead + Unpin,
+    listeners: &Listeners,
+    member_unpacks: &AtomicBool,
+) -> io::Result<()> {
     let mut input = FrameReader::new();
     let mut timer = pin!(sleep(PING_TIMEOUT));
     loop {
         in_time(timer.as_mut(), input.read(&mut socket)).await?;
         let mut listeners = listeners.lock();
-        while let Some(MemberFrame { id, held, ended }) = input.next()? {
-            if let Some(reason) = ended {
+        while let Some(MemberFrame { id, held, ended, unpacks }) = input.next()? {
+            if unpacks {
+                member_unpacks.store(true, Ordering::Relaxed);
+            } else if let Some(reason) = ended {
                 if let Some(listener) = listeners.remove(&id) {
                     _ = listener.ended.send(reason);
                 }
@@ -114,6 +147,8 @@ pub(in crate::rpc) async fn run_member(
     keeper: Arc<JournalKeeper>,
 ) -> io::Result<()> {
     let mut member = Member { keeper, streams: BTreeMap::new(), output: Vec::new() };
+    put_frame(&mut member.output, &MemberFrame { unpacks: true, ..MemberFrame::default() });
+
     let mut input = FrameReader::new();
     let mut timer = pin!(sleep(PING_TIMEOUT));
     let mut shrunk = Instant::now();
@@ -123,7 +158,10 @@ pub(in crate::rpc) async fn run_member(
             input.read(&mut socket).await
         };
         in_time(timer.as_mut(), exchange).await?;
-        while let Some(OwnerFrame { id, request }) = input.next()? {
+        while let Some(OwnerFrame { id, mut request, is_packed }) = input.next()? {
+            if is_packed && let Some(request) = &mut request {
+                unpack(request)?;
+            }
             if let Err(refusal) = member.answer(id, request) {
                 member.end(id, &refusal);
             }
@@ -148,7 +186,7 @@ impl Member {
         let request = request.ok_or_else(|| Status::cancelled(CLOSED))?;
         if let Some(stream) = self.streams.get(&id) {
             let held = self.keeper.keep(&stream.membership, request)?;
-            put_frame(&mut self.output, &MemberFrame { id, held, ended: None });
+            put_frame(&mut self.output, &MemberFrame { id, held, ..MemberFrame::default() });
         } else {
             self.streams.insert(id, self.keeper.clone().accept(request)?);
         }
@@ -165,7 +203,10 @@ impl Member {
 
     fn end(&mut self, id: u64, reason: &Status) {
         self.streams.remove(&id);
-        put_frame(&mut self.output, &MemberFrame { id, held: 0, ended: Some(reason.message().to_owned()) });
+        put_frame(
+            &mut self.output,
+            &MemberFrame { id, ended: Some(reason.message().to_owned()), ..MemberFrame::default() },
+        );
     }
 }
 
@@ -261,7 +302,11 @@ mod tests {
             let write =
                 JournalWrite { sequence: random.random(), write: vec![id as u8; random.random_range(0..500)].into() };
             let request = KeepWritesRequest { writes: vec![write; random.random_range(0..3)], ..Default::default() };
-            sent.push(OwnerFrame { id, request: random.random_bool(0.9).then_some(request) });
+            sent.push(OwnerFrame {
+                id,
+                request: random.random_bool(0.9).then_some(request),
+                is_packed: random.random(),
+            });
         }
         let mut bytes = Vec::new();
         for frame in &sent {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::TryStreamExt;
 use futures_util::future::BoxFuture;
 use lockgate_log::store::{Offset, StoreError};
 use object_store::path::Path;
@@ -19,8 +20,8 @@ use super::super::keys::{self, PartitionNumber, SegmentPrefix, ShardKey};
 use super::super::objects::layout::{ObjectId, ObjectName, ObjectRow};
 use super::super::reading::read_error;
 use super::super::shard::{Shard, shard_path};
+use super::super::unknown;
 use super::super::writer::WriteCallback;
-use super::segments::list_objects;
 use super::snapshot::{file_path, list};
 
 /// A scan of the rows of data objects reads this much ahead in each file (bytes).
@@ -186,32 +187,66 @@ impl Shard {
         let named = manifest.all_sst_views().map(|view| file_path(&path, view.sst.id));
         let mut missing: BTreeSet<_> =
             named.filter(|file| !files.contains_key(file)).take(MAX_MISSING_OBJECTS).collect();
-        let objects = list_objects(bucket, &shard.objects.folder).await?;
+
         let mut prefixes = BTreeSet::<SegmentPrefix>::new();
         for partition in shard.registry.all() {
             prefixes.extend(partition.log.lock().segments.iter().map(|segment| segment.row.prefix));
         }
-        let options = ScanOptions::default().with_read_ahead_bytes(READ_AHEAD_BYTES).with_cache_blocks(false);
+
         let mut result = Ok(());
         for prefix in prefixes {
-            let [first, last] = [ObjectId::from_bits(0), last].map(|id| keys::object(ObjectName { prefix, id }));
-            let scan = async {
-                let mut rows = shard.db.scan_with_options(first..=last, &options).await?;
-                while let Some(row) = rows.next().await?.filter(|_| missing.len() < MAX_MISSING_OBJECTS) {
-                    if let Some(ShardKey::Object(name)) = ShardKey::parse(&row.key)
-                        && !objects.contains_key(&name)
-                        && let Some(ObjectRow { runs }) = ObjectRow::decode(&row.value)
-                        && runs.iter().any(|run| !shard.registry.read().is_deleted(run.partition, run.last_offset))
-                    {
-                        missing.insert(shard.objects.path(name));
-                    }
-                }
-                Ok(())
-            };
-            result = result.and(scan.await.map_err(read_error));
+            result = result.and(self.find_missing_data_objects(ObjectName { prefix, id: last }, &mut missing).await);
         }
         // A missing file fails the scan of its prefix.
         if missing.is_empty() { result.map(|()| missing) } else { Ok(missing) }
+    }
+
+    /// Adds the missing data objects under the prefix of `last`, up to that one.
+    async fn find_missing_data_objects(
+        &self,
+        last: ObjectName,
+        missing: &mut BTreeSet<Path>,
+    ) -> Result<(), StoreError> {
+        let shard = &self.context;
+        let first = ObjectName { id: ObjectId::from_bits(0), ..last };
+        let options = ScanOptions::default().with_read_ahead_bytes(READ_AHEAD_BYTES).with_cache_blocks(false);
+        let mut rows =
+            shard.db.scan_with_options(keys::object(first)..=keys::object(last), &options).await.map_err(read_error)?;
+
+        // A listing is a paid request, and many prefixes have no data objects.
+        let mut next = rows.next().await.map_err(read_error)?;
+        if next.is_none() {
+            return Ok(());
+        }
+
+        let stored = self.list_data_objects(last.prefix).await?;
+        while let Some(row) = next
+            && missing.len() < MAX_MISSING_OBJECTS
+        {
+            if let Some(ShardKey::Object(name)) = ShardKey::parse(&row.key)
+                && !stored.contains(&name.id)
+                && let Some(ObjectRow { runs }) = ObjectRow::decode(&row.value)
+                && runs.iter().any(|run| !shard.registry.read().is_deleted(run.partition, run.last_offset))
+            {
+                missing.insert(shard.objects.path(name));
+            }
+            next = rows.next().await.map_err(read_error)?;
+        }
+        Ok(())
+    }
+
+    /// Lists one prefix, because the objects of all prefixes may need too much memory.
+    async fn list_data_objects(&self, prefix: SegmentPrefix) -> Result<BTreeSet<ObjectId>, StoreError> {
+        let objects = &self.context.objects;
+        let mut listing = objects.store.list(Some(&ObjectName::folder_of(prefix, &objects.folder)));
+
+        let mut ids = BTreeSet::new();
+        while let Some(object) = listing.try_next().await.map_err(unknown)? {
+            if let Some(name) = ObjectName::parse(&objects.folder, &object.location) {
+                ids.insert(name.id);
+            }
+        }
+        Ok(ids)
     }
 
     /// Writes the headers and the memtable to new files, so that a repair loses nothing that the owner still has in memory.

@@ -49,9 +49,12 @@ pub(crate) struct ObjectName {
 impl ObjectName {
     /// The object's path. Ids have leading zeros, so that listings are in their order.
     pub(crate) fn path(self, folder: &Path) -> Path {
-        let Self { prefix, id } = self;
-        let prefix = format!("{}-{}", prefix.class.byte(), prefix.time_span);
-        folder.clone().join(prefix).join(format!("{:010}-{:010}", id.epoch, id.counter))
+        Self::folder_of(self.prefix, folder).join(format!("{:010}-{:010}", self.id.epoch, self.id.counter))
+    }
+
+    /// The folder of a prefix's objects, within that of all objects.
+    pub(crate) fn folder_of(prefix: SegmentPrefix, folder: &Path) -> Path {
+        folder.clone().join(format!("{}-{}", prefix.class.byte(), prefix.time_span))
     }
 
     /// Parses a path. Returns `None` unless [`path`](Self::path) returns exactly this one.

@@ -1,6 +1,7 @@
 //! The state of partitions that is read when their shard is opened.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -62,4 +63,23 @@ async fn preloaded_state_is_complete_and_needs_no_request() {
     shard.preload_state().await;
     store_state(&shard, id, &[7]).await;
     assert_state(&shard, id, &[7]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn checkpoint_reads_nothing_back() {
+    let objects = TestStore::new(ConditionalWrites::Honored);
+    let shard = open(&bucket_on(objects.clone())).await;
+    let store = store_of(shard.clone());
+    let id = new_id();
+    store.create(id, options(1 << 20)).await.expect("created");
+    let (partition, _) = store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+
+    let producers: Vec<_> = (0..=100).collect();
+    partition.checkpoint(0, state(&producers[..100])).await.expect("stored");
+    shard.flush_memory().await.expect("flushed");
+    partition.checkpoint(0, state(&producers[1..])).await.expect("stored");
+    assert_eq!(objects.file_reads.load(Ordering::SeqCst), 0);
+
+    assert_state(&shard, id, &producers[1..]).await;
+    assert_ne!(objects.file_reads.load(Ordering::SeqCst), 0, "the state was in a file");
 }

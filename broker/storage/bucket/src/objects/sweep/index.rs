@@ -57,14 +57,43 @@ struct LiveRuns {
     first_end: Offset,
 }
 
+struct IndexedObject {
+    counter: u32,
+    bytes: u32,
+}
+
+/// A shard may have millions of objects, and lists need less than half the memory of maps.
 #[derive(Default)]
 struct Block {
-    /// Bytes of each object, by its counter.
-    objects: BTreeMap<u32, u32>,
+    /// The objects, sorted by their counters.
+    objects: Vec<IndexedObject>,
     /// Whether the block has objects whose rows were not read yet.
     has_new_objects: bool,
-    live: BTreeMap<PartitionNumber, LiveRuns>,
+    live: Vec<(PartitionNumber, LiveRuns)>,
     dead_bytes: u64,
+}
+
+impl Block {
+    /// The position of an object, or else the position at which it belongs.
+    fn position(&self, name: ObjectName) -> Result<usize, usize> {
+        self.objects.binary_search_by_key(&name.id.counter, |object| object.counter)
+    }
+
+    fn set_live_runs(&mut self, objects: &[(ObjectName, Vec<ObjectRun>)]) {
+        let mut by_partition = BTreeMap::new();
+        for (name, runs) in objects {
+            let bytes = self.position(*name).map_or(0, |index| u64::from(self.objects[index].bytes));
+            self.dead_bytes += bytes.saturating_sub(runs.iter().map(|run| u64::from(run.bytes)).sum());
+
+            for run in runs {
+                let first = LiveRuns { offsets: run.offsets(), first_end: run.last_offset };
+                let live = by_partition.entry(run.partition).or_insert(first);
+                live.offsets = run.first_offset.min(*live.offsets.start())..=run.last_offset.max(*live.offsets.end());
+                live.first_end = live.first_end.min(run.last_offset);
+            }
+        }
+        self.live = by_partition.into_iter().collect();
+    }
 }
 
 #[derive(Default)]
@@ -84,17 +113,20 @@ fn block_start(name: ObjectName) -> ObjectName {
 impl ObjectIndex {
     pub(super) fn insert(&mut self, name: ObjectName, bytes: u32) {
         let block = self.blocks.entry(block_start(name)).or_default();
-        block.has_new_objects |= block.objects.insert(name.id.counter, bytes).is_none();
+        if let Err(index) = block.position(name) {
+            block.objects.insert(index, IndexedObject { counter: name.id.counter, bytes });
+            block.has_new_objects = true;
+        }
     }
 
     /// Removes an object, and returns its size.
     pub(super) fn remove(&mut self, name: ObjectName) -> Option<u32> {
         let block = self.blocks.get_mut(&block_start(name))?;
-        let bytes = block.objects.remove(&name.id.counter);
+        let removed = block.objects.remove(block.position(name).ok()?);
         if block.objects.is_empty() {
             self.blocks.remove(&block_start(name));
         }
-        bytes
+        Some(removed.bytes)
     }
 
     /// The blocks that may have a dead object, as ranges of whole blocks with the same prefix.
@@ -122,10 +154,12 @@ impl ObjectIndex {
     /// All objects of a range of whole blocks.
     pub(super) fn names(&self, blocks: &RangeInclusive<ObjectName>) -> Vec<ObjectName> {
         let blocks = self.blocks.range(blocks.clone());
-        blocks.flat_map(|(start, block)| block.objects.keys().map(|counter| with_counter(*start, *counter))).collect()
+        blocks
+            .flat_map(|(start, block)| block.objects.iter().map(|object| with_counter(*start, object.counter)))
+            .collect()
     }
 
-    /// Takes the live runs of all objects in a range of whole blocks.
+    /// Takes the live runs of all objects in a range of whole blocks, sorted by their names.
     pub(super) fn set_live_runs(
         &mut self,
         blocks: &RangeInclusive<ObjectName>,
@@ -134,15 +168,10 @@ impl ObjectIndex {
         for (_, block) in self.blocks.range_mut(blocks.clone()) {
             *block = Block { objects: std::mem::take(&mut block.objects), ..Block::default() };
         }
-        for (name, runs) in objects {
-            let Some(block) = self.blocks.get_mut(&block_start(name)) else { continue };
-            let bytes = block.objects.get(&name.id.counter).map_or(0, |bytes| u64::from(*bytes));
-            block.dead_bytes += bytes.saturating_sub(runs.iter().map(|run| u64::from(run.bytes)).sum());
-            for run in runs {
-                let first = LiveRuns { offsets: run.offsets(), first_end: run.last_offset };
-                let live = block.live.entry(run.partition).or_insert(first);
-                live.offsets = run.first_offset.min(*live.offsets.start())..=run.last_offset.max(*live.offsets.end());
-                live.first_end = live.first_end.min(run.last_offset);
+
+        for objects in objects.chunk_by(|(one, _), (other, _)| block_start(*one) == block_start(*other)) {
+            if let Some(block) = self.blocks.get_mut(&block_start(objects[0].0)) {
+                block.set_live_runs(objects);
             }
         }
     }
@@ -151,7 +180,7 @@ impl ObjectIndex {
         let mut usage = DataObjectUsage::default();
         for block in self.blocks.values() {
             usage.objects += block.objects.len() as u64;
-            usage.bytes += block.objects.values().map(|bytes| u64::from(*bytes)).sum::<u64>();
+            usage.bytes += block.objects.iter().map(|object| u64::from(object.bytes)).sum::<u64>();
             usage.dead_bytes += block.dead_bytes;
         }
         usage

@@ -67,7 +67,8 @@ trait SweptShard {
     /// Whether a batch is below a durable log start, or its partition is durably deleted.
     fn is_deleted(&self, partition: PartitionNumber, last_offset: Offset) -> bool;
 
-    async fn list(&self) -> Result<Vec<SizedObject>, StoreError>;
+    /// Passes each stored object to `found`. There may be millions.
+    async fn list(&self, found: impl FnMut(SizedObject)) -> Result<(), StoreError>;
 
     /// Reads the rows of the objects in a range. All of `names` have to be under one prefix.
     async fn rows(&self, names: RangeInclusive<ObjectName>) -> Result<BTreeMap<ObjectName, ObjectRow>, StoreError>;
@@ -177,17 +178,14 @@ impl Sweeper {
             self.replaced = OffsetRanges::default();
             return Ok(());
         }
-        let (listed, mut outcome) = match self.list_if_due(shard).await {
-            Ok(listed) => (listed, Ok(())),
-            Err(error) => (Vec::new(), Err(error)),
-        };
+
+        let mut outcome = self.list_if_due(shard).await;
         if !self.replaced.is_empty() {
             shard.write_rows(Vec::new()).await?;
         }
         // The bound is read before any row is: a row that is missing then will never be written.
         let bound = shard.last_durable();
-        let uploaded = self.uploaded.extract_if(.., |(name, _)| name.id <= bound);
-        for (name, bytes) in uploaded.chain(listed.into_iter().filter(|(name, _)| name.id <= bound)) {
+        for (name, bytes) in self.uploaded.extract_if(.., |(name, _)| name.id <= bound) {
             if !self.dead.contains_key(&name) {
                 self.index.insert(name, bytes);
             }
@@ -207,13 +205,20 @@ impl Sweeper {
         outcome
     }
 
-    async fn list_if_due(&mut self, shard: &impl SweptShard) -> Result<Vec<SizedObject>, StoreError> {
+    async fn list_if_due(&mut self, shard: &impl SweptShard) -> Result<(), StoreError> {
         if self.round < self.next_listing {
-            return Ok(Vec::new());
+            return Ok(());
         }
-        let listed = shard.list().await?;
+
+        let bound = shard.last_durable();
+        let listing = shard.list(|(name, bytes)| {
+            if name.id <= bound && !self.dead.contains_key(&name) {
+                self.index.insert(name, bytes);
+            }
+        });
+        listing.await?;
         self.next_listing = self.round.saturating_mul(LISTING_BACKOFF);
-        Ok(listed)
+        Ok(())
     }
 
     /// Decides about the known objects of adjacent blocks.

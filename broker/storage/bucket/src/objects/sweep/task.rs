@@ -139,16 +139,16 @@ impl SweptShard for OpenShard {
         self.shard.registry.read().is_deleted(partition, last_offset)
     }
 
-    async fn list(&self) -> Result<Vec<SizedObject>, StoreError> {
+    async fn list(&self, mut found: impl FnMut(SizedObject)) -> Result<(), StoreError> {
         let folder = &self.shard.objects.folder;
         let failed = |error: object_store::Error| rejected(format_args!("listing {folder} failed: {error}"));
         let mut listing = self.shard.objects.store.list(Some(folder));
-        let mut objects = Vec::new();
         while let Some(object) = listing.try_next().await.map_err(failed)? {
-            let bytes = u32::try_from(object.size).unwrap_or(u32::MAX);
-            objects.extend(ObjectName::parse(folder, &object.location).map(|name| (name, bytes)));
+            if let Some(name) = ObjectName::parse(folder, &object.location) {
+                found((name, u32::try_from(object.size).unwrap_or(u32::MAX)));
+            }
         }
-        Ok(objects)
+        Ok(())
     }
 
     async fn rows(&self, names: RangeInclusive<ObjectName>) -> Result<BTreeMap<ObjectName, ObjectRow>, StoreError> {

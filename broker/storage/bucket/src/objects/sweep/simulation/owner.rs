@@ -153,13 +153,17 @@ impl SweptShard for SimulatedShard<'_> {
         last_offset < log_starts[partition as usize]
     }
 
-    async fn list(&self) -> Result<Vec<SizedObject>, StoreError> {
+    async fn list(&self, mut found: impl FnMut(SizedObject)) -> Result<(), StoreError> {
         let list = || {
             let world = self.world.borrow();
             let objects = world.bucket.iter().filter(|_| !world.has(Mutation::NothingListed));
             objects.map(|(name, batches)| (*name, batches.iter().sum::<usize>() as u32)).collect()
         };
-        self.request(list).await
+        let listed: Vec<_> = self.request(list).await?;
+        for object in listed {
+            found(object);
+        }
+        Ok(())
     }
 
     async fn rows(&self, names: RangeInclusive<ObjectName>) -> Result<BTreeMap<ObjectName, ObjectRow>, StoreError> {

@@ -4,7 +4,9 @@
 //! belongs to the cluster.
 //!
 //! Order of a takeover: open the database, which fences the old owner; read the row; read the writes that the bucket lacks
-//! from a member; repeat them with their numbers; remove the row; and only then read the headers.
+//! from a member, and meanwhile the headers; repeat the writes with their numbers; and remove the row.
+
+mod packing;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +17,10 @@ use lockgate_log::store::StoreError;
 use slatedb::config::{FlushOptions, FlushType, WriteOptions};
 use slatedb::{Db, WriteBatch};
 
+pub use self::packing::{pack_write, unpack_write};
 use super::clock::ClusterClock;
-use super::cold::scan_once_options;
 use super::keys;
+use super::load::ShardHeaders;
 use super::reading::read_error;
 use super::shard::Shard;
 use super::writer::{WriteCallback, WriteOp, WriteRoute};
@@ -101,35 +104,44 @@ impl Shard {
     }
 }
 
-/// Repeats the writes of the previous owner that the bucket lacks, and removes its journal members.
+/// Reads the writes of the previous owner that the bucket lacks. Returns `None` if it had no journal members.
+pub(super) async fn read_journal(
+    db: &Db,
+    shard: u32,
+    reader: Option<&dyn JournalReader>,
+    member_timeout: Duration,
+) -> Result<Option<Vec<(u64, Bytes)>>, StoreError> {
+    let Some(members) = db.get(keys::journal_members()).await.map_err(read_error)? else { return Ok(None) };
+    let reader =
+        reader.ok_or_else(|| unknown(format_args!("shard {shard} has journal members; a broker has to open it")))?;
+
+    let last = db.subscribe().borrow().durable_seq;
+    let reading = tokio::time::timeout(member_timeout, reader.read(shard, db.manifest().writer_epoch(), members, last));
+    reading.await.map_err(|_| unknown("the journal members of the last owner are unreachable"))?.map(Some)
+}
+
+/// Repeats the writes of [`read_journal`] in the database and in its headers, and removes the journal members.
 pub(super) async fn recover(
     db: &Db,
     shard: u32,
     clock: &ClusterClock,
-    reader: Option<&dyn JournalReader>,
-    member_timeout: Duration,
+    writes: Vec<(u64, Bytes)>,
+    headers: &mut ShardHeaders,
 ) -> Result<(), StoreError> {
-    let Some(members) = db.get(keys::journal_members()).await.map_err(read_error)? else { return Ok(()) };
-    let reader =
-        reader.ok_or_else(|| unknown(format_args!("shard {shard} has journal members; a broker has to open it")))?;
     let failed = |error: slatedb::Error| unknown(format_args!("recovering the journal of shard {shard}: {error}"));
-    let last = db.subscribe().borrow().durable_seq;
-    let reading = tokio::time::timeout(member_timeout, reader.read(shard, db.manifest().writer_epoch(), members, last));
-    let writes = reading.await.map_err(|_| unknown("the journal members of the last owner are unreachable"))??;
     let count = writes.len();
-    // SlateDB refuses writes with an earlier time than the last one.
-    let observe = |ms| clock.observe(ms).map_err(|error| unknown(format_args!("shard {shard}: {error}")));
-    observe(newest_header_ms(db).await.map_err(read_error)?)?;
     for (sequence, write) in writes {
         let (written_ms, ops) = decode_write(write).ok_or_else(|| {
             corrupt(format_args!("write {sequence} from a journal member of shard {shard} is damaged"))
         })?;
-        observe(written_ms)?;
+        clock.observe(written_ms).map_err(|error| unknown(format_args!("shard {shard}: {error}")))?;
+        headers.apply(&ops)?;
         // A write is empty if it changed only partitions that the bucket acknowledges.
         if !ops.is_empty() {
             db.write_with_options(batch(ops), &WriteOptions { seqnum: sequence }).await.map_err(failed)?;
         }
     }
+
     let mut ops = vec![WriteOp::Delete(keys::journal_members())];
     // The next owner learns the time of this write from the headers, where a deletion leaves none.
     if let Some(row) = db.get(keys::shard()).await.map_err(read_error)? {
@@ -140,15 +152,6 @@ pub(super) async fn recover(
     removed.await_durable().await.map_err(failed)?;
     tracing::info!(shard, writes = count, "journal recovered");
     Ok(())
-}
-
-async fn newest_header_ms(db: &Db) -> Result<i64, slatedb::Error> {
-    let mut rows = db.scan_with_options(keys::header_range(), &scan_once_options()).await?;
-    let mut newest = i64::MIN;
-    while let Some(row) = rows.next().await? {
-        newest = newest.max(row.create_ts);
-    }
-    Ok(newest)
 }
 
 pub(super) fn batch(ops: Vec<WriteOp>) -> WriteBatch {
@@ -201,8 +204,12 @@ pub(super) fn decode_write(mut write: Bytes) -> Option<(i64, Vec<WriteOp>)> {
     Some((written_ms, ops))
 }
 
-/// Checks that any bytes are refused, or are exactly what [`encode_write`] returns.
+/// Checks that any bytes are refused, or are exactly what [`encode_write`] returns, and that packing loses nothing.
 pub fn fuzz_journal_write(input: &[u8]) {
+    _ = unpack_write(input);
+    if let Some(packed) = pack_write(input) {
+        assert_eq!(unpack_write(&packed).as_deref(), Some(input));
+    }
     if let Some((written_ms, ops)) = decode_write(Bytes::copy_from_slice(input)) {
         assert_eq!(encode_write(written_ms, ops.iter()), input);
     }

@@ -1,0 +1,351 @@
+//! A shorter form of a journal's writes, for the network between zones.
+//!
+//! The rows beside a small batch are as large as the batch, and repeat its offset, time and sequence number. So each number is
+//! sent as its difference from a guess. Records are copied, and not compressed: their size on the network tells nothing of them.
+//!
+//! A packed write has its time, and for each change the index of a [`Layout`], the lengths, the differences, and the remaining
+//! bytes. Differences come in groups of eight, after a byte that marks those that are not zero. Numbers are zigzag varints.
+//!
+//! Invariant: unpacking returns the same bytes, also for a row that differs from its layout. Brokers of different releases must
+//! have the same layouts, so they never change.
+
+use bytes::{Buf, BufMut, Bytes};
+
+use self::Guess::{Near, Next, Usually};
+use self::Quantity::{Offset, Partition, Prefix, Producer, Sequence, Time};
+use super::DELETED;
+use crate::keys::ShardKey;
+
+/// A write whose changes are larger on average would gain too little for the time that copying it takes (bytes).
+const MAX_AVERAGE_CHANGE: usize = 4 << 10;
+const FIELDS_IN_GROUP: usize = 8;
+
+#[derive(Clone, Copy)]
+enum Quantity {
+    Prefix,
+    Partition,
+    Offset,
+    Time,
+    Producer,
+    Sequence,
+}
+
+#[derive(Clone, Copy)]
+enum Guess {
+    Usually(i64),
+    /// The field is close to the quantity's last value.
+    Near(Quantity),
+    /// The field is close to the quantity's last value, and replaces it.
+    Next(Quantity),
+}
+
+/// The width of a big-endian number (bytes), and its guess.
+type Field = (usize, Guess);
+
+/// The numbers at the start of a key with its value.
+struct Layout {
+    /// The length of the key, unless it is sent.
+    key_len: Option<usize>,
+    fields: &'static [Field],
+}
+
+const LAYOUTS: [Layout; 4] = [
+    Layout { key_len: None, fields: &[] },
+    Layout { key_len: Some(17), fields: BATCH },
+    Layout { key_len: Some(18), fields: SEGMENT },
+    Layout { key_len: Some(19), fields: PRODUCER_STATE },
+];
+
+const BATCH: &[Field] = &[
+    (5, Next(Prefix)),
+    (4, Next(Partition)),
+    (8, Next(Offset)), // last offset
+    (8, Next(Offset)), // base offset
+    (4, Usually(0)),   // length
+    (4, Usually(0)),   // leader epoch
+    (1, Usually(2)),   // magic
+    (4, Usually(0)),   // CRC
+    (2, Usually(0)),   // attributes
+    (4, Usually(0)),   // last offset delta
+    (8, Next(Time)),   // base timestamp
+    (8, Next(Time)),   // largest timestamp
+    (8, Next(Producer)),
+    (2, Usually(0)), // producer epoch
+    (4, Next(Sequence)),
+    (4, Usually(1)), // records
+];
+
+const SEGMENT: &[Field] = &[
+    (6, Usually(2)), // kind of key
+    (4, Near(Partition)),
+    (8, Near(Offset)), // start
+    (1, Usually(1)),   // version
+    (5, Near(Prefix)),
+    (8, Near(Offset)), // end
+    (8, Usually(0)),   // bytes
+    (8, Near(Time)),   // largest timestamp
+    (8, Near(Time)),   // first append
+];
+
+const PRODUCER_STATE: &[Field] = &[
+    (6, Usually(3)), // kind of key
+    (4, Near(Partition)),
+    (1, Usually(b'p' as i64)),
+    (8, Near(Producer)),
+    (1, Usually(1)),     // version of the row
+    (8, Near(Offset)),   // end
+    (1, Usually(2)),     // version of the state
+    (2, Usually(0)),     // producer epoch
+    (8, Near(Time)),     // last seen
+    (4, Near(Sequence)), // contiguous sequences
+    // Each of the last five batches has its first sequence number, last offset delta, base offset and timestamp.
+    (1, Usually(5)),
+    (4, Near(Sequence)),
+    (4, Usually(0)),
+    (8, Near(Offset)),
+    (8, Near(Time)),
+    (4, Near(Sequence)),
+    (4, Usually(0)),
+    (8, Near(Offset)),
+    (8, Near(Time)),
+    (4, Near(Sequence)),
+    (4, Usually(0)),
+    (8, Near(Offset)),
+    (8, Near(Time)),
+    (4, Near(Sequence)),
+    (4, Usually(0)),
+    (8, Near(Offset)),
+    (8, Near(Time)),
+    (4, Near(Sequence)),
+    (4, Usually(0)),
+    (8, Near(Offset)),
+    (8, Near(Time)),
+    (4, Usually(-1)), // coordinator epoch
+    (8, Usually(-1)), // open transaction
+];
+
+impl Layout {
+    fn index_for(key: &[u8]) -> usize {
+        let index = match ShardKey::parse(key) {
+            Some(ShardKey::Batch(..)) => 1,
+            Some(ShardKey::Segment(..)) => 2,
+            Some(ShardKey::State(_)) => 3,
+            _ => 0,
+        };
+        if LAYOUTS[index].key_len == Some(key.len()) { index } else { 0 }
+    }
+
+    /// The fields that fit into a row of this length.
+    fn fields_in(&self, len: usize) -> &'static [Field] {
+        let mut end = 0;
+        for (index, (width, _)) in self.fields.iter().enumerate() {
+            end += width;
+            if end > len {
+                return &self.fields[..index];
+            }
+        }
+        self.fields
+    }
+}
+
+/// The last value of each [`Quantity`] in one write.
+struct LastValues([i64; 6]);
+
+impl LastValues {
+    fn at(written_ms: i64) -> Self {
+        let mut values = [0; 6];
+        values[Time as usize] = written_ms;
+        Self(values)
+    }
+
+    fn guess(&self, guess: Guess) -> i64 {
+        match guess {
+            Usually(value) => value,
+            Near(quantity) | Next(quantity) => self.0[quantity as usize],
+        }
+    }
+
+    fn learn(&mut self, guess: Guess, value: i64) {
+        if let Next(quantity) = guess {
+            self.0[quantity as usize] = value;
+        }
+    }
+}
+
+/// One change in the result of [`super::encode_write`].
+struct Change<'a> {
+    key_len: usize,
+    value_len: u32,
+    /// The key, followed by the value.
+    row: &'a [u8],
+}
+
+fn row_len(key_len: usize, value_len: u32) -> usize {
+    if value_len == DELETED { key_len } else { key_len + value_len as usize }
+}
+
+/// Packs an encoded write. Returns `None` if that is not worthwhile, or if the bytes are not a write.
+pub fn pack_write(write: &[u8]) -> Option<Bytes> {
+    let mut rest = write;
+    let written_ms = rest.try_get_i64().ok()?;
+    let mut changes = Vec::new();
+    while !rest.is_empty() {
+        let key_len = rest.try_get_u32().ok()? as usize;
+        let value_len = rest.try_get_u32().ok()?;
+        changes.push(Change { key_len, value_len, row: rest.split_off(..row_len(key_len, value_len))? });
+    }
+    if write.len() > changes.len().max(1) * MAX_AVERAGE_CHANGE {
+        return None;
+    }
+
+    let mut packed = Vec::with_capacity(write.len());
+    put_number(&mut packed, written_ms);
+    let mut last = LastValues::at(written_ms);
+    for change in changes {
+        pack_change(&change, &mut last, &mut packed);
+    }
+    if packed.len() < write.len() { Some(packed.into()) } else { None }
+}
+
+fn pack_change(change: &Change<'_>, last: &mut LastValues, packed: &mut Vec<u8>) {
+    let index = Layout::index_for(&change.row[..change.key_len]);
+    let layout = &LAYOUTS[index];
+    packed.put_u8(index as u8);
+    if layout.key_len.is_none() {
+        put_number(packed, change.key_len as i64);
+    }
+    put_number(packed, change.value_len.into());
+
+    let mut row = change.row;
+    for group in layout.fields_in(row.len()).chunks(FIELDS_IN_GROUP) {
+        let marks = packed.len();
+        packed.put_u8(0);
+        for (bit, &(width, guess)) in group.iter().enumerate() {
+            let value = row.get_int(width);
+            let difference = value.wrapping_sub(last.guess(guess));
+            if difference != 0 {
+                packed[marks] |= 1 << bit;
+                put_number(packed, difference);
+            }
+            last.learn(guess, value);
+        }
+    }
+    packed.put_slice(row);
+}
+
+/// Returns the bytes that [`pack_write`] was given, or `None` if the packed write is damaged.
+pub fn unpack_write(mut packed: &[u8]) -> Option<Bytes> {
+    let mut write = Vec::with_capacity(3 * packed.len());
+    let written_ms = take_number(&mut packed)?;
+    write.put_i64(written_ms);
+
+    let mut last = LastValues::at(written_ms);
+    while !packed.is_empty() {
+        unpack_change(&mut packed, &mut last, &mut write)?;
+    }
+
+    // A member's limit counts the length of a write, so the write must not keep spare memory.
+    Some(Bytes::copy_from_slice(&write))
+}
+
+fn unpack_change(packed: &mut &[u8], last: &mut LastValues, write: &mut Vec<u8>) -> Option<()> {
+    let layout = LAYOUTS.get(usize::from(packed.try_get_u8().ok()?))?;
+    let key_len = match layout.key_len {
+        Some(len) => len as u32,
+        None => u32::try_from(take_number(packed)?).ok()?,
+    };
+    let value_len = u32::try_from(take_number(packed)?).ok()?;
+    write.put_u32(key_len);
+    write.put_u32(value_len);
+
+    let mut left = row_len(key_len as usize, value_len);
+    for group in layout.fields_in(left).chunks(FIELDS_IN_GROUP) {
+        let marks = packed.try_get_u8().ok()?;
+        for (bit, &(width, guess)) in group.iter().enumerate() {
+            let difference = if marks & (1 << bit) == 0 { 0 } else { take_number(packed)? };
+            let value = last.guess(guess).wrapping_add(difference);
+            write.put_int(value, width);
+            last.learn(guess, value);
+            left -= width;
+        }
+    }
+    write.put_slice(packed.split_off(..left)?);
+    Some(())
+}
+
+fn put_number(packed: &mut Vec<u8>, number: i64) {
+    let mut rest = ((number << 1) ^ (number >> 63)) as u64;
+    while rest >= 0x80 {
+        packed.put_u8(rest as u8 | 0x80);
+        rest >>= 7;
+    }
+    packed.put_u8(rest as u8);
+}
+
+fn take_number(packed: &mut &[u8]) -> Option<i64> {
+    let mut zigzag = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = packed.try_get_u8().ok()?;
+        zigzag |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64));
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::Rng;
+
+    use super::super::{encode_write, fuzz_journal_write};
+    use super::*;
+    use crate::keys::{self, RetentionClass, SegmentPrefix};
+    use crate::writer::WriteOp;
+
+    /// One key for each layout.
+    fn sample_keys() -> [Bytes; 4] {
+        let prefix = SegmentPrefix { class: RetentionClass::COMPACTED, time_span: 0 };
+        [keys::partition(7), keys::batch(prefix, 7, 1_000), keys::segment(7, 900), keys::state(7, b"p12345678")]
+    }
+
+    #[test]
+    fn any_rows_are_unpacked_as_they_were_and_damage_causes_no_panic() {
+        let mut random = lockgate_seed::next_rng();
+        let mut packed_writes = 0;
+        for _ in 0..1_000 {
+            let mut ops = Vec::new();
+            for _ in 0..random.random_range(0..6) {
+                let key = sample_keys()[random.random_range(0..4)].clone();
+                let mut value = vec![0; random.random_range(0..200)];
+                let start = random.random_range(0..=value.len());
+                random.fill(&mut value[start..]);
+                ops.push(if random.random_bool(0.2) { WriteOp::Delete(key) } else { WriteOp::Put(key, value.into()) });
+            }
+
+            let write = encode_write(random.random::<i64>() >> random.random_range(0..64), ops.iter());
+            let Some(packed) = pack_write(&write) else { continue };
+            assert_eq!(unpack_write(&packed), Some(write));
+            packed_writes += 1;
+
+            let mut damaged = packed.to_vec();
+            damaged[random.random_range(0..packed.len())] = random.random();
+            fuzz_journal_write(&damaged);
+        }
+        assert!(packed_writes > 500, "{packed_writes}");
+    }
+
+    #[test]
+    fn layouts_stay_as_released() {
+        let value: Bytes = (0..200).map(|index| if index % 16 == 0 { index } else { 0 }).collect();
+        let ops = sample_keys().map(|key| WriteOp::Put(key, value.clone()));
+        let packed = pack_write(&encode_write(5_000, ops.iter())).expect("the rows are small");
+        assert_eq!(crc32c::crc32c(&packed), 0);
+    }
+
+    #[test]
+    fn large_batches_are_not_copied() {
+        let ops = sample_keys().map(|key| WriteOp::Put(key, vec![0; MAX_AVERAGE_CHANGE].into()));
+        assert_eq!(pack_write(&encode_write(5_000, ops.iter())), None);
+    }
+}
