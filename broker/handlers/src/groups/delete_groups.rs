@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use futures_util::{StreamExt, stream};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
@@ -12,6 +13,9 @@ use lockgate_services::cluster::CoordinatorKey;
 use crate::conversions::{error_code, owned_str, requester};
 use crate::{RequestContext, RequestHandler};
 
+/// Each deletion waits for a flush, so many run at once and share it.
+const DELETIONS_AT_ONCE: usize = 256;
+
 impl RequestHandler for DeleteGroupsRequest {
     newest_codec!();
 
@@ -21,11 +25,15 @@ impl RequestHandler for DeleteGroupsRequest {
         request: AuthorizedRequest<Self>,
     ) -> DeleteGroupsResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
-        let requester = requester(&access);
+        let requester = &requester(&access);
         let refused = denied.into_iter().map(|group| group_result(group, Err(ResponseError::GroupAuthorizationFailed)));
         let mut results: Vec<_> = refused.collect();
+
+        let mut groups = request.groups_names;
         let mut seen = HashSet::new();
-        for group in request.groups_names.into_iter().filter(|group| seen.insert(group.clone())) {
+        groups.retain(|group| seen.insert(group.clone()));
+
+        let deletions = stream::iter(groups).map(|group| async move {
             let id = owned_str(&group);
             let entry = services.audit().begin(&context.session, "DeleteGroups", format!("Group:{id}"));
             let deleted = services
@@ -33,12 +41,13 @@ impl RequestHandler for DeleteGroupsRequest {
                 .as_coordinator(
                     CoordinatorKey::Group(&id),
                     &context.leases,
-                    services.groups.delete_group(&requester, &id),
+                    services.groups.delete_group(requester, &id),
                 )
                 .await;
             entry.end(deleted.err());
-            results.push(group_result(group, deleted));
-        }
+            group_result(group, deleted)
+        });
+        results.extend(deletions.buffered(DELETIONS_AT_ONCE).collect::<Vec<_>>().await);
         DeleteGroupsResponse::default().with_results(results)
     }
 

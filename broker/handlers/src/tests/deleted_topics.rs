@@ -9,7 +9,7 @@ use lockgate_common::extensions::DELETED_TOPICS_TAG;
 use lockgate_common::features::Feature;
 use lockgate_common::limits::PARTITIONS_PER_BROKER;
 use lockgate_config::Config;
-use lockgate_services::topics::{NewTopic, TopicError, create_topics, delete_topic};
+use lockgate_services::topics::{NewTopic, TopicError, create_topics, delete_topics};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -31,7 +31,8 @@ async fn broker_with(records: Vec<CatalogRecord>) -> TestBroker {
 }
 
 async fn delete(broker: &TestBroker) -> Result<(), TopicError> {
-    delete_topic(&broker.services, ID, &broker.context(6, "clients").session).await
+    let mut results = delete_topics(&broker.services, &[ID], &broker.context(6, "clients").session).await;
+    results.remove(&ID).expect("each topic has a result")
 }
 
 /// The error's message, or an empty text.

@@ -49,29 +49,37 @@ impl RequestHandler for DeleteTopicsRequest {
         let mut quota = services.clients.quotas.topic_mutations(context.client(), context.version >= STRICT_QUOTA);
         let (topics, invalid) = split_invalid(request.topics, access.image());
         results.extend(invalid.into_iter().map(|(topic, why)| topic_error(topic, ResponseError::InvalidRequest, why)));
+
+        let image = access.image();
+        let mut admitted = Vec::new();
         for topic in topics {
-            let found = match &topic.name {
-                Some(name) => access.image().topic(name).map(|found| found.id),
-                None => Some(topic.topic_id),
-            };
-            let known = found.and_then(|id| access.image().topic_by_id(id));
-            let partitions = known.map_or(0, |topic| topic.partitions);
-            if partitions > 0 && !quota.take(partitions) {
+            let known = topic_id(&topic, image).and_then(|id| image.topic_by_id(id));
+            if known.is_none_or(|known| quota.take(known.partitions)) {
+                admitted.push(topic);
+            } else {
                 let error = ResponseError::ThrottlingQuotaExceeded;
                 results.push(topic_error(topic, error, error.to_string()));
-                continue;
             }
-            let deleted = match found {
-                Some(id) => topics::delete_topic(services, id, &context.session).await,
-                None => Err(TopicError::Unknown),
-            };
+        }
+
+        let ids: Vec<_> = admitted.iter().filter_map(|topic| topic_id(topic, image)).collect();
+        let mut deletions = topics::delete_topics(services, &ids, &context.session).await;
+
+        for topic in admitted {
+            let found = topic_id(&topic, image);
+            let known = found.and_then(|id| image.topic_by_id(id));
+            let deleted = found.and_then(|id| deletions.remove(&id)).unwrap_or(Err(TopicError::Unknown));
+
             let name = known.map(|known| known.name.as_str()).or(topic.name.as_ref().map(|name| name.as_str()));
             let resource = format!("Topic:{}", name.map_or(topic.topic_id.to_string(), str::to_owned));
             let error = deleted.as_ref().err().map(TopicError::code);
             services.audit().log_result(&context.session, "DeleteTopics", &resource, error);
-            if deleted.is_err() && partitions > 0 {
-                quota.refund(partitions);
+            if deleted.is_err()
+                && let Some(known) = known
+            {
+                quota.refund(known.partitions);
             }
+
             results.push(match deleted {
                 Ok(()) => {
                     let name = known.map(|known| wire_topic(known.name.as_str()));
@@ -95,15 +103,20 @@ impl RequestHandler for DeleteTopicsRequest {
     }
 }
 
+/// Returns `None` for an unknown name.
+fn topic_id(topic: &DeleteTopicState, image: &CatalogImage) -> Option<Uuid> {
+    match &topic.name {
+        Some(name) => image.topic(name).map(|found| found.id),
+        None => Some(topic.topic_id),
+    }
+}
+
 /// Topics that the request has once, by name or by id, and the others with their error.
 fn split_invalid(
     topics: Vec<DeleteTopicState>,
     image: &CatalogImage,
 ) -> (Vec<DeleteTopicState>, Vec<(DeleteTopicState, String)>) {
-    let id = |topic: &DeleteTopicState| match &topic.name {
-        Some(name) => image.topic(name).map(|found| found.id),
-        None => Some(topic.topic_id),
-    };
+    let id = |topic: &DeleteTopicState| topic_id(topic, image);
     let mut ids: HashMap<Uuid, usize> = HashMap::new();
     let mut names: HashMap<TopicName, usize> = HashMap::new();
     for topic in &topics {

@@ -1,9 +1,13 @@
 //! Deletes topics, at once or with a grace period.
 
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+
 use lockgate_auth::Session;
 use lockgate_catalog::broker_settings::Retention;
 use lockgate_catalog::retained::TopicDeletion;
-use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
+use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, Topic};
 use lockgate_common::features::Feature;
 use uuid::Uuid;
 
@@ -11,45 +15,89 @@ use super::{TopicError, is_internal, lock_topic_changes};
 use crate::cluster::ClusterServices;
 use crate::{Services, mirrors, schemas};
 
-/// Removes a topic from the catalog. Without a grace period, a single broker also deletes its partitions.
-pub async fn delete_topic(services: &Services, id: Uuid, session: &Session) -> Result<(), TopicError> {
+/// Topics that are deleted with one change of the catalog, and so share its flush.
+const TOPICS_PER_CHANGE: usize = 256;
+
+/// Removes distinct topics from the catalog, and returns a result for each. Without a grace period, a single broker also deletes
+/// their partitions.
+pub async fn delete_topics(
+    services: &Services,
+    ids: &[Uuid],
+    session: &Session,
+) -> HashMap<Uuid, Result<(), TopicError>> {
     let grace_ms = deletion_grace_ms(services);
-    let has_grace_period = grace_ms > 0;
-    let check = |topic: &Topic, image: &CatalogImage| {
-        if is_internal(topic.name.as_str()) {
-            return Err(TopicError::Reserved(format!("cannot change or delete internal topic '{}'", topic.name)));
+    let mut results = HashMap::new();
+    let mut prepared = Vec::new();
+    for &id in ids {
+        match prepare_deletion(services, id, grace_ms).await {
+            Ok(()) => prepared.push(id),
+            Err(error) => _ = results.insert(id, Err(error)),
         }
-        schemas::check_unprotected(&services.config, image, topic, "delete")?;
-        mirrors::check_deletion(topic)
-    };
+    }
+
+    for ids in prepared.chunks(TOPICS_PER_CHANGE) {
+        let _lock = lock_topic_changes(services).await;
+        for (id, removed) in ids.iter().zip(remove_from_catalog(services, ids, session, grace_ms).await) {
+            if let Ok(topic) = &removed {
+                if !services.cluster.membership.is_single_broker() {
+                    services.admin.former_shards.add(&topic.name, &topic.shards);
+                } else if grace_ms == 0 {
+                    delete_partitions(&services.cluster, topic, 0).await;
+                }
+            }
+            results.insert(*id, removed.map(drop));
+        }
+    }
+    results
+}
+
+async fn prepare_deletion(services: &Services, id: Uuid, grace_ms: u64) -> Result<(), TopicError> {
     let topic = services.cluster.catalog.image().topic_by_id(id).cloned();
     if let Some(topic) = &topic {
         schemas::update_protection(services, topic.name.as_str()).await?;
     }
-    if has_grace_period {
+
+    if grace_ms > 0 {
         // A deletion that is refused must not rule out a downgrade.
-        let topic = topic.ok_or(TopicError::Unknown)?;
-        check(&topic, &services.cluster.catalog.image())?;
+        deletable_topic(services, &services.cluster.catalog.image(), id)?;
         services.cluster.require_feature(Feature::Mirrors).await.map_err(TopicError::NotRetained)?;
     }
-    let _lock = lock_topic_changes(services).await;
-    let changed = services.cluster.catalog.change(|image| {
-        let topic = image.topic_by_id(id).ok_or(TopicError::Unknown)?;
-        check(topic, image)?;
-        let record = if has_grace_period {
-            retention_record(services, topic, session, grace_ms)
-        } else {
-            CatalogRecord::TopicDeleted { id }
-        };
-        Ok((vec![record], topic.clone()))
-    });
-    let topic = changed.await?;
-    if !services.cluster.membership.is_single_broker() {
-        services.admin.former_shards.add(&topic.name, &topic.shards);
-    } else if !has_grace_period {
-        delete_partitions(&services.cluster, &topic, 0).await;
-    }
     Ok(())
+}
+
+fn deletable_topic(services: &Services, image: &CatalogImage, id: Uuid) -> Result<Arc<Topic>, TopicError> {
+    let topic = image.topic_by_id(id).ok_or(TopicError::Unknown)?;
+    if is_internal(topic.name.as_str()) {
+        return Err(TopicError::Reserved(format!("cannot change or delete internal topic '{}'", topic.name)));
+    }
+    schemas::check_unprotected(&services.config, image, topic, "delete")?;
+    mirrors::check_deletion(topic)?;
+    Ok(topic.clone())
+}
+
+async fn remove_from_catalog(
+    services: &Services,
+    ids: &[Uuid],
+    session: &Session,
+    grace_ms: u64,
+) -> Vec<Result<Arc<Topic>, TopicError>> {
+    let changed = services.cluster.catalog.change(|image| {
+        let topics: Vec<_> = ids.iter().map(|id| deletable_topic(services, image, *id)).collect();
+        let mut records = Vec::new();
+        for topic in topics.iter().flatten() {
+            if grace_ms > 0 {
+                records.push(retention_record(services, topic, session, grace_ms));
+            } else {
+                records.push(CatalogRecord::TopicDeleted { id: topic.id });
+            }
+        }
+        Ok::<_, Infallible>((records, topics))
+    });
+
+    match changed.await {
+        Ok(topics) => topics,
+        Err(ChangeError::Catalog(error)) => ids.iter().map(|_| Err(TopicError::Catalog(error.clone()))).collect(),
+    }
 }
 
 /// The time for which a deleted topic can be restored. It is the longest that any broker has.

@@ -34,7 +34,7 @@ use uuid::Uuid;
 
 pub(crate) use self::admission::{TopicAdmission, partition_limit, partitions_by_holder};
 pub(crate) use self::deletion::delete_partitions;
-pub use self::deletion::{delete_topic, deletion_grace_ms};
+pub use self::deletion::{delete_topics, deletion_grace_ms};
 pub use self::former_shards::FormerShards;
 pub use self::growth::add_partitions;
 pub(crate) use self::growth::grow_topic;
@@ -300,6 +300,12 @@ async fn record_topics(
             }
             result => result,
         });
+    }
+
+    for topic in results.iter().flatten() {
+        for (name, value) in &topic.configs {
+            crate::configs::warn_of_tiered_storage(&services.cluster, topic.name.as_str(), name, value);
+        }
     }
     results
 }

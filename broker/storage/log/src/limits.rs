@@ -3,6 +3,9 @@
 /// Partitions that one request, or the start of the broker, opens or creates at the same time.
 pub const PARTITIONS_OPENED_AT_ONCE: usize = 64;
 
+/// Partitions of a shard that are opened, created or deleted at the same time. Each waits for a flush, which they share.
+pub const PARTITIONS_SHARING_A_FLUSH: usize = 256;
+
 /// Descriptors per partition: its active segment, and some of the closed ones during reads.
 pub const FILES_PER_PARTITION: u64 = 2;
 

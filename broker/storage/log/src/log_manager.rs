@@ -16,13 +16,17 @@ use uuid::Uuid;
 
 use super::LogError;
 use super::config::LogConfig;
+use super::limits::PARTITIONS_SHARING_A_FLUSH;
 use super::partition::{Partition, partition_options};
 use super::shards::ShardLocation;
 use crate::store::{PartitionId, StorageSpace, Store, StoreError};
 
 /// Partitions that are opened, deleted or closed at the same time: enough to keep a disk busy, and few enough to bound
 /// the memory of their read buffers.
-pub(super) const MAX_CONCURRENT: usize = 16;
+const MAX_CONCURRENT: usize = 16;
+
+/// On a bucket, a lock is held for a whole flush, so partitions should rarely have the same one.
+const OPENING_LOCKS_ON_BUCKET: usize = 16 * PARTITIONS_SHARING_A_FLUSH;
 
 /// Batches without a checkpoint that a clean stop leaves to the next start (bytes). Even on a slow disk, replaying them
 /// takes no longer than writing a checkpoint.
@@ -34,7 +38,7 @@ pub struct LogManager {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) partitions: RwLock<HashMap<PartitionId, Arc<Partition>>>,
     /// The lock for a partition's id is held while it is opened or deleted, so that it is never open twice.
-    opening_locks: [tokio::sync::Mutex<()>; MAX_CONCURRENT],
+    opening_locks: Vec<tokio::sync::Mutex<()>>,
     /// Wakes maintenance when a partition's handle has failed.
     pub(super) failure_signal: Arc<Notify>,
     /// The running changes, which must be complete before the store closes.
@@ -43,11 +47,12 @@ pub struct LogManager {
 
 impl LogManager {
     pub fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Arc<Self> {
+        let locks = if store.is_shared() { OPENING_LOCKS_ON_BUCKET } else { MAX_CONCURRENT };
         Arc::new(Self {
             store,
             clock,
             partitions: RwLock::default(),
-            opening_locks: Default::default(),
+            opening_locks: (0..locks).map(|_| tokio::sync::Mutex::default()).collect(),
             failure_signal: Arc::default(),
             changes: TaskTracker::new(),
         })
@@ -119,7 +124,7 @@ impl LogManager {
 
     pub(super) fn opening_lock(&self, id: PartitionId) -> &tokio::sync::Mutex<()> {
         let hash = id.topic.as_u128() as usize ^ id.index as usize;
-        &self.opening_locks[hash % MAX_CONCURRENT]
+        &self.opening_locks[hash % self.opening_locks.len()]
     }
 
     /// Opens one partition, and creates it first if `create` is set and it does not exist. A partition that is already

@@ -7,7 +7,8 @@ use futures_util::{StreamExt, stream};
 
 use super::LogError;
 use super::config::LogConfig;
-use super::log_manager::{LogManager, MAX_CONCURRENT, close_deleted};
+use super::limits::PARTITIONS_SHARING_A_FLUSH;
+use super::log_manager::{LogManager, close_deleted};
 use super::partition::{Partition, partition_options};
 use crate::store::{OpenPartition, PartitionId, PartitionOptions, StoreError};
 use crate::store::{PartitionMove, PartitionPlacement, ShardStore};
@@ -115,7 +116,7 @@ impl LogManager {
     /// Deletes everything that this shard has of these partitions, also their loans. Call it only for deleted topics.
     pub async fn delete_from(&self, shard: &dyn ShardStore, ids: &[PartitionId]) -> Result<(), LogError> {
         let deletions = stream::iter(ids.to_vec()).map(|id| self.delete_one_from(shard, id));
-        let results: Vec<_> = deletions.buffer_unordered(MAX_CONCURRENT).collect().await;
+        let results: Vec<_> = deletions.buffer_unordered(PARTITIONS_SHARING_A_FLUSH).collect().await;
         Ok(results.into_iter().collect::<Result<(), StoreError>>()?)
     }
 

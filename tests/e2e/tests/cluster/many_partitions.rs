@@ -41,6 +41,23 @@ fn deletions_of_records_share_flushes() -> Result<()> {
 }
 
 #[test]
+fn new_partitions_and_deleted_topics_share_flushes() -> Result<()> {
+    let (cluster, prompt) = start(1)?;
+
+    let before = puts(&cluster)?;
+    prompt.run("lockgate topic create $(seq -f orders-%g 100) --partitions 10")?;
+    prompt.run("seq 10 | lockgate produce orders-99")?;
+    let created = puts(&cluster)?;
+    ensure!(created - before < 40, "{} requests for 1,000 partitions", created - before);
+
+    prompt.run("lockgate topic delete $(seq -f orders-%g 100) --yes")?;
+    let requests = puts(&cluster)? - created;
+    ensure!(requests < 40, "{requests} requests for 100 topics");
+    prompt.prints("echo \"[$(lockgate topic list | sed -n /orders/p)]\"", "[]")?;
+    Ok(())
+}
+
+#[test]
 fn retention_does_not_wait_for_the_compaction_of_other_topics() -> Result<()> {
     let (_cluster, prompt) = start(1)?;
     let count = "$(lockgate consume changelog -b -e | wc -l)";

@@ -22,6 +22,7 @@ use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
 use lockgate_coordinator::runtime::DynCoordinator;
 use lockgate_coordinator::txn;
+use lockgate_log::limits::PARTITIONS_SHARING_A_FLUSH;
 use lockgate_log::store::PartitionId;
 use lockgate_log::{LogConfig, LogError, LogManager};
 use lockgate_services::acknowledgement::is_journaled;
@@ -35,7 +36,6 @@ use super::settings::{FileDefaults, agreed_log_config};
 use super::shard_journal::{JournalSettings, OwnedJournal};
 use crate::runtime::driver::DriverHandle;
 
-const MAX_CONCURRENT_OPENS: usize = 16;
 /// Pause before failed openings and deletions are repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -237,7 +237,7 @@ impl ShardServer {
                 Some(async move { (id, self.open_one(shard, id, &topic, config, placement).await, topic) })
             })
             .collect();
-        let mut opening = stream::iter(opening).buffer_unordered(MAX_CONCURRENT_OPENS);
+        let mut opening = stream::iter(opening).buffer_unordered(PARTITIONS_SHARING_A_FLUSH);
         let mut first_failure = None;
         let mut partitions = 0;
         while let Some((id, result, topic)) = opening.next().await {
