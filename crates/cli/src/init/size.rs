@@ -74,7 +74,8 @@ impl Size {
             ],
             // Their baseline is less than one core.
             Self::Medium => &[("worker_threads", 1)],
-            Self::Large => &[("cluster.cache_bytes", 1 << 30)],
+            // In this interval, a partition with 0.5 MiB/s gets enough for a data object, which is never merged.
+            Self::Large => &[("cluster.cache_bytes", 1 << 30), ("cluster.flush_interval_ms", 250)],
         }
     }
 }

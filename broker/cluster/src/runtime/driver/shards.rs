@@ -8,7 +8,7 @@ use std::time::Duration;
 use lockgate_bucket::Bucket;
 use lockgate_cluster_state::{CATALOG_SHARD, Epoch, Event, MonotonicTime, ShardId};
 use lockgate_log::store::StoreError;
-use lockgate_store_bucket::{Shard, ShardEnvironment, stored_epoch};
+use lockgate_store_bucket::{BucketSettings, Shard, ShardEnvironment, stored_epoch};
 use tokio::time::timeout;
 
 use super::DriverInput;
@@ -86,7 +86,13 @@ impl OpenShards {
     pub(super) fn open(&self, shard: ShardId, expected: Epoch) {
         debug_assert!(self.open.keys().all(|(open, _)| *open != shard), "a shard is closed before it is opened again");
         let bucket = self.bucket.clone();
-        let environment = self.environment.clone();
+        let mut environment = self.environment.clone();
+        if shard == CATALOG_SHARD {
+            // Changes of the catalog are rare, and wait for each other. A long interval would save nothing, and slow down an apply.
+            let interval = &mut environment.settings.flush_interval;
+            *interval = BucketSettings::default().flush_interval.min(*interval);
+        }
+
         let handle = self.handle.clone();
         tokio::spawn(async move {
             let offline = environment.offline.clone();
