@@ -22,6 +22,7 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use crate::copier::{add_source, is_copy};
 use crate::error::{Result, SetupError};
+use crate::s3_deletions::{is_delete_objects, normalize_response};
 
 /// The limit for one whole request. The largest requests are parts of some MiB. Slower ones are repeated.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -185,12 +186,16 @@ impl HttpService for StoreHttpService {
         let is_repeatable = matches!(*request.method(), Method::GET | Method::HEAD | Method::PUT);
         let is_small = is_repeatable && request.body().content_length() < SMALL_REQUEST && !is_copy(request.headers());
         let is_bulk = request.extensions().get::<BulkUpload>().is_some();
+        let is_deletion = is_delete_objects(&request);
         let response = match &self.unpooled {
             Some(unpooled) if is_small && !is_bulk => self.send_small(unpooled, request).await?,
             _ => send(self.pooled(&request), request).await?,
         };
         if response.status() == StatusCode::TOO_MANY_REQUESTS {
             sleep(TOO_MANY_REQUESTS_PAUSE).await;
+        }
+        if is_deletion && response.status().is_success() {
+            return normalize_response(response).await;
         }
         Ok(response)
     }

@@ -12,6 +12,7 @@ mod limits;
 mod read;
 mod request;
 mod s3;
+pub mod s3_deletions;
 mod s3_payloads;
 mod start_failure;
 mod url;

@@ -1,4 +1,4 @@
-//! Deletions on Azure.
+//! Deletions on Azure and S3.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -80,5 +80,43 @@ async fn azure_limits_concurrent_deletions() {
     tokio::select! {
         ended = deletions.next() => panic!("the store does not respond: {ended:?}"),
         () = all_sent => assert_eq!(taken.load(Ordering::SeqCst), CONCURRENT_DELETIONS),
+    }
+}
+
+/// Which of the objects `0` and `1` count as deleted if S3 responds with this body.
+async fn deleted_on_s3(body: &str) -> Vec<bool> {
+    let body = body.to_owned();
+    let store = MockServer::start(move |_| ("200 OK".to_owned(), body.clone())).await;
+    let keys = Variables::from([("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "hunter2")]);
+    let bucket = open(&format!("s3://box/p?endpoint={}", store.address), &keys).await.expect("opened");
+
+    let paths = stream::iter([bucket.path("0"), bucket.path("1")]);
+    bucket.store.delete_stream(paths.map(Ok).boxed()).map(|result| result.is_ok()).collect().await
+}
+
+#[tokio::test]
+async fn s3_counts_an_empty_result_as_deleted() {
+    for body in ["", "<DeleteResult/>", "<?xml version=\"1.0\"?>\n<DeleteResult xmlns=\"s3\">\n</DeleteResult>\n"] {
+        assert_eq!(deleted_on_s3(body).await, [true, true], "{body}");
+    }
+    for body in ["<html>Log in</html>", "<DeleteResult>", "<Error><Code>AccessDenied</Code></Error>"] {
+        assert_eq!(deleted_on_s3(body).await, [false], "{body}");
+    }
+}
+
+#[tokio::test]
+async fn s3_fails_only_for_objects_that_are_still_there() {
+    let entries = [
+        ("", true),
+        ("<Deleted><Key>KEY</Key></Deleted>", true),
+        ("<Error><Key>KEY</Key><Code>NoSuchKey</Code><Message>gone</Message></Error>", true),
+        ("<Error><Key>KEY</Key><Code>AccessDenied</Code><Message>no</Message></Error>", false),
+    ];
+    for (first, is_first_gone) in entries {
+        for (second, is_second_gone) in entries {
+            let body =
+                format!("<DeleteResult>{}{}</DeleteResult>", first.replace("KEY", "p/0"), second.replace("KEY", "p/1"));
+            assert_eq!(deleted_on_s3(&body).await, [is_first_gone, is_second_gone], "{body}");
+        }
     }
 }
