@@ -93,6 +93,12 @@ async function highWatermark(topic) {
   return Number(high)
 }
 
+async function gaps() {
+  const seen = await read(`${PREFIX}gaps`, 10)
+  assert.deepEqual(seen.map(({ value }) => String(value)), Array.from({ length: 10 }, (_, i) => `${i} 0`))
+  return {}
+}
+
 async function codecs() {
   const types = { none: CompressionTypes.None, gzip: CompressionTypes.GZIP, snappy: CompressionTypes.Snappy,
     lz4: CompressionTypes.LZ4, zstd: CompressionTypes.ZSTD }
@@ -282,7 +288,7 @@ async function spread() {
 }
 
 async function main() {
-  const scenarios = { admin, codecs, group, idempotent, spread }
+  const scenarios = { admin, codecs, gaps, group, idempotent, spread }
   let failed = false
   for (const scenario of process.argv.slice(2)) {
     const started = Date.now()

@@ -38,6 +38,11 @@ async def read(topic, count):
     return records, high
 
 
+async def gaps():
+    records, _ = await read(s.PREFIX + "gaps", s.GAP_RECORDS)
+    s.check_gaps([record.value for record in records])
+
+
 async def codecs():
     for codec in s.CODECS:
         topic = s.PREFIX + "codec-" + codec
@@ -191,4 +196,4 @@ def awaited(scenario):
     return lambda: asyncio.run(asyncio.wait_for(scenario(), 120))
 
 
-s.run({name: awaited(f) for name, f in dict(admin=admin, codecs=codecs, group=group, idempotent=idempotent).items()})
+s.run({name: awaited(f) for name, f in dict(admin=admin, codecs=codecs, gaps=gaps, group=group, idempotent=idempotent).items()})

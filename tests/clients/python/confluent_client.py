@@ -31,6 +31,11 @@ def read(topic, count):
     return messages, high
 
 
+def gaps():
+    messages, _ = read(s.PREFIX + "gaps", s.GAP_RECORDS)
+    s.check_gaps([message.value() for message in messages])
+
+
 def codecs():
     for codec in s.CODECS:
         topic = s.PREFIX + "codec-" + codec
@@ -182,4 +187,4 @@ def admin():
     return {"cluster": cluster.cluster_id}
 
 
-s.run({"admin": admin, "codecs": codecs, "group": group, "idempotent": idempotent})
+s.run({"admin": admin, "codecs": codecs, "gaps": gaps, "group": group, "idempotent": idempotent})

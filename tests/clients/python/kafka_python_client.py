@@ -34,6 +34,11 @@ def read(topic, count):
     return records, high
 
 
+def gaps():
+    records, _ = read(s.PREFIX + "gaps", s.GAP_RECORDS)
+    s.check_gaps([record.value for record in records])
+
+
 def codecs():
     for codec in s.CODECS:
         topic = s.PREFIX + "codec-" + codec
@@ -150,4 +155,4 @@ def admin():
     return {}
 
 
-s.run({"admin": admin, "codecs": codecs, "group": group, "idempotent": idempotent})
+s.run({"admin": admin, "codecs": codecs, "gaps": gaps, "group": group, "idempotent": idempotent})

@@ -29,6 +29,10 @@ def read(topic, form, partition=0):
     return call("-C", "-t", topic, "-p", str(partition), "-o", "beginning", "-e", "-q", "-f", form + "\n").splitlines()
 
 
+def gaps():
+    s.check_gaps([line.encode() for line in read(s.PREFIX + "gaps", "%s")])
+
+
 def codecs():
     for codec in s.CODECS:
         topic = s.PREFIX + "codec-" + codec
@@ -113,4 +117,4 @@ def admin():
     return {}
 
 
-s.run({"admin": admin, "codecs": codecs, "group": group, "idempotent": idempotent})
+s.run({"admin": admin, "codecs": codecs, "gaps": gaps, "group": group, "idempotent": idempotent})

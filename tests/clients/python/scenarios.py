@@ -29,6 +29,7 @@ LIBRDKAFKA = {
 }
 
 CODEC_RECORDS = 200
+GAP_RECORDS = 10
 IDEMPOTENT_RECORDS = 300
 IDEMPOTENT_PAUSE = 0.008
 DEADLINE = 40.0
@@ -50,6 +51,11 @@ def check_idempotent(values, end_offset):
     expected = [str(i).encode() for i in range(IDEMPOTENT_RECORDS)]
     assert values == expected, f"{len(values)} records, first difference at {first_difference(values, expected)}"
     assert end_offset == IDEMPOTENT_RECORDS, f"the log ends at {end_offset}"
+
+
+def check_gaps(values):
+    """The values of the topic `gaps`, which has offsets without records."""
+    assert values == [f"{i} 0".encode() for i in range(GAP_RECORDS)], values
 
 
 def first_difference(left, right):

@@ -60,6 +60,16 @@ async fn read(kafka: &Kafka, topic: &str, count: usize) -> Result<(Vec<ConsumerR
     Ok((seen, high))
 }
 
+async fn gaps() -> Result<()> {
+    let kafka = connect("LG_BOOTSTRAP").await?;
+    let (records, _) = read(&kafka, &topic("gaps")?, 10).await?;
+    ensure!(records.len() == 10, "{} records", records.len());
+    for (index, record) in records.iter().enumerate() {
+        ensure!(record.value.as_deref() == Some(format!("{index} 0").as_bytes()), "{record:?}");
+    }
+    Ok(())
+}
+
 async fn codecs() -> Result<()> {
     let kafka = connect("LG_BOOTSTRAP").await?;
     let codecs = [
@@ -265,6 +275,7 @@ async fn main() {
         let outcome = match scenario.as_str() {
             "admin" => admin().await,
             "codecs" => codecs().await,
+            "gaps" => gaps().await,
             "group" => group().await,
             "idempotent" => idempotent().await,
             other => (|| bail!("no such scenario: {other}"))(),

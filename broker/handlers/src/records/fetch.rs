@@ -19,7 +19,7 @@ use lockgate_common::limits;
 use lockgate_log::limits::STORED_RECORDS_WAIT;
 use lockgate_log::read_ahead::{ColdPartition, linger, start_loads};
 use lockgate_log::store::{ColdRead, Offset};
-use lockgate_log::{IsolationLevel, LogBounds, LogError, Partition};
+use lockgate_log::{FilteredFetch, IsolationLevel, LogBounds, LogError, Partition};
 use lockgate_monitoring::metrics::ClientZone;
 use lockgate_protocol::fetch::{FetchResponse, FetchedPartition, FetchedTopic, NodeEndpoint};
 use lockgate_services::clients::fetch_sessions::{FetchKey, FetchPlan, FetchPosition, Subscriptions};
@@ -36,6 +36,12 @@ const QUOTA_KEY: QuotaKey = QuotaKey::ConsumerByteRate;
 const TOPIC_IDS: i16 = 13;
 /// First version with the epoch of the client's last record, by which it learns that its log diverges (KIP-320).
 const LAST_FETCHED_EPOCH: i16 = 12;
+/// First version whose clients are known to handle empty batches. Older ones get as few of them as possible, and an empty
+/// batch alone does not end their wait: they may not move past it, and would ask again at once.
+const EMPTY_BATCHES: i16 = 12;
+/// A response with nothing but empty batches is this much later than the client's limit, which is rounded down. Before that
+/// limit, segmentio/kafka-go takes such a response as a reason to go back to offset 1.
+const GAP_DELAY: Duration = Duration::from_millis(5);
 
 /// Answers a fetch request. `frame` is the memory of its frame, and is released before the request waits.
 pub async fn fetch<F>(services: &Services, context: &RequestContext, request: FetchRequest, frame: F) -> FetchResponse {
@@ -121,6 +127,8 @@ struct FetchReader<'a> {
     deadline: Instant,
     /// This deadline applies instead while records are being loaded from the bucket.
     load_deadline: Instant,
+    /// When the wait that the client asked for ends. It may be longer than the broker allows.
+    client_deadline: Instant,
     /// Notified when a load has ended.
     loaded: Arc<Notify>,
     /// `None` if this broker has no zone.
@@ -132,10 +140,25 @@ struct FetchReader<'a> {
 struct ReadResult {
     partitions: Vec<FetchedPartition>,
     bytes: usize,
+    /// Bytes of the partitions that have only an empty batch, before version [`EMPTY_BATCHES`]. They are not in `bytes`.
+    gap_bytes: usize,
     has_errors: bool,
     /// The next fetch of the session starts after this partition.
     last_served: Option<usize>,
     cold: Vec<ColdPartition>,
+}
+
+impl ReadResult {
+    fn has_only_gaps(&self) -> bool {
+        self.bytes == 0 && self.gap_bytes > 0
+    }
+}
+
+/// The result of reading one partition.
+struct PartitionRead {
+    fetched: FetchedPartition,
+    cold: Option<ColdRead>,
+    is_gap: bool,
 }
 
 /// Why a fetch has stopped waiting.
@@ -169,6 +192,7 @@ impl<'a> FetchReader<'a> {
             min_bytes: (request.min_bytes.max(0) as usize).min(allowance),
             deadline: now + wait,
             load_deadline: now + if wait.is_zero() { STORED_RECORDS_WAIT } else { wait },
+            client_deadline: now + Duration::from_millis(request.max_wait_ms.max(0) as u64),
             loaded: Arc::default(),
             client_zone: zones::consumer_zone(services, &context.session, &request.rack_id),
         }
@@ -207,6 +231,13 @@ impl<'a> FetchReader<'a> {
         if !linger.is_zero() && !result.has_errors {
             tokio::time::sleep_until(self.deadline.min(Instant::now() + linger)).await;
         }
+        // The wait was cut short, as by a stop of the broker. See `GAP_DELAY`; that client asks for one partition at a time.
+        if result.has_only_gaps()
+            && Instant::now() < self.client_deadline + GAP_DELAY
+            && let [only] = &mut result.partitions[..]
+        {
+            only.records.pieces.clear();
+        }
         self.into_response(result, subscriptions)
     }
 
@@ -228,12 +259,13 @@ impl<'a> FetchReader<'a> {
 
     fn is_complete(&self, result: &ReadResult) -> bool {
         // Records in the bucket count towards `min_bytes`, like those of older segments in Kafka.
-        let min_bytes = if result.cold.is_empty() { self.min_bytes } else { 1 };
+        let min_bytes = if result.cold.is_empty() && !result.has_only_gaps() { self.min_bytes } else { 1 };
         result.has_errors || result.bytes >= min_bytes || Instant::now() >= self.deadline(result)
     }
 
     fn deadline(&self, result: &ReadResult) -> Instant {
-        if result.cold.is_empty() { self.deadline } else { self.load_deadline }
+        let deadline = if result.cold.is_empty() { self.deadline } else { self.load_deadline };
+        if result.has_only_gaps() { deadline + GAP_DELAY } else { deadline }
     }
 
     /// Subscribes to the partitions that were read and have no subscription.
@@ -283,12 +315,17 @@ impl<'a> FetchReader<'a> {
                 result.partitions.push(fetched);
                 continue;
             }
-            let left = self.max_bytes.saturating_sub(result.bytes);
+            let left = self.max_bytes.saturating_sub(result.bytes + result.gap_bytes);
             let fetched = match partition {
                 Ok(partition) => {
                     let read = self.read_partition(partition, key, position, left, result.bytes == 0).await;
                     match self.check_lease(at).and(read) {
-                        Ok((fetched, cold)) => {
+                        Ok(PartitionRead { fetched, cold, is_gap }) => {
+                            if is_gap {
+                                result.gap_bytes += fetched.records.len();
+                            } else {
+                                result.bytes += fetched.records.len();
+                            }
                             let next_offset = fetched.records.next_offset;
                             let has_records = !fetched.records.is_empty();
                             if let Some(read) = cold {
@@ -304,7 +341,6 @@ impl<'a> FetchReader<'a> {
             };
             result.has_errors |= fetched.error_code != 0 || fetched.diverging.is_some();
             if !fetched.records.is_empty() {
-                result.bytes += fetched.records.len();
                 result.last_served = Some(at);
             }
             result.partitions.push(fetched);
@@ -346,7 +382,7 @@ impl<'a> FetchReader<'a> {
         position: &FetchPosition,
         left: usize,
         at_least_one: bool,
-    ) -> Result<(FetchedPartition, Option<ColdRead>), LogError> {
+    ) -> Result<PartitionRead, LogError> {
         partition.check_epoch(position.current_epoch)?;
         if let Some(diverging) = self.diverging_epoch(partition, position)? {
             let bounds = partition.bounds();
@@ -357,11 +393,17 @@ impl<'a> FetchReader<'a> {
                 diverging: Some(diverging),
                 ..FetchedPartition::error(key.index, 0)
             };
-            return Ok((fetched, None));
+            return Ok(PartitionRead { fetched, cold: None, is_gap: false });
         }
         let max_bytes = (position.max_bytes.max(0) as usize).min(left);
-        let (fetched, cold) =
-            partition.fetch_buffered(position.offset, max_bytes, at_least_one, self.isolation, &self.loaded).await?;
+        let from = position.offset;
+        let FilteredFetch { fetched, cold, is_gap } = if self.context.version < EMPTY_BATCHES {
+            partition.fetch_without_empty_batches(from, max_bytes, at_least_one, self.isolation, &self.loaded).await?
+        } else {
+            let (fetched, cold) =
+                partition.fetch_buffered(from, max_bytes, at_least_one, self.isolation, &self.loaded).await?;
+            FilteredFetch { fetched, cold, is_gap: false }
+        };
         let fetched = FetchedPartition {
             index: key.index,
             error_code: 0,
@@ -373,7 +415,7 @@ impl<'a> FetchReader<'a> {
             current_leader: None,
             records: fetched.slice,
         };
-        Ok((fetched, cold))
+        Ok(PartitionRead { fetched, cold, is_gap })
     }
 
     /// The epoch and end offset from which the client's log diverges: the epoch of its last record ended earlier in this log.

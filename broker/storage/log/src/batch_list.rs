@@ -98,7 +98,7 @@ impl BatchList {
     }
 }
 
-fn part_of(piece: &ByteSource, part: Range<usize>) -> ByteSource {
+pub(super) fn part_of(piece: &ByteSource, part: Range<usize>) -> ByteSource {
     match piece {
         ByteSource::Memory(bytes) => ByteSource::Memory(bytes.slice(part)),
         ByteSource::File(FileRange { file, position, .. }) => {
@@ -143,7 +143,7 @@ fn describe(headers: &[BatchHeader], mut aborted: Vec<(i64, Offset)>) -> Vec<Lis
     batches.collect()
 }
 
-async fn read_headers(pieces: &[ByteSource]) -> Result<Vec<BatchHeader>, StoreError> {
+pub(super) async fn read_headers(pieces: &[ByteSource]) -> Result<Vec<BatchHeader>, StoreError> {
     let cached = |range: &FileRange, position: u64, buffer: &mut [u8]| match read_cached(&*range.file, buffer, position)
     {
         Ok(count) if count == buffer.len() => Ok(()),

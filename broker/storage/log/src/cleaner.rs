@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
@@ -207,6 +208,7 @@ impl Partition {
         })
         .await?;
         if changes || group.len() > 1 || handle.bytes.is_foreign(offsets.clone()) {
+            handle.empty_batches_end.fetch_max(offsets.end, Ordering::AcqRel);
             let batches = Box::new(CleanedBatches::new(slices, rules, transaction_metadata));
             handle.bytes.replace(offsets, batches).await.map_err(|error| self.store_error(handle, error))?;
         }

@@ -46,6 +46,8 @@ pub(super) struct PartitionHandle {
     /// Whether this process has created the partition.
     pub(super) is_new: AtomicBool,
     pub(super) checked_lz4: CheckedLz4Ranges,
+    /// No batch from this offset on is empty. It is raised before an empty batch can be read.
+    pub(super) empty_batches_end: AtomicI64,
     pub(super) log_start: AtomicI64,
     /// The next log start while segments are being deleted: records below it may be gone before `log_start` moves.
     pub(super) pending_log_start: AtomicI64,
@@ -159,6 +161,7 @@ impl PartitionHandle {
             is_takeover: store.is_shared(),
             is_new: AtomicBool::new(false),
             checked_lz4: CheckedLz4Ranges::new(loaded.end),
+            empty_batches_end: AtomicI64::new(loaded.end),
             log_start: AtomicI64::new(loaded.log_start),
             pending_log_start: AtomicI64::new(loaded.log_start),
             log_end: AtomicI64::new(loaded.end),

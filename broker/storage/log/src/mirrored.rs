@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use kafka_protocol::ResponseError;
 
@@ -145,6 +146,7 @@ impl Partition {
         offsets: Range<Offset>,
         flush: FlushTiming,
     ) -> Result<BatchHeader, LogError> {
+        handle.empty_batches_end.fetch_max(offsets.end, Ordering::AcqRel);
         let mut header = gap_batch(offsets);
         self.write_batch(handle, tail, &mut header, &[], flush, &Vec::new)?;
         Ok(header)

@@ -100,6 +100,12 @@ func read(topic string, count int) []*sarama.ConsumerMessage {
 	return seen
 }
 
+func gapScenario() {
+	for i, message := range read(prefix+"gaps", 10) {
+		demand(string(message.Value) == fmt.Sprintf("%d 0", i), "record %d is %s", i, message.Value)
+	}
+}
+
 func codecScenario() {
 	for name, codec := range codecs {
 		config := settings()
@@ -346,7 +352,7 @@ func run(name string, scenario func()) (err error) {
 
 func main() {
 	scenarios := map[string]func(){
-		"admin": adminScenario, "codecs": codecScenario, "group": groupScenario, "idempotent": idempotentScenario,
+		"admin": adminScenario, "codecs": codecScenario, "gaps": gapScenario, "group": groupScenario, "idempotent": idempotentScenario,
 	}
 	status := 0
 	for _, name := range os.Args[1:] {

@@ -11,6 +11,7 @@ public final class Main {
     static {
         SCENARIOS.put("codecs", Records::codecs);
         SCENARIOS.put("forms", Records::forms);
+        SCENARIOS.put("gaps", Records::gaps);
         SCENARIOS.put("idempotent", Records::idempotent);
         SCENARIOS.put("group", Groups::classic);
         SCENARIOS.put("static_member", Groups::staticMember);

@@ -106,6 +106,27 @@ final class Records {
         return seen;
     }
 
+    /** Reads a topic that has offsets without records. The position has to reach its end. */
+    static String gaps() throws Exception {
+        TopicPartition place = new TopicPartition(Settings.PREFIX + "gaps", 0);
+        List<String> values = new ArrayList<>();
+        try (KafkaConsumer<byte[], byte[]> consumer = Settings.binaryConsumer("reader")) {
+            consumer.assign(Collections.singleton(place));
+            consumer.seekToBeginning(Collections.singleton(place));
+            long end = consumer.endOffsets(Collections.singleton(place)).get(place);
+            Settings.until("the end of " + place, () -> {
+                consumer.poll(Duration.ofMillis(200)).forEach(record -> values.add(text(record.value())));
+                return consumer.position(place) == end;
+            });
+        }
+
+        Settings.check(values.size() == 10, "the records are " + values);
+        for (int i = 0; i < values.size(); i++) {
+            Settings.check(values.get(i).equals(i + " 0"), "the records are " + values);
+        }
+        return "";
+    }
+
     private static byte[] bytes(String text) {
         return text.getBytes(StandardCharsets.UTF_8);
     }

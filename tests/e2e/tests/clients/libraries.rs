@@ -175,6 +175,15 @@ fn sarama() -> Result<()> {
 }
 
 #[test]
+fn kafka_go() -> Result<()> {
+    let command = vec![installed("kafka_go_client")?];
+    let client = Client { name: "kafka-go", command, codecs: &CODECS, mechanism: "SCRAM-SHA-512" };
+    let fixture = ClientFixture::start(client.name)?;
+    run(&client.command, &["codecs", "group"], &fixture.environment(&client, &fixture.user))?;
+    fixture.check_codecs(&client)
+}
+
+#[test]
 fn krafka() -> Result<()> {
     let command =
         vec![lockgate_harness::broker::binary("krafka-client").context("the krafka client is part of this crate")?];

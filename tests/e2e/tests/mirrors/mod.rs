@@ -3,6 +3,7 @@
 mod compare;
 mod control;
 mod drill;
+mod gaps;
 mod groups;
 mod logins;
 pub(crate) mod migration;

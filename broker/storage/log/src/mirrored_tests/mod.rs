@@ -178,3 +178,41 @@ async fn nonsense_that_was_not_decompressed_costs_no_other_record() {
         assert_eq!(partition.offset_of_max_timestamp().await.unwrap().map(|found| found.offset), Some(6));
     }
 }
+
+#[tokio::test]
+async fn consumer_that_ignores_empty_batches_gets_all_records() {
+    // Each bit says whether an offset has a record or an empty batch.
+    for pattern in 0..128 {
+        let (mut rig, mut partition) = Rig::new(mirrored()).await;
+        for offset in 0..7 {
+            if pattern & (1 << offset) == 0 {
+                partition.advance_to(offset, offset + 1).unwrap();
+            } else {
+                mirror(&partition, &plain(offset, &[0])).unwrap();
+            }
+        }
+        let expected = offsets(&partition).await;
+
+        for max_bytes in [usize::MAX, 1, 200, usize::MAX] {
+            let mut found = Vec::new();
+            let mut from = 0;
+            while from < 7 {
+                let loaded = Arc::default();
+                let isolation = IsolationLevel::ReadCommitted;
+                let read =
+                    partition.fetch_without_empty_batches(from, max_bytes, true, isolation, &loaded).await.unwrap();
+                let bytes = read_slice(read.fetched.slice).await.unwrap();
+                let headers: Vec<_> = RecordBatches::new(&bytes).map(|batch| batch.unwrap().0).collect();
+                assert!(headers.iter().rev().skip(1).all(|header| header.count > 0), "{pattern:b}");
+                if read.is_gap {
+                    assert_eq!(headers[0].last_offset(), 6);
+                    break;
+                }
+                found.extend(records_of(&bytes).iter().map(|record| record.offset));
+                from = found.last().unwrap() + 1;
+            }
+            assert_eq!(found, expected, "{pattern:b}");
+            partition = rig.restart().await;
+        }
+    }
+}
