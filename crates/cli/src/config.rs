@@ -162,6 +162,7 @@ async fn alter(
     warn(loss_warnings(&admin.record_losses(&alteration[0]).await));
     ItemErrors::all(admin.alter_configs(&alteration, dry_run).await?.into_iter().collect())?;
     warn(admin.alteration_warnings(&alteration[0]).await);
+    warn(Vec::from_iter(admin.tiered_storage_warning(&alteration[0].changes).await));
     let verb = if dry_run { "Would alter" } else { "Altered" };
     let line = format!("{verb} the configs of {name}.");
     output.print_line(&ConfigAlteration { resource: name, dry_run }, &line)

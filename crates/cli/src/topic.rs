@@ -293,6 +293,7 @@ fn partitions(view: &TopicView) -> Table {
 async fn create(admin: &Admin, new: &[NewTopic], dry_run: bool, output: Output) -> CliResult {
     let mut failures = ItemErrors::default();
     let created = failures.succeeded("topic", admin.create_topics(new, dry_run).await?);
+    warn(Vec::from_iter(admin.creation_warning(new).await));
     let verb = if dry_run { "Would create" } else { "Created" };
     print_change(output, verb, &created, dry_run)?;
     failures.into_result()
@@ -327,6 +328,7 @@ async fn alter(
         for (resource, result) in admin.alter_configs(std::slice::from_ref(&alteration), dry_run).await? {
             if failures.collect(&format!("configs of {resource}"), result).is_some() {
                 warn(admin.alteration_warnings(&alteration).await);
+                warn(Vec::from_iter(admin.tiered_storage_warning(&alteration.changes).await));
             }
         }
     }

@@ -15,6 +15,7 @@ mod secret;
 pub mod tasks;
 pub mod text;
 pub mod ticks;
+pub mod tiered_storage;
 pub mod version;
 
 pub use backoff::Backoff;

@@ -8,6 +8,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod values;
+mod vendors;
 
 use std::collections::BTreeMap;
 
@@ -17,6 +18,7 @@ use self::remembered::LifetimeConfig;
 pub use self::table::TOPIC_CONFIGS;
 use self::table::{DESCRIBED_IF_SET, STRATEGIES};
 pub use self::values::{check_value, list_items, normalize};
+pub use self::vendors::VENDOR_CONFIGS;
 
 /// Kafka's types of a config value. The numbers are its wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +78,7 @@ pub struct ConfigDefinition {
 
 /// The config with this name.
 pub fn find(name: &str) -> Option<&'static ConfigDefinition> {
-    TOPIC_CONFIGS.iter().find(|config| config.name == name)
+    TOPIC_CONFIGS.iter().chain(VENDOR_CONFIGS).find(|config| config.name == name)
 }
 
 /// The topic config whose default is the broker config with this name.
@@ -159,7 +161,8 @@ pub fn effective_configs<'a>(
     configs: &'a BTreeMap<String, String>,
     defaults: &TopicDefaults<'a>,
 ) -> impl Iterator<Item = EffectiveConfig<'a>> {
-    let all = TOPIC_CONFIGS.iter().map(move |config| EffectiveConfig::of(config, configs, defaults));
+    let of_vendors = VENDOR_CONFIGS.iter().filter(|config| configs.contains_key(config.name));
+    let all = TOPIC_CONFIGS.iter().chain(of_vendors).map(move |config| EffectiveConfig::of(config, configs, defaults));
     all.filter(|effective| {
         effective.source != ConfigSource::Default
             || !DESCRIBED_IF_SET.iter().any(|start| effective.config.name.starts_with(start))
@@ -208,6 +211,14 @@ fn number<T: std::str::FromStr>(configs: &BTreeMap<String, String>, defaults: &T
     value.or_else(default).expect("defaults of the table are valid")
 }
 
+/// One of the two limits for timestamps. As in Kafka 3.6, their predecessor applies unless the topic has the newer limit.
+fn timestamp_limit(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, name: &str) -> i64 {
+    let limit = number(configs, defaults, name);
+    let difference = number(configs, defaults, "message.timestamp.difference.max.ms");
+    let has_own_limit = configs.contains_key(name) && limit != i64::MAX;
+    if has_own_limit || difference == i64::MAX { limit } else { difference }
+}
+
 /// The log settings of a topic's partitions, without a journal.
 pub fn log_config(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, internal: bool) -> LogConfig {
     let text = |name| text_value(configs, defaults, name);
@@ -239,8 +250,8 @@ pub fn log_config(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, 
         segment_bytes: size("segment.bytes"),
         segment_jitter_ms: long("segment.jitter.ms"),
         segment_ms: long("segment.ms"),
-        timestamp_after_max_ms: long("message.timestamp.after.max.ms"),
-        timestamp_before_max_ms: long("message.timestamp.before.max.ms"),
+        timestamp_after_max_ms: timestamp_limit(configs, defaults, "message.timestamp.after.max.ms"),
+        timestamp_before_max_ms: timestamp_limit(configs, defaults, "message.timestamp.before.max.ms"),
         timestamp_type: match text("message.timestamp.type") {
             "LogAppendTime" => TimestampType::LogAppendTime,
             _ => TimestampType::CreateTime,

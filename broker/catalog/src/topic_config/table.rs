@@ -173,11 +173,9 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             "",
             Long,
             LONG_MAX,
-            Unsupported(
-                LONG_MAX,
-                "this predecessor of message.timestamp.before.max.ms and message.timestamp.after.max.ms",
-            ),
-            ONLY_DEFAULT,
+            Number(0, LONG),
+            "Kafka 3's name for both `message.timestamp.after.max.ms` and `message.timestamp.before.max.ms`. A limit that \
+             the topic has in one of those takes precedence.",
         ),
         config(
             "message.timestamp.type",
@@ -223,7 +221,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
         config("remote.copy.lag.ms", "", Long, "0", Number(-1, LONG), TIERED),
         config("remote.log.copy.disable", "", Boolean, "false", ValidValues::Boolean, TIERED),
         config("remote.log.delete.on.disable", "", Boolean, "false", ValidValues::Boolean, TIERED),
-        config("remote.storage.enable", "", Boolean, "false", Unsupported("false", "tiered storage"), ONLY_DEFAULT),
+        config("remote.storage.enable", "", Boolean, "false", ValidValues::Boolean, TIERED),
         config(
             "retention.bytes",
             "log.retention.bytes",

@@ -7,7 +7,8 @@ fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 #[test]
 fn topic_configs_are_sorted_and_have_valid_defaults() {
     assert!(TOPIC_CONFIGS.is_sorted_by_key(|config| config.name));
-    for config in TOPIC_CONFIGS {
+    assert!(VENDOR_CONFIGS.is_sorted_by_key(|config| config.name));
+    for config in TOPIC_CONFIGS.iter().chain(VENDOR_CONFIGS) {
         assert_eq!(validate(config.name, config.default), Ok(()));
     }
 }
@@ -83,7 +84,7 @@ fn invalid_values_are_refused_with_kafkas_messages() {
 }
 
 #[test]
-fn kafkas_configs_that_ask_for_nothing_are_accepted_and_described_only_if_set() {
+fn configs_without_effect_are_accepted_and_described_only_if_set() {
     let none = BTreeMap::new();
     let defaults = TopicDefaults { file: &none, dynamic: &none };
     let described = |configs: &BTreeMap<String, String>, name: &str| {
@@ -104,6 +105,13 @@ fn kafkas_configs_that_ask_for_nothing_are_accepted_and_described_only_if_set() 
         ("remote.log.copy.disable", "false"),
         ("remote.log.delete.on.disable", "false"),
         ("remote.storage.enable", "False"),
+        ("remote.storage.enable", "true"),
+        ("remote.log.msk.disable.policy", "Delete"),
+        ("confluent.tier.local.hotset.ms", "60000"),
+        ("confluent.placement.constraints", "{}"),
+        ("diskless.enable", "true"),
+        ("redpanda.remote.write", "true"),
+        ("redpanda.iceberg.mode", "disabled"),
     ] {
         assert_eq!(validate(name, value), Ok(()));
         let configs = map(&[(name, value)]);
@@ -115,9 +123,9 @@ fn kafkas_configs_that_ask_for_nothing_are_accepted_and_described_only_if_set() 
 #[test]
 fn values_that_ask_for_an_unsupported_feature_are_refused_with_its_name() {
     for (name, value, part) in [
-        ("remote.storage.enable", "true", "does not support tiered storage; remove the config, or set it to false"),
+        ("redpanda.iceberg.mode", "key_value", "support Iceberg tables; remove the config, or set it to disabled"),
         ("max.decompressed.message.bytes", "1000", "limit for decompressed records"),
-        ("message.timestamp.difference.max.ms", "1000", "message.timestamp.before.max.ms"),
+        ("redpanda.value.schema.id.validation", "true", "confluent.value.schema.validation"),
     ] {
         let message = validate(name, value).expect_err("refused");
         assert!(message.contains(part), "{message}");
@@ -144,4 +152,16 @@ fn min_compaction_lag_above_max_is_refused() {
     let crossed = map(&[("min.compaction.lag.ms", "10"), ("max.compaction.lag.ms", "5")]);
     assert!(validate_together(&crossed, &defaults).is_err_and(|message| message.contains("(10)")));
     assert_eq!(validate_together(&map(&[("min.compaction.lag.ms", "10")]), &defaults), Ok(()));
+}
+
+#[test]
+fn timestamp_difference_sets_the_limits_that_the_topic_lacks() {
+    let none = BTreeMap::new();
+    let defaults = TopicDefaults { file: &none, dynamic: &none };
+    for (after, expected) in [("5", 5), ("9223372036854775807", 1000)] {
+        let configs =
+            map(&[("message.timestamp.difference.max.ms", "1000"), ("message.timestamp.after.max.ms", after)]);
+        let config = log_config(&configs, &defaults, false);
+        assert_eq!((config.timestamp_before_max_ms, config.timestamp_after_max_ms), (1000, expected));
+    }
 }

@@ -161,9 +161,21 @@ pub async fn alter(
         let successful = alterations.iter().zip(&results).filter(|(_, result)| result.is_ok());
         for (alteration, _) in successful {
             configure_logs(&services.cluster, &services.config, alteration);
+            for (name, edit) in alteration.edits.iter().flatten() {
+                if let ConfigEdit::Set(value) = edit {
+                    warn_of_tiered_storage(&services.cluster, &alteration.resource_name, name, value);
+                }
+            }
         }
     }
     results
+}
+
+/// Logs a warning if a new config of a topic asks a single broker for tiered storage.
+pub(crate) fn warn_of_tiered_storage(cluster: &ClusterServices, topic: &str, config: &str, value: &str) {
+    if cluster.membership.is_single_broker() && lockgate_common::tiered_storage::is_requested(config, value) {
+        tracing::warn!(topic, config, "tiered storage has no effect: all records stay on this broker's disk");
+    }
 }
 
 /// Values are logged only if the change was made. No config of ours is a secret, but clients also try Kafka's passwords.

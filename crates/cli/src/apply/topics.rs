@@ -87,6 +87,7 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
         warn(admin.deletion_warnings(&plan.deleted).await);
     }
     if !plan.created.is_empty() {
+        warn(Vec::from_iter(admin.creation_warning(&plan.created).await));
         // Only Lockgate has this list, and only for administrators.
         for name in admin.list_deleted_topics().await.into_iter().flatten().map(|deleted| deleted.name) {
             if plan.created.iter().any(|new| new.name == name) {
@@ -191,6 +192,7 @@ impl Plan {
         }
         warn(loss_warnings(&losses));
         warn(admin.alteration_warnings(&alteration).await);
+        warn(Vec::from_iter(admin.tiered_storage_warning(&alteration.changes).await));
         self.altered.push(alteration);
     }
 

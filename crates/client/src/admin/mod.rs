@@ -34,6 +34,7 @@ mod status;
 mod streams_groups;
 #[cfg(test)]
 mod tests;
+mod tiered_storage;
 mod topics;
 mod transactions;
 mod users;
