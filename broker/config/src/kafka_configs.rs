@@ -4,7 +4,7 @@
 //! [`lockgate_catalog::share_config::find_broker_config`].
 
 use lockgate_catalog::limits::MAX_OFFSET_METADATA_BYTES;
-use lockgate_catalog::topic_config::ConfigType;
+use lockgate_catalog::topic_config::{ConfigType, find_by_broker_name};
 
 use super::{Config, ListenerSettings, SaslMechanism, SecurityProtocol};
 
@@ -203,6 +203,26 @@ pub fn is_fixed(name: &str) -> bool {
 pub fn setting_of(name: &str) -> Option<&'static str> {
     let (.., doc) = FIXED.iter().find(|(known, ..)| *known == name)?;
     doc.split_once("(setting `")?.1.strip_suffix("`).")
+}
+
+/// The first of Kafka's keys in a text that has the form of `server.properties`, which has no sections.
+pub(crate) fn key_of_properties(text: &str) -> Option<&str> {
+    const OTHER_KEYS: [&str; 5] =
+        ["broker.id", "controller.quorum.voters", "log.dir", "process.roles", "zookeeper.connect"];
+    if text.lines().any(|line| line.trim_start().starts_with('[')) {
+        return None;
+    }
+
+    for line in text.lines() {
+        let Some((key, value)) = line.split_once(['=', ':']) else { continue };
+        let key = key.trim();
+        let is_kafkas = is_fixed(key) || OTHER_KEYS.contains(&key) || find_by_broker_name(key).is_some();
+        // Our `listeners` may be written as an array.
+        if is_kafkas && !value.trim_start().starts_with('[') {
+            return Some(key);
+        }
+    }
+    None
 }
 
 fn joined(items: impl Iterator<Item = String>) -> String {

@@ -19,6 +19,8 @@ const COMMAND_LINE_CLUSTER: &str = "LOCKGATE_CLUSTER";
 const TOPIC_DEFAULTS: &str = "topic_defaults";
 /// In [`all_settings`], this name stands for the sections whose names the user chooses.
 pub(super) const ANY_NAME: &str = "NAME";
+/// The table of Kafka's settings and ours.
+const KAFKA_SETTINGS_PAGE: &str = "https://github.com/lockgate/lockgate/blob/main/docs/server-properties.md";
 
 /// All errors in the settings, one sentence each.
 #[derive(Debug, thiserror::Error)]
@@ -80,7 +82,20 @@ pub fn load(path: Option<&Path>, env: impl IntoIterator<Item = (OsString, OsStri
 
 fn read_table(path: &Path) -> Result<Table, ConfigError> {
     let text = text::read(path).map_err(|error| format!("{}: cannot be read: {error}", path.display()))?;
-    text.parse::<Table>().map_err(|error| {
+    let parsed = text.parse::<Table>();
+
+    // Properties with only numbers and booleans are valid TOML. Their keys get hints of their own.
+    if parsed.is_err()
+        && let Some(key) = kafka_configs::key_of_properties(&text)
+    {
+        return Err(ConfigError::from(format!(
+            "{}: this looks like Kafka's server.properties (it sets `{key}`), but Lockgate's config is TOML with other \
+             names; translate it with the table in {KAFKA_SETTINGS_PAGE}",
+            path.display()
+        )));
+    }
+
+    parsed.map_err(|error| {
         let line = error.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
         let message = error.message().replace('\n', ", ");
         ConfigError::from(format!("{} line {line}: invalid TOML: {message}", path.display()))

@@ -369,3 +369,33 @@ fn host_and_port_refuses_unusable_addresses() {
         assert!(host_and_port(bad).is_err(), "{bad:?} was accepted");
     }
 }
+
+#[test]
+fn kafkas_server_properties_are_recognized() {
+    for text in [
+        "# Kafka\nprocess.roles=broker,controller\nssl.key.password=hunter2",
+        "broker.id = 0\r\nlog.dirs = /var/lib/kafka\r\n",
+        "listeners=PLAINTEXT://[::]:9092",
+    ] {
+        let message = problem(text);
+        assert!(message.contains("Kafka's server.properties") && !message.contains("hunter2"), "{message}");
+        assert!(message.ends_with("docs/server-properties.md"), "{message}");
+    }
+    for text in ["listeners = [{", "[topic_defaults]\ncompression.type = zstd", "# broker.id=0\ndata = /x"] {
+        assert!(problem(text).contains("invalid TOML"), "{text}");
+    }
+}
+
+#[test]
+fn table_of_kafkas_settings_names_existing_settings() {
+    assert_eq!(load_examples("server-properties.md"), 1);
+
+    let reference = include_str!("../../../tests/interfaces/config.txt");
+    let page = include_str!("../../../docs/server-properties.md");
+    for row in page.lines().filter(|line| line.starts_with("| `")) {
+        let ours = row.split('|').nth(2).expect("a second column");
+        for name in ours.split('`').skip(1).step_by(2) {
+            assert!(reference.lines().any(|line| line == name.replace('"', "")), "{name} is not a setting");
+        }
+    }
+}
