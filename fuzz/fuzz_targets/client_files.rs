@@ -1,4 +1,4 @@
-//! The files that users give to the command line: client configs and key files.
+//! The files that users give to the command line: client configs with their addresses, and key files.
 
 #![no_main]
 
@@ -17,6 +17,9 @@ fuzz_target!(|file: &[u8]| {
     if let Ok(text) = std::str::from_utf8(&text) {
         let _ = properties::parse(text);
         let _ = connection::remaining_lifetime(text, 0);
+        if let Ok(servers) = lockgate_client::parse_servers(&[text.to_owned()]) {
+            assert!(servers.iter().all(|server| server.contains(':') && !server.contains([',', '@'])));
+        }
         let _ = pem::private_key(text);
         if let Ok(bundle) = pem::certificate_bundle(text) {
             assert_eq!(pem::certificates(&bundle), pem::certificates(text));

@@ -21,6 +21,7 @@ mod records;
 pub mod registry;
 pub mod rollout;
 mod scram;
+mod servers;
 mod settings;
 pub mod time_argument;
 pub mod transfer;
@@ -36,7 +37,8 @@ pub use lockgate_ssh::{HostKeyPolicy, SshAddress, SshKeyPair, SshSettings};
 pub use login::{Cloud, LoginMechanism, SaslSettings, parse_extension};
 pub use partitioner::Partitioner;
 pub use profile::{Profile, SaslMechanism};
-pub use settings::{AdminUser, IsolationLevel, Settings, TlsSettings, split_servers};
+pub use servers::{parse_servers, split_servers};
+pub use settings::{AdminUser, IsolationLevel, Settings, TlsSettings};
 pub use tunnel::SshTunnel;
 
 pub use kafka_protocol::ResponseError as ErrorCode;

@@ -15,6 +15,7 @@ use crate::connection::{ConnectionSettings, DecodeLimits, InProcessBroker, Login
 use crate::discovery;
 use crate::error::{Error, Result};
 use crate::login::SaslSettings;
+use crate::servers::{check_protocol, parse_servers};
 use crate::settings::{Settings, TlsSettings};
 use crate::tunnel::SharedSshSession;
 
@@ -102,10 +103,8 @@ impl Profile {
             Some(url) => Self::from_cluster(url, &settings).await?,
             None => Self::from_servers(&settings).await?,
         };
-        for server in &profile.servers {
-            check_server(server)?;
-        }
-        Ok(Self { ssh, connect_timeout, request_timeout, ..profile })
+        let servers = parse_servers(&profile.servers)?;
+        Ok(Self { servers, ssh, connect_timeout, request_timeout, ..profile })
     }
 
     async fn from_cluster(url: ClusterUrl, settings: &Settings) -> Result<Self> {
@@ -134,6 +133,7 @@ impl Profile {
                     .to_owned(),
             ));
         }
+        check_protocol(&servers, settings)?;
         let tls = match &settings.tls {
             Some(tls) => Some(load_tls(tls)?),
             None => None,
@@ -332,20 +332,6 @@ fn with_conversion_hint(error: std::io::Error) -> std::io::Error {
         "{error}. It has to be PEM; convert DER with `openssl x509 -inform DER` or `openssl pkey -inform DER`, and PKCS #12 with \
          `openssl pkcs12 -nodes`"
     ))
-}
-
-fn check_server(server: &str) -> Result<()> {
-    let port = server.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port.parse::<u16>());
-    match port {
-        Some(Ok(port)) if port > 0 && !server.contains('@') => Ok(()),
-        // What stands before an @ may be a password.
-        _ => {
-            let shown = server.rsplit('@').next().unwrap_or_default();
-            Err(Error::Settings(format!(
-                "The bootstrap server {shown:?} must be written as host:port, and nothing else."
-            )))
-        }
-    }
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use lockgate_common::Secret;
 
 use crate::error::{Error, Result};
 use crate::login::SaslSettings;
+use crate::servers::split_servers;
 use crate::tunnel::SshTunnel;
 
 /// Settings as given by flags, a provider block or a properties file; `None` means not set.
@@ -190,12 +191,6 @@ impl Settings {
     }
 }
 
-/// `a:9092, b:9092` as a list. Kafka's clients take `SASL_SSL://a:9092` for the same, and so does this.
-pub fn split_servers(list: &str) -> Vec<String> {
-    let servers = list.split(',').map(|server| server.split_once("://").map_or(server, |(_, server)| server).trim());
-    servers.filter(|server| !server.is_empty()).map(str::to_owned).collect()
-}
-
 /// Whether a consumer sees the records of open and aborted transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IsolationLevel {
@@ -220,11 +215,6 @@ mod tests {
         let sasl =
             env(&[("LOCKGATE_SASL_PASSWORD", "secret \r\n"), ("LOCKGATE_SASL_USERNAME", "\r")]).sasl.expect("sasl");
         assert_eq!((sasl.username, sasl.password), (None, Some("secret ".into())));
-    }
-
-    #[test]
-    fn split_servers_drops_protocols() {
-        assert_eq!(split_servers("SASL_SSL://a:1, b:2,,PLAINTEXT://[::1]:3"), ["a:1", "b:2", "[::1]:3"]);
     }
 
     #[test]

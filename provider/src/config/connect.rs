@@ -1,7 +1,7 @@
 //! The attribute `connect` of the provider block.
 
+use lockgate_client::Settings;
 use lockgate_client::connect::{ConnectClient, ConnectSettings};
-use lockgate_client::{Settings, split_servers};
 use lockgate_tfplugin::{Attribute, Field, Type, TypedValue, model};
 
 use super::{ProviderConfig, block_settings, optional_text};
@@ -68,7 +68,10 @@ pub(crate) fn connect_setup(config: &ProviderConfig, env: impl Fn(&str) -> Optio
     let settings = ConnectSettings {
         urls: match block.urls.known() {
             Some(urls) => urls.iter().filter_map(Field::known).cloned().collect(),
-            None => split_servers(&env("LOCKGATE_CONNECT_URLS").unwrap_or_default()),
+            None => {
+                let list = env("LOCKGATE_CONNECT_URLS").unwrap_or_default();
+                list.split(',').map(str::trim).filter(|url| !url.is_empty()).map(str::to_owned).collect()
+            }
         },
         login: text(&block.username, "LOCKGATE_CONNECT_USERNAME").map(|user| (user, password.into())),
         ca_pem: text(&block.ca_pem, "LOCKGATE_CONNECT_CA_PEM"),

@@ -14,6 +14,14 @@ fn known_settings(config: &ProviderConfig, env: impl Fn(&str) -> Option<String>)
 }
 
 #[test]
+fn connect_urls_of_the_environment_keep_their_scheme() {
+    let urls = "https://one.example:8083, https://two.example:8083";
+    let setup =
+        connect_setup(&ProviderConfig::default(), |name| (name == "LOCKGATE_CONNECT_URLS").then(|| urls.to_owned()));
+    assert_eq!(setup.map(|client| client.is_some()), Ok(true));
+}
+
+#[test]
 fn a_cluster_url_is_enough_and_selects_the_terraform_user() {
     let config = ProviderConfig { cluster: "file:///data".into(), ..ProviderConfig::default() };
     let (settings, timeouts) = known_settings(&config, no_env);

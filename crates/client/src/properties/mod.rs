@@ -14,7 +14,8 @@ use lockgate_common::text;
 use crate::IsolationLevel;
 use crate::connection::system_authorities;
 use crate::error::{Error, Result};
-use crate::settings::{Settings, TlsSettings, split_servers};
+use crate::servers::split_servers;
+use crate::settings::{Settings, TlsSettings};
 
 pub use write::{ClientConfig, ClientFormat, ClientTrust, PASSWORD_PLACEHOLDER};
 

@@ -191,7 +191,7 @@ impl SourceModel {
         let servers = self.bootstrap_servers.known().into_iter().flatten();
         MirrorSource {
             credential: self.credential.known().cloned(),
-            bootstrap_servers: servers.filter_map(Field::known).cloned().collect(),
+            bootstrap_servers: servers.filter_map(Field::as_str).flat_map(lockgate_client::split_servers).collect(),
             tls: self.tls.known().map(|tls| MirrorTls {
                 ca_certificate: tls.ca_pem.known().cloned(),
                 client_certificate: tls.client_cert_pem.known().cloned(),

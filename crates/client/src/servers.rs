@@ -1,0 +1,105 @@
+//! Bootstrap servers, as the provider, the command line, variables and properties files give them.
+
+use std::net::Ipv6Addr;
+
+use crate::error::{Error, Result};
+use crate::settings::Settings;
+
+/// Splits `a:9092, b:9092`. Like Kafka's Java client, it ignores the protocol in `SASL_SSL://a:9092`.
+pub fn split_servers(list: &str) -> Vec<String> {
+    let servers = list.split(',').map(|server| server.split_once("://").map_or(server, |(_, server)| server).trim());
+    servers.filter(|server| !server.is_empty()).map(str::to_owned).collect()
+}
+
+/// Returns each server as `host:port`. An entry may itself be a list, as the outputs of cloud providers are.
+pub fn parse_servers(entries: &[String]) -> Result<Vec<String>> {
+    let servers = split_servers(&entries.join(","));
+
+    // What stands before an @ may be a password, also one with a comma.
+    if let Some((_, address)) = servers.iter().rev().find_map(|server| server.rsplit_once('@')) {
+        return Err(invalid_server(address));
+    }
+
+    let mut has_valid_host = false;
+    for server in &servers {
+        let (host, port) = server.rsplit_once(':').unwrap_or_default();
+        if host.is_empty() || !matches!(port.parse::<u16>(), Ok(1..)) {
+            return Err(invalid_server(server));
+        }
+        has_valid_host |= is_valid_host(host);
+    }
+
+    // One server is enough to connect. Without any, a caller would wait for a name that can never be resolved.
+    if !has_valid_host {
+        return Err(invalid_server(servers.first().map_or("", String::as_str)));
+    }
+    Ok(servers)
+}
+
+/// Refuses servers that all name a security protocol for which the settings are missing. They would only close connections.
+pub(crate) fn check_protocol(entries: &[String], settings: &Settings) -> Result<()> {
+    let mut missing = None;
+    for entry in entries {
+        let protocol = entry.split_once("://").unwrap_or_default().0.trim().to_ascii_uppercase();
+        missing = match protocol.as_str() {
+            "SSL" | "SASL_SSL" if settings.tls.is_none() => Some((protocol, "tls")),
+            "SASL_SSL" | "SASL_PLAINTEXT" if settings.sasl.is_none() => Some((protocol, "sasl")),
+            _ => return Ok(()),
+        };
+    }
+
+    let Some((protocol, setting)) = missing else { return Ok(()) };
+    Err(Error::Settings(format!(
+        "The bootstrap servers begin with {protocol}://, but {setting} is not set. Set it, or remove the prefix."
+    )))
+}
+
+fn is_valid_host(host: &str) -> bool {
+    let host = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
+    let without_zone = host.split_once('%').map_or(host, |(address, _)| address);
+    without_zone.parse::<Ipv6Addr>().is_ok()
+        || host.chars().all(|letter| letter.is_alphanumeric() || matches!(letter, '.' | '-' | '_'))
+}
+
+fn invalid_server(server: &str) -> Error {
+    Error::Settings(format!(
+        "The bootstrap server {server:?} must be written as host:port, with commas between several servers."
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::seq::IndexedRandom;
+
+    use super::*;
+
+    #[test]
+    fn every_spelling_of_a_list_has_the_same_servers() {
+        let mut random = lockgate_seed::rng(1);
+        for count in (1..5).cycle().take(500) {
+            let mut expected = Vec::new();
+            let mut text = String::new();
+            for _ in 0..count {
+                let server = ["a:1", "b-1.x_y.:65535", "10.0.0.1:9092", "[::1]:3", "::1:3", "[fe80::1%2]:3"]
+                    .choose(&mut random)
+                    .unwrap();
+                let protocol = ["", " ", "SASL_SSL://", " plaintext://"].choose(&mut random).unwrap();
+                let end = [",", " ,,", "|", "\n|"].choose(&mut random).unwrap();
+                text.extend([*protocol, *server, *end]);
+                expected.push(*server);
+            }
+
+            let entries: Vec<_> = text.split('|').map(str::to_owned).collect();
+            assert_eq!(parse_servers(&entries).unwrap(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn address_that_can_never_work_is_a_permanent_error() {
+        for text in ["", "a", "a:0", ":1", "a:1 b:2", "a:1;b:2", "SSL:/a:1", "a:1:1", "${host}:1", "u:hunter2,x@a:1"] {
+            let error = parse_servers(&[text.to_owned()]).expect_err(text);
+            assert!(!error.is_transient() && !error.to_string().contains("hunter2"), "{error}");
+        }
+        assert_eq!(parse_servers(&["a b:1,c:2".to_owned()]).unwrap(), ["a b:1", "c:2"]);
+    }
+}
