@@ -27,6 +27,7 @@ mod limit;
 mod line_warnings;
 mod logs;
 mod mirror;
+mod missing_lines;
 mod namespace;
 mod offsets;
 mod output;

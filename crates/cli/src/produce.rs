@@ -8,7 +8,7 @@ use krafka::producer::{Acks, DeliveryHandle, Producer, Record};
 use krafka::{CloseOptions, Compression, KrafkaError};
 use lockgate_client::{Admin, ErrorCode, Partitioner};
 use serde::Serialize;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 use super::config::key_value;
 use super::connection::ConnectionArgs;
@@ -16,6 +16,7 @@ use super::escapes::{parse_separator, unescape};
 use super::failure::{CliError, CliResult};
 use super::input::{Lines, read_lines};
 use super::line_warnings::LineWarnings;
+use super::missing_lines::MissingLines;
 use super::offsets::partitions;
 use super::output::Output;
 use super::progress::Progress;
@@ -122,6 +123,8 @@ struct ProduceResult {
     bytes: u64,
     /// Lines that lack the separator.
     without_separator: u64,
+    #[serde(skip)]
+    missing: MissingLines,
 }
 
 /// A line that was sent as a record.
@@ -215,6 +218,9 @@ fn print_result(sent: &ProduceResult, output: Output) -> CliResult {
             sent.without_separator
         );
     }
+    for sentence in sent.missing.sentences() {
+        eprintln!("lockgate: {sentence}");
+    }
     Ok(())
 }
 
@@ -230,14 +236,17 @@ async fn send_all(
 ) -> (ProduceResult, CliResult) {
     let format = args.line_format();
     let (handles, acknowledged) = mpsc::channel::<(DeliveryHandle, SentLine)>(IN_FLIGHT);
+    let refused = &Notify::new();
+    // The result says whether the input has ended.
     let send = async move {
         let mut warnings = LineWarnings::default();
         for number in 1.. {
             let line = tokio::select! {
                 line = lines.recv() => line,
+                () = refused.notified() => return Ok(false),
                 _ = tokio::signal::ctrl_c() => return Err(CliError::Interrupted),
             };
-            let Some(line) = line else { return Ok(()) };
+            let Some(line) = line else { break };
             let line = line?;
             if format.skips(&line, args.encoding.has_value_schema()) {
                 progress.advance(line.len() as u64 + 1);
@@ -264,41 +273,54 @@ async fn send_all(
                 Ok(handle) => handle,
                 Err(error) => return Err(send_error(args, admin, &sent, &error).await),
             };
-            // The receiver is dropped after a refused record.
-            if handles.send((handle, sent)).await.is_err() {
-                return Ok(());
-            }
+            handles.send((handle, sent)).await.expect("the receiver waits for all records");
         }
-        Ok(())
+        Ok(true)
     };
-    let count = count_acknowledged(args, acknowledged, admin, progress);
-    let (sent, (produced, answered)) = tokio::join!(send, count);
-    (produced, answered.and(sent))
+    let count = count_acknowledged(args, acknowledged, refused, admin, progress);
+    let (has_ended, (mut produced, answered)) = tokio::join!(send, count);
+
+    produced.missing.has_stopped_early = !matches!(has_ended, Ok(true));
+    (produced, answered.and(has_ended.map(drop)))
 }
 
 async fn send_error(args: &ProduceArgs, admin: &Admin, sent: &SentLine, error: &KrafkaError) -> CliError {
     explain_refusal(admin, &args.topic, &format!("line {}", sent.line), sent.bytes, error).await
 }
 
+/// Waits for every record, since those after a refused one may have been sent already. Returns the first error.
 async fn count_acknowledged(
     args: &ProduceArgs,
     mut acknowledged: mpsc::Receiver<(DeliveryHandle, SentLine)>,
+    refused: &Notify,
     admin: &Admin,
     progress: &Progress,
 ) -> (ProduceResult, CliResult) {
-    let mut produced = ProduceResult { topic: args.topic.clone(), records: 0, bytes: 0, without_separator: 0 };
+    let mut produced = ProduceResult {
+        topic: args.topic.clone(),
+        records: 0,
+        bytes: 0,
+        without_separator: 0,
+        missing: MissingLines::default(),
+    };
+    let mut outcome = Ok(());
     while let Some((handle, sent)) = acknowledged.recv().await {
+        produced.missing.last_sent = sent.line;
         if let Err(error) = handle.await {
-            // Stops sending while the reason is determined.
-            acknowledged.close();
-            return (produced, Err(send_error(args, admin, &sent, &error).await));
+            produced.missing.add(sent.line, &error);
+            if outcome.is_ok() {
+                refused.notify_one();
+                outcome = Err(send_error(args, admin, &sent, &error).await);
+            }
+            continue;
         }
+
         produced.records += 1;
         produced.bytes += sent.bytes;
         produced.without_separator += u64::from(sent.unseparated);
         progress.advance(sent.bytes + 1);
     }
-    (produced, Ok(()))
+    (produced, outcome)
 }
 
 impl ProduceArgs {

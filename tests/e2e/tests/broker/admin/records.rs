@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options, binary};
+use lockgate_harness::guide::Prompt;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::requests::{
     add_to_transaction, end_transaction, init_transactions, produce, produce_request, produced, transactional_id,
@@ -251,4 +252,26 @@ fn failed_login_names_the_mistake_in_its_file() -> Result<()> {
     let mut completed = list()?;
     completed.env("LOCKGATE_SASL_PASSWORD", PASSWORD);
     succeeds(completed, b"").map(drop)
+}
+
+#[test]
+fn produce_reports_exactly_the_lines_that_the_topic_lacks() -> Result<()> {
+    let broker = Broker::start(&Options::default())?;
+    let prompt = Prompt::new(format!("export LOCKGATE_CLUSTER=file://{}", broker.data().display()))?;
+    for lines in [1000, 300_000] {
+        let topic = format!("lines-{lines}");
+        prompt.run(&format!(
+            "lockgate topic create {topic}; (seq 100; printf '%02000000d\\n' 1; seq 102 {lines}) >input"
+        ))?;
+        let report = prompt.fails(&format!("lockgate produce {topic} -f input"), "Lines not written: 101.")?;
+
+        // How many lines are sent before the refusal arrives is a matter of timing.
+        let stored: u64 = prompt.run(&format!("lockgate consume {topic} -b -e | wc -l"))?.trim().parse()?;
+        ensure!(report.contains(&format!("Wrote {stored} records")), "{stored} are stored: {report}");
+        ensure!(
+            stored + 1 == lines || report.contains(&format!("Nothing after line {} was sent", stored + 1)),
+            "{report}"
+        );
+    }
+    Ok(())
 }

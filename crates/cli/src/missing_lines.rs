@@ -1,0 +1,75 @@
+//! The lines that `lockgate produce` has not written, so that a user can send exactly those again.
+
+use std::ops::Range;
+
+use krafka::KrafkaError;
+
+#[derive(Default)]
+pub(super) struct MissingLines {
+    refused: Vec<Range<u64>>,
+    /// Lines that were sent without a response.
+    unknown: Vec<Range<u64>>,
+    /// The number of the last line that the producer got, or 0.
+    pub(super) last_sent: u64,
+    /// Whether sending has stopped before the end of the input.
+    pub(super) has_stopped_early: bool,
+}
+
+impl MissingLines {
+    /// Adds a line that comes after all earlier ones.
+    pub(super) fn add(&mut self, line: u64, error: &KrafkaError) {
+        let is_refused = match error {
+            KrafkaError::Broker { .. } => !error.is_retriable(),
+            KrafkaError::DeliveryTimeout { possibly_written, .. } => !possibly_written,
+            _ => false,
+        };
+
+        let ranges = if is_refused { &mut self.refused } else { &mut self.unknown };
+        match ranges.last_mut() {
+            Some(last) if last.end == line => last.end += 1,
+            _ => ranges.push(line..line + 1),
+        }
+    }
+
+    pub(super) fn sentences(&self) -> Vec<String> {
+        let mut sentences = Vec::new();
+        if !self.refused.is_empty() {
+            sentences.push(format!("Lines not written: {}.", list(&self.refused)));
+        }
+        if !self.unknown.is_empty() {
+            sentences
+                .push(format!("Lines with unknown outcome: {}. Check the topic before retrying.", list(&self.unknown)));
+        }
+        if self.has_stopped_early && self.last_sent > 0 {
+            sentences.push(format!("Nothing after line {} was sent.", self.last_sent));
+        }
+        sentences
+    }
+}
+
+fn list(ranges: &[Range<u64>]) -> String {
+    let mut parts = Vec::new();
+    for range in ranges {
+        let last = range.end - 1;
+        parts.push(if range.start == last { last.to_string() } else { format!("{}-{last}", range.start) });
+    }
+    parts.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sentences_join_neighbours_and_keep_unknown_outcomes_apart() {
+        let mut missing = MissingLines { last_sent: 9, has_stopped_early: true, ..MissingLines::default() };
+        for line in [1, 3, 4, 5, 6] {
+            missing.add(line, &KrafkaError::DeliveryTimeout { possibly_written: line == 6, message: String::new() });
+        }
+        assert_eq!(
+            missing.sentences().join(" "),
+            "Lines not written: 1, 3-5. Lines with unknown outcome: 6. Check the topic before retrying. Nothing after line 9 \
+             was sent."
+        );
+    }
+}
