@@ -4,6 +4,14 @@
 {{ .Values.fullnameOverride | default .Release.Name }}
 {{- end }}
 
+{{/* Takes the context and a suffix. A Service's name has at most 63 characters; a hash keeps shortened names apart. */}}
+{{- define "lockgate.serviceName" -}}
+{{- $name := include "lockgate.name" (first .) }}
+{{- $room := sub 62 (len (last .)) | int }}
+{{- if gt (len $name) $room }}{{ $name = printf "%s-%s" (trunc (sub $room 7 | int) $name) (sha256sum $name | trunc 6) }}{{ end }}
+{{- $name }}-{{ last . }}
+{{- end }}
+
 {{- define "lockgate.serviceAccount" -}}
 {{ (.Values.serviceAccount).name | default (include "lockgate.name" .) }}
 {{- end }}
@@ -157,7 +165,7 @@ LOCKGATE_HTTP__TOKEN_FILE: /run/lockgate-metrics/token
 {{/* Empty unless the load balancer accepts all addresses. */}}
 {{- define "lockgate.exposureWarning" -}}
 {{- if and (.Values.external).host (not .Values.external.sourceRanges) -}}
-WARNING: external.sourceRanges is empty, so the load balancer {{ include "lockgate.name" . }}-external is open to the internet, unless it is internal. Set it to the networks of your clients, or to [0.0.0.0/0] to allow all.
+WARNING: external.sourceRanges is empty, so the load balancer {{ include "lockgate.serviceName" (list . "external") }} is open to the internet, unless it is internal. Set it to the networks of your clients, or to [0.0.0.0/0] to allow all.
 {{- end }}
 {{- end }}
 

@@ -16,7 +16,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "lockgate.name" . }}-external
+  name: {{ include "lockgate.serviceName" (list . "external") }}
   labels: {{- include "lockgate.labels" . | nindent 4 }}
   annotations: {{ include "lockgate.strings" .Values.external.annotations }}
 spec:
@@ -37,7 +37,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "lockgate.name" . }}-one-address
+  name: {{ include "lockgate.serviceName" (list . "one-address") }}
   labels: {{- include "lockgate.labels" . | nindent 4 }}
   annotations: {{ include "lockgate.strings" .Values.oneAddress.annotations }}
 spec:

@@ -37,7 +37,7 @@ pub(super) async fn run(
     let restore = TopicRestore {
         transfer: args.point.resolve(connection)?,
         topic: args.topic.to_string(),
-        new_topic: args.name.map_or_else(|| format!("restored.{}", args.topic), |name| name.to_string()),
+        new_topic: args.name.map_or_else(|| default_name(&args.topic), |name| name.to_string()),
         dry_run: args.dry_run,
         admin: connection.admin().await?,
         cluster: connection.resolved()?.cluster,
@@ -113,4 +113,16 @@ fn text(report: &TopicRestoreReport, dry_run: bool) -> String {
         }
     }
     text
+}
+
+/// `restored.TOPIC`. A name that would be too long is cut, and ends with a hash, so that it belongs to one topic only.
+fn default_name(topic: &TopicName) -> String {
+    const HASH_DIGITS: usize = 8;
+    let name = format!("restored.{topic}");
+    if name.len() <= TopicName::MAX_LEN {
+        return name;
+    }
+
+    let hash = lockgate_fleet::sha256(name.as_bytes());
+    format!("{}-{}", &name[..TopicName::MAX_LEN - HASH_DIGITS - 1], &hash[..HASH_DIGITS])
 }

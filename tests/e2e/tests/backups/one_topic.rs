@@ -215,3 +215,15 @@ fn damage_stops_only_its_partition_until_it_is_mended() -> Result<()> {
     prompt.run(&format!("{mend}; echo other | lockgate produce restored.orders -p 0"))?;
     prompt.fails(restore, "its record at offset 0 is not the point's").map(drop)
 }
+
+#[test]
+fn topics_with_the_longest_names_get_names_of_their_own() -> Result<()> {
+    let cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
+    let commands = "topics=$(printf '%0249d ' 1 2)
+        lockgate topic create $topics
+        for topic in $topics; do echo $topic | lockgate produce $topic; done
+        lockgate backup create
+        for topic in $topics; do lockgate backup restore-topic $topic; done
+        test $(lockgate topic list | grep -c restored) = 2";
+    prompt_of(&cluster)?.run(commands).map(drop)
+}
