@@ -8,6 +8,9 @@
 //!   resource that is refreshed after the removal was planned gets a state without the object, so that Terraform plans to
 //!   create it again.
 //! - The apply remembers which objects its resources need and which ones it deleted, for resources that the same plan creates.
+//!
+//! `terraform test` may use one process for all its plans and applies, and does not say where one ends. Such a process has applied
+//! every resource itself. It therefore ignores plans, and counts the holders by what it has applied.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -39,8 +42,10 @@ struct OwnershipState {
     has_refreshed: bool,
     /// A resource was applied.
     has_applied: bool,
-    /// The objects that the applied resources need.
-    needed: HashSet<String>,
+    /// The objects that the applied resources need, with the number of resources that have gained each one.
+    needed: HashMap<String, usize>,
+    /// The process serves several plans and applies.
+    is_reused: bool,
     /// The passwords, if known, of credentials that are planned to be created.
     planned_passwords: HashMap<String, Option<Secret>>,
     /// The objects that applied resources gave up, whether they were deleted or not.
@@ -57,9 +62,22 @@ impl Ownership {
         *self.lock_state() = OwnershipState::default();
     }
 
-    /// Notes that a resource is refreshed.
-    pub(crate) fn set_refreshed(&self) {
-        self.lock_state().has_refreshed = true;
+    /// Notes that the process serves several plans and applies.
+    pub(crate) fn set_reused(&self) {
+        self.lock_state().is_reused = true;
+    }
+
+    /// Notes that a resource is refreshed. Returns whether it is the first one after an apply, so that another run has begun.
+    pub(crate) fn set_refreshed(&self) -> bool {
+        let mut state = self.lock_state();
+        state.has_refreshed = true;
+        if !state.is_reused || !state.has_applied {
+            return false;
+        }
+
+        state.has_applied = false;
+        state.released.clear();
+        true
     }
 
     /// Whether this process certainly makes a plan. With `-refresh=false` a plan looks like an apply.
@@ -82,6 +100,10 @@ impl Ownership {
     /// Registers a planned change of a resource's objects. Returns those that it gives up and another resource holds.
     pub(crate) fn plan_change(&self, before: &ObjectNames, after: &ObjectNames) -> ObjectNames {
         let mut state = self.lock_state();
+        if state.is_reused {
+            return ObjectNames::new();
+        }
+
         for object in after.difference(before) {
             *state.holders.entry(object.clone()).or_default() += 1;
         }
@@ -107,8 +129,11 @@ impl Ownership {
     /// The password with which one of these credentials is planned to be created; `Some(None)` when it is not known yet.
     pub(crate) fn planned_password(&self, credentials: &ObjectNames) -> Option<Option<Secret>> {
         let state = self.lock_state();
+        if state.has_applied || state.is_reused {
+            return None;
+        }
         let mut passwords = credentials.iter().filter_map(|name| state.planned_passwords.get(name));
-        passwords.next().filter(|_| !state.has_applied).cloned()
+        passwords.next().cloned()
     }
 
     /// Whether one of these objects is planned to be removed.
@@ -128,6 +153,10 @@ impl Ownership {
     /// replacement that creates first plans its removal again during the apply, when it is too late for an error.)
     pub(crate) fn plan_removal(&self, object: &str) -> bool {
         let mut state = self.lock_state();
+        if state.is_reused {
+            return false;
+        }
+
         state.planned_removals.insert(object.to_owned());
         state.holders.contains_key(object) && !state.has_applied
     }
@@ -142,11 +171,17 @@ impl Ownership {
     }
 
     /// Registers the objects that an applied resource needs, even if creating them fails. Returns those that other resources
-    /// gave up in this apply.
-    pub(crate) fn register_needed(&self, objects: &ObjectNames) -> ObjectNames {
+    /// gave up in this apply. `before` has the objects of its prior state.
+    pub(crate) fn register_needed(&self, before: &ObjectNames, objects: &ObjectNames) -> ObjectNames {
         let mut state = self.lock_state();
         state.has_applied = true;
-        state.needed.extend(objects.iter().cloned());
+        for object in objects {
+            let holders = state.needed.entry(object.clone()).or_default();
+            if !before.contains(object) {
+                *holders += 1;
+            }
+        }
+
         objects.iter().filter(|object| state.released.contains(*object)).cloned().collect()
     }
 
@@ -156,7 +191,15 @@ impl Ownership {
         let mut state = self.lock_state();
         state.has_applied = true;
         state.released.extend(objects.iter().cloned());
-        objects.iter().filter(|object| kept.contains(*object) || state.needed.contains(*object)).cloned().collect()
+        if state.is_reused {
+            for object in objects {
+                if let Some(holders @ 2..) = state.needed.remove(object) {
+                    state.needed.insert(object.clone(), holders - 1);
+                }
+            }
+        }
+
+        objects.iter().filter(|object| kept.contains(*object) || state.needed.contains_key(*object)).cloned().collect()
     }
 }
 
@@ -181,6 +224,21 @@ mod tests {
 
     fn objects(names: &[&str]) -> ObjectNames {
         names.iter().map(|name| (*name).to_owned()).collect()
+    }
+
+    #[test]
+    fn a_reused_process_deletes_an_object_with_its_last_holder() {
+        let ownership = Ownership::default();
+        let object = objects(&["read"]);
+        let none = ObjectNames::new();
+        ownership.register_needed(&none, &object);
+        ownership.register_needed(&none, &object);
+
+        ownership.set_reused();
+        ownership.register_needed(&object, &object);
+        assert!(ownership.set_refreshed() && !ownership.plan_need("read") && !ownership.plan_removal("read"));
+        assert_eq!(ownership.release(&object, &none), object);
+        assert_eq!(ownership.release(&object, &none), none);
     }
 
     #[test]
@@ -233,8 +291,8 @@ mod tests {
         let ownership = Ownership::default();
         let mut private = PrivateState::default();
         store_kept_objects(&mut private, &objects(&["a"]));
-        ownership.register_needed(&objects(&["b"]));
+        ownership.register_needed(&ObjectNames::new(), &objects(&["b"]));
         assert_eq!(ownership.release(&objects(&["a", "b", "c"]), &kept_objects(&private)), objects(&["a", "b"]));
-        assert_eq!(ownership.register_needed(&objects(&["c", "d"])), objects(&["c"]));
+        assert_eq!(ownership.register_needed(&ObjectNames::new(), &objects(&["c", "d"])), objects(&["c"]));
     }
 }

@@ -103,6 +103,10 @@ impl Provider for LockgateProvider {
         vec![Arc::new(AclId), Arc::new(ProducerAcls), Arc::new(ConsumerAcls)]
     }
 
+    fn set_reused(&self) {
+        self.session.ownership().set_reused();
+    }
+
     fn stop(&self) {
         self.session.stop();
     }

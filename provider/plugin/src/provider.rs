@@ -287,6 +287,10 @@ pub trait Provider: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Terraform has passed a resource that this process applied earlier. So it uses the process for several plans and applies,
+    /// as `terraform test` does with a provider block in a test file.
+    fn set_reused(&self) {}
+
     /// The import id for a `moved` block from another type of resource, which had this state.
     fn moved_id(&self, source: &str, target: &str, _state: &serde_json::Value) -> Result<String, Diagnostic> {
         Err(Diagnostic::error(format!("Could not move {source} to {target}"), "Import it instead."))
@@ -308,6 +312,7 @@ pub(super) trait DynProvider: Send + Sync + 'static {
     fn validate(&self, config: Value) -> Diagnostics;
     async fn configure(&self, config: Value) -> Diagnostics;
     fn moved_id(&self, source: &str, target: &str, state: &serde_json::Value) -> Result<String, Diagnostic>;
+    fn set_reused(&self);
     fn stop(&self);
 }
 
@@ -323,6 +328,10 @@ impl<P: Provider> DynProvider for P {
 
     fn moved_id(&self, source: &str, target: &str, state: &serde_json::Value) -> Result<String, Diagnostic> {
         Provider::moved_id(self, source, target, state)
+    }
+
+    fn set_reused(&self) {
+        Provider::set_reused(self);
     }
 
     fn stop(&self) {

@@ -1,6 +1,7 @@
 //! The RPCs of the plugin protocol: each decodes its request, calls the provider, and encodes the response.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status, async_trait};
@@ -15,6 +16,9 @@ use super::{
 };
 
 type RpcResult<T> = Result<Response<T>, Status>;
+
+/// The key in a private state for the token of the process that has created the resource.
+const CREATED_BY: &str = "created_by";
 
 /// A type of resource or data source with its schema, which is made once.
 struct TypeEntry<T: ?Sized> {
@@ -64,6 +68,8 @@ pub(super) struct GrpcProvider {
     ephemeral_resources: BTreeMap<String, TypeEntry<dyn DynDataSource>>,
     lists: BTreeMap<String, ListEntry>,
     functions: BTreeMap<String, FunctionEntry>,
+    /// A random name of this process. Process ids repeat in containers.
+    token: String,
 }
 
 impl GrpcProvider {
@@ -92,7 +98,17 @@ impl GrpcProvider {
             value_type: schema.value_type(),
             schema,
             provider: Box::new(provider),
+            token: RandomState::new().hash_one(()).to_string(),
         }
+    }
+
+    /// Decodes the private state for a read or a plan, and tells the provider if it comes from this process.
+    fn prior_private(&self, bytes: &[u8]) -> Result<PrivateState, Status> {
+        let private = decode_private(bytes)?;
+        if private.get(CREATED_BY) == Some(&self.token) {
+            self.provider.set_reused();
+        }
+        Ok(private)
     }
 
     fn functions_on_wire(&self) -> HashMap<String, Function> {
@@ -277,7 +293,7 @@ impl ProviderRpc for GrpcProvider {
         let request = request.into_inner();
         let entry = self.resource(&request.type_name)?;
         let state = entry.decode(request.current_state.as_ref())?;
-        let outcome = entry.handler.read(state, decode_private(&request.private)?).await;
+        let outcome = entry.handler.read(state, self.prior_private(&request.private)?).await;
         let state = outcome.state.unwrap_or(Value::Null);
         Ok(Response::new(ReadResourceResponse {
             new_state: entry.encode(&state)?,
@@ -296,7 +312,7 @@ impl ProviderRpc for GrpcProvider {
         let prior = entry.decode(request.prior_state.as_ref())?;
         let proposed = entry.decode(request.proposed_new_state.as_ref())?;
         let config = entry.decode(request.config.as_ref())?;
-        let mut private = decode_private(&request.prior_private)?;
+        let mut private = self.prior_private(&request.prior_private)?;
         if proposed.is_null() {
             let diagnostics = entry.handler.plan_destroy(prior, &mut private).await.to_wire();
             return Ok(Response::new(PlanResourceChangeResponse {
@@ -331,7 +347,9 @@ impl ProviderRpc for GrpcProvider {
         let ResourceOutcome { state, private, diagnostics } = if planned.is_null() {
             entry.handler.delete(prior, private).await
         } else if prior.is_null() {
-            entry.handler.create(planned, config).await
+            let mut outcome = entry.handler.create(planned, config).await;
+            outcome.private.set(CREATED_BY, &self.token);
+            outcome
         } else {
             entry.handler.update(prior, planned, config, private).await
         };

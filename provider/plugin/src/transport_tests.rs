@@ -98,7 +98,7 @@ impl Resource for NoteResource {
         assert_eq!(config.secret.text(), "hush", "apply sees the write-only value");
         let length = i64::try_from(planned.text.text().len()).expect("a small text");
         let mut private = PrivateState::default();
-        private.set("created_by", "test");
+        private.set("author", "test");
         ResourceOutcome::new(Some(NoteModel { length: length.into(), ..planned }), private)
     }
 
@@ -401,7 +401,7 @@ async fn messages_above_four_mebibytes_are_sent_and_received() {
         .into_inner();
     let state = wire::decode(response.new_state.as_ref(), &kind).expect("fits its type");
     assert_eq!(state.attr("length"), &Value::from(20 * 1024 * 1024));
-    assert_eq!(PrivateState::decode(&response.private).expect("valid").get("created_by"), Some("test"));
+    assert_eq!(PrivateState::decode(&response.private).expect("valid").get("author"), Some("test"));
 }
 
 #[tokio::test]

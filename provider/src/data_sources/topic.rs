@@ -13,6 +13,7 @@ use crate::session::ClusterConnection;
 model! {
     pub(crate) struct TopicDataModel {
         name: Field<String>,
+        id: Field<String>,
         topic_id: Field<String>,
         internal: Field<bool>,
         partitions: Field<Number>,
@@ -34,6 +35,7 @@ impl Query for TopicQuery {
         let mut attributes = vec![Attribute::required("name", Type::String, "Name of the topic.")];
         attributes.extend(info_attributes());
         attributes.extend([
+            Attribute::computed("id", Type::String, "The name of the topic, as in Mongey/kafka."),
             Attribute::computed(
                 "config",
                 Type::string_map(),
@@ -61,6 +63,7 @@ impl Query for TopicQuery {
         let own = topic_configs(&entries);
         let effective = entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?.into())));
         Ok(Some(TopicDataModel {
+            id: config.name.clone(),
             topic_id: info.id.into(),
             internal: info.internal.into(),
             partitions: info.partitions.into(),

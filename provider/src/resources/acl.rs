@@ -4,6 +4,7 @@
 //! of an operation that several resources list is deleted with the last of them.
 
 use std::collections::BTreeSet;
+use std::str::FromStr;
 
 use lockgate_client::admin::{AclOperation, AclPatternType, AclPermission, AclResourceType, AclScope, LiteralStar};
 use lockgate_client::{Error, Result as ClientResult};
@@ -56,7 +57,8 @@ impl Resource for AclResource {
     fn schema(&self) -> Schema {
         Schema::new(
             "The operations that a principal is allowed, or denied, on a resource. This resource owns the operations that it \
-             lists, and no others. Several of them may list the same operation: its ACL stays as long as one of them does.",
+             lists, and no others. Several of them may list the same operation: its ACL stays as long as one of them does. \
+             Types, operations and permissions may also be written as other tools do, such as `TRANSACTIONAL_ID` or `prefix`.",
             vec![
                 Attribute::required(
                     "principal",
@@ -112,7 +114,7 @@ impl Resource for AclResource {
             diagnostics.push(invalid_attribute("host", "host must be an address, or * for any."));
         }
         if let Some(name) = config.resource_name.as_str() {
-            let is_cluster = config.resource_type.as_str() == Some(AclResourceType::Cluster.name());
+            let is_cluster = config.resource_type.text().parse() == Ok(AclResourceType::Cluster);
             if name.is_empty() {
                 let detail = "resource_name must not be empty; * stands for all.";
                 diagnostics.push(invalid_attribute("resource_name", detail));
@@ -130,6 +132,7 @@ impl Resource for AclResource {
     }
 
     async fn plan(&self, plan: &mut ResourcePlan<AclModel>, private: &mut PrivateState) -> Diagnostics {
+        keep_prior_spelling(plan);
         let changes = [("operations", plan.changes(|acl| &acl.operations))];
         plan_objects(&self.session, plan, private, AclModel::object_names, &changes);
         unreachable_warning(&self.session, plan).await
@@ -155,7 +158,7 @@ impl Resource for AclResource {
                 let held: BTreeSet<_> = present.into_iter().filter(|operation| listed.contains(operation)).collect();
                 // A state without operations has lost them to the removal of another resource, and will create them again.
                 let exists = !held.is_empty() || listed.is_empty();
-                let state = AclModel { operations: operation_names(&held), ..state };
+                let state = state.with_operations(&held);
                 ResourceOutcome::new(exists.then_some(state), private_state(&connection, private))
             }
             Err(error) => {
@@ -204,7 +207,7 @@ impl AclResource {
         match state.parse() {
             Ok((scope, listed)) if !removed.is_empty() => {
                 let left = listed.into_iter().filter(|operation| !removed.contains(&object_name(&scope, *operation)));
-                AclModel { operations: operation_names(&left.collect()), ..state }
+                state.with_operations(&left.collect())
             }
             _ => state,
         }
@@ -239,7 +242,7 @@ impl AclResource {
         let before = operations(prior);
         let after = operations(planned);
         let (held, failures) = self.change_operations(&connection, &scope, &before, &after, &kept).await;
-        let state = (!held.is_empty()).then(|| AclModel { operations: operation_names(&held), ..acl });
+        let state = (!held.is_empty()).then(|| acl.with_operations(&held));
         ResourceOutcome::new(state, private_state(&connection, private)).with(failures.into_error(&what))
     }
 
@@ -256,7 +259,7 @@ impl AclResource {
         let ownership = self.session.ownership();
         let name = |operation: &AclOperation| object_name(scope, *operation);
         let _guard = ownership.lock_object(name(&AclOperation::All)).await;
-        let lost = ownership.register_needed(&after.iter().map(name).collect());
+        let lost = ownership.register_needed(&before.iter().map(name).collect(), &after.iter().map(name).collect());
         let mut held: BTreeSet<_> = before.iter().filter(|o| !lost.contains(&name(o))).copied().collect();
         let mut failures = AclFailures::default();
         let new: Vec<_> = after.difference(&held).copied().collect();
@@ -280,6 +283,28 @@ impl AclResource {
 }
 
 impl AclModel {
+    /// The state with these operations. Those that it has already keep their spelling.
+    fn with_operations(self, operations: &BTreeSet<AclOperation>) -> Self {
+        let mut names = Vec::new();
+        let mut unnamed = operations.clone();
+        for name in self.operations.known_elements() {
+            if let Ok(operation) = name.parse::<AclOperation>()
+                && operations.contains(&operation)
+            {
+                names.push(name);
+                unnamed.remove(&operation);
+            }
+        }
+
+        names.extend(unnamed.iter().map(|operation| operation.name()));
+        Self { operations: names.into_iter().collect(), ..self }
+    }
+
+    /// The operations, if all are known.
+    fn known_operations(&self) -> Option<BTreeSet<AclOperation>> {
+        self.operations.known()?.iter().map(|name| name.as_str()?.parse().ok()).collect()
+    }
+
     /// The scope and operations of a state or plan.
     fn parse(&self) -> Result<(AclScope, BTreeSet<AclOperation>), Diagnostic> {
         let invalid = |reason: String| Diagnostic::error("The state of an ACL cannot be read", reason);
@@ -307,6 +332,30 @@ impl AclModel {
             _ => ObjectNames::new(),
         }
     }
+}
+
+/// Plans no change for a value that is only spelled differently, as `TOPIC` is after an import.
+fn keep_prior_spelling(plan: &mut ResourcePlan<AclModel>) {
+    let ResourcePlan { prior: Some(prior), state, requires_replace, .. } = plan else { return };
+    if is_same::<AclResourceType>(&prior.resource_type, &state.resource_type) {
+        state.resource_type = prior.resource_type.clone();
+        requires_replace.retain(|path| *path != AttributePath::root("resource_type"));
+    }
+    if is_same::<AclPatternType>(&prior.pattern_type, &state.pattern_type) {
+        state.pattern_type = prior.pattern_type.clone();
+        requires_replace.retain(|path| *path != AttributePath::root("pattern_type"));
+    }
+    if is_same::<AclPermission>(&prior.permission, &state.permission) {
+        state.permission = prior.permission.clone();
+        requires_replace.retain(|path| *path != AttributePath::root("permission"));
+    }
+    if state.known_operations().is_some() && state.known_operations() == prior.known_operations() {
+        state.operations = prior.operations.clone();
+    }
+}
+
+fn is_same<T: FromStr + PartialEq>(one: &Field<String>, other: &Field<String>) -> bool {
+    matches!((one.text().parse::<T>(), other.text().parse::<T>()), (Ok(one), Ok(other)) if one == other)
 }
 
 /// A warning for each attribute with a `*` that is not a wildcard.
@@ -396,23 +445,30 @@ pub(crate) fn enum_errors(
     permission: &Field<String>,
 ) -> Diagnostics {
     let mut diagnostics = Diagnostics::new();
-    for (attribute, field, allowed) in [
-        ("resource_type", resource_type, names(AclResourceType::ALL, AclResourceType::name)),
-        ("pattern_type", pattern_type, names(AclPatternType::ALL, AclPatternType::name)),
-        ("permission", permission, names(AclPermission::ALL, AclPermission::name)),
-    ] {
-        diagnostics.extend(field.as_str().and_then(|found| check_enum(attribute, found, &allowed)));
+    if let Some(found) = resource_type.as_str() {
+        diagnostics.extend(check_enum("resource_type", found, AclResourceType::ALL, AclResourceType::name));
+    }
+    if let Some(found) = pattern_type.as_str() {
+        diagnostics.extend(check_enum("pattern_type", found, AclPatternType::ALL, AclPatternType::name));
+    }
+    if let Some(found) = permission.as_str() {
+        diagnostics.extend(check_enum("permission", found, AclPermission::ALL, AclPermission::name));
     }
     diagnostics
 }
 
 /// The error for an invalid operation.
 pub(crate) fn operation_error(attribute: &str, found: &str) -> Option<Diagnostic> {
-    check_enum(attribute, found, &names(AclOperation::ALL, AclOperation::name))
+    check_enum(attribute, found, AclOperation::ALL, AclOperation::name)
 }
 
-fn check_enum(attribute: &str, found: &str, allowed: &[&str]) -> Option<Diagnostic> {
-    (!allowed.contains(&found)).then(|| enum_error(attribute, found, allowed))
+fn check_enum<T: Copy + FromStr>(
+    attribute: &str,
+    found: &str,
+    all: &[T],
+    name: fn(T) -> &'static str,
+) -> Option<Diagnostic> {
+    found.parse::<T>().is_err().then(|| enum_error(attribute, found, &names(all, name)))
 }
 
 fn operations_errors(operations: &Field<StringSet>) -> Diagnostics {
@@ -539,7 +595,7 @@ mod tests {
         assert!(acls.validate(&acl(&["Read", "DescribeConfigs"])).is_empty());
         let invalid = AclModel {
             principal: "alice".into(),
-            resource_type: "topic".into(),
+            resource_type: "topics".into(),
             permission: "maybe".into(),
             host: "".into(),
             ..acl(&["Reed"])

@@ -138,7 +138,9 @@ async fn connection_for_read<M: Clone>(
     state: &M,
     private: &PrivateState,
 ) -> Result<ClusterConnection, Box<ResourceOutcome<M>>> {
-    session.ownership().set_refreshed();
+    if session.ownership().set_refreshed() {
+        session.records.reset();
+    }
     let diagnostic = match session.plan_connection().await {
         PlanConnection::Ready(connection) => match check_cluster(&connection, private) {
             Ok(()) => return Ok(connection),

@@ -233,7 +233,7 @@ impl QuotaResource {
         let new = planned.clone().unwrap_or_default();
         let before = old.object_names();
         let after = new.object_names();
-        let lost = ownership.register_needed(&after);
+        let lost = ownership.register_needed(&before, &after);
         let kept = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
         // A rate that another resource needs stays, and is no longer part of this one.
         let still_needed = ownership.release(&before.difference(&after).cloned().collect(), &kept);

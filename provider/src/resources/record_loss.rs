@@ -59,6 +59,11 @@ impl RecordGuard {
         self.run.lock().expect("the lock is not poisoned")
     }
 
+    /// Forgets the earlier run of a process that Terraform uses again.
+    pub(super) fn reset(&self) {
+        *self.run() = Run::default();
+    }
+
     async fn in_order<T>(&self, resource: &ConfigResource, work: impl Future<Output = T>) -> T {
         if let ConfigResource::Broker(_) = resource {
             let _guard = self.order.write().await;

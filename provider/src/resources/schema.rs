@@ -188,7 +188,7 @@ impl SchemaResource {
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
         };
         let _guard = ownership.lock_object(name.clone()).await;
-        ownership.register_needed(&ObjectNames::from([name]));
+        ownership.register_needed(&prior.iter().map(object_name).collect(), &ObjectNames::from([name]));
         let stored = async { store(&connection.admin.schema_registry()?, prior.as_ref(), planned, &mut private).await };
         match stored.await {
             Ok(state) => ResourceOutcome::new(Some(state), private_state(&connection, private)),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lockgate_client::admin::{Alteration, ConfigResource, NewTopic};
 use lockgate_client::{Error, ErrorCode};
+use lockgate_common::tiered_storage;
 use lockgate_tfplugin::{
     Attribute, AttributePath, Diagnostic, Diagnostics, Field, Number, PrivateState, Resource, ResourceOutcome,
     ResourcePlan, Schema, Type, TypedValue, model,
@@ -18,7 +19,8 @@ use super::topic_plan::{
     replication_error, restorable_warning, two_resources_error, update_errors,
 };
 use super::topic_state::{
-    ConfigField, REPORTED_REPLICATION_FACTOR, config_changes, created_state, recreation_warning, refreshed_state,
+    ConfigField, DEFAULT_REPLICATION_FACTOR, REPORTED_REPLICATION_FACTOR, config_changes, created_state,
+    recreation_warning, refreshed_state,
 };
 use super::{
     check_cluster, check_count, connection_for_change, connection_for_read, dead_letter_warning, private_state,
@@ -40,6 +42,7 @@ model! {
         config: ConfigField,
         deletion_protection: Field<bool>,
         adopt_existing: Field<bool>,
+        id: Field<String>,
         topic_id: Field<String>,
         record_loss: Field<bool>,
     }
@@ -66,8 +69,8 @@ fn schema() -> Schema {
             Attribute::optional(
                 "replication_factor",
                 Type::Number,
-                "Number of replicas of each partition, 1 to 32767. Default: the broker's. Lockgate needs no replicas, and \
-                 accepts any number and any change. On other clusters it cannot be changed.",
+                "Number of replicas of each partition, 1 to 32767. Default, and with -1: the broker's. Lockgate needs no \
+                 replicas, and accepts any number and any change. On other clusters it cannot be changed.",
             )
             .or_computed()
             .keeps_prior(),
@@ -91,6 +94,7 @@ fn schema() -> Schema {
                 "Whether to take over a topic of this name that exists already. Otherwise the apply fails. Default `false`.",
             )
             .default(false),
+Attribute::computed("id", Type::String, "The name of the topic, as in Mongey/kafka."),
             Attribute::computed(
                 "topic_id",
                 Type::String,
@@ -124,12 +128,27 @@ impl Resource for TopicResource {
             diagnostics.push(Diagnostic::error("Invalid topic name", problem).at(AttributePath::root("name")));
         }
         check_count("partitions", &config.partitions, i64::from(i32::MAX), &mut diagnostics);
-        check_count("replication_factor", &config.replication_factor, i64::from(i16::MAX), &mut diagnostics);
+        if config.replication_factor.as_i64() != Some(DEFAULT_REPLICATION_FACTOR) {
+            check_count("replication_factor", &config.replication_factor, i64::from(i16::MAX), &mut diagnostics);
+        }
         diagnostics
+    }
+
+    fn upgrade(&self, state: TopicModel) -> TopicModel {
+        TopicModel { id: state.name.clone(), ..state }
     }
 
     async fn plan(&self, plan: &mut ResourcePlan<TopicModel>, private: &mut PrivateState) -> Diagnostics {
         plan.state.record_loss = Field::Null;
+        plan.state.id = plan.state.name.clone();
+        if let Some(prior) = &plan.prior
+            && prior.replication_factor.known().is_some()
+            && plan.state.replication_factor.as_i64() == Some(DEFAULT_REPLICATION_FACTOR)
+        {
+            // An existing topic keeps its factor, as it does without the attribute.
+            plan.state.replication_factor = prior.replication_factor.clone();
+        }
+
         let errors = update_errors(plan);
         if errors.has_errors() {
             return errors;
@@ -154,6 +173,7 @@ impl Resource for TopicResource {
         let mut diagnostics = self.validate_with_broker(plan, private).await;
         if !diagnostics.has_errors() {
             diagnostics.extend(self.check_records(plan).await);
+            diagnostics.extend(self.tiered_storage_warning(plan).await);
         }
         diagnostics
     }
@@ -200,7 +220,7 @@ impl Resource for TopicResource {
         // the topic is needed and keeps it.
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(name)).await;
-        ownership.register_needed(&ObjectNames::from([object_name(name)]));
+        ownership.register_needed(&ObjectNames::new(), &ObjectNames::from([object_name(name)]));
         let described = match connection.admin.create_topic(&new_topic(&planned), false).await {
             Ok(described) => {
                 self.session.records.set_applied(ConfigResource::Topic(name.to_owned()));
@@ -252,10 +272,11 @@ impl Resource for TopicResource {
         let is_loss_named = std::mem::take(&mut planned.record_loss).is_unknown();
         let name = planned.name.text();
         let what = format!("update topic {name:?}");
-        self.session.ownership().register_needed(&ObjectNames::from([object_name(name)]));
+        let objects = ObjectNames::from([object_name(name)]);
+        self.session.ownership().register_needed(&objects, &objects);
         let new_partitions = if planned.partitions == prior.partitions { None } else { planned.partitions.as_i64() };
         let changes = config_changes(&prior.config, &planned.config);
-        let replication_error = replication_error(&prior, &planned);
+        let replication_error = replication_error(&prior, &planned, &private);
         if new_partitions.is_none() && changes.is_empty() && replication_error.is_none() {
             // The changed attributes are only in the state.
             return ResourceOutcome::new(Some(planned), private);
@@ -335,6 +356,7 @@ impl Resource for TopicResource {
         // The read that follows sets the rest. These two have their defaults, or the next plan would show a change.
         Ok(TopicModel {
             name: id.into(),
+            id: id.into(),
             deletion_protection: true.into(),
             adopt_existing: false.into(),
             ..TopicModel::default()
@@ -356,7 +378,7 @@ impl TopicResource {
             return mismatch.error_once(&self.session).into();
         }
         if !connection.admin.is_lockgate()
-            && let Some(error) = plan.prior.as_ref().and_then(|prior| replication_error(prior, &plan.state))
+            && let Some(error) = plan.prior.as_ref().and_then(|prior| replication_error(prior, &plan.state, private))
         {
             return error.into();
         }
@@ -382,6 +404,20 @@ impl TopicResource {
             self.session.refusals.plan_change(Cause::TopicConfig(name));
         }
         Diagnostics::new()
+    }
+
+    /// The warning for the first topic that asks a single broker for tiered storage. A configuration may have hundreds.
+    async fn tiered_storage_warning(&self, plan: &ResourcePlan<TopicModel>) -> Option<Diagnostic> {
+        let before = plan.prior.as_ref().map(|prior| prior.config.entries()).unwrap_or_default();
+        let mut configs = plan.state.config.entries();
+        configs.retain(|name, value| tiered_storage::is_requested(name, value) && before.get(name) != Some(value));
+        if configs.is_empty() || !self.session.is_first_report("tiered storage") {
+            return None;
+        }
+
+        let connection = self.session.plan_connection().await;
+        let detail = connection.client()?.creation_warning(&[new_topic(&plan.state)]).await?;
+        Some(Diagnostic::warning("A single broker has no tiered storage", detail).at(AttributePath::root("config")))
     }
 
     /// Says if the plan deletes records or moves their keys.

@@ -2,9 +2,10 @@
 
 use lockgate_client::{Error, ErrorCode};
 use lockgate_common::extensions::DeletedTopicStatus;
-use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, ResourcePlan};
+use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, PrivateState, ResourcePlan};
 
 use super::topic::TopicModel;
+use super::topic_state::{DEFAULT_REPLICATION_FACTOR, REPORTED_REPLICATION_FACTOR};
 
 /// Kafka's limit: the name and a partition number become the name of a folder.
 const MAX_NAME_LENGTH: usize = 249;
@@ -27,10 +28,21 @@ pub(super) fn update_errors(plan: &ResourcePlan<TopicModel>) -> Diagnostics {
 }
 
 /// The error for another replication factor, which applies to clusters that have replicas.
-pub(super) fn replication_error(prior: &TopicModel, planned: &TopicModel) -> Option<Diagnostic> {
+pub(super) fn replication_error(
+    prior: &TopicModel,
+    planned: &TopicModel,
+    private: &PrivateState,
+) -> Option<Diagnostic> {
     let name = prior.name.text();
-    let present = prior.replication_factor.as_i64()?;
-    let planned = planned.replication_factor.as_i64().filter(|planned| *planned != present)?;
+    let present = match prior.replication_factor.as_i64()? {
+        DEFAULT_REPLICATION_FACTOR => private.get(REPORTED_REPLICATION_FACTOR)?.parse().ok()?,
+        factor => factor,
+    };
+    let planned = planned.replication_factor.as_i64()?;
+    if planned == present || planned == DEFAULT_REPLICATION_FACTOR {
+        return None;
+    }
+
     let detail = format!(
         "Topic {name:?} has replication factor {present}, and a change to {planned} would have to move its replicas, which \
          the provider does not do. Keep {present}; or reassign the partitions with Kafka's tools first, and then set {planned}."

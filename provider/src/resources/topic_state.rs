@@ -11,6 +11,8 @@ use crate::cluster::TopicInfo;
 /// The key of the reported replication factor in the private state, when it is not the configured one: Lockgate accepts any
 /// factor and reports one replica.
 pub(super) const REPORTED_REPLICATION_FACTOR: &str = "reported_replication_factor";
+/// The replication factor that stands for the broker's default.
+pub(super) const DEFAULT_REPLICATION_FACTOR: i64 = -1;
 
 /// The `config` attribute: values by Kafka's keys.
 pub(crate) type ConfigField = Field<BTreeMap<String, Field<String>>>;

@@ -252,7 +252,7 @@ impl Resource for UserResource {
         };
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(username, None)).await;
-        let released = ownership.register_needed(&planned.object_names());
+        let released = ownership.register_needed(&ObjectNames::new(), &planned.object_names());
         let mut created = create_credentials(&*connection.admin, username, &new, &released).await;
         if created.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::DuplicateResource)) {
             // Another apply has just created the user, perhaps with the same password.
@@ -282,7 +282,7 @@ impl Resource for UserResource {
         let after = planned.parsed_mechanisms();
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(username, None)).await;
-        let lost = ownership.register_needed(&planned.object_names());
+        let lost = ownership.register_needed(&prior.object_names(), &planned.object_names());
         let hash_changes = planned.changes_hash(&prior);
         let exists = |mechanism: &ScramMechanism| before.contains(mechanism) && !lost.contains(&credential(mechanism));
         let to_set: BTreeSet<_> = after.iter().filter(|m| hash_changes || !exists(m)).copied().collect();

@@ -154,6 +154,8 @@ impl Terraform {
     /// installed from a mirror.
     pub fn with_state_at(server: &StateServer, config: &str) -> Result<Self> {
         let terraform = Self::new(config)?;
+        // OpenTofu has another default host.
+        terraform.write("required.tf", &REQUIRED.replace("lockgate/", "registry.terraform.io/lockgate/"))?;
         terraform.write("backend.tf", &server.backend())?;
         let provider = terraform.provider();
         let folder = provider.parent().context("the program has no parent folder")?;

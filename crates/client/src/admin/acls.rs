@@ -15,7 +15,7 @@ use crate::error::{Result, check_code};
 
 /// Declares an enum of the protocol with Kafka's names, which are parsed in any case and with or without separators.
 macro_rules! protocol_enum {
-    ($(#[$doc:meta])* $name:ident, $what:literal { $($variant:ident = $code:literal),+ $(,)? }) => {
+    ($(#[$doc:meta])* $name:ident, $what:literal { $($variant:ident = $code:literal $(or $alias:literal)?),+ $(,)? }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
         pub enum $name { $($variant),+ }
@@ -49,6 +49,9 @@ macro_rules! protocol_enum {
 
             fn from_str(text: &str) -> Result<Self, String> {
                 let plain: String = text.chars().filter(|letter| !matches!(letter, '_' | '-' | ' ')).collect();
+                $($(if plain.eq_ignore_ascii_case($alias) {
+                    return Ok(Self::$variant);
+                })?)+
                 Self::ALL.iter().copied().find(|value| value.name().eq_ignore_ascii_case(&plain)).ok_or_else(|| {
                     let known: Vec<_> = Self::ALL.iter().map(|value| value.name()).collect();
                     format!("{text:?} is not {}; expected one of {}", $what, known.join(", "))
@@ -65,8 +68,8 @@ protocol_enum! {
     }
 }
 protocol_enum! {
-    /// How an ACL names its resources.
-    AclPatternType, "a pattern type" { Literal = 3, Prefixed = 4 }
+    /// How an ACL names its resources. `prefix` is Strimzi's name.
+    AclPatternType, "a pattern type" { Literal = 3, Prefixed = 4 or "prefix" }
 }
 protocol_enum! {
     /// What an ACL allows or denies.

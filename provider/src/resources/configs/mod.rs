@@ -196,7 +196,7 @@ impl<M: ConfigModel> ConfigsResource<M> {
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(&owner, "")).await;
         let [before, after] = [&prior, &planned].map(|state| state.as_ref().map(object_names).unwrap_or_default());
-        let lost = ownership.register_needed(&after);
+        let lost = ownership.register_needed(&before, &after);
         let kept = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
         // A key that another resource needs stays, and is no longer part of this one.
         let still_needed = ownership.release(&before.difference(&after).cloned().collect(), &kept);

@@ -333,7 +333,9 @@ fn every_provider_object_has_page_and_example() -> Result<()> {
     let output = terraform.run(&["providers", "schema", "-json"])?.succeeded()?;
     let json = &output.text[output.text.find('{').context("no JSON")?..];
     let schemas: serde_json::Value = serde_json::from_str(json.lines().next().context("no JSON")?)?;
-    let schemas = &schemas["provider_schemas"]["registry.terraform.io/lockgate/lockgate"];
+    // The provider's address has another host in OpenTofu.
+    let providers = schemas["provider_schemas"].as_object().context("no schemas")?;
+    let (_, schemas) = providers.iter().find(|(address, _)| address.ends_with("/lockgate")).context("no provider")?;
     let mut seen = 0;
     for (key, folder, first) in [
         ("resource_schemas", "resources", "resource.tf"),

@@ -19,7 +19,12 @@ import {
 
 import {
   to = lockgate_acl.bob
-  id = provider::lockgate::acl_id("User:bob", "*", ["Read", "Describe"], "Allow", "Topic", "leg", "Prefixed")
+  id = local.acl_id
+}
+
+# OpenTofu 1.11 cannot call a provider's function in an import block.
+locals {
+  acl_id = provider::lockgate::acl_id("User:bob", "*", ["Read", "Describe"], "Allow", "Topic", "leg", "Prefixed")
 }
 
 import {

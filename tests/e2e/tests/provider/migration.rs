@@ -169,7 +169,7 @@ fn migration_guide_imports_state_of_mongey_kafka() -> Result<()> {
 
     step("run the guide's commands");
     let commands = guide.blocks("shell");
-    let [write_imports, let_go, _] = commands.as_slice() else { anyhow::bail!("expected three steps: {commands:?}") };
+    let [_, write_imports, let_go] = commands.as_slice() else { anyhow::bail!("expected three steps: {commands:?}") };
     for commands in [write_imports, let_go] {
         terraform.write("step.sh", commands)?;
         terraform.script("step.sh")?.succeeded()?;
@@ -206,6 +206,42 @@ fn migration_guide_imports_state_of_mongey_kafka() -> Result<()> {
 }
 
 #[test]
+fn migration_guide_leaves_resources_of_other_providers_in_the_state() -> Result<()> {
+    let mut resources = Vec::new();
+    for (provider, mode, kind, name) in [
+        ("hashicorp/random", "managed", "random_password", "kafka_admin"),
+        ("hashicorp/aws", "managed", "aws_msk_cluster", "this"),
+        ("other/kafka", "managed", "kafka_topic", "other"),
+        ("mongey/kafka-connect", "managed", "kafka-connect_connector", "sink"),
+        ("mongey/kafka", "managed", "kafka_topic", "old"),
+        ("mongey/kafka", "data", "kafka_topic", "old"),
+    ] {
+        resources.push(json!({
+            "module": "module.kafka_cluster[\"eu west\"]",
+            "mode": mode,
+            "type": kind,
+            "name": name,
+            "provider": format!("provider[\"registry.terraform.io/{provider}\"].main"),
+            "instances": [{"schema_version": 0, "attributes": {"id": name}}],
+        }));
+    }
+    let mut state = old_state();
+    state["resources"] = resources.into();
+    let terraform = Terraform::new("")?;
+    terraform.write("terraform.tfstate", &state.to_string())?;
+
+    let commands = Guide::read(GUIDE)?.section("## With import blocks")?.blocks("shell");
+    terraform.write("steps.sh", &commands.join("\n"))?;
+    terraform.script("steps.sh")?.succeeded()?;
+
+    let left = terraform.resources()?;
+    ensure!(left.len() == 4 && left.values().all(|resource| resource["id"] != "old"), "{left:?}");
+    let imports = std::fs::read_to_string(terraform.path().join("imports.tf"))?;
+    ensure!(imports.matches("import {").count() == 1, "{imports}");
+    Ok(())
+}
+
+#[test]
 fn moved_blocks_take_over_state_of_mongey_kafka() -> Result<()> {
     let guide = Guide::read(GUIDE)?;
     let broker = Broker::start(&Options::default())?;
@@ -215,7 +251,7 @@ fn moved_blocks_take_over_state_of_mongey_kafka() -> Result<()> {
     let config = guide.blocks("terraform")[0].replace("broker-1.example:9093", &broker.bootstrap());
     let mut terraform = Terraform::new(&config.replace("/etc/kafka/ca.pem", &broker.ca_path().to_string_lossy()))?;
     terraform.set("TF_VAR_kafka_password", &login_of(&broker, "terraform")?.password);
-    terraform.write("moved.tf", &guide.section("## With moved blocks")?.block("hcl")?)?;
+    terraform.write("moved.tf", &guide.section("## With moved blocks")?.blocks("hcl")[1])?;
     terraform.write("terraform.tfstate", &old_state().to_string())?;
     // Terraform starts the old provider only for its schema, so ours stands in for it.
     let rc = std::fs::read_to_string(terraform.path().join("terraform.rc"))?;

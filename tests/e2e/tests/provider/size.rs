@@ -86,7 +86,6 @@ resource "lockgate_acl" "a" {
     operator.user("nobody", "pencil")?;
     terraform.write("main.tf", &(as_user(&broker, "nobody") + acls))?;
     terraform.run(&["plan"])?.refused(1, "Could not read the list of ACLs")?;
-    let state = terraform.state()?;
-    ensure!(state.matches("\"principal\": \"User:u").count() == 5, "{state}");
+    ensure!(terraform.resources()?.len() == 5, "{}", terraform.state()?);
     Ok(())
 }

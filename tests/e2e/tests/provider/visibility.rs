@@ -64,7 +64,8 @@ fn hidden_topic_is_an_error_and_stays_in_state() -> Result<()> {
             &with(LIST, "removed {\n  from = lockgate_topic.topics\n  lifecycle {\n    destroy = false\n  }\n}\n"),
         ),
     )?;
-    fixture.apply()?;
+    // OpenTofu would refresh the topics before it forgets them.
+    fixture.run(&["apply", "-auto-approve", "-refresh=false"])?.succeeded()?;
     ensure!(fixture.outputs()?["names"] == json!(["seen"]), "{}", fixture.outputs()?);
     fixture.write("main.tf", &with(&half, "data \"lockgate_topic\" \"it\" {\n  name = \"hidden\"\n}\n"))?;
     let output = fixture.run(&["plan"])?;
