@@ -19,6 +19,9 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub(crate) const NAMESPACE_LIMIT: &str =
     "a namespace may be at its limit of groups or transactional ids, see lockgate namespace usage";
 
+/// Why a SASL handshake fails on a listener with the protocol SSL or PLAINTEXT. Ansible's module for users looks for the code.
+pub(crate) const LISTENER_WITHOUT_SASL: &str = "this listener has no SASL (ILLEGAL_SASL_STATE)";
+
 /// What stopped a call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -52,7 +55,7 @@ pub enum Error {
     #[error(
         "{server} refused to authenticate {} with {mechanism}: {reason}. {}",
         client_name(user),
-        login_advice(mechanism)
+        login_advice(mechanism, reason)
     )]
     Authentication { server: String, user: String, mechanism: &'static str, reason: String },
     /// The broker did not answer in time; a change may or may not have been made.
@@ -260,7 +263,10 @@ fn client_name(user: &str) -> String {
     if user.is_empty() { "this client".to_owned() } else { format!("the user {user:?}") }
 }
 
-fn login_advice(mechanism: &str) -> &'static str {
+fn login_advice(mechanism: &str, reason: &str) -> &'static str {
+    if reason == LISTENER_WITHOUT_SASL {
+        return "Remove the SASL settings, or use the port of a listener with SASL. With mutual TLS, the client certificate is the login.";
+    }
     match mechanism {
         TokenLogin::MECHANISM => "Check the token's issuer, audience and expiry; the broker's log has the cause.",
         MskLogin::MECHANISM => "Check the AWS region, this machine's clock, and the permission kafka-cluster:Connect.",

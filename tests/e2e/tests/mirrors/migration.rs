@@ -4,8 +4,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
-use lockgate_harness::broker::{Broker, Options};
-use lockgate_harness::guide::{Guide, shell};
+use lockgate_harness::authority::Authority;
+use lockgate_harness::broker::{Broker, Options, free_ports};
+use lockgate_harness::guide::{Guide, Prompt, shell};
 use lockgate_harness::kafka::{Kafka, SUPER_USER};
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::mirrors::TIMEOUT;
@@ -78,7 +79,7 @@ fn follow_guide(kafka: &Kafka, lockgate: &Broker) -> Result<()> {
 
     step("start the mirror");
     let commands = guide.section("## 1. Start the mirror")?.blocks("shell");
-    let [admit, start] = commands.as_slice() else { anyhow::bail!("expected two blocks: {commands:?}") };
+    let [admit, start, ..] = commands.as_slice() else { anyhow::bail!("expected two blocks: {commands:?}") };
     shell(folder, admit)?;
     // Kafka applies new users and ACLs with a delay, and in their order.
     let as_mirror =
@@ -134,6 +135,44 @@ fn follow_guide(kafka: &Kafka, lockgate: &Broker) -> Result<()> {
     run_terraform(&import)?.includes("1 imported, 0 added, 0 changed, 0 destroyed")?;
     ensure!(!lockgate.log_text().contains(PASSWORD), "the log contains the mirror's password");
     Ok(())
+}
+
+#[test]
+fn guide_starts_a_mirror_of_a_source_with_mutual_tls() -> Result<()> {
+    let authority = Authority::new()?;
+    let [port] = free_ports();
+    let mutual = format!(
+        "[[listeners]]\nname = 'mutual'\nbind = '127.0.0.1:{port}'\nprotocol = 'SSL'\nclient_certificates = 'required'\n\
+         client_ca_file = {:?}",
+        authority.certificate_path()
+    );
+    let top = vec!["super_users = ['User:admin', 'User:CN=admin']".to_owned()];
+    let source = Broker::start(&Options { listener: vec![mutual], top, ..Options::default() })?;
+    let lockgate = Broker::start(&Options::default())?;
+
+    let guide = Guide::read(GUIDE)?;
+    let section = guide.section("### With client certificates")?;
+    let prompt = Prompt::new(String::new())?;
+    let folder = prompt.folder.path();
+    let properties = section.block("properties")?.replace("kafka.example:9093", &format!("127.0.0.1:{port}"));
+    std::fs::write(folder.join("kafka.properties"), properties)?;
+    std::fs::write(folder.join("kafka-mirror.password"), PASSWORD)?;
+    std::fs::copy(source.ca_path(), folder.join("ca.crt"))?;
+    std::fs::copy(lockgate.data().join("admin/client.properties"), folder.join("lockgate.properties"))?;
+    for name in ["admin", "mirror"] {
+        let identity = authority.client(name)?;
+        std::fs::write(folder.join(format!("{name}.crt")), identity.certificate.pem())?;
+        std::fs::write(folder.join(format!("{name}.key")), identity.key.serialize_pem())?;
+    }
+    prompt.run("lockgate --properties kafka.properties topic create orders")?;
+    prompt.run("echo first | lockgate --properties kafka.properties produce orders")?;
+
+    let with_password = &guide.section("## 1. Start the mirror")?.blocks("shell")[1];
+    let refusal = prompt.fails(with_password, "this listener has no SASL")?;
+    ensure!(!refusal.contains("Check the user name"), "{refusal}");
+
+    prompt.run(&section.blocks("shell")[0])?;
+    prompt.prints("lockgate --properties lockgate.properties consume orders -b -e", "first").map(drop)
 }
 
 fn program() -> Result<String> {
