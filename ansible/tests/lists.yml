@@ -48,7 +48,7 @@
       - {module: topic, arguments: {name: app.kept, partitions: 4}, warning: key}
       - {module: topic, arguments: {<<: *removal, topics: [{name: app.kept}], deletion_protection: false}, warning: removes app.old}
       - {module: acl, arguments: {<<: *reader, acls: [{resource_name: pii.*, permission: Deny}]}, warning: not a wildcard}
-      - {module: acl, arguments: {<<: *reader, acls: [{resource_name: a, operations: [All, Read]}]}}
+      - {module: acl, arguments: {<<: *reader, acls: [{resource_name: a, operations: [ALL, read], pattern_type: literal}]}}
       - {module: acl, arguments: {<<: *reader, state: absent, acls: [{resource_name: a, operations: [All]}]}, warning: "stays: Allow Read"}
       - {module: acl, arguments: {<<: [*removal, *reader], acls: [{resource_name: app.kept}]}, warning: "to User:old"}
   tasks:

@@ -15,7 +15,7 @@
       - {module: acl, arguments: {<<: *pii, operations: [All], state: absent}, warning: keeps Read}
       - {module: acl, arguments: &acl {principal: "User:a b", resource_type: Topic, resource_name: $HOME, operations: [Read, Write]}}
       - {module: acl, arguments: {<<: *acl, permission: Deny, pattern_type: Prefixed}}
-      - {module: acl, arguments: {principal: "User:a b", resource_type: Topic, resource_name: $HOME, operations: [Write], state: absent}}
+      - {module: acl, arguments: {principal: "User:a b", resource_type: topic, resource_name: $HOME, operations: [WRITE], state: absent}}
       - {module: user, arguments: {name: a b, password: first größe}}
       - {module: user, arguments: {name: a b, password: second größe}}
       - {module: user, arguments: {name: a b, password: second größe, mechanisms: [SCRAM-SHA-256]}}

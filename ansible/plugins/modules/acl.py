@@ -7,18 +7,18 @@ module: acl
 short_description: Manage the ACLs of a principal on a resource, or a list of ACLs
 description:
   - Operations that are not named stay as they are. C(All) is an operation of its own.
+  - Types, operations and permissions may also be written as other tools do, such as C(topic) or C(DESCRIBE_CONFIGS).
 options:
   principal: &principal {description: "C(User:NAME) or C(Group:NAME).", type: str}
-  resource_type: &resource_type {description: Type of the resource., type: str, choices: [Topic, Group, TransactionalId, Subject, Cluster]}
+  resource_type: &resource_type {description: "C(Topic), C(Group), C(TransactionalId), C(Subject) or C(Cluster).", type: str}
   resource_name: &resource_name {description: "Name of the resource, or C(*) for all. The cluster needs none.", type: str}
-  pattern_type: {description: Whether the name is a prefix., type: str, choices: [Literal, Prefixed], default: Literal}
+  pattern_type: {description: C(Literal) or C(Prefixed)., type: str, default: Literal}
   operations: &operations
-    description: The operations.
+    description: Any of All, Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite.
     type: list
     elements: str
-    choices: [All, Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]
   host: {description: Address that the client connects from., type: str, default: "*"}
-  permission: {description: Whether the operations are allowed., type: str, choices: [Allow, Deny], default: Allow}
+  permission: {description: C(Allow) or C(Deny)., type: str, default: Allow}
   state: {description: Whether the ACLs exist., type: str, choices: [present, absent], default: present}
   acls:
     description: Many ACLs. What an entry leaves out is taken from the task.
@@ -29,9 +29,9 @@ options:
       resource_type: *resource_type
       resource_name: *resource_name
       operations: *operations
-      pattern_type: {description: As for the task., type: str, choices: [Literal, Prefixed]}
+      pattern_type: {description: As for the task., type: str}
       host: {description: As for the task., type: str}
-      permission: {description: As for the task., type: str, choices: [Allow, Deny]}
+      permission: {description: As for the task., type: str}
       state: {description: As for the task., type: str, choices: [present, absent]}
   remove_unlisted:
     description: Deletes the other ACLs of all principals on resources with the O(prefix), except Deny ACLs and the caller's own rights.
@@ -58,24 +58,50 @@ spared: {description: The unlisted ones that stay and why., type: dict, returned
 notices: {description: The warnings as texts., type: list, returned: success}
 """
 
+from typing import Any
+
 from ansible_collections.lockgate.cluster.plugins.module_utils.command_line import REMOVAL, STATE, CommandLine, list_of
 
 FLAGS = {"Topic": "--topic", "Group": "--group", "TransactionalId": "--transactional-id", "Subject": "--subject"}
 OPERATIONS = "All Read Write Create Delete Alter Describe ClusterAction DescribeConfigs AlterConfigs IdempotentWrite".split()
+CHOICES = {"resource_type": [*FLAGS, "Cluster"], "pattern_type": ["Literal", "Prefixed"], "permission": ["Allow", "Deny"], "operations": OPERATIONS}
+
+
+def kafka_name(cli: CommandLine, option: str, value: str) -> str:
+    """Kafka's spelling of a value that has any case and separators. `prefix` is Strimzi's word."""
+    names = {name.lower(): name for name in CHOICES[option]}
+    if option == "pattern_type":
+        names["prefix"] = "Prefixed"
+
+    plain = str(value).lower().replace("_", "").replace("-", "")
+    if plain not in names:
+        cli.fail(f"value of {option} must be one of: {', '.join(CHOICES[option])}, got: {value}")
+    return names[plain]
+
+
+def use_kafka_names(cli: CommandLine, entry: dict[str, Any]) -> None:
+    for option in CHOICES:
+        if isinstance(entry[option], list):
+            entry[option] = [kafka_name(cli, option, value) for value in entry[option]]
+        elif entry[option] is not None:
+            entry[option] = kafka_name(cli, option, entry[option])
 
 
 def main() -> None:
     options = {
         "principal": {"type": "str"},
-        "resource_type": {"type": "str", "choices": [*FLAGS, "Cluster"]},
+        "resource_type": {"type": "str"},
         "resource_name": {"type": "str"},
-        "pattern_type": {"type": "str", "choices": ["Literal", "Prefixed"], "default": "Literal"},
-        "operations": {"type": "list", "elements": "str", "choices": OPERATIONS},
+        "pattern_type": {"type": "str", "default": "Literal"},
+        "operations": {"type": "list", "elements": "str"},
         "host": {"type": "str", "default": "*"},
-        "permission": {"type": "str", "choices": ["Allow", "Deny"], "default": "Allow"},
+        "permission": {"type": "str", "default": "Allow"},
         "state": STATE,
     }
     cli = CommandLine({**options, **REMOVAL, "acls": list_of(options)})
+    for entry in [cli.params, *(cli.params["acls"] or [])]:
+        use_kafka_names(cli, entry)
+
     entries = cli.entries("acls")
     for number, entry in enumerate(entries, start=1):
         if entry["resource_type"] == "Cluster":
