@@ -13,13 +13,11 @@ CANNOT_MOVE = "cannot move"
 
 # These are not planned.
 EXEMPT = {
-    "bucket": "moves the cluster, whose brokers are stopped first: see docs/clouds.md",
-    "restore_number": "moves the cluster to another prefix: see the restores in scenarios.py",
     "restoring": "removes all brokers for a restore",
     "orders_password": "reaches no resource of the cloud",
 }
-# These options are not removed.
-KEPT = {"backup": "removing it deletes the backup, which the apply refuses: see docs/cloud-backups.md"}
+# The plan refuses to remove these options, with this error.
+KEPT = {"backup": "would delete the backup's bucket"}
 
 
 @dataclass
@@ -63,6 +61,9 @@ def changes(cloud: str) -> dict[str, Change]:
     allowed = by_cloud("arn:aws:iam::210987654321:root", OTHER_ID, "acme-orders")
     machine_type = by_cloud("m6i.large", "Standard_D4as_v5", "e2-standard-4")
     subnets = by_cloud({"subnet_ids": "${local.network.subnet_ids}"}, {}, {})
+    # Like that of a new bucket, the name is unknown during the plan.
+    account = {"account_id": f"{AZURE}/Microsoft.Storage/storageAccounts/${{uuid()}}", "container": "lockgate"}
+    bucket = by_cloud({"name": "${uuid()}"}, account, {"name": "${uuid()}"})
     machines = ["broker", "jump_host", "monitoring", "backup"]
 
     common = {
@@ -71,6 +72,7 @@ def changes(cloud: str) -> dict[str, Change]:
         "autoscaling": Option({"min": 3, "max": 6}),
         "backup": Option({}),
         "broker_count": Change(5),
+        "bucket": Change(bucket, PROTECTED + "bucket"),
         "certificate_secret": Option("a", needs=["secrets", "private_link"]),
         "client_cidrs": Option(["10.3.0.0/16"]),
         "cloud_identities": Option(by_cloud({"issuer": "https://a.tokens.sts.global.api.aws"}, {"client_id": ID}, {"projects": ["acme"]})),
@@ -104,6 +106,7 @@ def changes(cloud: str) -> dict[str, Change]:
         "private_link": Option({"domain": "private.example.com", "allowed": [allowed], "nat_cidr": "10.40.255.0/28", "zone": zone}),
         "public_access": Option({"domain": "public.example.com", "cidrs": ["203.0.113.0/24"], "zone": zone} | subnets),
         "region": Change(by_cloud("eu-west-1", "northeurope", "europe-west4"), by_cloud(CANNOT_MOVE, PROTECTED + "region", CANNOT_MOVE)),
+        "restore_number": Change(1, PROTECTED + "restore_number"),
         "schema_registry": Option(True),
         "secrets": Option({"a": secret % "a", "b": secret % "b"}),
         "settings": Change({"cluster.backup_interval_ms": 600000}),

@@ -8,8 +8,9 @@ import subprocess
 
 from changes import BROKERS, Test, deleted_in_cloud, expect_no_leftovers
 from folder import ROOT, Failure, Folder
-from inputs import OTHER_ID, changes
+from inputs import KEPT, OTHER_ID, changes
 from mock_azure import ID
+from store import Json
 
 
 def destroy(folder: Folder) -> None:
@@ -209,6 +210,12 @@ def restore(folder: Folder) -> None:
     assert roles() == before, f"the roles were {before}, and are {roles()}"
     folder.expect_empty_plan()
 
+    folder.set_variables(restore_number=0)
+    folder.expect_refusal("Set restore_number = 1")
+    # This starts empty on purpose.
+    folder.set_inputs(create_once=False)
+    folder.plan("-refresh=false")
+
 
 def restore_with_another_name(folder: Folder) -> None:
     lost = lose_bucket(folder)
@@ -219,6 +226,42 @@ def restore_with_another_name(folder: Folder) -> None:
     expect_no_leftovers(folder)
 
 
+def remove_from_state(folder: Folder, page: str, heading: str) -> None:
+    """Runs the commands `terraform state rm` of a section of the manual."""
+    section = (ROOT / "docs" / page).read_text().split(f"## {heading}\n")[1].split("\n## ")[0]
+    for addresses in re.findall(r"terraform state rm ([\w. ]+)", section):
+        folder.run("state", "rm", *addresses.split())
+
+
+def move_to_another_bucket(folder: Folder) -> None:
+    place: Json = {"azure": {"resource_group": "${local.resource_group}", "management_lock": False}, "gcp": {"region": "${var.region}"}}
+    with folder.edit("new.tf.json") as new:
+        new["module"] = {"new": {"source": f"./modules/{folder.cloud}/bucket", "name": "acmenew"} | place[folder.cloud]}
+    folder.run("get")
+    folder.apply()
+    remove_from_state(folder, "clouds.md", "Move to another bucket")
+    folder.set_inputs(bucket="${module.new.bucket}")
+    folder.apply("-target=module.cluster")
+    folder.apply()
+    assert "//acmenew/" in folder.read("terraform.tfstate")["outputs"]["cluster_url"]["value"]
+    folder.expect_empty_plan()
+    expect_no_leftovers(folder)
+
+
+def backup_off_and_on(folder: Folder) -> None:
+    folder.set_variables(backup={})
+    folder.apply()
+    url = folder.read("terraform.tfstate")["outputs"]["backup_url"]["value"]
+    folder.set_variables(backup=None)
+    folder.expect_refusal(KEPT["backup"])
+    remove_from_state(folder, "cloud-backups.md", "Turn it off or change its bucket")
+    folder.apply()
+    folder.set_variables(backup={"bucket": {"name": url.split("/")[2]}})
+    folder.apply()
+    assert folder.read("terraform.tfstate")["outputs"]["backup_url"]["value"] == url
+    folder.expect_empty_plan()
+
+
 # By cloud and state.
 SCENARIOS: dict[str, list[Test]] = {
     "aws/released": [upgrade],
@@ -227,7 +270,7 @@ SCENARIOS: dict[str, list[Test]] = {
     "azure/all": [azure_team, destroy, restore, restore_with_another_name],
     "azure/released": [upgrade],
     "azure/released-all": [upgrade],
-    "gcp/default": [destroy, never_protected, new_monitoring_image, no_email],
+    "gcp/default": [backup_off_and_on, destroy, move_to_another_bucket, never_protected, new_monitoring_image, no_email],
     "gcp/all": [destroy, restore],
     "gcp/released": [upgrade, registry_on_old_rule],
     "gcp/released-all": [upgrade],

@@ -1,11 +1,12 @@
 # An optional second bucket, and a machine with its own identity that copies restore points there.
 
 locals {
-  backups       = var.backup == null ? 0 : 1
-  backup_bucket = var.backup == null ? null : var.backup.bucket == null ? module.backup_bucket[0].bucket : var.backup.bucket
-  backup_region = var.backup == null ? null : coalesce(var.backup.region, local.region)
-  backup_url    = var.backup == null ? null : "s3://${local.backup_bucket.name}/${var.name}.backup?region=${local.backup_region}"
-  backup_metric = { namespace = "Lockgate/${var.name}", metric = "BackupAgeSeconds" }
+  backups        = var.backup == null ? 0 : 1
+  backup_buckets = length([for backup in var.backup[*] : true if backup.bucket == null])
+  backup_bucket  = var.backup == null ? null : var.backup.bucket == null ? module.backup_bucket[0].bucket : var.backup.bucket
+  backup_region  = var.backup == null ? null : coalesce(var.backup.region, local.region)
+  backup_url     = var.backup == null ? null : "s3://${local.backup_bucket.name}/${var.name}.backup?region=${local.backup_region}"
+  backup_metric  = { namespace = "Lockgate/${var.name}", metric = "BackupAgeSeconds" }
 
   backup_policies = var.backup == null ? {} : {
     source = local.bucket_policies.copy_source
@@ -33,7 +34,7 @@ locals {
 
 module "backup_bucket" {
   source = "./bucket"
-  count  = length([for backup in var.backup[*] : true if backup.bucket == null])
+  count  = local.backup_buckets
 
   name                   = "${local.bucket_name}-backup"
   deletion_protection    = var.deletion_protection

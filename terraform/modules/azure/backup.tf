@@ -2,6 +2,7 @@
 
 locals {
   backups             = var.backup == null ? 0 : 1
+  backup_buckets      = length([for backup in var.backup[*] : true if backup.bucket == null])
   backup_bucket       = var.backup == null ? null : var.backup.bucket == null ? module.backup_bucket[0].bucket : var.backup.bucket
   backup_url          = var.backup == null ? null : "az://${basename(local.backup_bucket.account_id)}/${local.backup_bucket.container}/${var.name}.backup"
   backup_container_id = var.backup == null ? null : "${local.backup_bucket.account_id}/blobServices/default/containers/${local.backup_bucket.container}"
@@ -22,7 +23,7 @@ check "backup_endpoint" {
 
 module "backup_bucket" {
   source = "./bucket"
-  count  = length([for backup in var.backup[*] : true if backup.bucket == null])
+  count  = local.backup_buckets
 
   name                   = "backup${substr(sha256(local.cluster_path), 0, 18)}"
   resource_group         = { name = local.resource_group.name, location = coalesce(var.backup.region, local.resource_group.location) }

@@ -25,9 +25,12 @@ module "lock" {
     module.jump_host,
     module.monitoring,
     terraform_data.account_name,
+    terraform_data.backup_kept,
+    terraform_data.bucket,
     terraform_data.connected_endpoints,
     terraform_data.key_vault,
     terraform_data.package,
+    terraform_data.restore_number,
     terraform_data.unchanged,
     terraform_data.zones,
   ]

@@ -1,10 +1,11 @@
 # An optional second bucket, and a machine with its own identity that copies restore points there.
 
 locals {
-  backups       = var.backup == null ? 0 : 1
-  backup_bucket = var.backup == null ? null : var.backup.bucket == null ? module.backup_bucket[0].bucket : var.backup.bucket
-  backup_url    = var.backup == null ? null : "gs://${local.backup_bucket.name}/${var.name}.backup"
-  copier        = [for name, email in local.emails : email if name == "backup"]
+  backups        = var.backup == null ? 0 : 1
+  backup_buckets = length([for backup in var.backup[*] : true if backup.bucket == null])
+  backup_bucket  = var.backup == null ? null : var.backup.bucket == null ? module.backup_bucket[0].bucket : var.backup.bucket
+  backup_url     = var.backup == null ? null : "gs://${local.backup_bucket.name}/${var.name}.backup"
+  copier         = [for name, email in local.emails : email if name == "backup"]
 
   backup_grants = var.backup == null ? {} : merge(
     { for name in ["copy_source", "copy_target"] : name => { account = "backup", policy = local.bucket_policies[name] } },
@@ -14,7 +15,7 @@ locals {
 
 module "backup_bucket" {
   source = "./bucket"
-  count  = length([for backup in var.backup[*] : true if backup.bucket == null])
+  count  = local.backup_buckets
 
   name                   = "${var.name}-${local.project}-backup"
   region                 = coalesce(var.backup.region, local.subnet.region)

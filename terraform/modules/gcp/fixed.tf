@@ -81,3 +81,62 @@ resource "terraform_data" "image_gib" {
     ignore_changes = [input]
   }
 }
+
+# Another bucket or prefix takes the running brokers' rights on their data. A restore may change both, because it removes the brokers.
+locals {
+  may_move = var.restoring || !var.deletion_protection
+
+  # The first words tell the cases apart while the name of a new bucket is unknown.
+  wanted_bucket = var.bucket == null ? "the module's own" : "the existing ${var.bucket.name}"
+}
+
+resource "terraform_data" "bucket" {
+  input            = local.wanted_bucket
+  triggers_replace = local.may_move ? [local.wanted_bucket] : null
+
+  lifecycle {
+    ignore_changes = [input]
+
+    postcondition {
+      condition     = self.input == local.wanted_bucket
+      error_message = "The cluster is protected: changing bucket from ${self.input} would cut the brokers off from their data. Undo the change, or follow \"Move to another bucket\" in docs/clouds.md."
+    }
+  }
+}
+
+resource "terraform_data" "restore_number" {
+  input = var.restore_number
+  # To start empty on purpose, the number is reset together with create_once.
+  triggers_replace = [local.may_move ? var.restore_number : null, var.create_once]
+
+  lifecycle {
+    ignore_changes = [input]
+
+    postcondition {
+      condition     = self.input == var.restore_number
+      error_message = "The cluster is protected: changing restore_number from ${self.input} to ${var.restore_number} would cut the brokers off from their data. Set restore_number = ${self.input}, or begin a restore with restoring = true: see docs/cloud-backups.md."
+    }
+  }
+}
+
+# The backup's bucket refuses its deletion only in the apply, which still deletes the machine and the alarm. So the state keeps when the
+# protection began, and when that bucket was last added or removed.
+resource "terraform_data" "backup_bucket" {
+  for_each = { protected = null, changed = local.backup_buckets }
+
+  input            = plantimestamp()
+  triggers_replace = [var.deletion_protection, each.value]
+
+  lifecycle {
+    ignore_changes = [input]
+  }
+}
+
+resource "terraform_data" "backup_kept" {
+  lifecycle {
+    precondition {
+      condition     = !var.deletion_protection || local.backup_buckets > 0 || length(distinct([for time in terraform_data.backup_bucket : time.input])) <= 1
+      error_message = "The cluster is protected: removing backup, or setting backup.bucket, would delete the backup's bucket. Undo the change, or follow \"Turn it off or change its bucket\" in docs/cloud-backups.md."
+    }
+  }
+}
