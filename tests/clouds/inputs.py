@@ -71,6 +71,7 @@ def changes(cloud: str) -> dict[str, Change]:
         "alarm_receivers": Change([receiver]),
         "autoscaling": Option({"min": 3, "max": 6}),
         "backup": Option({}),
+        "backup/arm": Change({"machine_type": by_cloud("t4g.small", "Standard_D2ps_v5", "t2a-standard-1")}, "needs the architecture"),
         "broker_count": Change(5),
         "bucket": Change(bucket, PROTECTED + "bucket"),
         "certificate_secret": Option("a", needs=["secrets", "private_link"]),

@@ -114,6 +114,19 @@ resource "aws_vpc_security_group_egress_rule" "backup" {
   tags              = var.tags
 }
 
+data "aws_ec2_instance_type" "backup" {
+  count = local.backups
+
+  instance_type = coalesce(var.backup.machine_type, var.machine_type)
+
+  lifecycle {
+    postcondition {
+      condition     = contains(self.supported_architectures, "arm64") == local.is_arm
+      error_message = "backup.machine_type needs the architecture of machine_type."
+    }
+  }
+}
+
 resource "aws_instance" "backup" {
   #checkov:skip=CKV_AWS_126:The age of the backup has its own metric.
   count = local.backups

@@ -207,5 +207,12 @@ resource "azurerm_linux_virtual_machine" "backup" {
 
   boot_diagnostics {}
 
+  lifecycle {
+    precondition {
+      condition     = can(regex(local.arm_types, coalesce(var.backup.machine_type, var.machine_type))) == local.arm
+      error_message = "backup.machine_type needs the architecture of machine_type."
+    }
+  }
+
   depends_on = [azurerm_lb_rule.backup, azurerm_role_assignment.backup]
 }

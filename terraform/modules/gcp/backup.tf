@@ -147,6 +147,11 @@ resource "google_compute_instance" "backup" {
   lifecycle {
     ignore_changes       = [boot_disk[0].initialize_params[0].image]
     replace_triggered_by = [terraform_data.backup_machine]
+
+    precondition {
+      condition     = local.machines.backup.arm == local.has_arm_brokers
+      error_message = "backup.machine_type needs the architecture of machine_type."
+    }
   }
 
   depends_on = [google_compute_firewall.out, google_project_iam_member.backup, google_storage_bucket_iam_member.backup_names, google_storage_bucket_iam_member.this]
