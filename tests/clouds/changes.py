@@ -144,9 +144,7 @@ def generate(cloud: str, has_options: bool) -> dict[str, Test]:
     for name, change in changes(cloud).items():
         if not has_options or not isinstance(change, Option):
             tests[name] = partial(set_input, name, change)
-        elif name in KEPT:
-            tests[name] = partial(set_input, name, Change(None, KEPT[name]))
-        else:
+        elif name not in KEPT:
             tests[name] = partial(remove_option, name)
     if has_options and cloud != "aws":
         region = changes(cloud)["region"].value

@@ -13,11 +13,12 @@ CANNOT_MOVE = "cannot move"
 
 # These are not planned.
 EXEMPT = {
+    "bucket": "moves the cluster, whose brokers are stopped first: see move_to_another_bucket in scenarios.py",
     "restoring": "removes all brokers for a restore",
     "orders_password": "reaches no resource of the cloud",
 }
-# The plan refuses to remove these options, with this error.
-KEPT = {"backup": "would delete the backup's bucket"}
+# These options are not removed.
+KEPT = {"backup": "removing it deletes the backup, of which the plan warns: see backup_off_and_on in scenarios.py"}
 
 
 @dataclass
@@ -61,9 +62,6 @@ def changes(cloud: str) -> dict[str, Change]:
     allowed = by_cloud("arn:aws:iam::210987654321:root", OTHER_ID, "acme-orders")
     machine_type = by_cloud("m6i.large", "Standard_D4as_v5", "e2-standard-4")
     subnets = by_cloud({"subnet_ids": "${local.network.subnet_ids}"}, {}, {})
-    # Like that of a new bucket, the name is unknown during the plan.
-    account = {"account_id": f"{AZURE}/Microsoft.Storage/storageAccounts/${{uuid()}}", "container": "lockgate"}
-    bucket = by_cloud({"name": "${uuid()}"}, account, {"name": "${uuid()}"})
     machines = ["broker", "jump_host", "monitoring", "backup"]
 
     common = {
@@ -73,7 +71,6 @@ def changes(cloud: str) -> dict[str, Change]:
         "backup": Option({}),
         "backup/arm": Change({"machine_type": by_cloud("t4g.small", "Standard_D2ps_v5", "t2a-standard-1")}, "needs the architecture"),
         "broker_count": Change(5),
-        "bucket": Change(bucket, PROTECTED + "bucket"),
         "certificate_secret": Option("a", needs=["secrets", "private_link"]),
         "client_cidrs": Option(["10.3.0.0/16"]),
         "cloud_identities": Option(by_cloud({"issuer": "https://a.tokens.sts.global.api.aws"}, {"client_id": ID}, {"projects": ["acme"]})),

@@ -8,7 +8,7 @@ import subprocess
 
 from changes import BROKERS, Test, deleted_in_cloud, expect_no_leftovers
 from folder import ROOT, Failure, Folder
-from inputs import KEPT, OTHER_ID, changes
+from inputs import OTHER_ID, changes
 from mock_azure import ID
 from store import Json
 
@@ -239,8 +239,9 @@ def move_to_another_bucket(folder: Folder) -> None:
         new["module"] = {"new": {"source": f"./modules/{folder.cloud}/bucket", "name": "acmenew"} | place[folder.cloud]}
     folder.run("get")
     folder.apply()
-    remove_from_state(folder, "clouds.md", "Move to another bucket")
     folder.set_inputs(bucket="${module.new.bucket}")
+    assert "cuts running brokers off" in folder.plan("-refresh=false").warnings
+    remove_from_state(folder, "clouds.md", "Move to another bucket")
     folder.apply("-target=module.cluster")
     folder.apply()
     assert "//acmenew/" in folder.read("terraform.tfstate")["outputs"]["cluster_url"]["value"]
@@ -253,7 +254,7 @@ def backup_off_and_on(folder: Folder) -> None:
     folder.apply()
     url = folder.read("terraform.tfstate")["outputs"]["backup_url"]["value"]
     folder.set_variables(backup=None)
-    folder.expect_refusal(KEPT["backup"])
+    assert "fails in mid-apply" in folder.plan("-refresh=false").warnings
     remove_from_state(folder, "cloud-backups.md", "Turn it off or change its bucket")
     folder.apply()
     folder.set_variables(backup={"bucket": {"name": url.split("/")[2]}})

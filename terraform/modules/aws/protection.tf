@@ -29,7 +29,7 @@ resource "terraform_data" "protection" {
     module.bucket,
     module.jump_host,
     module.monitoring,
-    terraform_data.backup_kept,
+    terraform_data.backup_bucket,
     terraform_data.bucket,
     terraform_data.connected_endpoints,
     terraform_data.restore_number,

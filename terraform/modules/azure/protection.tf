@@ -25,7 +25,7 @@ module "lock" {
     module.jump_host,
     module.monitoring,
     terraform_data.account_name,
-    terraform_data.backup_kept,
+    terraform_data.backup_bucket,
     terraform_data.bucket,
     terraform_data.connected_endpoints,
     terraform_data.key_vault,

@@ -96,11 +96,14 @@ resource "terraform_data" "bucket" {
 
   lifecycle {
     ignore_changes = [input]
+  }
+}
 
-    postcondition {
-      condition     = self.input == local.wanted_bucket
-      error_message = "The cluster is protected: changing bucket from ${self.input} would cut the brokers off from their data. Undo the change, or follow \"Move to another bucket\" in docs/clouds.md."
-    }
+# A plan cannot see whether the brokers were stopped and the objects copied, so it only warns.
+check "same_bucket" {
+  assert {
+    condition     = terraform_data.bucket.input == local.wanted_bucket
+    error_message = "Changing bucket from ${terraform_data.bucket.input} cuts running brokers off from their data. Undo the change, or follow \"Move to another bucket\" in docs/clouds.md, which also ends this warning."
   }
 }
 
@@ -132,11 +135,10 @@ resource "terraform_data" "backup_bucket" {
   }
 }
 
-resource "terraform_data" "backup_kept" {
-  lifecycle {
-    precondition {
-      condition     = !var.deletion_protection || local.backup_buckets > 0 || length(distinct([for time in terraform_data.backup_bucket : time.input])) <= 1
-      error_message = "The cluster is protected: removing backup, or setting backup.bucket, would delete the backup's bucket. Undo the change, or follow \"Turn it off or change its bucket\" in docs/cloud-backups.md."
-    }
+# A plan cannot see whether the bucket was taken out of the state, so it only warns.
+check "backup_kept" {
+  assert {
+    condition     = !var.deletion_protection || local.backup_buckets > 0 || length(distinct([for time in terraform_data.backup_bucket : time.input])) <= 1
+    error_message = "While the backup's bucket is in the state, removing backup or setting backup.bucket fails in mid-apply. Undo the change, or follow \"Turn it off or change its bucket\" in docs/cloud-backups.md, which also ends this warning."
   }
 }

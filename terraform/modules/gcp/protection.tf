@@ -24,7 +24,7 @@ resource "terraform_data" "protection" {
     module.backup_bucket,
     module.bucket,
     module.monitoring,
-    terraform_data.backup_kept,
+    terraform_data.backup_bucket,
     terraform_data.bucket,
     terraform_data.restore_number,
     terraform_data.same_project,
