@@ -212,7 +212,7 @@ const CLUSTER: &[Setting] = &[
     setting(
         "auto_average_ms",
         "For experts: time over which [`acknowledge = \"auto\"`](durability.md#let-the-brokers-choose) averages the load \
-         of a shard, and for which a new leader stays in the journal (milliseconds).",
+         of a topic, and for which a new leader stays in the journal (milliseconds).",
     ),
     setting(
         "replay_bytes",

@@ -290,12 +290,14 @@ impl TopicChoice {
 /// Whether it sends full batches of the default size, and would need more in flight than Java allows. `waits` is the share of the
 /// window for which each request would wait.
 fn would_be_limited(load: &ConnectionLoad, waits: f64) -> bool {
+    has_small_full_batches(load) && load.requests as f64 * waits >= FULL_PIPELINES[1].start
+}
+
+fn has_small_full_batches(load: &ConnectionLoad) -> bool {
     // Batches that are sent because `linger.ms` has passed vary in size, and could grow.
     let has_ceiling =
         load.largest_batch <= JAVA_BATCH || load.batch_bytes() as f64 >= load.largest_batch as f64 * FULL_SHARE;
-    has_ceiling
-        && load.requests as f64 * waits >= FULL_PIPELINES[1].start
-        && SMALL_FULL_BATCH.contains(&load.batch_bytes())
+    has_ceiling && SMALL_FULL_BATCH.contains(&load.batch_bytes())
 }
 
 impl Producer {
@@ -309,7 +311,7 @@ impl Producer {
         // A producer whose requests overlap can send more of them.
         let one = one && load.waited <= self.busy.mul_f64(MAX_OVERLAP);
         // A single small request may be that of a program that waits for each record.
-        if one && load.batch_bytes() < SMALL_FULL_BATCH.end || five && SMALL_FULL_BATCH.contains(&load.batch_bytes()) {
+        if one && load.batch_bytes() < SMALL_FULL_BATCH.end || five && has_small_full_batches(load) {
             return STRAINED_WINDOWS;
         }
         u32::from((one || five) && (is_slowed || load.bytes / load.requests >= FULL_REQUEST))
@@ -448,6 +450,19 @@ mod tests {
                 send(&mut choices, (100, kib), 1, WINDOW / 2).await;
             }
             assert_eq!(choices.route(TOPIC), uses_bucket, "{sizes:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn producer_whose_batches_vary_is_not_held_back() {
+        let mut choices = AutoChoices::new(Duration::from_secs(20));
+        assert_eq!(switches(&mut choices, 21, (500, 4), (500, 4)).await, [20]);
+
+        // After each flush, one request takes what has waited, and four small ones follow.
+        for _ in 0..100 {
+            assert!(choices.route(TOPIC));
+            send(&mut choices, (1, 280), 150, Duration::from_millis(30)).await;
+            send(&mut choices, (4, 5), 150, Duration::from_millis(120)).await;
         }
     }
 
