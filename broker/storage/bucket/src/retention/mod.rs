@@ -68,12 +68,17 @@ impl ShardRetention {
             partition.check_undamaged().ok()?;
             let log_start = partition.durable_log_start();
             let log = partition.log.lock();
-            let segments = log.segments.iter().filter(|segment| segment.row.bytes > 0 && segment.row.end > log_start);
-            let segments = segments.filter(|segment| segment.row.home.is_none());
-            for segment in segments {
-                *live.entry(segment.row.prefix).or_default() += segment.row.bytes;
+
+            // Each poll of the compactor comes here, and an old shard has millions of segments.
+            for segments in log.segments.chunk_by(|one, next| one.row.prefix == next.row.prefix) {
+                let own = segments.iter().filter(|segment| segment.row.end > log_start && segment.row.home.is_none());
+                let bytes: u64 = own.map(|segment| segment.row.bytes).sum();
+                if bytes > 0 {
+                    *live.entry(segments[0].row.prefix).or_default() += bytes;
+                }
             }
         }
+
         // This is read last: a log start may have moved after a hold that began meanwhile.
         (self.registry.read().pending_checkpoints == 0).then_some(live)
     }
