@@ -278,9 +278,9 @@ TUNED = GLIBC_TUNABLES=$$(sed -n 's/^Environment=GLIBC_TUNABLES=//p' packaging/l
 ROW_OPTIONS = $(if $(ROWS),--rows "$(ROWS)") $(if $(MIB),--mib $(MIB)) $(if $(MINUTES),--minutes $(MINUTES))
 
 .PHONY: bench
-bench: $(TEST_CACHE)/venv.done $(if $(filter zones,$(or $(PART),zones)),java-deps) $(if $(filter cluster,$(PART)),kafka-deps $(RDKAFKA_PERFORMANCE)) $(if $(filter sustained,$(PART)),kafka-deps tools-deps) $(if $(filter scaling,$(PART)),kafka-deps) $(if $(filter failover,$(or $(PART),failover)),failover-deps) ## Measure the broker and a minimal program; MIB=256 for a short run, PART=groups (or throughput, latency, transactions, partitions, bucket, failover, zones) for one part, PART=cluster for three brokers beside Apache Kafka, PART=sustained or catch-up (with ROWS, MIB, MINUTES) for a cluster under long loads, PART=scaling for one that grows and shrinks
+bench: $(TEST_CACHE)/venv.done $(if $(filter zones,$(or $(PART),zones)),java-deps) $(if $(filter cluster,$(PART)),kafka-deps $(RDKAFKA_PERFORMANCE)) $(if $(filter sustained,$(PART)),kafka-deps tools-deps) $(if $(filter scaling,$(PART)),kafka-deps) $(if $(filter ordinary,$(PART)),kafka-deps streams-deps requirements-traffic) $(if $(filter failover,$(or $(PART),failover)),failover-deps) ## Measure the broker and a minimal program; MIB=256 for a short run, PART=groups (or throughput, latency, transactions, partitions, bucket, failover, zones) for one part, PART=cluster for three brokers beside Apache Kafka, PART=sustained or catch-up (with ROWS, MIB, MINUTES) for a cluster under long loads, PART=scaling for one that grows and shrinks, PART=ordinary for a company's bill and an aged cluster
 	$(BUILD_RELEASE) --bin lockgate --bin bench
-	$(TUNED) target/release/bench $(PART) $(if $(filter sustained catch-up scaling,$(PART)),$(ROW_OPTIONS),$(MIB))
+	$(TUNED) target/release/bench $(PART) $(if $(filter sustained ordinary catch-up scaling,$(PART)),$(ROW_OPTIONS),$(MIB))
 
 EVERYDAY_TARGETS := up down build check unit e2e test test-all repeat docs interfaces help-all
 

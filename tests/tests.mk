@@ -40,7 +40,7 @@ requirements-%:
 	@scripts/requirements $*
 
 .PHONY: test-deps
-test-deps: requirements $(TEST_CACHE)/venv.done $(TEST_CACHE)/node.done $(TEST_CACHE)/sarama_client $(TEST_CACHE)/franz_go_steps java-deps streams-deps conformance-deps kafka-deps tools-deps mirror-deps serializer-deps $(TEST_CACHE)/browser.done
+test-deps: requirements $(TEST_CACHE)/venv.done $(TEST_CACHE)/node.done $(TEST_CACHE)/sarama_client $(TEST_CACHE)/franz_go_steps $(TEST_CACHE)/kafka_go_client java-deps streams-deps conformance-deps kafka-deps tools-deps mirror-deps serializer-deps $(TEST_CACHE)/browser.done
 
 # What tests/e2e/needs.txt names: the first part of a path in .cache, or a part of scripts/requirements.
 need-browser: $(TEST_CACHE)/browser.done ;
@@ -48,6 +48,7 @@ need-conformance: conformance-deps ;
 need-franz_go_steps: $(TEST_CACHE)/franz_go_steps ;
 need-java: java-deps ;
 need-kafka: kafka-deps ;
+need-kafka_go_client: $(TEST_CACHE)/kafka_go_client ;
 need-mirror: mirror-deps ;
 need-node: $(TEST_CACHE)/node.done ;
 need-providers: providers ;
@@ -89,6 +90,14 @@ $(TEST_CACHE)/franz_go_small: $(CLIENTS)/failover/go/small/main.go $(CLIENTS)/fa
 $(TEST_CACHE)/franz_go_steps: $(wildcard $(CLIENTS)/steps/go/*) | requirements-go
 	@mkdir -p $(@D)
 	cd $(CLIENTS)/steps/go && $(QUICK_GO_BUILD) -o $(CURDIR)/$@ .
+
+$(TEST_CACHE)/franz_go_gaps: $(CLIENTS)/steps/go/gaps/main.go $(CLIENTS)/steps/go/go.sum | requirements-go
+	@mkdir -p $(@D)
+	cd $(CLIENTS)/steps/go && $(QUICK_GO_BUILD) -o $(CURDIR)/$@ ./gaps
+
+$(TEST_CACHE)/kafka_go_client: $(wildcard $(CLIENTS)/go/kafka_go_client/*) | requirements-go
+	@mkdir -p $(@D)
+	cd $(CLIENTS)/go/kafka_go_client && $(QUICK_GO_BUILD) -o $(CURDIR)/$@ .
 
 .PHONY: failover-deps
 failover-deps: kafka-deps java-deps $(TEST_CACHE)/franz_go_producer
@@ -188,11 +197,12 @@ $(TEST_CACHE)/sarama_transactions: $(wildcard $(CLIENTS)/go/sarama_transactions/
 	cd $(CLIENTS)/go/sarama_transactions && go build -o $(CURDIR)/$@ .
 
 .PHONY: test-cluster
-test-cluster: test-deps ## Test all clients with three brokers on an S3 emulator while brokers are killed, and Kafka Streams while partitions move
+test-cluster: test-deps requirements-traffic ## Test all clients with three brokers on an S3 emulator while brokers are killed, and Kafka Streams while partitions move
 	$(BUILD)
 	LOCKGATE_BROKERS=3 LOCKGATE_ON_STORE=1 $(LONG_E2E) -E 'test(/^clients::(libraries|groups|java|request_order|streams|streams_recipes|transactions)::/)'
 	LOCKGATE_ON_STORE=1 $(LONG_E2E) --run-ignored only clients::streams::
 	$(LONG_E2E) --run-ignored only cluster::auto::
+	NEXTEST_TEST_THREADS=1 $(LONG_E2E) --run-ignored only cluster::bill:: cluster::balancing::
 	LOCKGATE_BROKERS=3 LOCKGATE_ON_STORE=1 $(LONG_E2E) --run-ignored all clients::rebalances::
 	$(LONG_E2E) --run-ignored only clients::rebalances::
 
@@ -521,9 +531,13 @@ test-connect: $(NEXTEST_BIN) requirements-terraform requirements-ssh requirement
 TERRAFORM_VERSIONS := $(TEST_CACHE)/terraform-versions
 
 .PHONY: test-terraform-versions
-test-terraform-versions: $(NEXTEST_BIN) requirements-terraform $(TERRAFORM_VERSIONS)/terraform-1.15.5.done $(TERRAFORM_VERSIONS)/opentofu-1.11.5.done ## Test terraform query, identities and OpenTofu with conda-forge's programs
+test-terraform-versions: $(NEXTEST_BIN) test-deps $(TERRAFORM_VERSIONS)/terraform-1.15.5.done $(TERRAFORM_VERSIONS)/opentofu-1.11.5.done ## Run the provider's end-to-end tests with the newest Terraform and OpenTofu, and test terraform query
 	$(BUILD)
-	$(LONG_E2E) --run-ignored all provider::coverage::
+	$(LONG_E2E) --run-ignored only provider::coverage::
+	ln -sf tofu $(TERRAFORM_VERSIONS)/opentofu/bin/terraform
+	for program in terraform opentofu; do \
+		PATH=$(CURDIR)/$(TERRAFORM_VERSIONS)/$$program/bin:$$PATH $(LONG_E2E) -E 'test(/^provider::|^schema_registry::terraform::/)' || exit 1; \
+	done
 
 $(TERRAFORM_VERSIONS)/%.done:
 	micromamba create --quiet --yes --prefix $(CURDIR)/$(@D)/$(firstword $(subst -, ,$*)) --channel conda-forge $(subst -,=,$*)
@@ -626,7 +640,7 @@ $(KAFKA)/2.8.done: tests/kafka/2.8/pom.xml | requirements-java
 	@touch $@
 
 .PHONY: test-mirrors
-test-mirrors: $(NEXTEST_BIN) test-deps $(KAFKA)/2.8.done ## Test mirrors of Apache Kafka 4.4 and 2.8, and move Kafka Streams while brokers of both sides are killed; LONGER=1 for a short run
+test-mirrors: $(NEXTEST_BIN) test-deps $(KAFKA)/2.8.done $(TEST_CACHE)/franz_go_gaps ## Test mirrors of Apache Kafka 4.4 and 2.8, and move Kafka Streams while brokers of both sides are killed; LONGER=1 for a short run
 	$(BUILD)
 	$(THREE_AT_ONCE) LOCKGATE_LONGER=$(LONGER) $(LONG_E2E) --run-ignored all -E 'test(/^mirrors::/)'
 

@@ -19,9 +19,15 @@ pub struct Company {
 impl Company {
     /// Creates the topics, and starts all applications. The factor multiplies services, quiet topics and bulk.
     pub fn start(clients: &Streams, factor: usize) -> Result<Self> {
+        Self::start_with_rate(clients, factor, 0)
+    }
+
+    /// Starts a company that writes this many KiB a second, four fifths of them in bulk. With 0, it writes a few records.
+    pub fn start_with_rate(clients: &Streams, factor: usize, kib_per_second: usize) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let path = folder.path().to_str().context("the path is not UTF-8")?;
-        let process = clients.start(&["Company", path, &factor.to_string()], &folder.path().join("output"))?;
+        let args = ["Company", path, &factor.to_string(), &kib_per_second.to_string()];
+        let process = clients.start(&args, &folder.path().join("output"))?;
         let mut company = Self { process, folder };
         company.command("start")?;
         Ok(company)

@@ -19,31 +19,35 @@ import org.apache.kafka.streams.kstream.Grouped;
 import org.apache.kafka.streams.kstream.Produced;
 
 /**
- * Company FOLDER FACTOR: the applications of a healthy company, in one process. The factor multiplies its services, its quiet topics and
- * its bulk. It follows the commands "start", "deploy", "rest" and "count": each is a file in the folder, which it deletes when it is done.
+ * Company FOLDER FACTOR RATE: the applications of a healthy company, in one process. The factor multiplies its services, its quiet topics
+ * and its bulk. With a rate above 0, it steadily writes that many records of 1 KiB a second, four fifths of them in bulk.
+ * It follows the commands "start", "deploy", "rest" and "count": each is a file in the folder, which it deletes when it is done.
  */
 public final class Company {
     private static final int PODS = 2;
+    private static final int BURSTS_PER_SECOND = 5;
     private static final Duration JOB_INTERVAL = Duration.ofMinutes(6);
 
     private record Instance(int service, CompanyClients.Pod producer, CompanyClients.Pod consumer) {}
 
     private final Path folder;
     private final int factor;
+    private final int rate;
     private final long began = System.nanoTime();
     private final List<Instance> instances = new ArrayList<>();
     /** The other producers, and the jobs. */
     private final List<CompanyClients.Pod> writers = new ArrayList<>();
     private int startedInstances;
 
-    private Company(Path folder, int factor) {
+    private Company(Path folder, int factor, int rate) {
         this.folder = folder;
         this.factor = factor;
+        this.rate = rate;
     }
 
     public static void main(String[] args) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> CompanyClients.fail(error));
-        Company company = new Company(Path.of(args[0]), Integer.parseInt(args[1]));
+        Company company = new Company(Path.of(args[0]), Integer.parseInt(args[1]), Integer.parseInt(args[2]));
         while (true) {
             for (String command : List.of("start", "deploy", "rest", "count")) {
                 if (Files.exists(company.folder.resolve(command))) {
@@ -88,7 +92,10 @@ public final class Company {
         }
         startStreams();
 
-        writers.add(producing("telemetry-gateway", "telemetry", Map.of("batch.size", 1 << 20, "linger.ms", 500), 6 * factor, 1_024, Duration.ZERO));
+        int bulk = rate == 0 ? 6 : rate * 4 / 5 / BURSTS_PER_SECOND / factor;
+        for (int gateway = 0; gateway < factor; gateway++) {
+            writers.add(producing("telemetry-gateway", "telemetry", Map.of("batch.size", 256 << 10, "linger.ms", 500), bulk, 1_024, Duration.ZERO));
+        }
         CompanyClients.consuming("warehouse-loader", "warehouse", "telemetry", 0);
         writers.add(producing("backfill", "legacy.orders", Map.of(), 1, 200, Duration.ofDays(6)));
         CompanyClients.consuming("legacy-indexer", "legacy-indexer", "legacy.orders", 0);
@@ -105,7 +112,7 @@ public final class Company {
     private void createTopics(Admin admin) throws Exception {
         Map<String, String> brief = Map.of("retention.ms", "300000", "segment.ms", "60000");
         List<NewTopic> topics = new ArrayList<>();
-        topics.add(topic("telemetry", 6).configs(brief));
+        topics.add(topic("telemetry", rate == 0 ? 6 : 20).configs(brief));
         topics.add(topic("payments", 1).configs(brief));
         topics.addAll(List.of(topic("legacy.orders", 3), topic("history", 1), topic("tasks", 3), topic("totals", 3)));
         for (int service = 0; service < services(); service++) {
@@ -165,20 +172,24 @@ public final class Company {
     /** A service writes its own events, and reads those of the next one. */
     private Instance startInstance(int service) {
         String pod = "service-" + service + "-pod-" + ++startedInstances;
-        var producer = producing(pod, events(service), Map.of(), 1, 200, Duration.ZERO);
+        int records = Math.max(1, rate / 5 / BURSTS_PER_SECOND / (services() * PODS));
+        var producer = producing(pod, events(service), Map.of(), records, rate == 0 ? 200 : 1_024, Duration.ZERO);
         return new Instance(service, producer, CompanyClients.consuming(pod, "service-" + service, events((service + 1) % services()), 0));
     }
 
-    /** Sends some records five times a second. The traffic doubles in the first half hour, as on a morning. */
+    /** Sends some records five times a second. Without a rate, the traffic doubles in the first half hour, as on a morning. */
     private CompanyClients.Pod producing(String clientId, String topic, Map<String, Object> own, int records, int bytes, Duration age) {
         return new CompanyClients.Pod(goesOn -> {
             try (var producer = CompanyClients.producer(clientId, own)) {
                 while (goesOn.getAsBoolean()) {
+                    long burstBegan = System.currentTimeMillis();
                     for (int sent = 0; sent < records; sent++) {
                         CompanyClients.send(producer, topic, bytes, age);
                     }
-                    long seconds = Math.min(Duration.ofNanos(System.nanoTime() - began).toSeconds(), 1_800);
-                    Thread.sleep(200 * 1_800 / (1_800 + seconds));
+
+                    long seconds = rate == 0 ? Math.min(Duration.ofNanos(System.nanoTime() - began).toSeconds(), 1_800) : 0;
+                    long interval = 1_000 / BURSTS_PER_SECOND * 1_800 / (1_800 + seconds);
+                    Thread.sleep(Math.max(0, burstBegan + interval - System.currentTimeMillis()));
                 }
             }
         });

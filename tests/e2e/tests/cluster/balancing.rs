@@ -1,12 +1,15 @@
 //! Partitions are spread over brokers: when they are created, by the command, and by load.
 
 use std::collections::BTreeMap;
+use std::io::Write;
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{BalancerStatus, ClusterStatus, RebalancePlan};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
+use lockgate_harness::command::Process;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::fetch;
 use lockgate_harness::{step, until};
@@ -26,6 +29,41 @@ fn new_brokers_get_partitions_by_command_and_by_load() -> Result<()> {
     let options = Options { cluster: vec!["shards = 3".to_owned()], environment, ..Options::default() };
     let mut cluster = Cluster::start(2, &options)?;
     grow(&mut cluster, &options).with_context(|| cluster.log_tails())
+}
+
+#[test]
+#[ignore = "needs a machine that keeps up with the load: make test-cluster"]
+fn new_brokers_get_their_share_of_small_records() -> Result<()> {
+    let environment = vec![("LOCKGATE_TEST_BALANCER_SCALE", "0.1".to_owned())];
+    let settings = vec!["shards = 3\nacknowledge = 'journal'\njournal_wait_ms = 120000".to_owned()];
+    let options = Options { cluster: settings, environment, real_timing: true, ..Options::default() };
+    let mut cluster = Cluster::start(3, &options)?;
+    cluster.settled()?;
+    Operator::of(&cluster.brokers[0])?.topic("orders", 60, &[])?;
+
+    let kcat = cluster.kcat(&cluster.bootstrap())?;
+    let mut producer = Process(kcat.command(&["-P", "-K:", "-t", "orders"]).stdin(Stdio::piped()).spawn()?);
+    let mut input = producer.0.stdin.take().context("standard input")?;
+    std::thread::spawn(move || {
+        let began = Instant::now();
+        let mut number = 0;
+        while input.write_all(format!("{number}:{:200}\n", "value").as_bytes()).is_ok() {
+            number += 1;
+            std::thread::sleep((Duration::from_secs(1) * number / 2_000).saturating_sub(began.elapsed()));
+        }
+    });
+
+    step("add three brokers");
+    for _ in 0..3 {
+        cluster.join(&options)?;
+    }
+    await_leaders(&cluster, |counts| counts.len() == 6 && counts.iter().all(|count| (8..=12).contains(count)))?;
+
+    step("keep the load for longer than an uneven one is left alone");
+    let moves = status(&cluster.brokers[0])?.1.moves.len();
+    std::thread::sleep(Duration::from_secs(45));
+    ensure!(status(&cluster.brokers[0])?.1.moves.len() == moves);
+    Ok(())
 }
 
 fn grow(cluster: &mut Cluster, options: &Options) -> Result<()> {
@@ -107,6 +145,10 @@ fn status(through: &Broker) -> Result<(ClusterStatus, BalancerStatus)> {
 
 /// Waits until the brokers lead these numbers of partitions.
 fn expect_leaders(cluster: &Cluster, expected: &[usize]) -> Result<()> {
+    await_leaders(cluster, |counts| counts == expected)
+}
+
+fn await_leaders(cluster: &Cluster, is_even: impl Fn(&[usize]) -> bool) -> Result<()> {
     let mut counts = BTreeMap::new();
     let found = until(TIMEOUT, "the partitions are spread evenly", || {
         let topics: Value =
@@ -115,7 +157,7 @@ fn expect_leaders(cluster: &Cluster, expected: &[usize]) -> Result<()> {
         for partition in topics[0]["partitions"].as_array()? {
             *counts.entry(partition["leader"].as_i64().filter(|leader| *leader >= 0)?).or_insert(0) += 1;
         }
-        counts.values().eq(expected).then_some(())
+        is_even(&Vec::from_iter(counts.values().copied())).then_some(())
     });
     found.with_context(|| format!("partitions by leader: {counts:?}"))
 }

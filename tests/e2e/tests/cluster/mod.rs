@@ -3,6 +3,7 @@
 mod acknowledgement;
 mod auto;
 mod balancing;
+mod bill;
 mod bucket;
 mod credentials;
 mod damage;

@@ -195,8 +195,12 @@ impl Kafka {
     }
 
     pub fn usage(&self) -> Result<Usage> {
+        usage_of(self.process_id()?)
+    }
+
+    pub fn process_id(&self) -> Result<u32> {
         match &self.ownership {
-            Ownership::Own { child, .. } => usage_of(child.id()),
+            Ownership::Own { child, .. } => Ok(child.id()),
             Ownership::Shared { .. } => bail!("a shared Kafka cannot be measured"),
         }
     }

@@ -37,7 +37,9 @@ pub(super) fn lockgate(size: &Size) -> Result<()> {
     let duration = size.duration(DURATION);
     for (machines, acknowledge, loads) in CLUSTERS {
         let settings = format!("acknowledge = {acknowledge:?}");
-        let environment = environment_of(machines)?;
+        // So few partitions fill their data objects within the default flush interval.
+        let mut environment = environment_of(machines)?;
+        environment.retain(|(name, _)| !name.ends_with("FLUSH_INTERVAL_MS"));
         let setup = Setup { brokers: 3, settings: &[&settings], environment: &environment, ..Setup::default() };
         let cluster = MeteredCluster::start(setup)?;
         let topic = cluster.create_topic(TOPIC, PARTITIONS)?;

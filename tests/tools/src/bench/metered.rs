@@ -15,6 +15,7 @@ use slatedb::admin::Admin;
 use slatedb::manifest::Segment;
 
 use super::load::{Consumed, Produced, Topic, Until, consume, in_parallel};
+use super::peer_traffic::PeerTraffic;
 use super::store::{Counts, DataObjects, Delays, MeteredStore, ObjectKind, PREFIX};
 
 /// What `lockgate init` writes.
@@ -119,7 +120,13 @@ impl MeteredCluster {
 
     /// Stops all brokers, and starts them with empty caches. Leaders may be others afterwards.
     pub(super) fn restart(&mut self) -> Result<()> {
+        self.restart_after(|_| Ok(()))
+    }
+
+    /// Restarts all brokers, and changes the store while they are stopped.
+    pub(super) fn restart_after(&mut self, change: impl FnOnce(&MeteredStore) -> Result<()>) -> Result<()> {
         in_parallel(&mut self.brokers, Broker::stop)?;
+        change(&self.store)?;
         in_parallel(&mut self.brokers, Broker::start_again)?;
         self.wait_until_balanced()
     }
@@ -174,6 +181,40 @@ impl MeteredCluster {
             let manifest = Admin::builder(shard, copy).build().read_manifest(None).await?.context("no manifest")?;
             Ok(manifest.segments().iter().map(count).max().unwrap_or(0))
         })
+    }
+
+    pub(super) fn peer_traffic(&self) -> Result<PeerTraffic> {
+        PeerTraffic::between(&self.brokers.iter().map(Broker::process_id).collect::<Result<Vec<_>>>()?)
+    }
+
+    /// The sum of a metric's series on all brokers.
+    pub(super) fn metric(&self, name: &str) -> Result<f64> {
+        let mut sum = 0.0;
+        for broker in &self.brokers {
+            for (series, value) in broker.metrics()?.lines().filter_map(|line| line.rsplit_once(' ')) {
+                if series.split('{').next() == Some(name) {
+                    sum += value.parse::<f64>()?;
+                }
+            }
+        }
+        Ok(sum)
+    }
+
+    /// Removes the last broker that is not the controller from the list, without stopping it.
+    pub(super) fn take_follower(&mut self) -> Result<Broker> {
+        let (_, stored) = self.store.last_object(&format!("{PREFIX}/controller/"))?;
+        let controller: serde_json::Value = serde_json::from_slice(&stored)?;
+        let address = controller["address"].as_str().context("the controller has no address")?;
+
+        let last = self.brokers.len() - 1;
+        let is_controller = std::fs::read_to_string(self.brokers[last].config_path())?.contains(address);
+        Ok(self.brokers.remove(if is_controller { last - 1 } else { last }))
+    }
+
+    pub(super) fn bring_back(&mut self, mut broker: Broker) -> Result<()> {
+        broker.start_again()?;
+        self.brokers.push(broker);
+        self.wait_until_balanced()
     }
 
     /// The processor time of all brokers together.

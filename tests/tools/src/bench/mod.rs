@@ -17,7 +17,9 @@ mod machines;
 mod measure;
 mod metered;
 mod mirror;
+pub mod ordinary;
 pub mod partitions;
+mod peer_traffic;
 mod rows;
 pub mod scaled_down;
 mod scaling;
@@ -54,6 +56,7 @@ pub fn run(args: &[String]) -> Result<()> {
         Some(("floor", rest)) => floor::serve(rest),
         Some(("upload-floor", [url])) => upload_floor::serve(url),
         Some(("sustained", rest)) => sustained::run(rest),
+        Some(("ordinary", rest)) => ordinary::run(rest),
         Some(("small", rest)) => small::run(rest),
         Some(("catch-up", rest)) => catch_up::run(rest),
         Some(("scaling", rest)) => scaling::run(rest),
@@ -90,7 +93,7 @@ fn in_filled_memory(part: impl FnOnce() -> Result<()>) -> Result<()> {
 
 const USAGE: &str = "usage: bench [MIB] | throughput [MIB] | latency | transactions [TRANSACTIONS] | groups [MEMBERS] | \
                      partitions [PARTITIONS] | bucket [MIB] | failover [TABLE ...] | zones | cluster [MIB] | \
-                     (sustained | small | catch-up | scaling | mirror | share-groups) [--rows NAME,...] \
+                     (sustained | ordinary | small | catch-up | scaling | mirror | share-groups) [--rows NAME,...] \
                      [--mib MIB] [--minutes MINUTES]";
 
 /// A thousand connections and more are open at the same time, on either side.

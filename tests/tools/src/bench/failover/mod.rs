@@ -2,7 +2,7 @@
 //! the controller dies, when a broker stops, and when a broker joins. [`takeover`] measures failures in more detail.
 
 mod clients;
-mod takeover;
+pub(super) mod takeover;
 
 use std::time::{Duration, Instant};
 

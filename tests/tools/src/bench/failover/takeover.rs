@@ -45,11 +45,11 @@ pub(super) const FAILURES: [Failure; 4] = [
 ];
 
 /// Partitions of one topic.
-pub(super) type Partitions = (String, BTreeSet<i32>);
+pub(in crate::bench) type Partitions = (String, BTreeSet<i32>);
 
-pub(super) struct Takeover {
+pub(in crate::bench) struct Takeover {
     pub(super) failed_at: Instant,
-    pub(super) took: Duration,
+    pub(in crate::bench) took: Duration,
     pub(super) moved: Vec<Partitions>,
     /// Connections that the remaining brokers closed without a response.
     refused: usize,
@@ -151,7 +151,7 @@ impl Failure {
     }
 }
 
-fn measure(
+pub(in crate::bench) fn measure(
     failed: SocketAddr,
     others: &[SocketAddr],
     topics: &[String],
@@ -172,7 +172,11 @@ fn measure(
 
 /// Returns when `brokers` have accepted a record for each partition. Every attempt uses new connections, and counts those
 /// that fail in `refused`.
-fn produce_to_all(brokers: &[SocketAddr], (topic, partitions): &Partitions, refused: &mut usize) -> Result<()> {
+pub(in crate::bench) fn produce_to_all(
+    brokers: &[SocketAddr],
+    (topic, partitions): &Partitions,
+    refused: &mut usize,
+) -> Result<()> {
     let mut pending = partitions.clone();
     let began = Instant::now();
     for asked in brokers.iter().cycle() {

@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) struct Topic {
     name: String,
     partitions: usize,
-    leaders: BTreeMap<SocketAddr, Vec<i32>>,
+    pub(super) leaders: BTreeMap<SocketAddr, Vec<i32>>,
 }
 
 impl Topic {

@@ -45,6 +45,7 @@ pub(in crate::bench) struct Steady {
     pub(in crate::bench) duration: Duration,
     /// The records in `batch.size`.
     pub(in crate::bench) batch_records: usize,
+    pub(in crate::bench) linger: Duration,
     /// With keys, each record goes to another partition. Without, a batch is filled first.
     pub(in crate::bench) has_keys: bool,
 }
@@ -153,7 +154,7 @@ impl Flood {
 impl Steady {
     /// Producers with the Java producer's default settings, and records without keys.
     pub(in crate::bench) fn new(mib_per_second: f64, duration: Duration) -> Self {
-        Self { mib_per_second, duration, batch_records: 15, has_keys: false }
+        Self { mib_per_second, duration, batch_records: 15, linger: LINGER, has_keys: false }
     }
 
     pub(in crate::bench) fn run(self, topic: &Topic) -> Result<Produced> {
@@ -202,7 +203,7 @@ impl Accumulator<'_> {
             return Ok(None);
         }
         let oldest = self.began + Duration::from_secs_f64(self.sent as f64 / self.records_per_second);
-        thread::sleep((oldest + LINGER).saturating_duration_since(Instant::now()));
+        thread::sleep((oldest + self.load.linger).saturating_duration_since(Instant::now()));
         let created = (self.began.elapsed().as_secs_f64() * self.records_per_second) as usize + 1;
         let run = if self.load.has_keys { 1 } else { self.load.batch_records };
         let mut counts = BTreeMap::<i32, usize>::new();

@@ -44,6 +44,7 @@ const MERGES_QUIET: Duration = Duration::from_secs(5);
 
 const ROWS: &[Row] = &[
     Row { name: "grow", title: "from 3 to 12 brokers and back, 96 partitions", is_default: true, run: grow },
+    Row { name: "loss", title: "one of 12 brokers is killed", is_default: true, run: lose_broker },
     Row { name: "skew", title: "6 brokers, one of two topics has 80 % of the bytes", is_default: true, run: skew },
     Row { name: "move", title: "a large partition moves three times", is_default: true, run: move_partition },
     Row {
@@ -81,6 +82,26 @@ fn grow(size: &Size) -> Result<()> {
         cluster.brokers.split_off(FEW_BROKERS).iter_mut().try_for_each(|broker| Broker::stop(broker).map(drop))?;
         watch.settle(began, FEW_BROKERS, quiet)?.print();
         print_figure("longest wait of a partition's producer, s", load.take_longest_wait()?.as_secs_f64());
+        print_acknowledged(load);
+        Ok(())
+    })?;
+    cluster.find_again(&topic)?.check_ends(&produced[0])
+}
+
+fn lose_broker(size: &Size) -> Result<()> {
+    let settings = &[&*format!("shards = {MANY_BROKERS}")];
+    let mut cluster = MeteredCluster::start(Setup { brokers: MANY_BROKERS, settings, ..Setup::default() })?;
+    let seed = cluster.brokers[0].plaintext_address();
+    let topic = cluster.create_topic(TOPIC, PARTITIONS)?;
+    let offered = [(&topic, mib(size.bytes(MIB_PER_SECOND)))];
+
+    let ((), produced) = Following::run(seed, &offered, REQUEST_INTERVAL, |load| {
+        let mut watch = LeaderWatch::new(seed, load.rates());
+        watch.settle(Instant::now(), MANY_BROKERS, QUIET)?;
+
+        let began = Instant::now();
+        cluster.take_follower()?.kill()?;
+        watch.settle(began, MANY_BROKERS - 1, QUIET)?.print();
         print_acknowledged(load);
         Ok(())
     })?;

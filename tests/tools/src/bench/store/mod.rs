@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 
 pub use self::counts::{Counts, ObjectKind, Traffic};
 use self::http::{Link, Request};
-use self::objects::{BodyFolder, Objects};
+use self::objects::{Body, BodyFolder, Objects};
 
 /// Bytes per second of each request.
 pub(super) const BANDWIDTH: u64 = 90 << 20;
@@ -141,6 +141,11 @@ impl MeteredStore {
     /// Stores an object without a request.
     pub fn insert(&self, key: &str, content: Bytes) {
         self.state.objects.lock().insert(key, vec![content.into()], Vec::new());
+    }
+
+    /// Adds an object that can be listed but not read, without a request.
+    pub(super) fn add_without_content(&self, key: &str, len: u64) {
+        self.state.objects.lock().insert(key, vec![Body::discarded(len)], Vec::new());
     }
 
     /// Copies all objects with one prefix to another, without requests.

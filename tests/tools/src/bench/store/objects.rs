@@ -20,6 +20,12 @@ pub(super) struct Body {
     content: Content,
 }
 
+impl Body {
+    pub(super) fn discarded(len: u64) -> Self {
+        Self { len, content: Content::Discarded }
+    }
+}
+
 impl From<Bytes> for Body {
     fn from(bytes: Bytes) -> Self {
         Self { len: bytes.len() as u64, content: Content::Memory(bytes) }
