@@ -23,7 +23,7 @@ pub enum ConfigCommand {
     Set {
         #[command(flatten)]
         resource: ResourceArgs,
-        #[arg(required = true, value_name = "KEY=VALUE", value_parser = key_value)]
+        #[arg(required = true, value_name = "KEY=VALUE", value_parser = config_entry)]
         configs: Vec<(String, String)>,
         /// Check only, change nothing
         #[arg(long)]
@@ -109,6 +109,17 @@ pub(super) fn key_value(text: &str) -> Result<(String, String), String> {
     }
 }
 
+/// Like [`key_value`], but a list of policies may have the brackets that `kafka-configs.sh` needs.
+fn config_entry(text: &str) -> Result<(String, String), String> {
+    let (key, value) = key_value(text)?;
+    if key.ends_with("cleanup.policy")
+        && let Some(list) = value.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'))
+    {
+        return Ok((key, list.to_owned()));
+    }
+    Ok((key, value))
+}
+
 /// Prints a broker's warnings, without the control characters that names in them may have.
 pub(super) fn warn(warnings: Vec<String>) {
     for warning in warnings {
@@ -178,5 +189,6 @@ mod tests {
         assert_eq!(key_value("a="), Ok(("a".into(), String::new())));
         assert!(key_value("=b").is_err());
         assert!(key_value("a").is_err());
+        assert_eq!(config_entry("cleanup.policy=[compact,delete]"), key_value("cleanup.policy=compact,delete"));
     }
 }

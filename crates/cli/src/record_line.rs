@@ -104,6 +104,11 @@ fn parse_json(line: &Bytes) -> Result<RecordContent, String> {
         fields.remove(place);
     }
     let key = take_bytes(&mut fields, "key")?.flatten();
+    if fields.contains_key("payload") {
+        return Err(
+            "it has the format of `kcat -J`; rename \"payload\" to \"value\", and \"ts\" to \"timestamp\"".to_owned()
+        );
+    }
     // A missing or misspelt value must not become null, which deletes the key from compacted topics.
     let value =
         take_bytes(&mut fields, "value")?.ok_or("it has no value; a null value is written as \"value\":null")?;
@@ -296,6 +301,7 @@ mod tests {
             ("plain", "not a JSON object"),
             ("[1]", "not a JSON object"),
             (r#"{"key":"a"}"#, "no value"),
+            (r#"{"key":"a","payload":"b"}"#, "kcat -J"),
             (r#"{"key":"a","vlaue":"b"}"#, "no value"),
             (r#"{"value":{"a":1}}"#, "must be a string or null"),
             (r#"{"value":"a","value_base64":"YQ=="}"#, "both value and value_base64"),

@@ -333,6 +333,13 @@ fn dynamic(name: &str) -> Result<(&'static ConfigDefinition, &'static str), Conf
             format!("Cannot update these configs dynamically: {name}; {advice}"),
         ));
     }
+
+    if config.is_none()
+        && let Some((stem, "hours" | "minutes")) = name.rsplit_once('.')
+        && find_dynamic(&format!("{stem}.ms")).is_some()
+    {
+        return Err(invalid(format!("Unknown broker config name: {name}; use {stem}.ms")));
+    }
     config
         .map(|config| (config, config.broker_name))
         .ok_or_else(|| invalid(format!("Unknown broker config name: {name}")))

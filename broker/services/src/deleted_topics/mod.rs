@@ -156,7 +156,8 @@ fn status(RetainedTopic { topic, deletion }: &RetainedTopic) -> DeletedTopicStat
     }
 }
 
-fn format_id(id: Uuid) -> String {
+/// A topic's id as Kafka's tools show it.
+pub(crate) fn format_id(id: Uuid) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(id)
 }
 

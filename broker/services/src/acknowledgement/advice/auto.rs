@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::load::{ConnectionLoad, SampledBatch};
 use super::{FULL_PIPELINES, MIN_SAVING, Prices, SMALL_FULL_BATCH, is_cheaper};
+use crate::deleted_topics::format_id;
 use crate::limits::AUTO_CONNECTIONS;
 
 /// Time between decisions.
@@ -135,6 +136,13 @@ impl AutoChoices {
         choices.topics.entry(topic).or_insert_with(|| TopicChoice::new(self.averaged)).uses_bucket
     }
 
+    /// Forgets a topic that no longer has `auto`.
+    pub(super) fn forget(&mut self, topic: Uuid) {
+        for choices in self.shards.values_mut() {
+            choices.topics.remove(&topic);
+        }
+    }
+
     fn choice(&mut self, shard: u32, topic: Uuid) -> Option<&mut TopicChoice> {
         self.shards.get_mut(&shard)?.topics.get_mut(&topic)
     }
@@ -191,7 +199,7 @@ impl ShardChoices {
             let used_bucket = choice.uses_bucket;
             choice.decide(bulk, round);
             if choice.uses_bucket != used_bucket {
-                tracing::info!(shard, %topic_id, uses_bucket = choice.uses_bucket, "acknowledgement switched");
+                tracing::info!(shard, topic_id = %format_id(*topic_id), uses_bucket = choice.uses_bucket, "acknowledgement switched");
             }
         }
 
@@ -364,6 +372,13 @@ mod tests {
         choices.advance(|| PRICES);
         assert!(!choices.choices(|_, _| true)[0].uses_bucket);
         assert!(!choices.shards[&1].topics.contains_key(&TOPIC), "an idle topic is forgotten");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn topic_without_auto_leaves_the_metric_at_once() {
+        let mut choices = settled_in_bucket().await;
+        choices.forget(TOPIC);
+        assert!(!choices.choices(|_, _| true)[0].uses_bucket);
     }
 
     #[tokio::test(start_paused = true)]

@@ -149,9 +149,10 @@ impl ProduceSample {
             };
             partition.bypass_journal(uses_bucket);
             self.auto_batches.push(SampledBatch { topic: topic.id, shard, bytes });
-        } else if self.load.auto.get().is_some() {
+        } else if let Some(auto) = self.load.auto.get() {
             // The topic may have had `auto` before.
             partition.bypass_journal(false);
+            auto.lock().forget(topic.id);
         }
     }
 

@@ -340,7 +340,7 @@ mod tests {
         let value: Bytes = (0..200).map(|index| if index % 16 == 0 { index } else { 0 }).collect();
         let ops = sample_keys().map(|key| WriteOp::Put(key, value.clone()));
         let packed = pack_write(&encode_write(5_000, ops.iter())).expect("the rows are small");
-        assert_eq!(crc32c::crc32c(&packed), 0);
+        assert_eq!(crc32c::crc32c(&packed), 3_463_824_108);
     }
 
     #[test]

@@ -95,6 +95,27 @@ impl LeaderWatch {
         Ok(Settled { first, last, even_after, changes })
     }
 
+    /// Follows the load after the loss of a broker. It need not become even, because that broker's zone keeps its share.
+    pub(super) fn print_spreading(&mut self, began: Instant, brokers: usize) -> Result<()> {
+        let mut busiest = Vec::new();
+        let mut last_change = Duration::ZERO;
+        while began.elapsed().as_secs_f64() < MAX_SECONDS_TO_BALANCE {
+            let Some((metadata, changed)) = self.poll() else { continue };
+            if changed > 0 {
+                last_change = began.elapsed();
+            }
+            if let Some(spread) = Spread::of(&metadata, &self.rates, brokers) {
+                busiest.push(spread.largest);
+            }
+        }
+
+        let last = busiest.last().context("Metadata never showed all leaders")?;
+        print_figure("busiest broker at first, relative to the mean", busiest[0]);
+        print_figure("busiest broker at the end", *last);
+        print_figure("last move after, s", last_change.as_secs_f64());
+        Ok(())
+    }
+
     pub(super) fn count_changes(&mut self, duration: Duration) -> usize {
         let began = Instant::now();
         let mut changes = 0;

@@ -101,7 +101,7 @@ fn lose_broker(size: &Size) -> Result<()> {
 
         let began = Instant::now();
         cluster.take_follower()?.kill()?;
-        watch.settle(began, MANY_BROKERS - 1, QUIET)?.print();
+        watch.print_spreading(began, MANY_BROKERS - 1)?;
         print_acknowledged(load);
         Ok(())
     })?;
