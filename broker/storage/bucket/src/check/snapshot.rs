@@ -131,7 +131,10 @@ impl Snapshot {
                 shard.note(shard.numbered("wal", id), Fault::Missing, Some(SegmentPrefix::META));
             }
         }
-        shard.add_files(files, replayed < shard.last_wal && !wal.contains_key(&(replayed + 1))).await?;
+
+        let lacks_first_wal = replayed < shard.last_wal && !wal.contains_key(&(replayed + 1));
+        let may_be_collected = lacks_first_wal && !shard.has_writes_up_to(replayed).await?;
+        shard.add_files(files, may_be_collected).await?;
         shard.add_wal(wal, false).await?;
         Ok(shard)
     }
@@ -281,6 +284,11 @@ impl Snapshot {
         let listing = self.bucket.store.list_with_offset(Some(&self.folder("wal")), &self.numbered("wal", after));
         let listed: Vec<_> = listing.try_collect().await.map_err(unknown)?;
         Ok(listed.into_iter().filter_map(|meta| Some((stem(&meta.location)?, meta))).collect())
+    }
+
+    /// Whether the log still has writes up to this id. If so, a later object was not removed as garbage, which goes oldest first.
+    async fn has_writes_up_to(&self, id: u64) -> Result<bool, StoreError> {
+        Ok(self.list_wal(0).await?.range(..=id).any(|(_, object)| object.size > 0))
     }
 
     /// Adds the headers from the part of the log that files have replaced, if it still exists.
