@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use super::{AUTO, TOPIC};
 use crate::bench::load::{Steady, in_parallel};
@@ -24,9 +24,9 @@ pub struct SideBySide {
     pub shards_with_bucket: f64,
 }
 
-fn start() -> Result<MeteredCluster> {
+fn start(acknowledge: &str) -> Result<MeteredCluster> {
     let environment = &environment_of("large")?;
-    let settings = &[AUTO, "auto_average_ms = 5000", "shards = 1", "balance = false"];
+    let settings = &[acknowledge, "auto_average_ms = 5000", "shards = 1", "balance = false"];
     MeteredCluster::start(Setup {
         brokers: 3,
         settings,
@@ -41,7 +41,7 @@ fn tuned(mib_per_second: f64) -> Steady {
 }
 
 pub fn side_by_side() -> Result<SideBySide> {
-    let cluster = start()?;
+    let cluster = start(AUTO)?;
     let loads = [
         (cluster.create_topic("tuned", 4)?, tuned(4.0)),
         (cluster.create_topic("small", 4)?, Steady::new(0.5, DURATION)),
@@ -60,13 +60,13 @@ pub fn side_by_side() -> Result<SideBySide> {
 
 /// The bytes that are written to the bucket for each byte, with one broker's third of 50 MiB/s with keys in 60 partitions.
 pub fn written_per_byte() -> Result<f64> {
-    let cluster = start()?;
+    // This is the harder of the two choices of `auto`: with the journal, a shard flushes less often.
+    let cluster = start("acknowledge = \"bucket\"")?;
     let topic = cluster.create_topic(TOPIC, 20)?;
     let load = Steady { has_keys: true, linger: Duration::from_millis(100), ..tuned(50.0 / 3.0) };
     load.run(&topic)?;
 
     let (produced, counts) = cluster.count(|| load.run(&topic))?;
-    ensure!(cluster.metric("lockgate_shard_auto_uses_bucket")? > 0.0, "the topic uses the journal");
     // All that is not in a data object is written at least twice: to the write-ahead log, and to a file.
     Ok((counts[ObjectKind::Records].written_bytes + 2 * counts[ObjectKind::Wal].written_bytes) as f64
         / produced.bytes as f64)
