@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Bytes in and out per second that any broker handles easily. A smaller load or difference is not worth a move.
 pub const SIGNIFICANT_LOAD: u64 = 1 << 20;
 
-/// A batch counts as at least this many bytes, because its requests take processor time whatever its size.
+/// A batch counts as at least this many bytes, because its requests take CPU time whatever its size.
 pub const BATCH_WEIGHT: u64 = 4 << 10;
 
 /// Partitions that any broker holds easily. Above this difference, idle ones move too: they need memory, and time in a failover.
