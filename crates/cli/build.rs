@@ -64,7 +64,7 @@ fn find_files(folder: &Path, table: &Table, files: &mut Vec<PathBuf>) -> io::Res
 
         if entry.file_type()?.is_dir() {
             find_files(&entry.path(), table, files)?;
-        } else if (table.has_file)(&name) {
+        } else if (table.has_file)(&name) || folder.ends_with("templates") {
             files.push(entry.path());
         }
     }

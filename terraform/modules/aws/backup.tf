@@ -53,14 +53,14 @@ module "backup_user_data" {
   package     = local.package
   before      = [for proxy in var.http_proxy[*] : "export HTTPS_PROXY=${proxy.url} NO_PROXY='${join(",", concat([local.s3_service], proxy.no_proxy))}'"]
 
-  report = <<-EOT
-    ${local.credentials}
-    ${local.print_credentials} |
-      get --config - --aws-sigv4 'aws:amz:${local.region}:monitoring' --output /dev/null \
-        --data 'Action=PutMetricData&Version=2010-08-01&Namespace=${urlencode(local.backup_metric.namespace)}' \
-        --data "MetricData.member.1.MetricName=${local.backup_metric.metric}&MetricData.member.1.Value=$1" \
-        'https://monitoring.${local.region}.${local.dns_suffix}/'
-  EOT
+  report = templatefile("${path.module}/templates/report-backup-age.sh.tftpl", {
+    credentials       = local.credentials
+    print_credentials = local.print_credentials
+    region            = local.region
+    namespace         = urlencode(local.backup_metric.namespace)
+    metric            = local.backup_metric.metric
+    dns_suffix        = local.dns_suffix
+  })
 }
 
 resource "aws_iam_role" "backup" {

@@ -103,13 +103,13 @@ module "monitoring" {
   share_dashboards = local.share_dashboards
   receiver         = var.monitoring.receiver
 
-  secret_command = local.receiver_secret == null ? null : <<-EOT
-    ${local.credentials}
-    ${local.print_credentials} |
-      get --config - --aws-sigv4 'aws:amz:${local.secret_region}:secretsmanager' --header 'X-Amz-Target: secretsmanager.GetSecretValue' \
-        --header 'Content-Type: application/x-amz-json-1.1' --data '${jsonencode({ SecretId = local.receiver_secret.arn })}' \
-        'https://secretsmanager.${local.secret_region}.${local.dns_suffix}/'
-  EOT
+  secret_command = local.receiver_secret == null ? null : templatefile("${path.module}/templates/read-receiver-secret.sh.tftpl", {
+    credentials       = local.credentials
+    print_credentials = local.print_credentials
+    secret_region     = local.secret_region
+    body              = jsonencode({ SecretId = local.receiver_secret.arn })
+    dns_suffix        = local.dns_suffix
+  })
 
   watched = {
     brokers       = { group = local.groups.brokers, ports = [local.ports.operations, local.ports.machine] }

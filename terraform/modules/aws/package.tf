@@ -11,32 +11,17 @@ locals {
   s3_url = "https://${local.s3_service}/${local.bucket.name}"
 
   # Shell commands that get the machine's credentials. Stock images have no command line of AWS.
-  credentials = chomp(<<-EOT
-    get() { curl --silent --show-error --fail --connect-timeout 10 --max-time 600 "$@"; }
-    token=$(get --request PUT --header 'X-aws-ec2-metadata-token-ttl-seconds: 60' http://169.254.169.254/latest/api/token)
-    metadata() {
-      printf 'header = "X-aws-ec2-metadata-token: %s"' "$token" | get --config - "http://169.254.169.254/latest/meta-data/$1"
-    }
-    role=$(metadata iam/security-credentials/)
-    credentials=$(metadata "iam/security-credentials/$role")
-    value() { printf %s "$credentials" | sed -n "s/.*\"$1\" *: *\"\([^\"]*\)\".*/\1/p"; }
-  EOT
-  )
+  credentials = chomp(file("${path.module}/templates/credentials.sh"))
   # curl reads them from standard input, because other processes can read arguments.
-  print_credentials = chomp(<<-EOT
-    printf 'user = "%s:%s"\nheader = "X-Amz-Security-Token: %s"' "$(value AccessKeyId)" "$(value SecretAccessKey)" "$(value Token)"
-  EOT
-  )
+  print_credentials = chomp(file("${path.module}/templates/print-credentials.sh"))
 
   # A shell function that sends a request to the bucket. Older versions of curl do not add the header with the checksum of the
   # payload, which S3 requires.
-  s3_request = <<-EOT
-    ${local.credentials}
-    s3() {
-      ${local.print_credentials} |
-        get --config - --aws-sigv4 'aws:amz:${local.region}:s3' --header 'X-Amz-Content-Sha256: UNSIGNED-PAYLOAD' "$@"
-    }
-  EOT
+  s3_request = templatefile("${path.module}/templates/s3-request.sh.tftpl", {
+    credentials       = local.credentials
+    print_credentials = local.print_credentials
+    region            = local.region
+  })
 }
 
 # One instance for each package, so that a return to the old package after a failed rollout finds it unchanged.

@@ -114,25 +114,10 @@ module "user_data" {
   # The scale set has one health check for updates and for repairs. An update must wait until a new broker is ready, but an outage
   # of the bucket must not cause repairs. So the check fails until the broker has been ready once, and then reports its health.
   units = {
-    "lockgate-health.service" = <<-EOT
-      [Unit]
-      Description=Tells the scale set how the broker is
-
-      [Service]
-      Environment='HEALTHY={"ApplicationHealthState": "Healthy"}'
-      ExecStart=/bin/sh -c 'ask() { curl --silent --show-error --fail --insecure --output /dev/null --max-time 5 \
-        --retry $$2 --retry-delay 1 --retry-max-time $$2 --retry-all-errors https://127.0.0.1:${local.ports.operations}/$$1; }; \
-        ask readyz 1800 || exit 1; \
-        echo "$$HEALTHY" >healthz; \
-        python3 -m http.server --bind 127.0.0.1 ${local.ports.health} 2>/dev/null & \
-        while ask healthz 600; do sleep 60; done; exit 1'
-      DynamicUser=yes
-      RuntimeDirectory=lockgate-health
-      WorkingDirectory=/run/lockgate-health
-
-      [Install]
-      WantedBy=multi-user.target
-    EOT
+    "lockgate-health.service" = templatefile("${path.module}/templates/lockgate-health.service.tftpl", {
+      operations_port = local.ports.operations
+      health_port     = local.ports.health
+    })
   }
 }
 

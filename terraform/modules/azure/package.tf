@@ -10,12 +10,11 @@ locals {
 
   # A request to the storage account with a token of the machine's identity. curl reads the token from its input, because arguments
   # of processes are visible to all users.
-  request = <<-EOT
-    curl --silent --show-error --fail --noproxy '*' --header 'Metadata: true' \
-      'http://169.254.169.254/metadata/identity/oauth2/token?api-version=2018-02-01&resource=https%3A%2F%2Fstorage.azure.com%2F&client_id=CLIENT_ID' |
-      sed -n 's/.*"access_token" *: *"\([^"]*\)".*/header = "Authorization: Bearer \1"/p' |
-      curl --silent --show-error --fail --retry 5 --config - --header 'x-ms-version: 2023-11-03'
-  EOT
+  # Each kind of machine fills in CLIENT_ID, because some identities are created in submodules.
+  request = templatefile("${path.module}/templates/request.sh.tftpl", {
+    resource  = urlencode("https://storage.azure.com/")
+    client_id = "CLIENT_ID"
+  })
 
   download = var.package == null ? null : join(" ", [
     trimspace(local.request),

@@ -5,8 +5,12 @@ locals {
     for name, id in var.secrets :
     name => format("https://%s.vault.azure.net/secrets/%s?api-version=7.4", regex("(?i:/vaults/)([^/]+)(?i:/secrets/)([^/]+)$", id)...)
   }
-  vault_request  = replace(trimspace(local.request), "storage.azure.com%2F", "vault.azure.net")
-  secret_command = "${replace(local.vault_request, "CLIENT_ID", local.identity.client_id)} --max-time 60 \"$1\""
+
+  vault_request = templatefile("${path.module}/templates/request.sh.tftpl", {
+    resource  = urlencode("https://vault.azure.net")
+    client_id = local.identity.client_id
+  })
+  secret_command = "${trimspace(local.vault_request)} --max-time 60 \"$1\""
 }
 
 resource "azurerm_role_assignment" "secrets" {

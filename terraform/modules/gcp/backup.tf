@@ -36,13 +36,11 @@ module "backup_user_data" {
   settings    = var.settings
   package     = local.package
 
-  report = <<-EOT
-    printf '{"timeSeries": [{"metric": {"type": "%s"}, "resource": {"type": "global"},
-      "points": [{"interval": {"endTime": "%s"}, "value": {"int64Value": "%s"}}]}]}' \
-      '${google_monitoring_metric_descriptor.backup[0].type}' "$(date --utc +%FT%TZ)" "$1" >metric
-    ${trimspace(local.request)} --max-time 30 --output /dev/null --header 'Content-Type: application/json' --data @metric \
-      'https://monitoring.googleapis.com/v3/projects/${local.project}/timeSeries'
-  EOT
+  report = templatefile("${path.module}/templates/report-backup-age.sh.tftpl", {
+    metric_type = google_monitoring_metric_descriptor.backup[0].type
+    request     = trimspace(local.request)
+    project     = local.project
+  })
 }
 
 # To get 404 for a missing object, as brokers do.

@@ -5,12 +5,7 @@ locals {
 
   # Requests to the bucket with a token of the machine's service account. curl reads it from its input, because arguments of
   # processes are visible to all users.
-  request = <<-EOT
-    curl --silent --show-error --fail --retry 5 --header 'Metadata-Flavor: Google' \
-      http://metadata.google.internal/computeMetadata/v1/instance/service-accounts/default/token |
-      sed -n 's/.*"access_token" *: *"\([^"]*\)".*/header = "Authorization: Bearer \1"/p' |
-      curl --silent --show-error --fail --retry 5 --config -
-  EOT
+  request = file("${path.module}/templates/request.sh")
 
   package = var.package == null ? null : {
     file     = basename(var.package)

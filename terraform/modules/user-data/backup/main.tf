@@ -9,46 +9,19 @@ locals {
   # An immutable bucket refuses to delete old points, which would fail each copy.
   keep = var.backup.immutable ? "" : " --keep ${var.backup.keep}"
 
-  script = <<-EOT
-    ${join("\n", var.before)}
-    max_age=${local.max_age_seconds}
-    report() (
-      set -eu
-      ${indent(2, trimspace(var.report))}
-    )
-    # Until the first copy, the age counts from 1970.
-    [ -s created ] || echo 0 >created
-    while :; do
-      report $(($(date +%s) - $(cat created)))
-      sleep ${min(local.copy_seconds, 60)}
-    done &
-    while :; do
-      if lockgate backup copy --from '${var.cluster_url}' --to '${var.backup_url}'${local.keep} --json >copied &&
-        python3 -c 'import json; print(json.load(open("copied"))["point"]["created_ms"] // 1000)' >new; then
-        mv new created
-        sleep ${local.copy_seconds}
-      else
-        sleep ${min(local.copy_seconds, 300)}
-      fi
-    done
-  EOT
+  script = templatefile("${path.module}/templates/copy.sh.tftpl", {
+    before          = join("\n", var.before)
+    max_age_seconds = local.max_age_seconds
+    report          = indent(2, trimspace(var.report))
+    report_seconds  = min(local.copy_seconds, 60)
+    cluster_url     = var.cluster_url
+    backup_url      = var.backup_url
+    keep            = local.keep
+    copy_seconds    = local.copy_seconds
+    retry_seconds   = min(local.copy_seconds, 300)
+  })
 
-  unit = <<-EOT
-    [Unit]
-    Description=Copies of restore points to the backup
-
-    [Service]
-    ExecStart=/bin/sh /etc/lockgate-copy
-    Restart=always
-    RestartSec=60
-    DynamicUser=yes
-    StateDirectory=lockgate-copy
-    WorkingDirectory=/var/lib/lockgate-copy
-    StandardOutput=journal+console
-
-    [Install]
-    WantedBy=multi-user.target
-  EOT
+  unit = file("${path.module}/templates/lockgate-copy.service")
 
   files = merge({ "/etc/lockgate-copy" = local.script, "/etc/systemd/system/lockgate-copy.service" = local.unit }, one(module.package[*].files))
 

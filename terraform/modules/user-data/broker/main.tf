@@ -32,21 +32,13 @@ locals {
   # All clouds show a machine's serial console. It gets the end of the log when the broker fails, and while it waits for its cluster.
   show_log = "{ journalctl --sync; journalctl --unit lockgate --lines 20 --output cat --no-pager; } >>/dev/console"
   report = {
-    "/etc/systemd/system/lockgate.service.d/report.conf" = <<-EOT
-      [Unit]
-      Wants=lockgate-report.service
+    "/etc/systemd/system/lockgate.service.d/report.conf" = templatefile("${path.module}/templates/report.conf.tftpl", {
+      show_log = local.show_log
+    })
 
-      [Service]
-      ExecStopPost=+-/bin/sh -c '[ "$$SERVICE_RESULT" = success ] || ${local.show_log}'
-    EOT
-
-    "/etc/systemd/system/lockgate-report.service" = <<-EOT
-      [Unit]
-      Description=Log of a starting broker on the console
-
-      [Service]
-      ExecStart=/bin/sh -c 'while sleep 30; [ "$$(systemctl is-active lockgate)" = activating ]; do ${local.show_log}; done'
-    EOT
+    "/etc/systemd/system/lockgate-report.service" = templatefile("${path.module}/templates/lockgate-report.service.tftpl", {
+      show_log = local.show_log
+    })
   }
 
   # It is started, not enabled, so it runs once. The shell runs a file without "#!" itself.
@@ -54,17 +46,9 @@ locals {
   start_script = var.start_script == null ? {} : {
     (local.start_script_path) = var.start_script
 
-    "/etc/systemd/system/lockgate-start-script.service" = <<-EOT
-      [Unit]
-      Description=The start script of the cluster's operator
-
-      [Service]
-      Type=oneshot
-      RemainAfterExit=yes
-      User=root
-      ExecStart=/bin/sh -c ${local.start_script_path}
-      StandardOutput=journal+console
-    EOT
+    "/etc/systemd/system/lockgate-start-script.service" = templatefile("${path.module}/templates/lockgate-start-script.service.tftpl", {
+      start_script_path = local.start_script_path
+    })
   }
 
   # Without waiting, because a broker is ready only when its cluster is. The script runs after the installation, so that it does not
@@ -79,11 +63,7 @@ locals {
   zones = length(var.zone_subnets) == 0 ? {} : {
     "/etc/lockgate/zones" = "LOCKGATE_CLUSTER__ZONE_SUBNETS=${join(",", local.zone_subnets)}\n"
 
-    "/etc/systemd/system/lockgate.service.d/zones.conf" = <<-EOT
-      [Service]
-      ExecStartPre=+-/bin/sh -c 'rm -f /run/lockgate-zones; env "$$(cat /etc/lockgate/zones)" lockgate check-config /etc/lockgate/lockgate.toml && cp /etc/lockgate/zones /run/lockgate-zones'
-      EnvironmentFile=-/run/lockgate-zones
-    EOT
+    "/etc/systemd/system/lockgate.service.d/zones.conf" = file("${path.module}/templates/zones.conf")
   }
 
   # Release 0.3.0 refuses this key in its file and ignores the variable, so a rollback needs no other settings.
@@ -96,20 +76,7 @@ locals {
   })
 
   units = merge(var.units, !var.power_off ? {} : {
-    "lockgate-health.service" = <<-EOT
-      [Unit]
-      Description=Health of the broker: after ten minutes without it the machine is turned off
-      FailureAction=poweroff
-
-      [Service]
-      ExecStart=/bin/sh -c 'while curl --silent --show-error --fail --insecure --output /dev/null --max-time 5 \
-        --retry 600 --retry-delay 1 --retry-max-time 600 --retry-all-errors https://127.0.0.1:9644/healthz; \
-        do sleep 60; done; exit 1'
-      DynamicUser=yes
-
-      [Install]
-      WantedBy=multi-user.target
-    EOT
+    "lockgate-health.service" = file("${path.module}/templates/lockgate-health.service")
   })
 
   files = merge(
@@ -128,12 +95,9 @@ locals {
   )
 
   # The firewall of a Packer image drops the ports of further listeners. Rules in its file outlast a reload and a reboot.
-  open_ports = [for listener in var.listeners : ["sh", "-c", <<-EOT
-    grep -qs '^table inet lockgate' /etc/nftables.conf || exit 0
-    echo 'add rule inet lockgate input tcp dport ${listener.port} accept' >>/etc/nftables.conf
-    nft --file /etc/nftables.conf
-  EOT
-  ] if var.own_image]
+  open_ports = [for listener in var.listeners : ["sh", "-c", templatefile("${path.module}/templates/open-port.sh.tftpl", {
+    port = listener.port
+  })] if var.own_image]
 
   commands = concat(
     local.open_ports,

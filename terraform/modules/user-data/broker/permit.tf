@@ -12,30 +12,12 @@ resource "terraform_data" "first_stamp" {
 
 locals {
   permit_files = var.permit == null || var.restored ? {} : {
-    "/etc/lockgate/permit" = <<-EOT
-      set -eu
-      request() {
-        ${indent(2, trimspace(var.permit.request))} --max-time 10 "$@"
-      }
-      if [ "$1" = check ]; then
-        echo LOCKGATE_CLUSTER__CREATE=false >/run/lockgate-create
-        if [ ! -e /run/lockgate-started ] && request --head | grep -qF 'stamp: ${terraform_data.first_stamp[0].input}'; then
-          rm /run/lockgate-create
-        elif LOCKGATE_CLUSTER__CREATE=false lockgate check-config /etc/lockgate/lockgate.toml 2>&1 | grep 'CREATE.*is not a setting'; then
-          # Release 0.3.0 would not start.
-          : >/run/lockgate-create
-        fi
-      else
-        touch /run/lockgate-started
-        [ -e /run/lockgate-create ] || request --request PUT --data '${var.permit.content}' --retry 5
-      fi
-    EOT
+    "/etc/lockgate/permit" = templatefile("${path.module}/templates/permit.sh.tftpl", {
+      request = indent(2, trimspace(var.permit.request))
+      stamp   = terraform_data.first_stamp[0].input
+      content = var.permit.content
+    })
 
-    "/etc/systemd/system/lockgate.service.d/permit.conf" = <<-EOT
-      [Service]
-      ExecStartPre=+/bin/sh /etc/lockgate/permit check
-      ExecStartPost=+-/bin/sh /etc/lockgate/permit use
-      EnvironmentFile=-/run/lockgate-create
-    EOT
+    "/etc/systemd/system/lockgate.service.d/permit.conf" = file("${path.module}/templates/permit.conf")
   }
 }

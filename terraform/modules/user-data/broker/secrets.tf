@@ -12,20 +12,10 @@ locals {
 
     "/etc/systemd/system/lockgate.service.d/secrets.conf" = "[Service]\nExecStartPre=+${local.read_secrets}\n"
 
-    "/etc/systemd/system/lockgate-secrets.service" = <<-EOT
-      [Service]
-      Type=oneshot
-      EnvironmentFile=-/etc/lockgate/environment
-      ExecStart=${local.read_secrets} --refresh
-    EOT
+    "/etc/systemd/system/lockgate-secrets.service" = templatefile("${path.module}/templates/lockgate-secrets.service.tftpl", {
+      read_secrets = local.read_secrets
+    })
 
-    "/etc/systemd/system/lockgate-secrets.timer" = <<-EOT
-      [Timer]
-      OnActiveSec=5min
-      OnUnitInactiveSec=5min
-
-      [Install]
-      WantedBy=timers.target
-    EOT
+    "/etc/systemd/system/lockgate-secrets.timer" = file("${path.module}/templates/lockgate-secrets.timer")
   }
 }

@@ -1,49 +1,16 @@
 # User data for a machine that forwards SSH connections to the brokers' ports, and does nothing else. It runs a stock image.
 
 locals {
-  sshd = <<-EOT
-    AllowUsers jump
-    AuthenticationMethods publickey
-    AllowTcpForwarding local
-    PermitOpen ${join(" ", [for port in var.ports : "*:${port}"])}
-    AllowAgentForwarding no
-    AllowStreamLocalForwarding no
-    X11Forwarding no
-    PermitTunnel no
-    PermitTTY no
-    PermitUserRC no
-    ForceCommand /usr/sbin/nologin
-    ClientAliveInterval 60
-    # Each command and each provider makes a connection of its own.
-    MaxStartups 50:30:200
-  EOT
+  sshd = templatefile("${path.module}/templates/sshd_config.tftpl", {
+    destinations = join(" ", [for port in var.ports : "*:${port}"])
+  })
 
   # Clients trust the bucket, so they find the machine's host key there. It is published at each start, until that succeeds.
-  publish = <<-EOT
-    set -eu
-    publish() {
-      ${indent(2, trimspace(var.publish))}
-    }
-    publish /etc/ssh/ssh_host_ed25519_key.pub
-  EOT
+  publish = templatefile("${path.module}/templates/publish.sh.tftpl", {
+    publish = indent(2, trimspace(var.publish))
+  })
 
-  publish_unit = <<-EOT
-    [Unit]
-    Description=Publication of the SSH host key in the cluster's bucket
-    Wants=network-online.target
-    After=network-online.target
-    StartLimitIntervalSec=0
-
-    [Service]
-    Type=oneshot
-    ExecStart=/bin/sh /etc/ssh/publish
-    Restart=on-failure
-    RestartSec=5
-    StandardOutput=journal+console
-
-    [Install]
-    WantedBy=multi-user.target
-  EOT
+  publish_unit = file("${path.module}/templates/lockgate-host-key.service")
 
   files = merge(var.files, {
     "/etc/ssh/sshd_config.d/10-jump.conf"           = local.sshd

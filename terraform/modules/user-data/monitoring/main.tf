@@ -52,17 +52,9 @@ locals {
   }
 
   # The certificate authority and the token may be replaced at any time. Prometheus rereads both files itself.
-  trust = <<-EOT
-    [Unit]
-    Description=Download of the CA and the token for metrics
-
-    [Service]
-    Type=oneshot
-    ${join("\n", [for name, value in merge({ LOCKGATE_CLUSTER = var.cluster_url }, var.environment) : "Environment=\"${name}=${value}\""])}
-    UMask=0027
-    ExecStart=/bin/sh -ec 'cd /etc/prometheus; lockgate cluster ca >ca.new; lockgate cluster metrics-token >token.new; \
-      chgrp prometheus ca.new token.new; mv ca.new lockgate-ca.pem; mv token.new lockgate.token'
-  EOT
+  trust = templatefile("${path.module}/templates/lockgate-trust.service.tftpl", {
+    environment = join("\n", [for name, value in merge({ LOCKGATE_CLUSTER = var.cluster_url }, var.environment) : "Environment=\"${name}=${value}\""])
+  })
 
   units = { for name, text in var.units : "/etc/systemd/system/${name}" => text }
 
@@ -70,30 +62,10 @@ locals {
     "/etc/prometheus/prometheus.yml"             = yamlencode(local.prometheus)
     "/etc/prometheus/alertmanager.yml"           = yamlencode(local.alertmanager)
     "/etc/systemd/system/lockgate-trust.service" = local.trust
-    "/etc/systemd/system/lockgate-trust.timer"   = <<-EOT
-      # A new authority is announced 90 s before brokers show it.
-      [Timer]
-      OnActiveSec=30s
-      OnUnitActiveSec=30s
-      AccuracySec=1s
-
-      [Install]
-      WantedBy=timers.target
-    EOT
+    "/etc/systemd/system/lockgate-trust.timer"   = file("${path.module}/templates/lockgate-trust.timer")
     # The cluster may be created at the same time, so the command is retried until it exists.
-    "/etc/systemd/system/prometheus.service.d/lockgate.conf"              = <<-EOT
-      [Unit]
-      RequiresMountsFor=/var/lib/prometheus
-      StartLimitIntervalSec=0
-
-      [Service]
-      ExecStartPre=+/bin/systemctl start lockgate-trust.service
-      RestartSec=10
-    EOT
-    "/etc/systemd/system/prometheus-alertmanager.service.d/lockgate.conf" = <<-EOT
-      [Unit]
-      RequiresMountsFor=/var/lib/prometheus
-    EOT
+    "/etc/systemd/system/prometheus.service.d/lockgate.conf"              = file("${path.module}/templates/prometheus.conf")
+    "/etc/systemd/system/prometheus-alertmanager.service.d/lockgate.conf" = file("${path.module}/templates/alertmanager.conf")
   })
 
   # The disk may be attached after the machine has started, and is empty the first time.

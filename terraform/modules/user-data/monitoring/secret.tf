@@ -5,52 +5,21 @@ locals {
   # Python code that sets `secret`.
   read_secret = var.secret == null ? null : var.secret.command != null ? local.read_with_command : local.read_with_token
 
-  read_with_command = <<-EOT
-    answer = json.loads(subprocess.check_output(["/bin/sh", "-euc", ${jsonencode(try(var.secret.command, null))}]))
-    secret = answer["SecretString"].encode()
-  EOT
+  read_with_command = templatefile("${path.module}/templates/read-with-command.py.tftpl", {
+    command = jsonencode(try(var.secret.command, null))
+  })
 
-  read_with_token = <<-EOT
-    def ask(url, headers):
-        with urlopen(Request(url, headers=headers), timeout=30) as answer:
-            return json.load(answer)
-
-    token = ask(${jsonencode(try(var.secret.token_url, null))}, {"Metadata": "true", "Metadata-Flavor": "Google"})["access_token"]
-    answer = ask(${jsonencode(try(var.secret.url, null))}, {"Authorization": "Bearer " + token})
-    # The first is Azure's answer, the second Google's.
-    secret = answer["value"].encode() if "value" in answer else base64.b64decode(answer["payload"]["data"])
-  EOT
+  read_with_token = templatefile("${path.module}/templates/read-with-token.py.tftpl", {
+    token_url = jsonencode(try(var.secret.token_url, null))
+    url       = jsonencode(try(var.secret.url, null))
+  })
 
   secret = var.secret == null ? {} : {
-    "/etc/prometheus/receiver-secret.py"          = <<-EOT
-      import base64, json, os, shutil, subprocess
-      from urllib.request import Request, urlopen
-
-      ${local.read_secret}
-      os.umask(0o027)
-      with open("receiver.secret.new", "wb") as file:
-          file.write(secret)
-      shutil.chown("receiver.secret.new", group="prometheus")
-      os.replace("receiver.secret.new", "receiver.secret")
-    EOT
-    "/etc/systemd/system/receiver-secret.service" = <<-EOT
-      [Unit]
-      Description=Download of the secret for the receiver of alerts
-
-      [Service]
-      Type=oneshot
-      WorkingDirectory=/etc/prometheus
-      ExecStart=/usr/bin/python3 receiver-secret.py
-    EOT
-    "/etc/systemd/system/receiver-secret.timer"   = <<-EOT
-      # Soon after the machine may read it, and after it was replaced. Alertmanager rereads the file by itself.
-      [Timer]
-      OnActiveSec=0
-      OnUnitInactiveSec=5min
-
-      [Install]
-      WantedBy=timers.target
-    EOT
+    "/etc/prometheus/receiver-secret.py" = templatefile("${path.module}/templates/receiver-secret.py.tftpl", {
+      read_secret = local.read_secret
+    })
+    "/etc/systemd/system/receiver-secret.service" = file("${path.module}/templates/receiver-secret.service")
+    "/etc/systemd/system/receiver-secret.timer"   = file("${path.module}/templates/receiver-secret.timer")
   }
 
   # Fields of Alertmanager's receivers that hold a secret. Only names are compared, because values may be unknown during the plan.

@@ -6,54 +6,16 @@ locals {
   programs = "prometheus prometheus-alertmanager prometheus-node-exporter"
 
   # An earlier attempt may have been interrupted. Files that the user data has written are kept.
-  apt = <<-EOT
-    export DEBIAN_FRONTEND=noninteractive
-    add() {
-      dpkg --force-confold --configure --pending
-      apt-get -qq update
-      apt-get -qq install --no-install-recommends -o DPkg::Lock::Timeout=600 -o DPkg::Options::=--force-confold "$@" || {
-        echo "Cannot install $*. The monitoring machine needs access to package repositories on ports 80 and 443." >&2
-        exit 1
-      }
-    }
-  EOT
+  apt = file("${path.module}/templates/apt.sh")
 
   # A unit of its own, because alerts must not depend on Grafana's repository.
   grafana = {
-    "/etc/lockgate/install-grafana" = <<-EOT
-      set -eu
-      ${local.apt}
-      curl --silent --show-error --fail --max-time 60 --output /usr/share/keyrings/grafana.asc https://apt.grafana.com/gpg-full.key
-      echo 'deb [signed-by=/usr/share/keyrings/grafana.asc] https://apt.grafana.com stable main' >/etc/apt/sources.list.d/grafana.list
-      cd ${local.shipped}
-      install -D -m 644 grafana/service.conf /etc/systemd/system/grafana-server.service.d/lockgate.conf
-      add grafana
-      for kind in datasources dashboards; do install -m 644 "grafana/$kind.yml" "/etc/grafana/provisioning/$kind/lockgate.yml"; done
-      cp -r dashboards /usr/share/lockgate/
-      systemctl daemon-reload
-      systemctl enable grafana-server
-      systemctl restart grafana-server
-      touch /etc/lockgate/grafana-installed
-    EOT
+    "/etc/lockgate/install-grafana" = templatefile("${path.module}/templates/install-grafana.sh.tftpl", {
+      apt     = local.apt
+      shipped = local.shipped
+    })
 
-    "/etc/systemd/system/lockgate-grafana.service" = <<-EOT
-      [Unit]
-      Description=Installation of Grafana
-      Wants=network-online.target
-      After=network-online.target
-      ConditionPathExists=!/etc/lockgate/grafana-installed
-      StartLimitIntervalSec=0
-
-      [Service]
-      Type=oneshot
-      ExecStart=/bin/sh /etc/lockgate/install-grafana
-      Restart=on-failure
-      RestartSec=60
-      StandardOutput=journal+console
-
-      [Install]
-      WantedBy=multi-user.target
-    EOT
+    "/etc/systemd/system/lockgate-grafana.service" = file("${path.module}/templates/lockgate-grafana.service")
   }
 
   stock_files = var.package == null ? {} : merge(
@@ -85,14 +47,9 @@ module "package" {
   ]
 
   after = concat(
-    [<<-EOT
-      if [ ! -d ${local.shipped} ]; then
-        echo "This release of Lockgate has no alerts and dashboards in its package. Use a newer one, or set monitoring.image." >&2
-        exit 64
-      fi
-      cp ${local.shipped}/lockgate.rules.yml /etc/prometheus/
-    EOT
-    ],
+    [templatefile("${path.module}/templates/copy-rules.sh.tftpl", {
+      shipped = local.shipped
+    })],
     [for command in local.start : join(" ", command)],
     ["systemctl enable --now --no-block lockgate-grafana.service"],
   )
