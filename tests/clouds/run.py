@@ -13,10 +13,11 @@ from pathlib import Path
 
 from changes import Test, check_table, configure, generate, options
 from folder import HERE, PROVIDERS, ROOT, Failure, Folder, stop_emulators
-from scenarios import SCENARIOS
+from scenarios import LONGEST_NAME, SCENARIOS
 
-# With default inputs and with all options, from this code and from the last release.
-STATES = ["default", "all", "released", "released-all"]
+# With default inputs and with all options, from this code and from the last release. Providers check many generated names
+# only in an apply, so the longest name has a cluster of its own.
+STATES = ["default", "all", "released", "released-all", "long-name-all"]
 SHORT = {"default": ["name", "region", "new_zone", "private_link", "schema_registry"], "all": ["depends_on", "unknown_ids"]}
 # Each takes up to 600 MiB.
 TESTS_AT_ONCE = 16
@@ -28,7 +29,7 @@ def select(pattern: str, is_short: bool) -> dict[str, dict[str, Test]]:
         check_table(cloud)
         for state in STATES:
             tests = {test.__name__: test for test in SCENARIOS.get(f"{cloud}/{state}", [])}
-            if not state.startswith("released"):
+            if state in ("default", "all"):
                 generated = generate(cloud, has_options=state == "all")
                 tests |= {name: generated[name] for name in SHORT[state]} if is_short else generated
             for name, test in tests.items():
@@ -49,6 +50,8 @@ def passes(name: str, test: Test, folder: Folder) -> bool:
 
 
 def start_cluster(folder: Folder) -> None:
+    if "long-name" in folder.path.name:
+        configure(folder, {"name": LONGEST_NAME})
     if folder.cloud == "aws":
         folder.apply("-target=aws_route53_zone.company")
     if folder.path.name.endswith("all"):

@@ -6,7 +6,7 @@ import re
 import shlex
 import subprocess
 
-from changes import BROKERS, Test, deleted_in_cloud, expect_no_leftovers
+from changes import BROKERS, Test, configure, deleted_in_cloud, expect_no_leftovers
 from folder import ROOT, Failure, Folder
 from inputs import OTHER_ID, changes
 from mock_azure import ID
@@ -263,16 +263,28 @@ def backup_off_and_on(folder: Folder) -> None:
     folder.expect_empty_plan()
 
 
+LONGEST_NAME = "longestallowedname20"
+
+
+def longer_name(folder: Folder) -> None:
+    assert LONGEST_NAME in (folder.path / "terraform.tfstate").read_text(), "the cluster has another name"
+    configure(folder, {"name": LONGEST_NAME + "x"})
+    folder.expect_refusal("Invalid value for variable")
+
+
 # By cloud and state.
 SCENARIOS: dict[str, list[Test]] = {
+    "aws/long-name-all": [longer_name],
     "aws/released": [upgrade],
     "aws/released-all": [upgrade],
     "azure/default": [backup_without_endpoint, new_monitoring_image, package_to_image, removed_block, renamed_block, unreadable_vault],
     "azure/all": [azure_team, destroy, restore, restore_with_another_name],
+    "azure/long-name-all": [longer_name],
     "azure/released": [upgrade],
     "azure/released-all": [upgrade],
     "gcp/default": [backup_off_and_on, destroy, move_to_another_bucket, never_protected, new_monitoring_image, no_email],
     "gcp/all": [destroy, restore],
+    "gcp/long-name-all": [longer_name],
     "gcp/released": [upgrade, registry_on_old_rule],
     "gcp/released-all": [upgrade],
 }
