@@ -7,7 +7,6 @@ mod fixture;
 pub mod history;
 mod load;
 pub mod plan;
-pub mod tally;
 pub mod upgrade;
 
 use std::fmt;

@@ -1,15 +1,13 @@
 //! `make faults`: seeded runs of a cluster with injected faults, one result line per run.
 //!
-//! Usage: `suite faults SEEDS [JOBS] [--journal] [--write]`, where SEEDS is a number or a range as in `1-200`. With
-//! `--journal` all seeds have `cluster.acknowledge = "journal"`, and not only the even ones. With `--write` the lines go into
-//! the tally of the repository.
+//! Usage: `suite faults SEEDS [JOBS] [--journal]`, where SEEDS is a number or a range as in `1-200`. With
+//! `--journal` all seeds have `cluster.acknowledge = "journal"`, and not only the even ones.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, ensure};
+use lockgate_tools::faults;
 use lockgate_tools::faults::plan::FaultPlan;
-use lockgate_tools::faults::{self, tally::Tally};
 
 /// A run mostly waits, so many can run at once.
 const JOBS: usize = 4;
@@ -22,7 +20,7 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
     let jobs = args.get(1).map_or(Ok(JOBS), |count| count.parse())?;
     let has_journal = options.contains(&"--journal".to_owned());
     let plan = |seed| if has_journal { FaultPlan::of(seed).with_journal() } else { FaultPlan::of(seed) };
-    let tally = options.contains(&"--write".to_owned()).then(Tally::read).transpose()?.map(Mutex::new);
+
     let wrong = AtomicUsize::new(0);
     let moves = AtomicUsize::new(0);
     faults::run(seeds, jobs, plan, |seed, outcome| {
@@ -33,13 +31,6 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
         };
         println!("{finding}");
         wrong.fetch_add(usize::from(!clean), Ordering::Relaxed);
-        if let Some(tally) = &tally {
-            let mut tally = tally.lock().expect("no panic under the lock");
-            tally.note(seed, &finding);
-            if let Err(error) = tally.write() {
-                eprintln!("the tally cannot be written: {error:#}");
-            }
-        }
     });
     println!("{} moves have finished", moves.into_inner());
     let wrong = wrong.into_inner();
