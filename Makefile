@@ -73,6 +73,7 @@ everyday-install: $(NEXTEST_BIN) need-venv timed-providers
 # The packages come first, because some unit tests skip what is not installed.
 .PHONY: test-all
 test-all: requirements ## Run all that CI checks: make test, the other end-to-end tests and the linters; installs system packages
+	@$(MAKE) lint-fast
 	@$(MAKE) test
 	@$(MAKE) test-rest
 
@@ -80,23 +81,27 @@ test-all: requirements ## Run all that CI checks: make test, the other end-to-en
 RUST_LINTS := $(if $(filter clippy-driver,$(RUSTC_WORKSPACE_WRAPPER)),build,check)
 
 .PHONY: test-rest
-test-rest: requirements ## Run what make test-all adds to make test
-	$(CARGO) fmt --all --check
-	@scripts/timed "the rest: install and lint" $(MAKE) -j3 timed-$(RUST_LINTS) test-clients-install test-static
+test-rest: requirements ## Run what make test-all adds to make lint-fast and make test
+	@scripts/timed "the rest: install and lint" $(MAKE) -j2 timed-$(RUST_LINTS) test-clients-install
 	@$(BUILD)
 	@scripts/timed "the rest: Rust tests" env $(NEXTEST_WITH_TOTALS) -E 'not ($(EVERYDAY_TESTS))'
 	@scripts/timed "the rest: other tests" $(MAKE) -j3 --output-sync=recurse MODULE_TESTS=rest \
 		$(addprefix timed-,test-terraform test-cloud-folder test-team test-container test-up test-azure test-s3 test-permissions lint-tests lint-rustdoc)
 
 # The caches of Maven and npm do not support concurrent use, so their users run in sequence. Code of other projects is not linted.
-test-clients-install test-static: export RUSTC_WORKSPACE_WRAPPER :=
-.PHONY: test-clients-install test-static
+test-clients-install lint-fast: export RUSTC_WORKSPACE_WRAPPER :=
+.PHONY: test-clients-install
 test-clients-install:
-	@$(MAKE) -j1 $(addprefix timed-,test-deps lint-python) $(AZURITE)/$(AZURITE_VERSION).done
+	@$(MAKE) -j1 timed-test-deps $(AZURITE)/$(AZURITE_VERSION).done
 
-test-static:
-	@$(MAKE) -j1 $(NEXTEST_BIN) providers \
-		$(addprefix timed-,lint-version lint-shell lint-terraform lint-workflows lint-docs machete deny lint-ansible lint-packer checkov)
+# The quickest checks come first. test-static is the former name of this target.
+.PHONY: lint-fast test-static
+lint-fast: requirements-lint ## Run all checks that need no build: formats, linters, the manual's links, and dependencies
+	$(CARGO) fmt --all --check
+	@$(MAKE) -j1 $(addprefix timed-,lint-version lint-python lint-shell lint-terraform lint-workflows lint-docs machete deny test-scripts)
+	@$(MAKE) -j1 $(addprefix timed-,lint-ansible lint-packer checkov)
+
+test-static: lint-fast
 
 # These compute the most, and would slow down the brokers of the others.
 timed-test-terraform timed-test-cloud-folder timed-test-container timed-lint-rustdoc: NICE := nice
@@ -104,7 +109,7 @@ timed-%:
 	@$(NICE) scripts/timed $* $(MAKE) $*
 
 .PHONY: test-release
-test-release: $(NEXTEST_BIN) ## Run every suite that has not passed for this code, and print a table; has a budget of ten hours and needs root. ONLY="lab fuzz" runs these, ONLY=--table none, ONLY=--keep continues after a fix
+test-release: $(NEXTEST_BIN) ## Run all six suites in turn, and print a table; takes ten hours and needs root. ONLY="clients lab" selects suites or targets
 	@scripts/test-release $(ONLY)
 
 .PHONY: check
@@ -145,9 +150,12 @@ lint-rustdoc: ## Check the links in the comments of all crates, as cargo doc wit
 	RUSTDOC=$(CURDIR)/scripts/rustdoc-check $(CARGO) test $(WORKSPACE) --doc --no-fail-fast
 
 .PHONY: lint-tests
-lint-tests: $(NEXTEST_BIN) ## Check that the release gate runs every test within its budget, and test the scripts that run and count
-	$(PYTHON) -m unittest discover --quiet --start-directory tests/gate
+lint-tests: $(NEXTEST_BIN) ## Check that every ignored test belongs to a suite
 	scripts/test-release --check
+
+.PHONY: test-scripts
+test-scripts: ## Test the scripts that run the suites and the benchmarks
+	$(PYTHON) -m unittest discover --quiet --start-directory tests/scripts
 
 .PHONY: version
 version: ## Print the version; VERSION=1.2.3 sets it in all files
@@ -161,12 +169,13 @@ lint-version: ## Check that all files have the same version
 	scripts/version --check
 
 .PHONY: lint-shell
-lint-shell: ## Lint all shell scripts
+lint-shell: requirements-shellcheck ## Lint all shell scripts
 	grep -rIlE --exclude-dir=target --exclude-dir='.?*' '^#!.*(bash|sh)$$' . | xargs shellcheck --external-sources --severity=warning
 
 .PHONY: lint-terraform
-lint-terraform: requirements-terraform ## Check the format of the Terraform modules, and that they know all settings of the broker
+lint-terraform: requirements-terraform requirements-shellcheck requirements-systemd $(RUFF)/$(RUFF_VERSION).done ## Check the format of the Terraform modules, the programs and units in their templates, and that they know all settings of the broker
 	terraform fmt -recursive -check terraform
+	PATH=$(CURDIR)/$(RUFF)/bin:$$PATH scripts/lint-templates
 	scripts/module-tables --check
 
 ACTIONLINT := .cache/actionlint/1.7.12
@@ -282,11 +291,11 @@ bench: $(TEST_CACHE)/venv.done $(if $(filter zones,$(or $(PART),zones)),java-dep
 	$(BUILD_RELEASE) --bin lockgate --bin bench
 	$(TUNED) target/release/bench $(PART) $(if $(filter sustained ordinary catch-up scaling,$(PART)),$(ROW_OPTIONS),$(MIB))
 
-EVERYDAY_TARGETS := up down build check unit e2e test test-all repeat docs interfaces help-all
+EVERYDAY_TARGETS := up down build lint-fast check unit e2e test test-all test-release repeat docs interfaces help-all
 
 .PHONY: help help-all
 help:
-	@for target in $(EVERYDAY_TARGETS); do printf '%-12s' $$target; sed -n "s/^$$target:.*[#]# //p" $(MAKEFILE_LIST); done
+	@for target in $(EVERYDAY_TARGETS); do printf '%-14s' $$target; sed -n "s/^$$target:.*[#]# //p" $(MAKEFILE_LIST); done
 
 help-all: ## List all targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST)

@@ -153,9 +153,17 @@ $(SERIALIZERS)/java.done: $(wildcard $(CLIENTS)/serializers/java/*) | requiremen
 
 TYPED_SCRIPTS := scripts/bench-write scripts/figures scripts/manual scripts/test-needs scripts/test-release scripts/test-totals tests/stores/free-ports
 
+RUFF := $(TEST_CACHE)/ruff
+RUFF_VERSION := 0.17.8
+
+$(RUFF)/$(RUFF_VERSION).done: | requirements-python
+	$(PYTHON) -m venv $(RUFF)
+	$(RUFF)/bin/pip install --quiet --disable-pip-version-check ruff==$(RUFF_VERSION)
+	@touch $@
+
 .PHONY: lint-python
-lint-python: $(SERIALIZERS)/python.done ## Lint the Python programs of the tests
-	$(SERIALIZERS)/python/bin/ruff check --no-cache --select E9,F ansible tests packaging scripts/version scripts/module-tables $(TYPED_SCRIPTS) terraform tests/modules/machine tests/modules/pairs tests/kerberos/samba-domain tests/stores/slow-disk
+lint-python: $(RUFF)/$(RUFF_VERSION).done ## Lint the Python programs of the tests
+	$(RUFF)/bin/ruff check --no-cache --select E9,F ansible tests packaging scripts/version scripts/module-tables $(TYPED_SCRIPTS) terraform tests/modules/machine tests/modules/pairs tests/kerberos/samba-domain tests/stores/slow-disk
 
 .PHONY: interfaces
 interfaces: requirements-dist need-venv ## Add new interfaces to the lists of released ones, see CONTRIBUTING.md
@@ -356,9 +364,9 @@ SEEDS ?= $(NEW_SEED)-$(shell expr $(NEW_SEED) + 19)
 JOBS ?= $(or $(SIDE_BY_SIDE),3)
 
 .PHONY: faults
-faults: $(TEST_CACHE)/venv.done requirements-faults ## Test a cluster under load with random faults, moves and changing numbers of brokers; 20 new seeds, SEEDS=1-200, or one; JOURNAL=1 for `cluster.acknowledge = "journal"` in all seeds, not only the even ones; WRITE=1 stores the results in tests/faults/tally
+faults: $(TEST_CACHE)/venv.done requirements-faults ## Test a cluster under load with random faults, moves and changing numbers of brokers; 20 new seeds, SEEDS=1-200, or one; JOURNAL=1 for `cluster.acknowledge = "journal"` in all seeds, not only the even ones
 	$(BUILD)
-	target/debug/suite faults $(SEEDS) $(JOBS) $(if $(JOURNAL),--journal) $(if $(WRITE),--write)
+	target/debug/suite faults $(SEEDS) $(JOBS) $(if $(JOURNAL),--journal)
 
 .PHONY: test-soak
 test-soak: $(TEST_CACHE)/venv.done streams-deps requirements-kerberos requirements-kcat ## Run three brokers for two hours with all kinds of clients, restarts and moves; MINUTES=10 only checks that nothing is lost

@@ -83,8 +83,44 @@ jobs:
             target/linux
           if-no-files-found: error
 
+  test:
+    needs: check
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: [basics, clients, cluster, durability, clouds, machines]
+    runs-on: ubuntu-24.04
+    # The suites need root on Debian without systemd, and start machines and containers of their own.
+    container:
+      image: rust:bookworm
+      options: --privileged --init
+    # Two hours for the suite, and one for the first build.
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@93cb6efe18208431cddfb8368fd83d5badbf9bfd # v5.0.1
+        with:
+          persist-credentials: false
+          # Upgrades are tested with a build of the last release.
+          fetch-depth: 0
+      - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
+      - name: Install Rust
+        run: |
+          rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+          rustup component add clippy rustfmt
+          rustup toolchain install nightly
+      - name: Run the suite
+        run: |
+          git config --global --add safe.directory "$PWD"
+          make requirements test-release ONLY=${{ matrix.suite }}
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        if: failure()
+        with:
+          name: logs-${{ matrix.suite }}
+          path: .cache/test-release/*.log
+          include-hidden-files: true
+
   publish:
-    needs: build
+    needs: [build, test]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

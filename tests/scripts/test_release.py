@@ -1,7 +1,5 @@
 """Tests scripts/test-release and scripts/bench-write in a repository of their own, whose targets only do what a test has prepared."""
 
-import fcntl
-import json
 import os
 import runpy
 import shutil
@@ -11,8 +9,8 @@ import unittest
 from pathlib import Path
 
 SCRIPTS = Path(__file__).parents[2] / "scripts"
-SUITES = list(runpy.run_path(str(SCRIPTS / "test-release"))["SUITES"])
-RESULTS = "tests/gate/results.json"
+SUITES = runpy.run_path(str(SCRIPTS / "test-release"))["SUITES"]
+TARGETS = [command.split()[0] for commands in SUITES.values() for command in commands]
 MAKEFILE = """\
 Makefile: ;
 help-all:
@@ -34,13 +32,11 @@ class Repository(unittest.TestCase):
         self.write("Makefile", MAKEFILE)
         self.write(".gitignore", ".cache\n")
         self.write("docs/figures.tsv", "old\n")
-        self.write("tests/gate/test_gate.py", "")
         self.write(".cache/cargo", f"#!/bin/sh\n{CARGO}").chmod(0o755)
         self.write("scripts/figures", "#!/bin/sh\necho tables written").chmod(0o755)
         shutil.copy(SCRIPTS / self.script, self.root / "scripts")
-        self.write(".cache/help", "".join(f"{suite}\ttext\n" for suite in SUITES))
+        self.write(".cache/help", "".join(f"{target}\ttext\n" for target in TARGETS))
         self.write(".cache/commands", "make test-part\ncargo nextest run --run-ignored all \\\n cluster::\n")
-        self.prepare("test-long", "printf '        PASS [  12.345s] (1/1) lockgate-e2e::e2e %s\\n' cluster::long cluster::short")
         self.git("init")
         self.first_commit = self.commit()
 
@@ -113,71 +109,32 @@ class BenchTest(Repository):
         self.assertEqual(self.expect(0, "tables written"), targets)
 
 
-class GateTest(Repository):
+class SuitesTest(Repository):
     script = "test-release"
 
-    def test_second_run_repeats_only_what_has_failed(self) -> None:
+    def test_failure_is_named_and_does_not_stop_the_others(self) -> None:
         self.prepare("fuzz", "exit 1")
-        self.assertEqual(self.expect(1, "| fuzz | failed |"), SUITES)
-        self.prepare("fuzz", "")
-        self.assertEqual(self.expect(0, "| fuzz | failed |", "--without", "fuzz"), [])
-        self.assertEqual(self.expect(0, "All suites have passed", "--keep"), ["fuzz"])
-        self.assertEqual(json.loads(self.read(RESULTS))["test-long"]["tests"], ["cluster::long"])
+        self.assertEqual(self.expect(1, 'make test-release ONLY="fuzz"'), TARGETS)
 
-    def test_results_outlast_the_docs_and_the_machine(self) -> None:
-        self.prepare("lab", "echo new | tee README.md docs/page.md")
-        self.expect(0, "| lab | passed |", "lab")
-        self.change_machine()
-        self.assertEqual(self.expect(0, f"| {self.first_commit} |", "lab"), [])
-        self.assertEqual(self.expect(0, "| lab | passed |", "--again", "lab"), ["lab"])
+    def test_names_select_suites_and_targets(self) -> None:
+        started = self.expect(0, "| machines | lab | passed |", "basics", "lab", "--without", "advisories")
+        self.assertEqual(started, ["test-all", "check-macos", "lab"])
 
-    def test_results_before_a_fix_count_only_on_request(self) -> None:
-        self.expect(0, "All suites have passed")
-        self.write("broker/console/runbooks.md", "The program contains this file.")
-        fix = self.commit()
-        self.assertEqual(self.expect(0, f"| {fix} |", "lab"), ["lab"])
-        self.assertEqual(self.expect(1, f"| {self.first_commit}, not the current code |", "--table"), [])
-        self.assertEqual(self.expect(0, f"{len(SUITES) - 1} of them did not run on the current code", "--keep"), [])
+    def test_unknown_name_runs_nothing(self) -> None:
+        self.assertEqual(self.expect(1, "The suites are: basics", "lab", "cloud"), [])
 
-    def test_change_during_a_suite_fails(self) -> None:
-        self.prepare("lab", "touch new")
-        self.expect(1, "| lab | code changed during the run |", "lab")
+    def test_release_is_published_after_all_suites(self) -> None:
+        workflow = (SCRIPTS.parent / ".github/workflows/release.yml").read_text()
+        self.assertIn(f"suite: [{', '.join(SUITES)}]", workflow)
+        self.assertIn("  publish:\n    needs: [build, test]\n", workflow)
 
     def test_suite_gets_its_length(self) -> None:
         self.prepare("test-soak", '[ "$MINUTES" -lt 120 ]')
         self.expect(0, "| test-soak | passed |", "test-soak")
 
-    def test_check_fails_above_the_budget(self) -> None:
-        script = self.read("scripts/test-release")
-        self.write("scripts/test-release", script.replace("\nSUITES = {", '\nSUITES = {"new": Suite(121),'))
-        self.expect(1, "new has 121 minutes", "--check")
-        self.write("scripts/test-release", script.replace("\nSUITES = {", '\nSUITES = {**dict.fromkeys("abcde", Suite(120)),'))
-        self.expect(1, "but the budget is 600", "--check")
-
-    def test_table_shows_a_suite_that_ran_over(self) -> None:
-        self.expect(0, "| lab | passed | 0 |", "lab")
-        results = json.loads(self.read(RESULTS))
-        results["lab"]["seconds"] = 121 * 60
-        self.write(RESULTS, json.dumps(results))
-        self.expect(0, "| lab | passed | 121, over budget |", "--table", "lab")
-
-    def test_only_suites_without_time_limits_run_at_once(self) -> None:
-        with self.write(".cache/test-release/running", "").open() as lock:
-            fcntl.flock(lock, fcntl.LOCK_SH)
-            self.expect(0, "| simulate | passed |", "simulate")
-            process = self.start("lab")
-            assert process.stdout
-            self.assertIn("lab: waiting", process.stdout.readline())
-            self.assertEqual(self.read(".cache/calls"), "")
-        self.assertIn("| lab | passed |", process.communicate()[0])
-
     def test_skip_fails(self) -> None:
         self.prepare("lab", "echo '    SKIPPED: needs root'")
         self.expect(1, "| lab | skipped: needs root |", "lab")
-
-    def test_ignored_test_that_no_suite_runs_fails(self) -> None:
-        self.prepare("test-long", "")
-        self.expect(1, "No suite runs these ignored tests:\ncluster::long")
 
     def test_ignored_test_that_no_suite_selects_fails_the_check(self) -> None:
         self.expect(0, "", "--check")
@@ -188,10 +145,6 @@ class GateTest(Repository):
         with (self.cache / "help").open("a") as targets:
             targets.write("test-part\ttext\ntest-new\ttext\n")
         self.expect(1, "differ: test-new", "--check")
-
-    def test_uncommitted_files_are_refused(self) -> None:
-        (self.root / "new").touch()
-        self.assertEqual(self.expect(1, "Commit them"), [])
 
 
 if __name__ == "__main__":
