@@ -70,7 +70,11 @@ struct HostMasks {
 
 impl HostMasks {
     fn add(&mut self, host: Option<IpAddr>, operation: Operation, permission: Permission) {
-        let Some(host) = host else { return self.any_host.add(operation, permission) };
+        let Some(host) = host else {
+            self.any_host.add(operation, permission);
+            return;
+        };
+
         match self.by_host.iter_mut().find(|(other, _)| *other == host) {
             Some((_, masks)) => masks.add(operation, permission),
             None => {
@@ -103,6 +107,7 @@ impl PatternAcls {
         if let Some(hosts) = self.principals.get(principal.as_str()) {
             masks.merge(hosts.for_host(host));
         }
+
         let groups = principal.groups();
         // A person may have hundreds of groups, and a pattern thousands of principals: search with the shorter list.
         if groups.len() <= self.principals.len() {
@@ -186,6 +191,7 @@ impl AclIndex {
                 Err(_) => return,
             },
         };
+
         let pattern =
             self.types[type_index(binding.resource_type)].pattern(binding.pattern_type, binding.resource_name.as_str());
         let hosts = match binding.principal.as_str() {
@@ -240,12 +246,14 @@ impl AclIndex {
         let wanted = bit(operation) | bit(Operation::All);
         let allows = |pattern: &PatternAcls| pattern.masks_for(principal, host).allowed & wanted != 0;
         let denies = |pattern: &PatternAcls| pattern.masks_for(principal, host).denies(operation);
+
         if denies(&resources.wildcard) {
             return false;
         }
         if allows(&resources.wildcard) {
             return true;
         }
+
         let covered = |name: &str| resources.prefixes(name).any(denies);
         resources.literal.iter().any(|(name, pattern)| allows(pattern) && !denies(pattern) && !covered(name))
             || resources.prefixed.iter().any(|(name, pattern)| allows(pattern) && !covered(name))

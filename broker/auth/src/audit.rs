@@ -80,6 +80,7 @@ impl AuditLog {
         let limits = |source_rate| {
             Mutex::new(AuditLimits { source_rate, total, sources: HashMap::new(), suppressed: 0, swept_ms: now_ms })
         };
+
         Self {
             clock,
             hasher: RandomState::new(),
@@ -140,7 +141,7 @@ impl AuditLog {
         self.log_made(session, operation, resource, "ok");
     }
 
-    /// Logs a change that was made or has failed. Failures are limited like denials. A redirect is none.
+    /// Logs a change that was made or has failed. Failures are limited like denials. A redirect is not a failure.
     pub fn log_result(&self, session: &Session, operation: &str, resource: &str, error: Option<ResponseError>) {
         let Some(error) = error else { return self.log_change(session, operation, resource) };
         if is_redirect(error) {
@@ -150,6 +151,7 @@ impl AuditLog {
         if error == ResponseError::RequestTimedOut {
             return self.log_made(session, operation, resource, UNKNOWN);
         }
+
         let source = (session.principal.as_str(), session.host);
         let Some(suppressed) = self.admit_entry(&self.refusals, source) else { return };
         session_entry!(
@@ -213,10 +215,12 @@ impl AuditLog {
         let now_ms = self.clock.now_ms();
         let mut limits = limits.lock();
         let rate = limits.source_rate;
+
         if limits.sources.len() >= MAX_SOURCES && now_ms.abs_diff(limits.swept_ms) >= SWEEP_MS as u64 {
             limits.swept_ms = now_ms;
             limits.sources.retain(|_, bucket| !bucket.is_full(now_ms));
         }
+
         // If all buckets are in use, only the total rate limits new sources.
         let full = TokenBucket::full(rate, now_ms);
         let bucket = if limits.sources.len() >= MAX_SOURCES {
@@ -224,6 +228,7 @@ impl AuditLog {
         } else {
             Some(limits.sources.entry(source).or_insert(full))
         };
+
         let is_admitted = bucket.is_none_or(|bucket| bucket.take_one(rate, now_ms).is_ok());
         if is_admitted && limits.total.take_one(TOTAL_RATE, now_ms).is_ok() {
             return Some(std::mem::take(&mut limits.suppressed));

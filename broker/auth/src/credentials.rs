@@ -21,7 +21,11 @@ impl HttpCredentials {
         if scheme.eq_ignore_ascii_case("bearer") {
             return Some(Self::Token(value.trim().to_owned()));
         }
-        let decoded = BASE64_STANDARD.decode(value.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+        if !scheme.eq_ignore_ascii_case("basic") {
+            return None;
+        }
+
+        let decoded = BASE64_STANDARD.decode(value.trim()).ok()?;
         let (user, password) = str::from_utf8(&decoded).ok()?.split_once(':')?;
         Some(Self::Password { user: user.to_owned(), password: password.to_owned() })
     }
@@ -33,7 +37,7 @@ impl HttpCredentials {
         }
     }
 
-    /// The principal, and when a token expires (ms since 1970). The result is written to the audit log.
+    /// Returns the principal, and when a token expires (ms since 1970). The result is written to the audit log.
     pub async fn verify(
         &self,
         authenticator: &Arc<SaslAuthenticator>,
@@ -42,26 +46,24 @@ impl HttpCredentials {
     ) -> Option<(Principal, Option<i64>)> {
         let mut exchange = authenticator.session([self.mechanism()].into());
         exchange.handshake(mechanism_name(self.mechanism())).ok()?;
+        // This is the message that a SASL client would send for PLAIN or OAUTHBEARER.
         let message = match self {
             Self::Password { user, password } => format!("\0{user}\0{password}"),
             Self::Token(token) => format!("n,,\x01auth=Bearer {token}\x01\x01"),
         };
+
         match exchange.authenticate(message.as_bytes()).await {
             SaslStep::Done { principal, ends_ms, .. } => {
                 let session = Session { principal, ..peer.clone() };
                 audit.log_login(&session, mechanism_name(self.mechanism()));
-                return Some((session.principal, ends_ms));
+                Some((session.principal, ends_ms))
             }
             SaslStep::Failed(failure) | SaslStep::Rejected { failure, .. } => {
-                audit.log_authentication_failure(
-                    failure.claimed.as_deref(),
-                    peer.host,
-                    &peer.listener,
-                    &failure.reason.unwrap_or_default(),
-                );
+                let reason = failure.reason.unwrap_or_default();
+                audit.log_authentication_failure(failure.claimed.as_deref(), peer.host, &peer.listener, &reason);
+                None
             }
-            SaslStep::Continue(_) => {}
+            SaslStep::Continue(_) => None,
         }
-        None
     }
 }

@@ -1,5 +1,8 @@
 //! Maps a certificate's subject to a principal's name, by Kafka's `ssl.principal.mapping.rules`.
 
+use std::iter::Peekable;
+use std::str::Chars;
+
 use regex::Regex;
 use regex_automata::hybrid::dfa::DFA;
 use thiserror::Error;
@@ -82,6 +85,7 @@ impl MappingRule {
         if text == "DEFAULT" {
             return Ok(Self::Default);
         }
+
         let invalid = || InvalidMappingRule::Form(text.to_owned());
         let body = text.strip_prefix("RULE:").ok_or_else(invalid)?;
         let parts = split_unescaped(body);
@@ -90,6 +94,7 @@ impl MappingRule {
         if pattern.is_empty() || pattern.chars().count() > MAX_PATTERN {
             return Err(invalid());
         }
+
         // As in Kafka, the pattern has to match the whole subject.
         let pattern = compile_whole(pattern)
             .map_err(|error| InvalidMappingRule::Pattern { rule: text.to_owned(), reason: error.to_string() })?;
@@ -108,26 +113,38 @@ impl MappingRule {
 
 /// An entry is one rule, or a list: with commas as in Kafka, or with spaces and line breaks as in Hadoop.
 pub(crate) fn parse_rules<T, E>(entries: &[impl AsRef<str>], parse: fn(&str) -> Result<T, E>) -> Result<Vec<T>, E> {
-    let is_separator = |character: char| character == ',' || character.is_whitespace();
     let mut rules = Vec::new();
     for entry in entries.iter().map(|entry| entry.as_ref().trim()) {
         if let Ok(rule) = parse(entry) {
             rules.push(rule);
             continue;
         }
-        let is_start = |at: &usize| {
-            let rest = &entry[*at..];
-            let after_default = rest.strip_prefix("DEFAULT").map(|after| after.chars().next());
-            entry[..*at].ends_with(is_separator)
-                && (rest.starts_with("RULE:") || after_default.is_some_and(|next| next.is_none_or(is_separator)))
-        };
+
         let mut start = 0;
-        for end in entry.char_indices().map(|(at, _)| at).filter(is_start).chain([entry.len()]) {
+        let boundaries = entry.char_indices().map(|(at, _)| at).filter(|at| starts_next_rule(entry, *at));
+        for end in boundaries.chain([entry.len()]) {
             rules.push(parse(entry[start..end].trim_end_matches(is_separator))?);
             start = end;
         }
     }
     Ok(rules)
+}
+
+fn is_separator(character: char) -> bool {
+    character == ',' || character.is_whitespace()
+}
+
+/// Whether a rule other than the first one begins at this position of a list.
+fn starts_next_rule(list: &str, at: usize) -> bool {
+    let (before, rest) = list.split_at(at);
+    if !before.ends_with(is_separator) {
+        return false;
+    }
+
+    match rest.strip_prefix("DEFAULT") {
+        Some(after) => after.is_empty() || after.starts_with(is_separator),
+        None => rest.starts_with("RULE:"),
+    }
 }
 
 pub(crate) fn compile(java: &str) -> Result<Regex, regex::Error> {
@@ -182,10 +199,8 @@ fn split_unescaped(body: &str) -> Vec<String> {
             '/' => parts.push(std::mem::take(&mut part)),
             '\\' => match characters.next() {
                 Some('/') => part.push('/'),
-                escaped => {
-                    part.push('\\');
-                    part.extend(escaped);
-                }
+                Some(escaped) => part.extend(['\\', escaped]),
+                None => part.push('\\'),
             },
             _ => part.push(character),
         }
@@ -202,22 +217,10 @@ pub(crate) fn convert_replacement(java: &str, groups: usize) -> String {
     let mut characters = java.chars().peekable();
     while let Some(character) = characters.next() {
         match character {
-            '$' if characters.peek().is_some_and(char::is_ascii_digit) => {
-                let mut group = None;
-                while let Some(digit) = characters.peek().and_then(|next| next.to_digit(10)) {
-                    let longer = group.unwrap_or(0) * 10 + digit as usize;
-                    if longer > groups {
-                        break;
-                    }
-                    group = Some(longer);
-                    characters.next();
-                }
-                match group {
-                    Some(group) => replacement.push_str(&format!("${{{group}}}")),
-                    None => replacement.push_str("$$"),
-                }
-            }
-            '$' => replacement.push_str("$$"),
+            '$' => match take_group_number(&mut characters, groups) {
+                Some(group) => replacement.push_str(&format!("${{{group}}}")),
+                None => replacement.push_str("$$"),
+            },
             '\\' => match characters.next() {
                 Some('$') => replacement.push_str("$$"),
                 Some(plain) => replacement.push(plain),
@@ -227,6 +230,20 @@ pub(crate) fn convert_replacement(java: &str, groups: usize) -> String {
         }
     }
     replacement
+}
+
+/// Takes as many digits as form the number of an existing group.
+fn take_group_number(characters: &mut Peekable<Chars<'_>>, groups: usize) -> Option<usize> {
+    let mut group = None;
+    while let Some(digit) = characters.peek().and_then(|next| next.to_digit(10)) {
+        let longer = group.unwrap_or(0) * 10 + digit as usize;
+        if longer > groups {
+            break;
+        }
+        group = Some(longer);
+        characters.next();
+    }
+    group
 }
 
 #[cfg(test)]

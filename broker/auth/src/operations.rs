@@ -7,10 +7,13 @@ use super::Access;
 impl Access {
     /// One bit per allowed operation, at the position of its wire code.
     pub fn authorized_operations(&self, resource: ResourceType, name: &str) -> i32 {
-        let allowed = supported_operations(resource)
-            .iter()
-            .filter(|operation| self.allows_unaudited(**operation, resource, name));
-        allowed.fold(0, |bits, operation| bits | 1 << operation.code())
+        let mut bits = 0;
+        for &operation in supported_operations(resource) {
+            if self.allows_unaudited(operation, resource, name) {
+                bits |= 1 << operation.code();
+            }
+        }
+        bits
     }
 
     /// The bits of the cluster in Metadata and DescribeCluster: none without Describe, as in Kafka.

@@ -6,14 +6,17 @@ use lockgate_catalog::namespaces::StoredNamespace;
 use super::Access;
 
 impl Access {
-    /// Deny All on the cluster blocks a user, so it ends every ownership.
+    /// Whether the session owns the namespace. An ACL that denies All on the cluster blocks a user, so it ends every ownership.
     pub fn owns(&self, namespace: &StoredNamespace) -> bool {
         let principal = &self.session.principal;
         let owners = &namespace.spec.owners;
-        let is_member = |owner: &String| principal.groups().binary_search_by(|group| (**group).cmp(owner)).is_ok();
-        let is_named =
-            owners.contains(principal.as_str()) || (self.owns_through_groups && owners.iter().any(is_member));
+        let is_named = owners.contains(principal.as_str())
+            || (self.owns_through_groups && owners.iter().any(|owner| self.is_in_group(owner)));
         is_named && !self.is_denied(Operation::All, &[(ResourceType::Cluster, CLUSTER_NAME)])
+    }
+
+    fn is_in_group(&self, name: &str) -> bool {
+        self.session.principal.groups().binary_search_by(|group| (**group).cmp(name)).is_ok()
     }
 
     /// Whether an ACL of one of the resources denies the operation.
@@ -52,7 +55,8 @@ impl Access {
 
     /// Whether the session owns the namespace of the first resource, and no ACL denies the operation on any of the resources.
     pub fn allows_as_owner(&self, operation: Operation, resources: &[(ResourceType, &str)]) -> bool {
-        let namespace = resources.first().and_then(|(resource, name)| self.image.namespaces.of(*resource, name));
-        namespace.is_some_and(|namespace| self.owns(namespace)) && !self.is_denied(operation, resources)
+        let Some(&(resource, name)) = resources.first() else { return false };
+        let Some(namespace) = self.image.namespaces.of(resource, name) else { return false };
+        self.owns(namespace) && !self.is_denied(operation, resources)
     }
 }

@@ -61,11 +61,15 @@ impl Principal {
 
     /// Sets the groups, which are given with their type: `Group:name`. Those that no ACL can name as a group are left out.
     pub fn with_groups(self, groups: impl IntoIterator<Item = String>) -> Self {
-        let is_valid = |group: &String| {
-            group.starts_with(GROUP_TYPE) && group.len() <= MAX_NAME && !group.contains(char::is_control)
-        };
-        let groups: BTreeSet<Box<str>> = groups.into_iter().filter(is_valid).map(Into::into).collect();
-        Self { groups: (!groups.is_empty()).then(|| groups.into_iter().collect()), ..self }
+        let sorted: BTreeSet<Box<str>> = groups
+            .into_iter()
+            .filter(|group| {
+                group.starts_with(GROUP_TYPE) && group.len() <= MAX_NAME && !group.contains(char::is_control)
+            })
+            .map(Into::into)
+            .collect();
+        let groups = if sorted.is_empty() { None } else { Some(sorted.into_iter().collect()) };
+        Self { groups, ..self }
     }
 
     /// The sorted names of the groups, each with its type: `Group:name`.

@@ -48,6 +48,7 @@ impl TokenBucket {
         self.refill(rate, now_ms);
         let max_debt = -rate.per_second * limits::QUOTA_DEBT_SECONDS;
         self.tokens = (self.tokens - amount).clamp(max_debt, rate.capacity());
+
         let missing = rate.capacity() - self.tokens;
         self.full_ms = now_ms.saturating_add((missing / rate.per_second * 1000.0).ceil() as i64);
         (-self.tokens / rate.per_second * 1000.0).max(0.0)

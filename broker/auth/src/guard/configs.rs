@@ -26,7 +26,7 @@ fn denied(access: &Access, operation: Operation, resource_type: i8, name: &StrBy
         GROUP => (access.allows(operation, ResourceType::Group, name), ResponseError::GroupAuthorizationFailed),
         _ => (access.allows(operation, ResourceType::Cluster, CLUSTER_NAME), ResponseError::ClusterAuthorizationFailed),
     };
-    (!allowed).then(|| DeniedConfigs { resource_type, resource_name: name.clone(), error })
+    if allowed { None } else { Some(DeniedConfigs { resource_type, resource_name: name.clone(), error }) }
 }
 
 macro_rules! guard_resources {
@@ -37,10 +37,11 @@ macro_rules! guard_resources {
             fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
                 let mut removed = Vec::new();
                 self.resources.retain(|resource| {
-                    let denied = denied(access, $operation, resource.resource_type, &resource.resource_name);
-                    let allowed = denied.is_none();
-                    removed.extend(denied);
-                    allowed
+                    let Some(denied) = denied(access, $operation, resource.resource_type, &resource.resource_name) else {
+                        return true;
+                    };
+                    removed.push(denied);
+                    false
                 });
                 Ok(removed)
             }

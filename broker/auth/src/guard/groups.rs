@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use crate::{Access, AuthorizationError, AuthorizeRequest};
 
+// The key types of FindCoordinator.
 const GROUP_KEY: i8 = 0;
 const TRANSACTION_KEY: i8 = 1;
 const SHARE_KEY: i8 = 2;
@@ -37,6 +38,7 @@ impl AuthorizeRequest for FindCoordinatorRequest {
             // The handler answers that the type is invalid.
             _ => return Ok(Vec::new()),
         };
+
         let allowed = |key: &str| access.allows(Operation::Describe, resource, key);
         // A batch without keys and an empty single key look the same. Neither needs a check.
         if self.coordinator_keys.is_empty() && !self.key.is_empty() && !allowed(&self.key) {
@@ -88,8 +90,9 @@ impl AuthorizeRequest for StreamsGroupHeartbeatRequest {
 
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
         require_on_group(access, Operation::Read, &self.group_id)?;
-        let subtopologies = self.topology.iter().flat_map(|topology| &topology.subtopologies);
-        Ok(has_hidden_topic(access, subtopologies.flat_map(|it| it.topics()).map(|name| name.as_str())))
+        let Some(topology) = &self.topology else { return Ok(false) };
+        let topics = topology.subtopologies.iter().flat_map(|subtopology| subtopology.topics());
+        Ok(has_hidden_topic(access, topics.map(|name| name.as_str())))
     }
 }
 
@@ -135,21 +138,24 @@ impl AuthorizeRequest for OffsetFetchRequest {
         if self.groups.is_empty() {
             require_on_group(access, Operation::Describe, &self.group_id)?;
         }
-        let hidden = |name: &str| !access.allows(Operation::Describe, ResourceType::Topic, name);
+
         let mut denied = DeniedOffsets::default();
         if let Some(topics) = &mut self.topics {
-            denied.topics = topics.extract_if(.., |topic| hidden(&topic.name)).collect();
+            denied.topics = topics
+                .extract_if(.., |topic| !access.allows(Operation::Describe, ResourceType::Topic, &topic.name))
+                .collect();
         }
+
         let refused = self
             .groups
             .extract_if(.., |requested| require_on_group(access, Operation::Describe, &requested.group_id).is_err());
         denied.groups = refused.map(|requested| requested.group_id).collect();
+
         for requested in &mut self.groups {
             let Some(topics) = &mut requested.topics else { continue };
-            let is_denied = |topic: &mut OffsetFetchRequestTopics| {
-                is_topic_denied(access, Operation::Describe, topic.topic_id, &mut topic.name)
-            };
-            let topics: Vec<_> = topics.extract_if(.., is_denied).collect();
+            let topics: Vec<_> = topics
+                .extract_if(.., |topic| is_topic_denied(access, Operation::Describe, topic.topic_id, &mut topic.name))
+                .collect();
             if !topics.is_empty() {
                 denied.group_topics.push((requested.group_id.clone(), topics));
             }
@@ -164,8 +170,8 @@ impl AuthorizeRequest for OffsetDeleteRequest {
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
         require_on_group(access, Operation::Delete, &self.group_id)?;
         let denied =
-            |topic: &mut OffsetDeleteRequestTopic| !access.allows(Operation::Read, ResourceType::Topic, &topic.name);
-        Ok(self.topics.extract_if(.., denied).collect())
+            self.topics.extract_if(.., |topic| !access.allows(Operation::Read, ResourceType::Topic, &topic.name));
+        Ok(denied.collect())
     }
 }
 

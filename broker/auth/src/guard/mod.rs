@@ -5,16 +5,20 @@ use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 
 use super::{Access, AuthorizationError};
 
-/// Requests with a list whose items each need one operation. The denied items are removed from it. A row has the list, the type of
-/// its items, and their field with the resource's name.
+/// Implements the check of requests with a list whose items each need one operation. Denied items are removed from the list.
+///
+/// The row `DeleteRecordsRequest.topics: DeleteRecordsTopic.name needs Delete on Topic;` says that the list `topics` has items
+/// of the type `DeleteRecordsTopic`, whose field `name` names a topic on which the session needs Delete.
 macro_rules! list_requests {
     ($($request:ident.$list:ident: $item:ident.$name:tt needs $operation:ident on $resource:ident;)+) => {
         $(impl AuthorizeRequest for lockgate_messages::$request {
             type Denied = Vec<$item>;
 
             fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
-                let allowed = |name: &str| access.allows(Operation::$operation, ResourceType::$resource, name);
-                Ok(self.$list.extract_if(.., |item| !allowed(&item.$name)).collect())
+                let denied = self.$list.extract_if(.., |item| {
+                    !access.allows(Operation::$operation, ResourceType::$resource, &item.$name)
+                });
+                Ok(denied.collect())
             }
         })+
     };

@@ -19,20 +19,19 @@ impl AuthorizeRequest for ProduceRequest {
         if let Some(id) = &self.transactional_id {
             require_write(access, id)?;
         }
-        let image = access.image();
-        let allowed = |topic: &TopicProduceData| {
-            let name = if topic.name.is_empty() {
-                // The handler answers that the id is unknown.
-                match image.topic_by_id(topic.topic_id) {
-                    Some(found) => found.name.as_str(),
-                    None => return true,
-                }
-            } else {
-                &*topic.name
-            };
-            access.allows(Operation::Write, ResourceType::Topic, name)
-        };
-        Ok(self.topic_data.extract_if(.., |topic| !allowed(topic)).collect())
+        Ok(self.topic_data.extract_if(.., |topic| !may_write(access, topic)).collect())
+    }
+}
+
+fn may_write(access: &Access, topic: &TopicProduceData) -> bool {
+    if !topic.name.is_empty() {
+        return access.allows(Operation::Write, ResourceType::Topic, &topic.name);
+    }
+
+    match access.image().topic_by_id(topic.topic_id) {
+        Some(found) => access.allows(Operation::Write, ResourceType::Topic, found.name.as_str()),
+        // The handler answers that the id is unknown.
+        None => true,
     }
 }
 
@@ -44,6 +43,7 @@ impl AuthorizeRequest for InitProducerIdRequest {
         if let Some(id) = &self.transactional_id {
             return require_write(access, id);
         }
+
         let any_topic = access.allows_any(Operation::Write, ResourceType::Topic);
         if any_topic || access.allows(Operation::IdempotentWrite, ResourceType::Cluster, CLUSTER_NAME) {
             return Ok(());

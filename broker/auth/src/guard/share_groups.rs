@@ -45,10 +45,12 @@ impl AuthorizeRequest for DescribeShareGroupOffsetsRequest {
         let refused =
             self.groups.extract_if(.., |group| require_on_group(access, Operation::Describe, &group.group_id).is_err());
         let mut denied = DeniedShareOffsets { groups: refused.map(|group| group.group_id).collect(), topics: vec![] };
-        let is_hidden = |name: &str| !access.allows(Operation::Describe, ResourceType::Topic, name);
+
         for group in &mut self.groups {
             let Some(topics) = &mut group.topics else { continue };
-            let hidden: Vec<_> = topics.extract_if(.., |topic| is_hidden(&topic.topic_name)).collect();
+            let hidden: Vec<_> = topics
+                .extract_if(.., |topic| !access.allows(Operation::Describe, ResourceType::Topic, &topic.topic_name))
+                .collect();
             if !hidden.is_empty() {
                 denied.topics.push((group.group_id.clone(), hidden));
             }
@@ -65,8 +67,10 @@ macro_rules! offset_changes {
 
             fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
                 require_on_group(access, $operation, &self.group_id)?;
-                let may_read = |name: &str| access.allows(Operation::Read, ResourceType::Topic, name);
-                Ok(self.topics.extract_if(.., |topic| !may_read(&topic.topic_name)).collect())
+                let denied = self.topics.extract_if(.., |topic| {
+                    !access.allows(Operation::Read, ResourceType::Topic, &topic.topic_name)
+                });
+                Ok(denied.collect())
             }
         })+
     };

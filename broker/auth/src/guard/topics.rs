@@ -18,20 +18,26 @@ impl AuthorizeRequest for MetadataRequest {
 
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
         let Some(topics) = &mut self.topics else { return Ok(Vec::new()) };
+
         // Java's client sends an id with an empty name.
         // The name is removed here, so that the handler finds the topic that was checked.
         for topic in topics.iter_mut().filter(|topic| !topic.topic_id.is_nil()) {
             topic.name.take_if(|name| name.is_empty());
         }
-        let visible = |topic: &mut MetadataRequestTopic| match &topic.name {
-            Some(name) => access.allows(Operation::Describe, ResourceType::Topic, name),
-            // The handler answers that the id is unknown.
-            None => access
-                .image()
-                .topic_by_id(topic.topic_id)
-                .is_none_or(|found| access.allows(Operation::Describe, ResourceType::Topic, found.name.as_str())),
-        };
-        Ok(topics.extract_if(.., |topic| !visible(topic)).collect())
+
+        Ok(topics.extract_if(.., |topic| !is_visible(access, topic)).collect())
+    }
+}
+
+fn is_visible(access: &Access, topic: &MetadataRequestTopic) -> bool {
+    if let Some(name) = &topic.name {
+        return access.allows(Operation::Describe, ResourceType::Topic, name);
+    }
+
+    match access.image().topic_by_id(topic.topic_id) {
+        Some(found) => access.allows(Operation::Describe, ResourceType::Topic, found.name.as_str()),
+        // The handler answers that the id is unknown.
+        None => true,
     }
 }
 
@@ -40,8 +46,9 @@ impl AuthorizeRequest for DescribeTopicPartitionsRequest {
     type Denied = Vec<TopicName>;
 
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
-        let allowed = |name: &str| access.allows(Operation::Describe, ResourceType::Topic, name);
-        Ok(self.topics.extract_if(.., |topic| !allowed(&topic.name)).map(|topic| topic.name).collect())
+        let denied =
+            self.topics.extract_if(.., |topic| !access.allows(Operation::Describe, ResourceType::Topic, &topic.name));
+        Ok(denied.map(|topic| topic.name).collect())
     }
 }
 
@@ -49,9 +56,13 @@ impl AuthorizeRequest for CreateTopicsRequest {
     type Denied = Vec<TopicName>;
 
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
-        let cluster = access.allows_on_cluster(Operation::Create);
-        let allowed = |name: &str| cluster || access.allows(Operation::Create, ResourceType::Topic, name);
-        Ok(self.topics.extract_if(.., |topic| !allowed(&topic.name)).map(|topic| topic.name).collect())
+        if access.allows_on_cluster(Operation::Create) {
+            return Ok(Vec::new());
+        }
+
+        let denied =
+            self.topics.extract_if(.., |topic| !access.allows(Operation::Create, ResourceType::Topic, &topic.name));
+        Ok(denied.map(|topic| topic.name).collect())
     }
 }
 
@@ -59,8 +70,9 @@ impl AuthorizeRequest for CreatePartitionsRequest {
     type Denied = Vec<TopicName>;
 
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
-        let allowed = |name: &str| access.allows(Operation::Alter, ResourceType::Topic, name);
-        Ok(self.topics.extract_if(.., |topic| !allowed(&topic.name)).map(|topic| topic.name).collect())
+        let denied =
+            self.topics.extract_if(.., |topic| !access.allows(Operation::Alter, ResourceType::Topic, &topic.name));
+        Ok(denied.map(|topic| topic.name).collect())
     }
 }
 
@@ -73,29 +85,34 @@ impl AuthorizeRequest for DeleteTopicsRequest {
         let states =
             names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name)).with_topic_id(Uuid::nil()));
         self.topics.extend(states);
-        let refusal = |topic: &DeleteTopicState| match &topic.name {
-            Some(name) if access.allows(Operation::Delete, ResourceType::Topic, name) => None,
-            Some(name) if access.image().topic(name).is_none() && access.sees_topic(name) => {
-                Some(ResponseError::UnknownTopicOrPartition)
-            }
-            Some(_) => Some(ResponseError::TopicAuthorizationFailed),
-            None => match access.image().topic_by_id(topic.topic_id) {
-                Some(found) if !access.sees_topic(found.name.as_str()) => Some(ResponseError::UnknownTopicId),
-                Some(found) if !access.allows(Operation::Delete, ResourceType::Topic, found.name.as_str()) => {
-                    Some(ResponseError::TopicAuthorizationFailed)
-                }
-                _ => None,
-            },
-        };
+
         let mut denied = Vec::new();
         let mut allowed = Vec::with_capacity(self.topics.len());
         for topic in self.topics.drain(..) {
-            match refusal(&topic) {
+            match deletion_refusal(access, &topic) {
                 Some(error) => denied.push((topic, error)),
                 None => allowed.push(topic),
             }
         }
         self.topics = allowed;
         Ok(denied)
+    }
+}
+
+/// The error for a topic that the session may not delete. It does not reveal whether a hidden topic exists.
+fn deletion_refusal(access: &Access, topic: &DeleteTopicState) -> Option<ResponseError> {
+    match &topic.name {
+        Some(name) if access.allows(Operation::Delete, ResourceType::Topic, name) => None,
+        Some(name) if access.image().topic(name).is_none() && access.sees_topic(name) => {
+            Some(ResponseError::UnknownTopicOrPartition)
+        }
+        Some(_) => Some(ResponseError::TopicAuthorizationFailed),
+        None => match access.image().topic_by_id(topic.topic_id) {
+            Some(found) if !access.sees_topic(found.name.as_str()) => Some(ResponseError::UnknownTopicId),
+            Some(found) if !access.allows(Operation::Delete, ResourceType::Topic, found.name.as_str()) => {
+                Some(ResponseError::TopicAuthorizationFailed)
+            }
+            _ => None,
+        },
     }
 }

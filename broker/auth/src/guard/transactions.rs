@@ -57,10 +57,11 @@ impl AuthorizeRequest for TxnOffsetCommitRequest {
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
         require_write(access, &self.transactional_id)?;
         require_on_group(access, Operation::Read, &self.group_id)?;
-        let denied = |topic: &mut TxnOffsetCommitRequestTopic| {
-            is_topic_denied(access, Operation::Read, topic.topic_id(), &mut topic.name)
-        };
-        Ok(self.topics.extract_if(.., denied).collect())
+
+        let denied = self
+            .topics
+            .extract_if(.., |topic| is_topic_denied(access, Operation::Read, topic.topic_id(), &mut topic.name));
+        Ok(denied.collect())
     }
 }
 

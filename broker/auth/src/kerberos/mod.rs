@@ -54,6 +54,7 @@ struct VerifierState {
     path: PathBuf,
     settings: KerberosSettings,
     rules: NameRules,
+    /// The super users that a ticket may not log in as.
     refused: Vec<Principal>,
     clock: Arc<dyn Clock>,
     acceptor: Acceptor,
@@ -100,6 +101,7 @@ impl VerifierState {
         let accepted = self.acceptor.accept(&self.keytab, token, self.clock.now_ms()).map_err(|refusal| {
             TicketError { claimed: refusal.client.map(|client| client.to_string()), reason: refusal.cause.to_string() }
         })?;
+
         match self.principal(&accepted) {
             Ok(principal) => Ok((principal.with_proof(Proof::Token { ends_ms: accepted.ends_ms }), accepted)),
             Err(reason) => {
@@ -112,7 +114,8 @@ impl VerifierState {
     fn reload(&mut self) {
         match read_keytab(&self.path, &self.settings.service_name) {
             Ok(keytab) => {
-                if self.problem.take().is_some() || keytab != self.keytab {
+                let had_problem = self.problem.take().is_some();
+                if had_problem || keytab != self.keytab {
                     tracing::info!(names = %keytab.names(), versions = ?keytab.versions(), "keytab reloaded");
                     self.keytab = keytab;
                 }

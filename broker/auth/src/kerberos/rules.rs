@@ -51,11 +51,7 @@ pub struct NameRules(Vec<Rule>);
 
 impl NameRules {
     pub fn parse<S: AsRef<str>>(rules: &[S]) -> Result<Self, InvalidNameRule> {
-        let parse = |rule: &str| match rule {
-            "DEFAULT" => Ok(Rule::Default),
-            text => CustomRule::parse(text).map(Rule::Custom),
-        };
-        parse_rules(rules, parse).map(Self)
+        parse_rules(rules, Rule::parse).map(Self)
     }
 
     /// The principal's name, or why there is none.
@@ -64,6 +60,7 @@ impl NameRules {
         if !(1..=2).contains(&client.components.len()) || parts.any(|part| part.contains(SEPARATORS)) {
             return Err("the client's name is neither user@REALM nor service/host@REALM".to_owned());
         }
+
         let name = self.0.iter().find_map(|rule| match rule {
             Rule::Default => (client.realm == default_realm).then(|| client.components[0].clone()),
             Rule::Custom(rule) => rule.apply(client),
@@ -80,11 +77,20 @@ impl NameRules {
     }
 }
 
+impl Rule {
+    fn parse(text: &str) -> Result<Self, InvalidNameRule> {
+        if text == "DEFAULT" { Ok(Self::Default) } else { CustomRule::parse(text).map(Self::Custom) }
+    }
+}
+
 impl CustomRule {
+    /// Parses `RULE:[n:format](pattern)s/pattern/replacement/g/L`. All parts after the brackets are optional.
     fn parse(text: &str) -> Result<Self, InvalidNameRule> {
         let form = || InvalidNameRule::Form(text.to_owned());
         let invalid =
             |error: regex::Error| InvalidNameRule::Pattern { rule: text.to_owned(), reason: error.to_string() };
+
+        // `[n:format]`
         let (head, mut rest) = text.strip_prefix("RULE:[").and_then(|rest| rest.split_once(']')).ok_or_else(form)?;
         let (components, format) = head.split_once(':').ok_or_else(form)?;
         let components: usize = components.parse().map_err(|_| form())?;
@@ -92,19 +98,20 @@ impl CustomRule {
         let prefix = pieces.next().unwrap_or_default().to_owned();
         let parameters = pieces.map(|piece| parse_parameter(piece, components)).collect::<Option<_>>();
         let parameters = parameters.ok_or_else(|| InvalidNameRule::Parameter(text.to_owned()))?;
+
+        // `(pattern)`
         let mut filter = None;
-        let mut substitution = None;
         if let Some(inner) = rest.strip_prefix('(') {
-            // A pattern may have groups of its own.
-            let is_end =
-                |after: &str| after.starts_with("s/") || CaseConversion::parse(after.trim_start_matches('/')).is_some();
-            let (end, _) = inner.match_indices(')').find(|(at, _)| is_end(&inner[at + 1..])).ok_or_else(form)?;
+            let end = filter_end(inner).ok_or_else(form)?;
             if inner[..end].contains("RULE:[") {
                 return Err(form());
             }
             filter = Some(compile_whole(&inner[..end]).map_err(invalid)?);
             rest = &inner[end + 1..];
         }
+
+        // `s/pattern/replacement/g`
+        let mut substitution = None;
         if let Some(inner) = rest.strip_prefix("s/") {
             let (pattern, inner) = inner.split_once('/').ok_or_else(form)?;
             let (replacement, after) = inner.split_once('/').ok_or_else(form)?;
@@ -113,6 +120,7 @@ impl CustomRule {
             substitution = Some(Substitution { pattern, replacement, is_global: after.starts_with('g') });
             rest = after.strip_prefix('g').unwrap_or(after);
         }
+
         let case = CaseConversion::parse(rest.strip_prefix('/').unwrap_or(rest)).ok_or_else(form)?;
         Ok(Self { components, prefix, parameters, filter, substitution, case })
     }
@@ -121,19 +129,31 @@ impl CustomRule {
         if client.components.len() != self.components {
             return None;
         }
+
         let mut name = self.prefix.clone();
         for (number, text) in &self.parameters {
             name.push_str(if *number == 0 { &client.realm } else { &client.components[number - 1] });
             name.push_str(text);
         }
+
         if self.filter.as_ref().is_some_and(|filter| !filter.is_match(&name)) {
             return None;
         }
         if let Some(Substitution { pattern, replacement, is_global }) = &self.substitution {
-            name = pattern.replacen(&name, if *is_global { 0 } else { 1 }, replacement.as_str()).into_owned();
+            // A limit of 0 replaces all matches.
+            let limit = if *is_global { 0 } else { 1 };
+            name = pattern.replacen(&name, limit, replacement.as_str()).into_owned();
         }
         Some(self.case.apply(name))
     }
+}
+
+/// Finds the `)` that ends a rule's filter. The pattern may have groups of its own, so the text after it decides.
+fn filter_end(text: &str) -> Option<usize> {
+    text.match_indices(')').map(|(at, _)| at).find(|at| {
+        let after = &text[at + 1..];
+        after.starts_with("s/") || CaseConversion::parse(after.trim_start_matches('/')).is_some()
+    })
 }
 
 /// The number at the start of what follows a `$`, and the text after it.

@@ -27,6 +27,7 @@ impl QuotaBuckets {
             self.swept_ms = now_ms;
             self.by_quota.retain(|_, bucket| !bucket.is_full(now_ms));
         }
+
         let has_room = self.by_quota.len() < limits::QUOTA_BUCKETS || self.by_quota.contains_key(&quota);
         self.by_quota.entry(if has_room { quota } else { SHARED_BUCKET }).or_insert(new)
     }

@@ -41,11 +41,12 @@ pub struct QuotaShare {
 impl QuotaUsage {
     /// Usages with the highest rank are reported first when there are too many.
     pub(super) fn rank(&self) -> f32 {
-        self.used + f32::from(u8::from(self.throttled))
+        if self.throttled { self.used + 1.0 } else { self.used }
     }
 
     fn weight(&self) -> f32 {
-        self.used.min(1.0) * if self.throttled { THROTTLED_FACTOR } else { SATISFIED_FACTOR } + BASE_WEIGHT
+        let factor = if self.throttled { THROTTLED_FACTOR } else { SATISFIED_FACTOR };
+        self.used.min(1.0) * factor + BASE_WEIGHT
     }
 }
 
@@ -68,14 +69,17 @@ impl QuotaDivider {
         if reports.len() + usages.len() > limits::QUOTA_BUCKETS {
             reports.retain(|_, reports| reports.iter().any(is_recent));
         }
+
         let mut shares = Vec::with_capacity(usages.len());
         for usage in usages.iter().take(limits::QUOTA_REPORTED) {
             if reports.len() >= limits::QUOTA_BUCKETS && !reports.contains_key(&usage.quota) {
                 continue;
             }
+
             let reports = reports.entry(usage.quota).or_default();
             reports.retain(|report| is_recent(report) && report.broker != broker);
             reports.push(UsageReport { broker, received_ms: now_ms, weight: usage.weight() });
+
             let total: f32 = reports.iter().map(|report| report.weight).sum();
             shares.push(QuotaShare { quota: usage.quota, fraction: usage.weight() / total });
         }

@@ -36,6 +36,8 @@ use shares::LocalShares;
 const BURST_SECONDS: f64 = 1.0;
 /// The burst of the quota for changes of topics: Kafka's `controller.quota.window.num` × `controller.quota.window.size.seconds`.
 const MUTATION_BURST_SECONDS: f64 = 11.0;
+/// The longest time for which a connection beyond its quota is held before it is closed.
+const LONGEST_CONNECTION_WAIT_MS: f64 = 1000.0;
 
 /// The names that decide which quota applies to a request.
 #[derive(Clone, Copy, Debug)]
@@ -107,6 +109,7 @@ impl ClientQuotas {
                 self.apply(&image);
                 applied = Some(Arc::clone(&image.quotas));
             }
+
             match stop.run_until_cancelled(changes.changed()).await {
                 Some(Ok(())) => {}
                 _ => return,
@@ -167,11 +170,13 @@ impl ClientQuotas {
             QuotaKey::ControllerMutationRate => (rate, MUTATION_BURST_SECONDS),
             _ => (rate, BURST_SECONDS),
         };
+
         let quota = owner.quota_id(key);
         let now_ms = self.clock.now_ms();
         let local = BucketRate { per_second: rate * self.shares.fraction(quota, now_ms), burst_seconds };
         let full = TokenBucket::full(local, now_ms);
         let wait_ms = self.buckets.lock().get_or_insert(quota, full, now_ms).take(local, amount, now_ms);
+
         self.shares.record_usage(quota, amount / rate, wait_ms, now_ms);
         wait_ms
     }
@@ -183,6 +188,7 @@ impl ClientQuotas {
             _ => limits::THROTTLE_MS,
         };
         let wait_ms = (wait_ms.ceil() as i64).clamp(0, i64::from(longest)) as i32;
+
         if wait_ms > 0 {
             let total = &self.totals[key as usize];
             total.requests.fetch_add(1, Ordering::Relaxed);
@@ -199,15 +205,26 @@ impl ClientQuotas {
             return Ok(());
         }
         let Some(rate) = self.rules.load().connection_rate(address) else { return Ok(()) };
+
         let quota = QuotaOwner::Address(address).quota_id(key);
         let now_ms = self.clock.now_ms();
         let per_second = rate * self.shares.fraction(quota, now_ms);
+        // The bucket has to hold one whole connection, however low the rate is.
         let local = BucketRate { per_second, burst_seconds: BURST_SECONDS.max(1.0 / per_second) };
         let full = TokenBucket::full(local, now_ms);
         let taken = self.buckets.lock().get_or_insert(quota, full, now_ms).take_one(local, now_ms);
-        let (used, wait_ms) = taken.map_or_else(|wait_ms| (0.0, wait_ms), |()| (1.0, 0.0));
+
+        let (used, wait_ms) = match taken {
+            Ok(()) => (1.0, 0.0),
+            Err(wait_ms) => (0.0, wait_ms),
+        };
         self.shares.record_usage(quota, used / rate, wait_ms, now_ms);
-        taken.map_err(|wait_ms| Duration::from_millis(self.count_throttle(key, wait_ms.min(1000.0)) as u64))
+        if taken.is_ok() {
+            return Ok(());
+        }
+
+        let wait_ms = self.count_throttle(key, wait_ms.min(LONGEST_CONNECTION_WAIT_MS));
+        Err(Duration::from_millis(wait_ms as u64))
     }
 
     /// The quota for changes of topics. If `strict`, changes beyond it are refused; otherwise the client waits
@@ -247,6 +264,7 @@ impl TopicMutationQuota<'_> {
         if !self.quotas.is_set(Self::KEY) {
             return true;
         }
+
         if self.strict {
             self.throttle_ms = self.quotas.debt_ms(Self::KEY, self.client);
             if self.throttle_ms > 0 {
@@ -255,6 +273,7 @@ impl TopicMutationQuota<'_> {
             self.quotas.take(Self::KEY, self.client, f64::from(partitions));
             return true;
         }
+
         self.throttle_ms = self.quotas.charge(Self::KEY, self.client, f64::from(partitions));
         true
     }

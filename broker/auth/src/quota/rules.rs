@@ -28,6 +28,7 @@ impl QuotaOwner<'_> {
             digest.update(second);
             digest.finish().as_ref().first_chunk().map_or(0, |first| QuotaId::from_be_bytes(*first))
         };
+
         match self {
             Self::UserClient(user, client) => number(0, user.as_bytes(), client.as_bytes()),
             Self::User(user) => number(1, user.as_bytes(), b""),
@@ -58,27 +59,41 @@ impl QuotaRules {
         let mut rules = Self::default();
         for (QuotaEntity(entity), values) in quotas {
             rules.keys |= values.keys().fold(0, |bits, key| bits | key_bit(*key));
+
             let user = entity.get(&EntityType::User);
             let client = entity.get(&EntityType::ClientId);
-            match (user, client, entity.get(&EntityType::Ip)) {
-                (Some(user), Some(client), _) => {
+            match (user, client) {
+                (Some(user), Some(client)) => {
                     rules.user_client.entry(user.clone()).or_default().insert(client.clone(), values.clone());
                 }
-                (Some(user), None, _) => drop(rules.user.insert(user.clone(), values.clone())),
-                (None, Some(client), _) => drop(rules.client.insert(client.clone(), values.clone())),
-                (None, None, address) => {
-                    let rate = values.get(&QuotaKey::ConnectionCreationRate).map(|rate| rate.0);
-                    match address {
-                        Some(Some(address)) => {
-                            let parsed = address.parse::<IpAddr>().ok().zip(rate);
-                            rules.address.extend(parsed.map(|(address, rate)| (address.to_canonical(), rate)));
-                        }
-                        _ => rules.any_address = rate,
-                    }
+                (Some(user), None) => {
+                    rules.user.insert(user.clone(), values.clone());
+                }
+                (None, Some(client)) => {
+                    rules.client.insert(client.clone(), values.clone());
+                }
+                (None, None) => {
+                    let address = entity.get(&EntityType::Ip).and_then(Option::as_deref);
+                    rules.add_connection_rate(address, values);
                 }
             }
         }
         rules
+    }
+
+    /// Without an address, the rate is the default for all addresses.
+    fn add_connection_rate(&mut self, address: Option<&str>, values: &QuotaValues) {
+        let rate = values.get(&QuotaKey::ConnectionCreationRate).map(|rate| rate.0);
+        let Some(address) = address else {
+            self.any_address = rate;
+            return;
+        };
+
+        if let Ok(address) = address.parse::<IpAddr>()
+            && let Some(rate) = rate
+        {
+            self.address.insert(address.to_canonical(), rate);
+        }
     }
 
     pub(super) fn keys(&self) -> u8 {
@@ -90,6 +105,7 @@ impl QuotaRules {
         let named_user = Some(user.to_owned());
         let named_client = Some(client.to_owned());
         let value = |values: Option<&QuotaValues>| values.and_then(|values| values.get(&key)).map(|rate| rate.0);
+
         for user_level in [&named_user, &None] {
             if let Some(clients) = self.user_client.get(user_level) {
                 let rate = value(clients.get(&named_client)).or_else(|| value(clients.get(&None)));
@@ -101,6 +117,7 @@ impl QuotaRules {
                 return Some((QuotaOwner::User(user), rate));
             }
         }
+
         let rate = value(self.client.get(&named_client)).or_else(|| value(self.client.get(&None)));
         rate.map(|rate| (QuotaOwner::Client(client), rate))
     }

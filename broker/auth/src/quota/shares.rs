@@ -17,6 +17,8 @@ const SHARE_MS: i64 = 5_000;
 const MIN_REPORTED_USAGE: f64 = 0.01;
 /// How much of the previous usage still counts when the current one is lower: traffic comes in bursts.
 const USAGE_DECAY: f64 = 0.5;
+/// The smallest fraction of a rate that a broker uses, whatever the controller assigns.
+const MIN_SHARE: f64 = 0.001;
 
 #[derive(Default)]
 struct LocalUsage {
@@ -57,9 +59,12 @@ impl LocalShares {
         if brokers == 1 {
             return 1.0;
         }
+
         let usages = self.usages.lock();
-        let assigned = usages.by_quota.get(&quota).filter(|local| now_ms < local.share_until_ms);
-        assigned.map_or(1.0 / f64::from(brokers), |local| local.share)
+        match usages.by_quota.get(&quota) {
+            Some(local) if now_ms < local.share_until_ms => local.share,
+            _ => 1.0 / f64::from(brokers),
+        }
     }
 
     /// Counts `used`, in seconds of the whole rate, and the time that the client has to wait.
@@ -67,6 +72,7 @@ impl LocalShares {
         if self.broker_count.load(Ordering::Relaxed) == 1 {
             return;
         }
+
         let mut usages = self.usages.lock();
         if usages.by_quota.len() < limits::QUOTA_BUCKETS || usages.by_quota.contains_key(&quota) {
             let local = usages.by_quota.entry(quota).or_default();
@@ -82,6 +88,7 @@ impl LocalShares {
         let mut local_usages = self.usages.lock();
         let seconds = now_ms.saturating_sub(local_usages.reported_ms).clamp(100, 10_000) as f64 / 1_000.0;
         let since_ms = std::mem::replace(&mut local_usages.reported_ms, now_ms);
+
         let mut usages = Vec::new();
         local_usages.by_quota.retain(|quota, local| {
             local.average = (std::mem::take(&mut local.used) / seconds).max(local.average * USAGE_DECAY);
@@ -90,8 +97,10 @@ impl LocalShares {
                 usages.push(QuotaUsage { quota: *quota, used: local.average as f32, throttled });
                 return true;
             }
+            // A quota that is hardly used is forgotten when its share expires.
             now_ms < local.share_until_ms
         });
+
         if usages.len() > limits::QUOTA_REPORTED {
             usages.sort_unstable_by(|one, other| other.rank().total_cmp(&one.rank()));
             usages.truncate(limits::QUOTA_REPORTED);
@@ -104,7 +113,7 @@ impl LocalShares {
         let mut usages = self.usages.lock();
         for share in shares {
             if let Some(local) = usages.by_quota.get_mut(&share.quota) {
-                local.share = f64::from(share.fraction).clamp(0.001, 1.0);
+                local.share = f64::from(share.fraction).clamp(MIN_SHARE, 1.0);
                 local.share_until_ms = now_ms.saturating_add(SHARE_MS);
             }
         }

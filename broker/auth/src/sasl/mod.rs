@@ -218,6 +218,7 @@ impl SaslSession {
         }
         let selected = self.mechanisms.iter().copied().find(|offered| mechanism_name(*offered) == mechanism);
         let selected = selected.ok_or(ResponseError::UnsupportedSaslMechanism)?;
+
         self.selected = Some(selected);
         self.state = match selected {
             SaslMechanism::Plain => SaslState::Plain,
@@ -246,6 +247,7 @@ impl SaslSession {
         if message.len() > max {
             return SaslStep::Failed(SaslFailure::out_of_order("the message is longer than any SASL mechanism needs"));
         }
+
         match state {
             SaslState::Start => {
                 SaslStep::Failed(SaslFailure::out_of_order("SaslHandshake has to choose a mechanism first"))

@@ -35,6 +35,7 @@ pub fn parse(message: &[u8]) -> Result<BearerClientResponse<'_>, &'static str> {
         None if authzid.is_empty() => None,
         None => return Err("the authorization id has no a= before it"),
     };
+
     let pairs = rest.strip_suffix("\u{1}\u{1}").ok_or("the end is missing")?;
     let mut token = None;
     let mut extensions = Vec::new();
@@ -49,20 +50,21 @@ pub fn parse(message: &[u8]) -> Result<BearerClientResponse<'_>, &'static str> {
             _ => extensions.push((key, value)),
         }
     }
+
     Ok(BearerClientResponse { authzid, token: token.ok_or("the token is missing")?, extensions })
 }
 
 fn split_pair(pair: &str) -> Result<(&str, &str), &'static str> {
     let (key, value) = pair.split_once('=').ok_or("a pair has no equals sign")?;
-    let printable = |octet: u8| octet.is_ascii_graphic() || matches!(octet, b' ' | b'\t' | b'\r' | b'\n');
     if key.is_empty() || !key.bytes().all(|octet| octet.is_ascii_alphabetic()) {
         return Err("a key does not consist of letters");
     }
-    if !value.is_empty() && value.bytes().all(printable) {
-        Ok((key, value))
-    } else {
-        Err("a value is empty or has characters that are not allowed")
+    let is_printable =
+        value.bytes().all(|octet| octet.is_ascii_graphic() || matches!(octet, b' ' | b'\t' | b'\r' | b'\n'));
+    if value.is_empty() || !is_printable {
+        return Err("a value is empty or has characters that are not allowed");
     }
+    Ok((key, value))
 }
 
 fn bearer_token(value: &str) -> Result<&str, &'static str> {
@@ -70,13 +72,14 @@ fn bearer_token(value: &str) -> Result<&str, &'static str> {
     if !scheme.eq_ignore_ascii_case("bearer") {
         return Err("the scheme is not Bearer");
     }
+
     let token = token.trim_start_matches(' ');
-    let in_token = |octet: u8| octet.is_ascii_alphanumeric() || matches!(octet, b'-' | b'_' | b'.');
-    if !token.is_empty() && token.bytes().all(in_token) {
-        Ok(token)
-    } else {
-        Err("the token is empty or has characters that no JWT has")
+    let has_jwt_alphabet =
+        token.bytes().all(|octet| octet.is_ascii_alphanumeric() || matches!(octet, b'-' | b'_' | b'.'));
+    if token.is_empty() || !has_jwt_alphabet {
+        return Err("the token is empty or has characters that no JWT has");
     }
+    Ok(token)
 }
 
 /// Processes the first message.
@@ -86,20 +89,19 @@ pub(super) async fn authenticate(tokens: &TokenVerifier, message: &[u8]) -> Sasl
         Ok(response) => response,
         Err(reason) => return SaslStep::Failed(SaslFailure::malformed(mechanism, reason)),
     };
-    match tokens.verify(response.token).await {
-        Ok(verified) => match response.authzid {
-            Some(authzid) if authzid != verified.principal.name() => SaslStep::Failed(SaslFailure::refused(
-                mechanism,
-                verified.principal.name(),
-                "the authorization id is not the token's principal",
-            )),
-            _ => {
-                let principal = verified.principal.with_proof(Proof::Token { ends_ms: verified.ends_ms });
-                SaslStep::Done { principal, bytes: Bytes::new(), ends_ms: Some(verified.ends_ms) }
-            }
-        },
-        Err(refused) => reject(refused),
+
+    let verified = match tokens.verify(response.token).await {
+        Ok(verified) => verified,
+        Err(refused) => return reject(refused),
+    };
+    let name = verified.principal.name();
+    if response.authzid.is_some_and(|authzid| authzid != name) {
+        let reason = "the authorization id is not the token's principal";
+        return SaslStep::Failed(SaslFailure::refused(mechanism, name, reason));
     }
+
+    let principal = verified.principal.with_proof(Proof::Token { ends_ms: verified.ends_ms });
+    SaslStep::Done { principal, bytes: Bytes::new(), ends_ms: Some(verified.ends_ms) }
 }
 
 /// The error goes to the client as a challenge, and the exchange fails when the client has acknowledged it (RFC 7628,
@@ -111,16 +113,13 @@ fn reject(refused: TokenError) -> SaslStep {
     };
     let message = error.to_string();
     let challenge = Bytes::from(message.clone());
+
     let failure = SaslFailure {
         message,
-        ..SaslFailure::refused(
-            SaslMechanism::OauthBearer,
-            refused.claimed.as_deref().unwrap_or_default(),
-            refused.reason,
-        )
+        claimed: refused.claimed,
+        ..SaslFailure::refused(SaslMechanism::OauthBearer, "", refused.reason)
     };
-    let claimed = refused.claimed;
-    SaslStep::Rejected { challenge, failure: SaslFailure { claimed, ..failure } }
+    SaslStep::Rejected { challenge, failure }
 }
 
 #[cfg(test)]

@@ -37,6 +37,7 @@ pub fn parse(message: &[u8]) -> Result<(&str, &str), &'static str> {
     else {
         return Err("it does not have three parts");
     };
+
     if user.is_empty() || password.is_empty() {
         return Err("user name or password is empty");
     }
@@ -68,6 +69,7 @@ impl PlainVerifier {
             Ok(parts) => parts,
             Err(reason) => return SaslStep::Failed(SaslFailure::malformed(SaslMechanism::Plain, reason)),
         };
+
         let credentials = users.get(user);
         let known = credentials.and_then(|credentials| strongest_credential(credentials));
         if self.verify(user, password, known).await
@@ -85,10 +87,12 @@ impl PlainVerifier {
             Some((mechanism, credential)) => (mechanism, credential.clone()),
             None => (ScramMechanism::Sha512, super::scram::fake_credential(ScramMechanism::Sha512, user, &self.secret)),
         };
+
         let tag = self.cache_tag(password, &credential);
         if self.is_cached(user, &tag) {
             return true;
         }
+
         if !self.matches(mechanism, password.to_owned(), credential).await {
             return false;
         }
@@ -99,13 +103,13 @@ impl PlainVerifier {
     /// Derives on a blocking thread, so that it does not hold up connections.
     async fn matches(&self, mechanism: ScramMechanism, password: String, credential: ScramCredential) -> bool {
         let Ok(permit) = self.derivations.clone().acquire_owned().await else { return false };
-        let work = move || {
+        let derivation = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let salted = mechanism.salted_password(password.as_bytes(), &credential.salt, credential.iterations);
             let derived = ScramCredential::from_salted(mechanism, &salted, Vec::new(), credential.iterations);
             bool::from(derived.stored_key.ct_eq(&credential.stored_key))
-        };
-        tokio::task::spawn_blocking(work).await.unwrap_or(false)
+        });
+        derivation.await.unwrap_or(false)
     }
 
     fn cache_tag(&self, password: &str, credential: &ScramCredential) -> Vec<u8> {

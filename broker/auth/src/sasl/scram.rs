@@ -48,6 +48,7 @@ pub fn parse_client_first(message: &[u8]) -> Result<ClientFirstMessage<'_>, &'st
     check_binding_flag(flag)?;
     let (authzid, bare) = rest.split_once(',').ok_or("there is no comma after the authorization id")?;
     let gs2_header = &text[..text.len() - bare.len()];
+
     let mut attributes = bare.split(',');
     let name = attributes.next().and_then(|part| part.strip_prefix("n=")).ok_or("the user name is missing")?;
     let user = unescape(name)?;
@@ -56,6 +57,7 @@ pub fn parse_client_first(message: &[u8]) -> Result<ClientFirstMessage<'_>, &'st
     if attributes.any(|extension| extension.starts_with("tokenauth=")) {
         return Err("delegation tokens are not supported");
     }
+
     match authzid.strip_prefix("a=").map(unescape).transpose()? {
         Some(authzid) if authzid != user => return Err("the authorization id is not the user"),
         None if !authzid.is_empty() => return Err("the authorization id has no a= before it"),
@@ -78,6 +80,7 @@ pub fn parse_client_final(message: &[u8]) -> Result<ClientFinalMessage<'_>, &'st
     let text = std::str::from_utf8(message).map_err(|_| "it is not UTF-8")?;
     let (without_proof, proof) = text.rsplit_once(",p=").ok_or("the proof is missing")?;
     let proof = BASE64_STANDARD.decode(proof).map_err(|_| "the proof is not base64")?;
+
     let mut attributes = without_proof.split(',');
     let binding = attributes.next().and_then(|part| part.strip_prefix("c=")).ok_or("the channel binding is missing")?;
     let channel_binding = BASE64_STANDARD.decode(binding).map_err(|_| "the channel binding is not base64")?;
@@ -100,12 +103,13 @@ pub(super) fn unescape(name: &str) -> Result<String, &'static str> {
     if name.is_empty() || name.len() > MAX_NAME {
         return Err("the user name is empty or too long");
     }
+
     let mut parts = name.split('=');
     let mut unescaped = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let (character, rest) = match (part.strip_prefix("2C"), part.strip_prefix("3D")) {
-            (Some(rest), _) => (',', rest),
-            (_, Some(rest)) => ('=', rest),
+        let (character, rest) = match part.split_at_checked(2) {
+            Some(("2C", rest)) => (',', rest),
+            Some(("3D", rest)) => ('=', rest),
             _ => return Err("the user name has an equals sign that is not =2C or =3D"),
         };
         unescaped.push(character);
@@ -166,6 +170,7 @@ impl ScramExchange {
             None => self.challenge(users, secret, message).map(|(next, bytes)| (SaslStep::Continue(bytes), Some(next))),
             Some(challenge) => self.verify_final(challenge, users, message).map(|step| (step, None)),
         };
+
         outcome.unwrap_or_else(|failure| {
             let failure = match failure {
                 ScramError::Malformed(reason) => SaslFailure::malformed(mechanism.into(), reason),
@@ -185,6 +190,7 @@ impl ScramExchange {
         // The fake credential is computed for real users too, so that the response time is the same.
         let fake = fake_credential(self.mechanism, &first.user, secret);
         let credential = users.get(&first.user).and_then(|user| user.get(&self.mechanism)).cloned().unwrap_or(fake);
+
         let nonce = format!("{}{}", first.nonce, self.server_nonce);
         let reply = format!("r={nonce},s={},i={}", BASE64_STANDARD.encode(&credential.salt), credential.iterations);
         let challenge = ScramChallenge {
@@ -217,6 +223,8 @@ impl ScramExchange {
         if last.proof.len() != self.mechanism.octets() {
             return Err(ScramError::Malformed("the proof has the wrong length"));
         }
+
+        // The proof is the client's key XOR this signature, and the stored key is the hash of the client's key.
         let auth_message = format!("{}{}", challenge.auth_message, last.without_proof);
         let credential = &challenge.credential;
         let signature = self.mechanism.hmac(&credential.stored_key, auth_message.as_bytes());
@@ -226,11 +234,13 @@ impl ScramExchange {
         if !bool::from(is_proven) {
             return Err(ScramError::Credentials(challenge.user.clone(), "unknown user or wrong password"));
         }
+
         // The credential may have been replaced or deleted since the first message.
         let current = users.get(&challenge.user).filter(|user| user.get(&self.mechanism) == Some(credential));
         let Some(current) = current else {
             return Err(ScramError::Credentials(challenge.user.clone(), "the credential changed during the exchange"));
         };
+
         let principal = Principal::user(&challenge.user).with_proof(Proof::Password(current.clone()));
         let bytes = format!("v={}", BASE64_STANDARD.encode(verifier)).into();
         Ok(SaslStep::Done { principal, bytes, ends_ms: None })

@@ -54,10 +54,13 @@ impl RequiredClaims {
             [only] if only.as_ref() == ANY => return Ok(Self(patterns)),
             _ => {}
         }
+
         for entry in entries.iter().map(AsRef::as_ref) {
             let is_valid = |part: &str| !part.is_empty() && part.trim() == part;
-            let parts = entry.split_once('=').filter(|(name, value)| is_valid(name) && is_valid(value));
-            let (name, value) = parts.ok_or_else(|| InvalidRequiredClaims::Form(entry.to_owned()))?;
+            let (name, value) = match entry.split_once('=') {
+                Some((name, value)) if is_valid(name) && is_valid(value) => (name, value),
+                _ => return Err(InvalidRequiredClaims::Form(entry.to_owned())),
+            };
             patterns.entry(name.to_owned()).or_default().push(value.to_owned());
         }
         Ok(Self(patterns))
@@ -69,11 +72,14 @@ impl RequiredClaims {
 
     /// The name of a required claim that is missing or has another value. If a claim is a list, one of its items has to match.
     pub fn unmet(&self, claims: &Map<String, Value>) -> Option<&str> {
-        let is_met = |name: &str, patterns: &[String]| {
+        for (name, patterns) in &self.0 {
             let mut values = items(find(claims, name)).iter().filter_map(scalar_text);
-            values.any(|value| patterns.iter().any(|pattern| matches(pattern, &value)))
-        };
-        self.0.iter().find(|(name, patterns)| !is_met(name, patterns)).map(|(name, _)| name.as_str())
+            let is_met = values.any(|value| patterns.iter().any(|pattern| matches(pattern, &value)));
+            if !is_met {
+                return Some(name);
+            }
+        }
+        None
     }
 }
 
@@ -90,8 +96,15 @@ fn scalar_text(value: &Value) -> Option<Cow<'_, str>> {
 fn matches(pattern: &str, text: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else { return pattern == text };
     let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let between = text.strip_prefix(start).and_then(|text| text.strip_suffix(end));
-    between.and_then(|text| middle.split('*').try_fold(text, |text, part| Some(text.split_once(part)?.1))).is_some()
+    let Some(text) = text.strip_prefix(start) else { return false };
+    let Some(mut text) = text.strip_suffix(end) else { return false };
+
+    // The parts between the stars have to follow each other in what is left.
+    for part in middle.split('*') {
+        let Some((_, after)) = text.split_once(part) else { return false };
+        text = after;
+    }
+    true
 }
 
 #[cfg(test)]

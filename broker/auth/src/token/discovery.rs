@@ -33,12 +33,11 @@ pub fn key_set_url(issuer: &str, document: &[u8]) -> Result<Url, DiscoveryError>
     if document.issuer != issuer {
         return Err(DiscoveryError::OtherIssuer);
     }
-    let is_safe = |url: &Url| {
-        is_url(url.as_str())
-            && url_problem(url.as_str()).is_none()
-            && (url.scheme() == "https" || issuer.starts_with("http://"))
-    };
-    Url::parse(&document.jwks_uri).ok().filter(is_safe).ok_or(DiscoveryError::KeySetUrl)
+
+    let url = Url::parse(&document.jwks_uri).map_err(|_| DiscoveryError::KeySetUrl)?;
+    let is_valid = is_url(url.as_str()) && url_problem(url.as_str()).is_none();
+    let keeps_tls = url.scheme() == "https" || issuer.starts_with("http://");
+    if is_valid && keeps_tls { Ok(url) } else { Err(DiscoveryError::KeySetUrl) }
 }
 
 #[cfg(test)]

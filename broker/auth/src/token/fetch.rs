@@ -59,7 +59,10 @@ impl fmt::Display for KeySetSource {
 
 /// The URL for messages. Its query is left out, because it may contain a secret.
 fn without_query(url: &Url) -> String {
-    url.as_str().split_once('?').map_or_else(|| url.to_string(), |(start, _)| format!("{start}?…"))
+    match url.as_str().split_once('?') {
+        Some((start, _)) => format!("{start}?…"),
+        None => url.to_string(),
+    }
 }
 
 /// Whether the location is an endpoint and not a file.
@@ -76,11 +79,16 @@ pub fn url_problem(place: &str) -> Option<String> {
     if !url.username().is_empty() || url.password().is_some() {
         return Some("must not contain a user name or password, which would appear in logs".to_owned());
     }
+
     let host = url.host_str().unwrap_or_default();
     let address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
     let loopback = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
-    (url.scheme() == "http" && !loopback)
-        .then(|| format!("must begin with https://, since {host} is not loopback: keys would be fetched without TLS"))
+    if url.scheme() == "http" && !loopback {
+        return Some(format!(
+            "must begin with https://, since {host} is not loopback: keys would be fetched without TLS"
+        ));
+    }
+    None
 }
 
 /// A client for an endpoint of the issuer.
@@ -123,13 +131,15 @@ impl KeySetSource {
             Some(path) => Some(String::from_utf8_lossy(&read_file(path).await?).trim().to_owned()),
             None => None,
         };
+
         let json = match self {
             Self::File(path) => read_file(path).await?,
             Self::Endpoint { url, client } => get(client, url, token).await?,
             Self::Discovery { issuer, url, client } => {
-                let keys = discovery::key_set_url(issuer, &get(client, url, token).await?);
-                get(client, &keys.map_err(|source| KeySetError::Discovery { url: self.to_string(), source })?, None)
-                    .await?
+                let document = get(client, url, token).await?;
+                let keys_url = discovery::key_set_url(issuer, &document)
+                    .map_err(|source| KeySetError::Discovery { url: self.to_string(), source })?;
+                get(client, &keys_url, None).await?
             }
         };
         KeySet::parse(&json).map_err(|source| KeySetError::Unusable { place: self.to_string(), source })
@@ -144,7 +154,10 @@ async fn read_file(path: &Path) -> Result<Vec<u8>, KeySetError> {
 }
 
 async fn get(client: &Client, url: &Url, token: Option<String>) -> Result<Vec<u8>, KeySetError> {
-    let request = token.into_iter().fold(client.get(url.clone()), RequestBuilder::bearer_auth);
+    let mut request = client.get(url.clone());
+    if let Some(token) = token {
+        request = request.bearer_auth(token);
+    }
     read_body(request).await.map_err(|reason| KeySetError::Http { url: without_query(url), reason })
 }
 
@@ -153,6 +166,7 @@ async fn read_body(request: RequestBuilder) -> Result<Vec<u8>, String> {
     if response.status() != reqwest::StatusCode::OK {
         return Err(format!("HTTP status {}", response.status()));
     }
+
     let mut body = Vec::new();
     while let Some(piece) = response.chunk().await.map_err(error_chain)? {
         if body.len() + piece.len() > limits::JWKS_BYTES {
@@ -190,6 +204,7 @@ fn tls_config(authorities: Option<&Path>, needed: bool) -> Result<ClientConfig, 
             return Err(KeySetError::Tls("no CA certificates found on this machine; set ca_file".to_owned()));
         }
     }
+
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| KeySetError::Tls(error.to_string()))?;

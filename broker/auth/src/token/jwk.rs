@@ -12,6 +12,8 @@ use thiserror::Error;
 
 /// Bytes of an RSA modulus: ring supports 2048 to 8192 bits.
 const RSA_MODULUS: std::ops::RangeInclusive<usize> = 256..=1024;
+/// The first byte of an uncompressed point in SEC 1 format.
+const UNCOMPRESSED_POINT: u8 = 4;
 
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum JwksError {
@@ -108,6 +110,7 @@ impl VerificationKey {
         if !self.supports(algorithm) {
             return false;
         }
+
         let verified = match &self.public {
             PublicKey::Rsa { n, e } => {
                 let Some(parameters) = algorithm.rsa() else { return false };
@@ -139,6 +142,7 @@ impl KeySet {
         if set.keys.len() > limits::JWKS_KEYS {
             return Err(JwksError::TooMany);
         }
+
         let keys: Vec<VerificationKey> = set
             .keys
             .into_iter()
@@ -193,16 +197,21 @@ impl Jwk {
         if !signs {
             return None;
         }
+
         // A key for an unsupported algorithm must not be used with another one.
         let only = match self.alg.as_deref() {
             Some(name) => Some(SignatureAlgorithm::parse(name)?),
             None => None,
         };
+
         let public = match (self.kty.as_str(), self.crv.as_deref()) {
             ("RSA", _) => {
                 let n = number(self.n.as_deref()?)?;
                 let e = number(self.e.as_deref()?)?;
-                RSA_MODULUS.contains(&n.len()).then_some(PublicKey::Rsa { n, e })?
+                if !RSA_MODULUS.contains(&n.len()) {
+                    return None;
+                }
+                PublicKey::Rsa { n, e }
             }
             ("EC", Some("P-256")) => PublicKey::P256(point(self.x.as_deref()?, self.y.as_deref()?, 32)?),
             ("EC", Some("P-384")) => PublicKey::P384(point(self.x.as_deref()?, self.y.as_deref()?, 48)?),
@@ -225,5 +234,5 @@ fn octets(text: &str, length: usize) -> Option<Vec<u8>> {
 
 /// An uncompressed point in SEC 1 format. Each verification checks that it is on the curve.
 fn point(x: &str, y: &str, length: usize) -> Option<Vec<u8>> {
-    Some([vec![4], octets(x, length)?, octets(y, length)?].concat())
+    Some([vec![UNCOMPRESSED_POINT], octets(x, length)?, octets(y, length)?].concat())
 }

@@ -56,6 +56,7 @@ impl IssuerKeys {
             cached: ArcSwapOption::empty(),
             attempt_ms: Mutex::default(),
         };
+
         if keys.source.is_file() {
             keys.refresh().await?;
         }
@@ -79,8 +80,13 @@ impl IssuerKeys {
 
     /// For how long the cached keys stay valid (milliseconds), if the last read has failed.
     pub fn time_left_ms(&self) -> Option<i64> {
-        let left = |read_ms: i64| read_ms.saturating_add(self.keep_ms).saturating_sub(self.clock.now_ms()).max(0);
-        self.has_read_failed.load(Ordering::Relaxed).then(|| self.read_ms().map_or(0, left))
+        if !self.has_read_failed.load(Ordering::Relaxed) {
+            return None;
+        }
+
+        let Some(read_ms) = self.read_ms() else { return Some(0) };
+        let expires_ms = read_ms.saturating_add(self.keep_ms);
+        Some(expires_ms.saturating_sub(self.clock.now_ms()).max(0))
     }
 
     fn cached_candidates(&self, id: Option<&str>, algorithm: SignatureAlgorithm) -> Vec<VerificationKey> {
@@ -101,6 +107,7 @@ impl IssuerKeys {
         if recent || !self.cached_candidates(id, algorithm).is_empty() {
             return;
         }
+
         *attempt_ms = Some(now_ms);
         let _ = self.read().await;
     }
@@ -114,6 +121,7 @@ impl IssuerKeys {
     async fn read(&self) -> Result<(), KeySetError> {
         let read = self.source.read(self.token_file.as_deref()).await;
         self.has_read_failed.store(read.is_err(), Ordering::Relaxed);
+
         match read {
             Ok(keys) => {
                 let changed = self.cached.load().as_ref().is_none_or(|cached| cached.keys != keys);

@@ -109,11 +109,13 @@ impl<'a> UnverifiedToken<'a> {
         if claims.contains('.') {
             return Err("the token is not a signed JWT");
         }
+
         let header = BASE64_URL_SAFE_NO_PAD.decode(header).map_err(|_| "the token's header is not base64url")?;
         let header: TokenHeader = serde_json::from_slice(&header).map_err(|_| "the token's header cannot be read")?;
         if header.crit.is_some() {
             return Err("the token has critical extensions, and none are known");
         }
+
         let algorithm =
             SignatureAlgorithm::parse(&header.alg).ok_or("the token's algorithm is not one that is accepted")?;
         let signature =
@@ -158,6 +160,10 @@ impl TokenRules {
             .any(|audience| self.audiences.iter().any(|wanted| wanted == audience))
     }
 
+    fn has_scope(&self, claims: &Map<String, Value>, scope: &str) -> bool {
+        strings(self.claim(claims, &self.scope_claim)).any(|text| text.split(' ').any(|granted| granted == scope))
+    }
+
     /// Finds a claim. Only issuers of `[[issuers]]` may name it by a JSON pointer; `[oauthbearer]` takes all names literally.
     fn claim<'a>(&self, claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
         if self.policy.is_some() { claims::find(claims, name) } else { claims.get(name) }
@@ -172,10 +178,10 @@ impl TokenRules {
             reason,
             needed_scopes: None,
         };
-        let refused = |reason: &'static str| refused_for(reason.into());
         let differs = |reason: &str, claim: &str, expected: &dyn fmt::Debug| {
             refused_for(mismatch(reason, claim, self.claim(claims, claim), expected))
         };
+
         let ends_ms = self.check_times(claims, now_ms).map_err(refused_for)?;
         if !self.has_issuer(claims) {
             return Err(differs("the token is from another issuer", "iss", &self.issuer));
@@ -183,16 +189,15 @@ impl TokenRules {
         if !self.has_audience(claims) {
             return Err(differs("the token is for another audience", &self.audience_claim, &self.audiences));
         }
+
         let reason = "the token does not have the claim that names the principal";
         let name = name.ok_or_else(|| differs(reason, &self.principal_claim, &format_args!("a string")))?;
         let principal = match &self.policy {
             Some(policy) => policy.principal(name, claims).map_err(refused_for)?,
-            None => Principal::from_external(name).map_err(refused)?,
+            None => Principal::from_external(name).map_err(|reason| refused_for(reason.into()))?,
         };
-        let granted = |scope: &String| {
-            strings(self.claim(claims, &self.scope_claim)).any(|text| text.split(' ').any(|granted| granted == scope))
-        };
-        if !self.scopes.iter().all(granted) {
+
+        if !self.scopes.iter().all(|scope| self.has_scope(claims, scope)) {
             return Err(TokenError {
                 needed_scopes: Some(self.scopes.join(" ")),
                 ..differs("the token does not have the scopes that are needed", &self.scope_claim, &self.scopes)
@@ -207,6 +212,7 @@ impl TokenRules {
             mismatch(reason, claim, claims.get(claim), &format_args!("a time {side} {}", now_ms / 1000))
         };
         let latest_ms = now_ms.saturating_add(self.skew_ms);
+
         let ends_ms = date_ms(claims, "exp")?.ok_or("the token has no expiry")?;
         if now_ms >= ends_ms.saturating_add(self.skew_ms) {
             return Err(wrong("the token has expired", "exp", "after"));
@@ -217,20 +223,17 @@ impl TokenRules {
         if date_ms(claims, "iat")?.is_some_and(|issued_ms| issued_ms > latest_ms) {
             return Err(wrong("the token was issued in the future", "iat", "before"));
         }
+
         Ok(if ends_ms > now_ms { ends_ms } else { ends_ms.saturating_add(self.skew_ms) })
     }
 }
 
 /// A claim with a NumericDate, which may have a fraction, in milliseconds since 1970.
 fn date_ms(claims: &Map<String, Value>, name: &str) -> Result<Option<i64>, &'static str> {
-    match claims.get(name) {
-        None => Ok(None),
-        // The conversion saturates.
-        Some(value) => value
-            .as_f64()
-            .map(|seconds| Some((seconds * 1000.0) as i64))
-            .ok_or("the token has a time that is no number"),
-    }
+    let Some(value) = claims.get(name) else { return Ok(None) };
+    let seconds = value.as_f64().ok_or("the token has a time that is no number")?;
+    // The conversion saturates.
+    Ok(Some((seconds * 1000.0) as i64))
 }
 
 #[cfg(test)]

@@ -45,6 +45,7 @@ impl IssuerPolicy {
             let reason = format!("the token's claim {claim} is missing or does not match required_claims");
             return Err(super::mismatch(&reason, claim, claims::find(claims, claim), &self.required.patterns(claim)));
         }
+
         let name = self.mapping.apply(name).ok_or("no rule in principal_mapping_rules matches the token's name")?;
         let principal = Principal::from_external(&format!("{}{name}", self.prefix))?;
         if self.other_prefixes.iter().any(|prefix| principal.name().starts_with(prefix)) {
@@ -53,6 +54,7 @@ impl IssuerPolicy {
         if self.refused_super_users.contains(&principal) {
             return Err("the token's name is in super_users, but not in the issuer's allowed_super_users".into());
         }
+
         let groups = self.groups_claim.as_ref().and_then(|claim| claims::find(claims, claim));
         if claims::strings(groups).count() > MAX_TOKEN_GROUPS {
             return Err(format!("the token has more than {MAX_TOKEN_GROUPS} groups").into());

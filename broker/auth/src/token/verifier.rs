@@ -51,8 +51,11 @@ impl Issuer {
             Some(place) => KeySetSource::open(place, settings.ca_file.as_deref())?,
             None => KeySetSource::discover(&rules.issuer, settings.ca_file.as_deref())?,
         };
-        let [refresh, keep] = [settings.refresh_seconds, settings.keep_seconds].map(Duration::from_secs);
-        Ok(Self { rules, keys: Arc::new(IssuerKeys::open(source, token_file, refresh, keep, clock.clone()).await?) })
+
+        let refresh = Duration::from_secs(settings.refresh_seconds);
+        let keep = Duration::from_secs(settings.keep_seconds);
+        let keys = IssuerKeys::open(source, token_file, refresh, keep, clock.clone()).await?;
+        Ok(Self { rules, keys: Arc::new(keys) })
     }
 }
 
@@ -76,16 +79,19 @@ impl TokenVerifier {
             let opened = Issuer::open(oauthbearer, None, None, &clock).await;
             issuers.push(opened.map_err(|source| InvalidIssuer { section: "oauthbearer".to_owned(), source })?);
         }
+
         for (index, settings) in sections.iter().enumerate() {
             let invalid = |source| InvalidIssuer { section: format!("issuers.{index}"), source };
             let policy = IssuerPolicy::new(settings, sections, super_users).map_err(invalid)?;
-            issuers.push(
-                Issuer::open(&settings.common(), Some(policy), settings.bearer_token_file.clone(), &clock)
-                    .await
-                    .map_err(invalid)?,
-            );
+            let opened =
+                Issuer::open(&settings.common(), Some(policy), settings.bearer_token_file.clone(), &clock).await;
+            issuers.push(opened.map_err(invalid)?);
         }
-        Ok((!issuers.is_empty()).then(|| Arc::new(Self { issuers, clock })))
+
+        if issuers.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(Arc::new(Self { issuers, clock })))
     }
 
     /// The keys of each issuer.
@@ -95,13 +101,19 @@ impl TokenVerifier {
 
     /// When the oldest keys were read, milliseconds since 1970. `None` while the keys of an issuer are missing.
     pub fn keys_read_ms(&self) -> Option<i64> {
-        self.keys().map(|keys| keys.read_ms()).min().flatten()
+        let times: Option<Vec<i64>> = self.keys().map(|keys| keys.read_ms()).collect();
+        times?.into_iter().min()
     }
 
     /// The issuers whose keys cannot be read, each with the time for which the cached ones stay valid (seconds).
     pub fn expiring_keys(&self) -> BTreeMap<String, i64> {
-        let left = |issuer: &Issuer| Some((issuer.rules.issuer.clone(), issuer.keys.time_left_ms()? / 1000));
-        self.issuers.iter().filter_map(left).collect()
+        let mut expiring = BTreeMap::new();
+        for issuer in &self.issuers {
+            if let Some(left_ms) = issuer.keys.time_left_ms() {
+                expiring.insert(issuer.rules.issuer.clone(), left_ms / 1000);
+            }
+        }
+        expiring
     }
 
     pub async fn verify(&self, token: &str) -> Result<TokenIdentity, TokenError> {
@@ -111,6 +123,7 @@ impl TokenVerifier {
             let claims = token.unverified_claims().unwrap_or_default();
             super::mismatch("the token's iss is not a configured issuer", "iss", claims.get("iss"), &configured)
         })?;
+
         let keys = issuer.keys.candidates(token.key_id.as_deref(), token.algorithm).await;
         if keys.is_empty() {
             return Err("no known key of the issuer fits the token".into());
@@ -123,7 +136,11 @@ impl TokenVerifier {
     fn select(&self, token: &UnverifiedToken<'_>) -> Option<&Issuer> {
         let claims = token.unverified_claims().unwrap_or_default();
         let mut named = self.issuers.iter().filter(|issuer| issuer.rules.has_issuer(&claims));
-        let exact = named.clone().find(|issuer| issuer.rules.has_audience(&claims));
-        exact.or_else(|| named.next()).or_else(|| self.issuers.first().filter(|issuer| issuer.rules.policy.is_none()))
+        if let Some(exact) = named.clone().find(|issuer| issuer.rules.has_audience(&claims)) {
+            return Some(exact);
+        }
+
+        let oauthbearer = self.issuers.first().filter(|issuer| issuer.rules.policy.is_none());
+        named.next().or(oauthbearer)
     }
 }

@@ -27,6 +27,7 @@ impl GssapiExchange {
             Ok(verified) => verified,
             Err(TicketError { claimed, reason }) => return refuse(claimed, reason),
         };
+
         let reply = accepted.reply.take();
         let exchange = Self { principal, accepted, has_offered: false };
         match reply {
@@ -38,12 +39,12 @@ impl GssapiExchange {
     pub(super) fn advance(self, message: &[u8]) -> (SaslStep, Option<Self>) {
         let malformed = |reason: String| refuse(Some(self.accepted.client.to_string()), reason);
         if !self.has_offered {
-            return if message.is_empty() {
-                self.offer()
-            } else {
-                malformed("malformed: the message after the broker's reply is not empty".to_owned())
-            };
+            if !message.is_empty() {
+                return malformed("malformed: the message after the broker's reply is not empty".to_owned());
+            }
+            return self.offer();
         }
+
         match self.accepted.context.unwrap(message) {
             // An authorization id may follow. Kafka ignores it, and kafka-python sends the service's name there.
             Ok(choice) if choice.len() >= OFFER.len() && choice[0] == NO_SECURITY_LAYER => {
@@ -56,12 +57,14 @@ impl GssapiExchange {
     }
 
     fn offer(self) -> (SaslStep, Option<Self>) {
-        (SaslStep::Continue(self.accepted.context.wrap(&OFFER).into()), Some(Self { has_offered: true, ..self }))
+        let offer = self.accepted.context.wrap(&OFFER);
+        (SaslStep::Continue(offer.into()), Some(Self { has_offered: true, ..self }))
     }
 }
 
 fn refuse(claimed: Option<String>, reason: String) -> (SaslStep, Option<GssapiExchange>) {
-    (SaslStep::Failed(SaslFailure { claimed, ..SaslFailure::refused(SaslMechanism::Gssapi, "", reason) }), None)
+    let failure = SaslFailure { claimed, ..SaslFailure::refused(SaslMechanism::Gssapi, "", reason) };
+    (SaslStep::Failed(failure), None)
 }
 
 #[cfg(test)]
