@@ -44,6 +44,7 @@ unsafe impl GlobalAlloc for Allocator {
         if is_small(layout.size()) {
             return unsafe { MiMalloc.dealloc(block, layout) };
         }
+
         unsafe { System.dealloc(block, layout) };
         if !HAS_FREED.load(Ordering::Relaxed)
             && let Some(thread) = TRIM_THREAD.get()
@@ -79,16 +80,18 @@ pub(crate) fn start() {
         libc::mallopt(libc::M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES);
         libc::mallopt(libc::M_TRIM_THRESHOLD, TRIM_THRESHOLD_BYTES);
     }
-    let trim = || {
-        loop {
-            thread::park();
-            thread::sleep(TRIM_DELAY);
-            HAS_FREED.store(false, Ordering::Relaxed);
-            trim_if_mostly_free();
-        }
-    };
-    if let Ok(started) = thread::Builder::new().name("trim".to_owned()).spawn(trim) {
+
+    if let Ok(started) = thread::Builder::new().name("trim".to_owned()).spawn(trim_after_frees) {
         _ = TRIM_THREAD.set(started.thread().clone());
+    }
+}
+
+fn trim_after_frees() {
+    loop {
+        thread::park();
+        thread::sleep(TRIM_DELAY);
+        HAS_FREED.store(false, Ordering::Relaxed);
+        trim_if_mostly_free();
     }
 }
 
@@ -98,7 +101,9 @@ fn trim_if_mostly_free() {
     unsafe {
         // mallinfo2 needs glibc 2.33. Above 4 GiB these wrap, which only causes or delays a trim.
         let heap = libc::mallinfo();
-        if heap.fordblks as u32 > heap.uordblks as u32 {
+        let free_bytes = heap.fordblks as u32;
+        let used_bytes = heap.uordblks as u32;
+        if free_bytes > used_bytes {
             libc::malloc_trim(0);
         }
     }

@@ -52,7 +52,9 @@ pub(super) fn run(args: &CheckConfigArgs, output: Output) -> CliResult {
             output.print_line(&checked, &format!("{name} is valid{bucket}."))
         }
         Err(error) => {
-            if let (true, CliError::Config(problems) | CliError::Items(problems)) = (output.is_json(), &error) {
+            if output.is_json()
+                && let CliError::Config(problems) | CliError::Items(problems) = &error
+            {
                 output.print_line(&ConfigCheck { config: name.as_deref(), problems }, "")?;
             }
             Err(error)
@@ -185,6 +187,7 @@ pub(super) async fn check_bucket(url: &str) -> Result<(), String> {
     if is_folder {
         return Ok(());
     }
+
     let (probed, not_deleted) = probe_and_delete(&bucket).await.map_err(|error| error.to_string())?;
     if let Some(warning) = not_deleted {
         eprintln!("warning: {warning}");
@@ -199,14 +202,16 @@ pub(super) async fn check_bucket(url: &str) -> Result<(), String> {
 fn clock_problem(now_ms: i64, store_ms: i64) -> Option<String> {
     let ahead_ms = now_ms.saturating_sub(store_ms);
     let limit_ms = ClusterTiming::default().max_skew_ms;
+    if ahead_ms.unsigned_abs() <= limit_ms {
+        return None;
+    }
+
     let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
-    (ahead_ms.unsigned_abs() > limit_ms).then(|| {
-        format!(
-            "this machine's clock is {} s {direction} the bucket's, but brokers allow a clock skew of at most {} s; set up time synchronization",
-            ahead_ms.unsigned_abs() / 1000,
-            limit_ms / 1000
-        )
-    })
+    Some(format!(
+        "this machine's clock is {} s {direction} the bucket's, but brokers allow a clock skew of at most {} s; set up time synchronization",
+        ahead_ms.unsigned_abs() / 1000,
+        limit_ms / 1000
+    ))
 }
 
 /// Missing files that the config names. Files that this user cannot check are accepted, since the broker may have more

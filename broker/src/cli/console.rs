@@ -17,7 +17,7 @@ use lockgate_common::limits;
 use lockgate_console::guard::{BrowserGuard, BrowserRequest, HttpResponse};
 use lockgate_console::{PageError, PageRequest, PageResponse, ProxyRequest, ROOT, Site};
 use lockgate_monitoring::http;
-use serde_json::json;
+use serde::Serialize;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -35,6 +35,12 @@ pub(super) struct ConsoleArgs {
     link: bool,
 }
 
+/// The command's result with `--json`.
+#[derive(Serialize)]
+struct ConsoleLink<'a> {
+    link: &'a str,
+}
+
 struct Proxy {
     admin: Admin,
     guard: BrowserGuard<()>,
@@ -46,8 +52,12 @@ impl Proxy {
     }
 
     async fn page(&self, request: BrowserRequest, user: Option<()>) -> Result<HttpResponse, PageError> {
-        user.ok_or_else(|| PageError::new(401, "Run lockgate console again, and open the link that it prints."))?;
-        Ok(request.response(self.ask(&ProxyRequest::Page(request.page.clone())).await?))
+        if user.is_none() {
+            return Err(PageError::new(401, "Run lockgate console again, and open the link that it prints."));
+        }
+
+        let page = self.ask(&ProxyRequest::Page(request.page.clone())).await?;
+        Ok(request.response(page))
     }
 }
 
@@ -56,12 +66,14 @@ pub(super) async fn run(args: ConsoleArgs, connection: &ConnectionArgs, output: 
     let cluster = admin.describe_cluster().await.map(|cluster| cluster.cluster_id).unwrap_or_default();
     let proxy =
         Arc::new(Proxy { admin, guard: BrowserGuard::new(Site::Own { tls: false, hosts: Vec::new() }, cluster) });
+
     // A cluster without a console is reported here, and not in the browser.
     let overview = ProxyRequest::Page(PageRequest { is_post: false, path: String::new(), fields: Default::default() });
     let first = proxy.ask(if args.link { &ProxyRequest::LoginLink } else { &overview }).await;
     if let PageResponse::Redirect(link) = first.map_err(|error| CliError::Text(error.message))? {
-        return output.print_line(&json!({"link": link}), &link);
+        return output.print_line(&ConsoleLink { link: &link }, &link);
     }
+
     let listener = TcpListener::bind(args.bind)
         .await
         .map_err(|error| CliError::Text(format!("{} cannot be bound: {error}.", args.bind)))?;
@@ -69,11 +81,14 @@ pub(super) async fn run(args: ConsoleArgs, connection: &ConnectionArgs, output: 
     if !address.ip().is_loopback() {
         eprintln!("lockgate: {address} is not loopback, and pages are sent without encryption");
     }
+
     let host =
         if address.ip().is_unspecified() { format!("localhost:{}", address.port()) } else { address.to_string() };
     let link = format!("http://{host}{ROOT}{}", proxy.guard.login_path(()));
-    output.print_line(&json!({"link": link}), &link)?;
+    output.print_line(&ConsoleLink { link: &link }, &link)?;
     eprintln!("The link works once. Ctrl-C closes the console.");
+
+    // The file that the browser opens is deleted when this variable is dropped.
     let _page = if !args.no_browser && std::io::stdout().is_terminal() { open_browser(&link).ok() } else { None };
     serve(listener, proxy).await
 }
@@ -82,8 +97,10 @@ pub(super) async fn run(args: ConsoleArgs, connection: &ConnectionArgs, output: 
 fn open_browser(link: &str) -> std::io::Result<tempfile::NamedTempFile> {
     let page = tempfile::Builder::new().prefix("lockgate-console-").suffix(".html").tempfile()?;
     std::fs::write(&page, format!("<meta http-equiv=\"refresh\" content=\"0; url={link}\">"))?;
+
     let mut opener = tokio::process::Command::new(if cfg!(target_os = "macos") { "open" } else { "xdg-open" });
-    opener.arg(page.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(|_| page)
+    opener.arg(page.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    Ok(page)
 }
 
 async fn serve(listener: TcpListener, proxy: Arc<Proxy>) -> CliResult {
@@ -93,10 +110,9 @@ async fn serve(listener: TcpListener, proxy: Arc<Proxy>) -> CliResult {
         let (stream, _) = listener.accept().await?;
         let proxy = proxy.clone();
         tokio::spawn(async move {
-            let respond = |request| proxy.guard.serve(request, |request, user| proxy.page(request, user));
             http::serve_requests(
                 stream,
-                respond,
+                |request| proxy.guard.serve(request, |request, user| proxy.page(request, user)),
                 Duration::from_secs(limits::HTTP_HEADER_SECONDS),
                 limits::HTTP_HEADER_BYTES,
                 CancellationToken::new(),

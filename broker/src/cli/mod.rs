@@ -83,17 +83,16 @@ enum ServeCommand {
 
 /// Parses `serve` with the small tree, and everything else with the whole one. So help and errors always come from the whole tree.
 fn parse(args: &[OsString]) -> Result<Cli, clap::Error> {
-    match ServeCli::try_parse_from(args) {
-        Ok(ServeCli { global, command: ServeCommand::Serve(serve) }) => {
-            Ok(Cli { global, command: Command::Serve(serve) })
+    if let Ok(ServeCli { global, command: ServeCommand::Serve(serve) }) = ServeCli::try_parse_from(args) {
+        return Ok(Cli { global, command: Command::Serve(serve) });
+    }
+
+    match command().try_get_matches_from(args) {
+        Ok(matches) => Cli::from_arg_matches(&matches),
+        Err(help) if help.kind() == ErrorKind::DisplayHelp => {
+            Err(help_command().try_get_matches_from(args).err().unwrap_or(help))
         }
-        Err(_) => match command().try_get_matches_from(args) {
-            Ok(matches) => Cli::from_arg_matches(&matches),
-            Err(help) if help.kind() == ErrorKind::DisplayHelp => {
-                Err(help_command().try_get_matches_from(args).err().unwrap_or(help))
-            }
-            Err(error) => Err(error),
-        },
+        Err(error) => Err(error),
     }
 }
 
@@ -139,13 +138,19 @@ pub fn command() -> clap::Command {
         if WITHOUT_CONNECTION.contains(&group.get_name()) {
             group = hide_connection(group);
         }
-        let names: Vec<_> =
-            group.get_subcommands().filter(|one| !one.is_hide_set()).map(|one| one.get_name()).collect();
-        match group.get_about().filter(|_| !names.is_empty()).map(|about| format!("{about}: {}", names.join(", "))) {
-            Some(about) => group.about(about),
-            None => group,
-        }
+        list_subcommands_in_about(group)
     })
+}
+
+fn list_subcommands_in_about(group: clap::Command) -> clap::Command {
+    let Some(about) = group.get_about() else { return group };
+    let names: Vec<_> = group.get_subcommands().filter(|one| !one.is_hide_set()).map(|one| one.get_name()).collect();
+    if names.is_empty() {
+        return group;
+    }
+
+    let about = format!("{about}: {}", names.join(", "));
+    group.about(about)
 }
 
 /// The tree for help and man pages. Only its root lists the connection options, which shells still complete everywhere.

@@ -60,33 +60,28 @@ pub(super) fn run(args: ServeArgs) -> ExitCode {
         Ok(config) => config,
         Err(error) => return refuse_settings(error.to_string()),
     };
+
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     crate::allocator::start();
+
     let buffer = config.log.bucket.then(|| LogBuffer::new(config.log.bucket_bytes_per_minute, Arc::new(SystemClock)));
     let (level, log_output) = match logging::start(&config.log, buffer.clone()) {
         Ok(started) => started,
         Err(error) => return refuse_settings(error.to_string()),
     };
     log_output.print_panics();
+
     let settings = ReloadableSettings { args, running: config.clone(), level };
     let mut uploader = None;
     let is_starting = Cell::new(true);
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| {
-        uploader = buffer.map(|buffer| start_uploader(&config, buffer)).transpose()?;
-        let mut builder = tokio::runtime::Builder::new_multi_thread();
-        if config.worker_threads > 0 {
-            builder.worker_threads(config.worker_threads.into());
+        if let Some(buffer) = buffer {
+            uploader = Some(start_uploader(&config, buffer)?);
         }
-        lockgate_common::ticks::start();
-        let runtime = builder.enable_all().thread_keep_alive(THREAD_KEEP_ALIVE).build();
-        runtime.context("cannot start threads")?.block_on(serve(
-            config,
-            settings,
-            &log_output,
-            uploader.as_ref(),
-            &is_starting,
-        ))
+        let runtime = start_runtime(&config)?;
+        runtime.block_on(serve(config, settings, &log_output, uploader.as_ref(), &is_starting))
     }));
+
     let failure = match &outcome {
         Ok(Ok(())) => None,
         Ok(Err(error)) => {
@@ -95,9 +90,12 @@ pub(super) fn run(args: ServeArgs) -> ExitCode {
         }
         Err(payload) => Some(format!("the broker panicked: {}", panic_text(&**payload))),
     };
-    if let Some(reason) = failure.filter(|_| is_starting.get()) {
+    if let Some(reason) = failure
+        && is_starting.get()
+    {
         start_failure::report(config_file.as_deref(), &reason, false);
     }
+
     if let Some(uploader) = uploader {
         uploader.stop();
     }
@@ -106,6 +104,15 @@ pub(super) fn run(args: ServeArgs) -> ExitCode {
         Ok(Err(_)) => ExitCode::FAILURE,
         Err(payload) => panic::resume_unwind(payload),
     }
+}
+
+fn start_runtime(config: &Config) -> anyhow::Result<tokio::runtime::Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if config.worker_threads > 0 {
+        builder.worker_threads(config.worker_threads.into());
+    }
+    lockgate_common::ticks::start();
+    builder.enable_all().thread_keep_alive(THREAD_KEEP_ALIVE).build().context("cannot start threads")
 }
 
 fn panic_text(payload: &(dyn Any + Send)) -> &str {
@@ -126,8 +133,12 @@ fn connect_uploader(uploader: &LogUploader, server: &Server) {
     let services = server.services();
     let buffer = uploader.buffer().clone();
     services.metrics.observe_logs(move || buffer.observe());
+
     let membership = Arc::downgrade(&services.cluster.membership);
-    uploader.follow_broker_id(move || Some(membership.upgrade()?.id()).filter(|id| *id >= 0));
+    uploader.follow_broker_id(move || {
+        let id = membership.upgrade()?.id();
+        if id >= 0 { Some(id) } else { None }
+    });
 }
 
 /// The config in use, and what is needed to load it again.
@@ -148,6 +159,7 @@ impl ReloadableSettings {
         if let Err(error) = self.level.set(&config.log.level) {
             tracing::error!(%error, "log level cannot be changed");
         }
+
         let mut pending = config::changed_settings(&self.running, &config);
         pending.retain(|name| name != "log.level");
         if pending.is_empty() {
@@ -177,10 +189,13 @@ fn check_file_limit(server: &Server, limit: Option<u64>) {
     if services.config.cluster.url.is_some() {
         return;
     }
+
     let partitions =
         services.cluster.catalog.image().topics.values().map(|topic| topic.partitions.unsigned_abs()).sum::<u32>();
     let needed = files_needed(u64::from(partitions), services.config.limits.connections as u64);
-    if let Some(limit) = limit.filter(|limit| *limit < needed) {
+    if let Some(limit) = limit
+        && limit < needed
+    {
         tracing::warn!(
             limit,
             needed,
@@ -204,12 +219,14 @@ async fn serve(
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
     let mut hangup = signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?;
+
     let (obstacle, obstacles) = watch::channel(None);
     tokio::spawn(systemd::report_start_obstacles(obstacles));
     let components = Components { clock: Arc::new(SystemClock), file_system: Arc::new(RealFs), bucket: None, obstacle };
     let file_limit = raise_file_limit();
     let mut panics = panics::watch();
     systemd::start_watchdog();
+
     let start = async {
         let instance = instance::resolve_auto_settings(&mut config).await?;
         Ok::<_, anyhow::Error>((instance, Server::start(config, components).await?))
@@ -221,11 +238,14 @@ async fn serve(
         _ = terminate.recv() => return Ok(()),
         _ = interrupt.recv() => return Ok(()),
     };
+
     log_output.count_dropped_in(server.services().metrics.unwritten_log_lines.clone());
     if let Some(uploader) = uploader {
         connect_uploader(uploader, &server);
     }
     check_file_limit(&server, file_limit);
+
+    // These three futures run beside the wait for signals, and never end.
     let mut started = Box::pin(async {
         server.started().await;
         is_starting.set(false);
@@ -244,6 +264,7 @@ async fn serve(
         }
     });
     let mut status = Box::pin(systemd::report_status(|| server.not_ready()));
+
     let refused = loop {
         tokio::select! {
             _ = terminate.recv() => break None,
@@ -266,10 +287,12 @@ async fn serve(
         }
     };
     drop((lifecycle, started, status));
+
     if let Some(sentence) = refused {
         server.stop().await?;
         anyhow::bail!("{sentence}");
     }
+
     is_starting.set(false);
     tracing::info!("broker stopping");
     systemd::notify_stopping();
@@ -287,6 +310,7 @@ fn log_start(server: &Server) {
         let client_config = trust.client_properties().map(|path| path.display().to_string());
         tracing::info!(client_config, "first start: created certificate authority and users admin and terraform");
     }
+
     for (name, address) in server.addresses() {
         tracing::info!(listener = &**name, %address, "listener bound");
     }
@@ -294,6 +318,7 @@ fn log_start(server: &Server) {
     if let Some(url) = server.console_url() {
         tracing::info!(url, "console ready");
     }
+
     let url = services.config.cluster.url.as_deref();
     let id = services.cluster.membership.id();
     let version = env!("CARGO_PKG_VERSION");

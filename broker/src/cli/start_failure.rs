@@ -24,6 +24,7 @@ pub(super) fn host_name() -> String {
 pub(super) fn report(config_file: Option<&Path>, reason: &str, is_bad_setting: bool) {
     let setting = |key| unchecked_setting(config_file, std::env::vars_os(), key);
     let Some(url) = setting("cluster.url").and_then(|url| url.parse::<ClusterUrl>().ok()) else { return };
+
     let files = config::load(config_file, std::env::vars_os()).map(|config| config.files().collect());
     let failure = StartFailure {
         time_ms: SystemClock.now_ms(),
@@ -34,6 +35,7 @@ pub(super) fn report(config_file: Option<&Path>, reason: &str, is_bad_setting: b
         is_repeated: false,
         reason: redact(reason, &possible_secrets(std::env::vars_os(), files.unwrap_or_default())),
     };
+
     if let Err(error) = write(&url, failure) {
         tracing::warn!(%error, "reason of the failed start not written to the bucket");
     }
@@ -53,24 +55,40 @@ fn write(url: &ClusterUrl, failure: StartFailure) -> anyhow::Result<()> {
 
 /// Credentials in the environment, and settings for a file that may hold the file's content instead of its path.
 fn possible_secrets(env: impl IntoIterator<Item = (OsString, OsString)>, files: Vec<(String, PathBuf)>) -> Vec<String> {
-    let is_secret = |name: &str| SECRET_NAMES.iter().any(|part| name.contains(part)) && !name.ends_with("_FILE");
-    let variables = env.into_iter().filter(|(name, _)| is_secret(&name.to_string_lossy())).map(|(_, value)| value);
-    let not_paths = files.into_iter().map(|(_, path)| path).filter(|path| path.is_relative() && !path.exists());
-    let values = variables.chain(not_paths.map(PathBuf::into_os_string)).filter_map(|value| value.into_string().ok());
+    let mut values = Vec::new();
+    for (name, value) in env {
+        let name = name.to_string_lossy();
+        if SECRET_NAMES.iter().any(|part| name.contains(part)) && !name.ends_with("_FILE") {
+            values.push(value);
+        }
+    }
+    for (_, path) in files {
+        if path.is_relative() && !path.exists() {
+            values.push(path.into_os_string());
+        }
+    }
+
+    let values = values.into_iter().filter_map(|value| value.into_string().ok());
     values.filter(|value| value.len() >= MIN_SECRET_BYTES).collect()
 }
 
 /// Removes secrets from a reason. It is shown in the output of pipelines, which more people read than a broker's log.
 fn redact(reason: &str, secrets: &[String]) -> String {
-    let mut text = secrets.iter().fold(reason.to_owned(), |text, secret| text.replace(secret, HIDDEN));
+    let mut text = reason.to_owned();
+    for secret in secrets {
+        text = text.replace(secret, HIDDEN);
+    }
+
     if let Some(pem) = text.find("-----BEGIN") {
         text.replace_range(pem.., HIDDEN);
     }
+
     // After its message, a store's response may repeat the request with its signature.
     if let Some(response) = text.find("<Error") {
         let end = text[response..].find("</Message>").map_or(response, |message| response + message);
         text.replace_range(end.., HIDDEN);
     }
+
     text.split_inclusive(char::is_whitespace).map(redact_url).collect()
 }
 
@@ -78,9 +96,15 @@ fn redact(reason: &str, secrets: &[String]) -> String {
 fn redact_url(word: &str) -> String {
     let Some((scheme, rest)) = word.split_once("://") else { return word.to_owned() };
     let (rest, space) = rest.split_at(rest.trim_end().len());
-    let (address, query) =
-        rest.split_once('?').map_or((rest, String::new()), |(address, _)| (address, format!("?{HIDDEN}")));
-    let address = address.rsplit_once('@').map_or_else(|| address.to_owned(), |(_, host)| format!("{HIDDEN}@{host}"));
+
+    let (address, query) = match rest.split_once('?') {
+        Some((address, _)) => (address, format!("?{HIDDEN}")),
+        None => (rest, String::new()),
+    };
+    let address = match address.rsplit_once('@') {
+        Some((_, host)) => format!("{HIDDEN}@{host}"),
+        None => address.to_owned(),
+    };
     format!("{scheme}://{address}{query}{space}")
 }
 

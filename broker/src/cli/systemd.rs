@@ -24,8 +24,10 @@ pub(super) fn notify_ready() {
 
 /// Tells systemd that a reload has begun. [`notify_ready`] has to follow.
 pub(super) fn notify_reloading() {
-    let now = NotifyState::monotonic_usec_now();
-    send(&std::iter::once(NotifyState::Reloading).chain(now.ok()).collect::<Vec<_>>());
+    match NotifyState::monotonic_usec_now() {
+        Ok(now) => send(&[NotifyState::Reloading, now]),
+        Err(_) => send(&[NotifyState::Reloading]),
+    }
 }
 
 pub(super) fn notify_stopping() {

@@ -49,10 +49,12 @@ impl CloudInstance for Ec2Instance {
         if self.read_metadata("spot/instance-action").await?.is_some() {
             return Ok(Some("EC2 is reclaiming the spot instance"));
         }
+
         let target_state = self.read_metadata("autoscaling/target-lifecycle-state").await?;
-        Ok(target_state
-            .filter(|state| state.trim() == "Terminated")
-            .map(|_| "its auto scaling group is terminating it"))
+        if target_state.is_some_and(|state| state.trim() == "Terminated") {
+            return Ok(Some("its auto scaling group is terminating it"));
+        }
+        Ok(None)
     }
 
     async fn report_ready(&self) -> anyhow::Result<()> {
@@ -66,9 +68,10 @@ impl CloudInstance for Ec2Instance {
 
 impl Ec2Instance {
     async fn read_metadata(&self, name: &str) -> anyhow::Result<Option<String>> {
-        let lifetime = ("X-aws-ec2-metadata-token-ttl-seconds", "60");
-        let token = self.http.put(format!("{}/latest/api/token", self.service)).header(lifetime.0, lifetime.1);
-        let token = fetch_text(token).await?.context("the instance's metadata service returned no token")?;
+        let request = self.http.put(format!("{}/latest/api/token", self.service));
+        let token = fetch_text(request.header("X-aws-ec2-metadata-token-ttl-seconds", "60")).await?;
+        let token = token.context("the instance's metadata service returned no token")?;
+
         let request = self.http.get(format!("{}/latest/meta-data/{name}", self.service));
         fetch_text(request.header("X-aws-ec2-metadata-token", token)).await
     }
@@ -93,6 +96,7 @@ impl Ec2Instance {
     /// Returns whether the group waited for the hook.
     async fn try_complete_hook(&self, hook: &str) -> anyhow::Result<bool> {
         let Some(group) = &self.group else { return Ok(true) };
+
         let instance = self.require_metadata("instance-id").await?;
         let region = self.require_metadata("placement/region").await?;
         let endpoint = match &self.scaling {
@@ -108,9 +112,12 @@ impl Ec2Instance {
             ("LifecycleHookName", hook),
         ];
         let url = Url::parse_with_params(&endpoint, parameters)?;
+
+        // This request is only built to be signed. Its headers go into the one that is sent.
         let mut request = HttpRequest::new(HttpRequestBody::empty());
         *request.uri_mut() = url.as_str().parse()?;
         AwsAuthorizer::new(&self.credential().await?, "autoscaling", &region).try_authorize(&mut request, None)?;
+
         let client = http::client(Duration::from_secs(3)).map_err(anyhow::Error::msg)?;
         let response = client.get(url).headers(request.headers().clone()).send().await?;
         let status = response.status();
@@ -125,10 +132,11 @@ impl Ec2Instance {
         const ROLES: &str = "iam/security-credentials/";
         let roles = self.require_metadata(ROLES).await?;
         let role = roles.lines().next().unwrap_or_default();
-        let found: RoleCredentials = serde_json::from_str(&self.require_metadata(&format!("{ROLES}{role}")).await?)
-            .map_err(|error| {
-                anyhow::anyhow!("the credentials of the role {role} are malformed at column {}", error.column())
-            })?;
+
+        let json = self.require_metadata(&format!("{ROLES}{role}")).await?;
+        let found: RoleCredentials = serde_json::from_str(&json).map_err(|error| {
+            anyhow::anyhow!("the credentials of the role {role} are malformed at column {}", error.column())
+        })?;
         let RoleCredentials { access_key_id, secret_access_key, token } = found;
         Ok(AwsCredential { key_id: access_key_id, secret_key: secret_access_key, token: Some(token) })
     }

@@ -74,10 +74,11 @@ impl CloudInstance for AzureInstance {
         if start_requests.is_empty() {
             return Ok(());
         }
+
         let approval = serde_json::to_string(&EventApproval { start_requests })?;
-        fetch_text(self.with_header(self.http.post(format!("{}{EVENTS}", self.service))).body(approval))
-            .await
-            .map(|_| ())
+        let request = self.http.post(format!("{}{EVENTS}", self.service));
+        fetch_text(self.with_header(request).body(approval)).await?;
+        Ok(())
     }
 }
 

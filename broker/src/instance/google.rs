@@ -21,7 +21,8 @@ impl CloudInstance for GoogleInstance {
     }
 
     async fn termination_reason(&self) -> anyhow::Result<Option<&'static str>> {
-        Ok((self.get("preempted").await?.trim() == "TRUE").then_some("Google is preempting the spot instance"))
+        let is_preempted = self.get("preempted").await?.trim() == "TRUE";
+        Ok(is_preempted.then_some("Google is preempting the spot instance"))
     }
 }
 

@@ -27,6 +27,8 @@ const NOTICE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(240);
 /// Delay before a failed report to the cloud is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// All three clouds have their metadata service at this address.
+const METADATA_HOST: &str = "169.254.169.254";
 /// For each IP version, an address to bind and an address for documentation (RFC 5737, RFC 3849), to which the default route leads.
 const ROUTE_PROBES: [(&str, &str); 2] = [("0.0.0.0:0", "192.0.2.1:9"), ("[::]:0", "[2001:db8::1]:9")];
 
@@ -59,6 +61,7 @@ pub async fn resolve_auto_settings(config: &mut Config) -> anyhow::Result<Option
     }
     let cluster = &mut config.cluster;
     resolve_address(&mut cluster.advertised, cluster.bind).context("`cluster.advertised` is \"auto\"")?;
+
     if cluster.zone != AUTO && cluster.auto_scaling_group.is_none() {
         return Ok(None);
     }
@@ -73,10 +76,11 @@ pub async fn resolve_auto_settings(config: &mut Config) -> anyhow::Result<Option
 /// The instance of the cloud that has the cluster's bucket.
 fn instance_of(cluster: &ClusterSettings) -> anyhow::Result<Arc<dyn CloudInstance>> {
     let http = http::metadata_client().map_err(anyhow::Error::msg)?;
-    let at = |variable: &str| {
-        let named = std::env::var(variable).ok().filter(|place| !place.is_empty());
-        endpoint(named.as_deref().unwrap_or("169.254.169.254"))
+    let at = |variable: &str| match std::env::var(variable) {
+        Ok(place) if !place.is_empty() => endpoint(&place),
+        _ => endpoint(METADATA_HOST),
     };
+
     Ok(match cluster.url.as_deref().and_then(|url| url.split_once("://")) {
         Some(("s3", _)) => {
             let scaling = std::env::var("AWS_ENDPOINT_URL_AUTO_SCALING").ok();
@@ -108,6 +112,7 @@ fn own_address(bind: SocketAddr) -> io::Result<IpAddr> {
     if !bind.ip().is_unspecified() {
         return Ok(bind.ip());
     }
+
     // Connecting a UDP socket sends nothing. The kernel only selects the route and its source address.
     let source_address_to = |(any, far): (&str, &str)| {
         let socket = UdpSocket::bind(any)?;
@@ -138,6 +143,7 @@ pub async fn run_lifecycle(
         reason = wait_for_termination_notice(instance) => reason,
         never = report_ready => match never {},
     };
+
     tracing::info!(reason, "instance termination announced: handing over shards");
     hand_over.await;
     retry_until_ok(|| instance.allow_termination()).await;

@@ -14,7 +14,15 @@ const TAKEOVER_TEXTS: [&str; 4] =
     ["error=Fenced", "Closed(Fenced)", "detected newer DB client", "failed to flush WAL [wal_id="];
 
 /// Limits messages by their file and line.
-struct LibraryLog(LogLimiter<(Option<&'static str>, Option<u32>, bool)>);
+struct LibraryLog(LogLimiter<Place>);
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Place {
+    file: Option<&'static str>,
+    line: Option<u32>,
+    /// Takeovers are limited apart from other messages, so that they do not suppress a real error from the same place.
+    is_takeover: bool,
+}
 
 /// Starts to forward the libraries' messages. It can be called only once.
 pub(super) fn forward() -> Result<(), SetLoggerError> {
@@ -32,19 +40,23 @@ impl Log for LibraryLog {
 
     fn log(&self, record: &Record<'_>) {
         let text = record.args().to_string();
-        // Takeovers are limited apart from other messages, so that they do not suppress a real error from the same place.
         let is_takeover = TAKEOVER_TEXTS.iter().any(|part| text.contains(part));
-        let place = (record.file_static(), record.line(), is_takeover);
+        let place = Place { file: record.file_static(), line: record.line(), is_takeover };
         let Some(suppressed) = self.0.admit(place, Instant::now()) else { return };
+
         let one_line = text.chars().map(|character| if character.is_control() { ' ' } else { character });
         let text: String = one_line.take(LIBRARY_MESSAGE_CHARACTERS).collect();
+
         let module = record.target();
-        match (module.starts_with("slatedb"), record.level()) {
-            (true, _) if is_takeover => tracing::debug!(target: "slatedb", module, suppressed, "{text}"),
-            (true, Level::Error) => tracing::error!(target: "slatedb", module, suppressed, "{text}"),
-            (true, _) => tracing::warn!(target: "slatedb", module, suppressed, "{text}"),
+        if !module.starts_with("slatedb") {
             // These are about the input of clients, such as handshakes and schemas, which get an error themselves.
-            (false, _) => tracing::debug!(target: "libraries", module, suppressed, "{text}"),
+            tracing::debug!(target: "libraries", module, suppressed, "{text}");
+        } else if is_takeover {
+            tracing::debug!(target: "slatedb", module, suppressed, "{text}");
+        } else if record.level() == Level::Error {
+            tracing::error!(target: "slatedb", module, suppressed, "{text}");
+        } else {
+            tracing::warn!(target: "slatedb", module, suppressed, "{text}");
         }
     }
 

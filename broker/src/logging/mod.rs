@@ -13,7 +13,6 @@ use std::{panic, thread};
 use lockgate_config::{LogFormat, LogSettings};
 use lockgate_monitoring::logs::{AUDIT_TARGET, LogBuffer, LogLayer};
 use lockgate_monitoring::metrics::Counter;
-use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
@@ -96,6 +95,7 @@ fn filter(level: &str, keeps_audit: bool) -> Result<EnvFilter, LoggingError> {
     if keeps_audit && !level.contains(AUDIT_TARGET) {
         directives.push(format!("{AUDIT_TARGET}=info"));
     }
+
     // Spans cost time and change the form of log lines, so they come only with debug messages.
     if ["debug", "trace"].iter().any(|name| level.to_lowercase().contains(name)) {
         directives.insert(0, "lockgate::span=debug".to_owned());
@@ -103,8 +103,10 @@ fn filter(level: &str, keeps_audit: bool) -> Result<EnvFilter, LoggingError> {
         // It logs each retry of each request. The message "bucket requests failed" sums them up.
         directives.push("object_store::client::retry=off".to_owned());
     }
-    let refuse = |error: ParseError| LoggingError::Filter { level: level.to_owned(), reason: error.to_string() };
-    EnvFilter::builder().parse(directives.join(",")).map_err(refuse)
+
+    EnvFilter::builder()
+        .parse(directives.join(","))
+        .map_err(|error| LoggingError::Filter { level: level.to_owned(), reason: error.to_string() })
 }
 
 type Subscriber = Box<dyn tracing::Subscriber + Send + Sync>;
@@ -121,6 +123,7 @@ where
     let keeps_audit = buffer.is_some();
     let builder = tracing_subscriber::fmt().with_env_filter(filter(&settings.level, keeps_audit)?);
     let builder = builder.with_writer(writer).with_ansi(colours);
+
     let (subscriber, reload): (_, ReloadFilter) = match settings.format {
         LogFormat::Text => {
             let builder = builder.with_filter_reloading();

@@ -59,14 +59,18 @@ impl LogOutput {
             state.dropped.inc();
             return;
         }
+
         state.pending.push(line.to_vec());
         state.bytes += line.len();
         state.accepted += 1;
         self.line_added.notify_one();
+
         if !state.is_stalled {
             let number = state.accepted;
             self.lines_written.wait_while_for(&mut state, |state| state.finished < number, LINE_WAIT);
-            state.is_stalled |= state.finished < number;
+            if state.finished < number {
+                state.is_stalled = true;
+            }
         }
     }
 
@@ -76,9 +80,11 @@ impl LogOutput {
             self.line_added.wait_while(&mut state, |state| state.pending.is_empty());
             let lines = std::mem::take(&mut state.pending);
             drop(state);
+
             // Each line is a write of its own, because a pipe may mix a large one with those of other processes.
             for line in lines {
                 let written = target.write_all(&line);
+
                 let mut state = self.state.lock();
                 if written.is_err() {
                     state.dropped.inc();

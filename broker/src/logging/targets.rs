@@ -75,12 +75,20 @@ pub(super) fn directives(filter: &str) -> Vec<String> {
 
 /// Replaces the longest target that the directive starts with.
 fn rewrite(directive: &str, moved: &[(&str, &str)]) -> Vec<String> {
-    let continues_name = |next: char| next.is_alphanumeric() || next == '_';
-    let after = |target| directive.trim_start().strip_prefix(target).filter(|rest| !rest.starts_with(continues_name));
-    let Some(rest) = moved.iter().filter_map(|(target, _)| after(*target)).min_by_key(|rest| rest.len()) else {
+    let rests = moved.iter().filter_map(|(target, _)| after_target(directive, target));
+    let Some(rest) = rests.min_by_key(|rest| rest.len()) else {
         return vec![directive.to_owned()];
     };
-    moved.iter().filter(|(target, _)| after(*target) == Some(rest)).map(|(_, path)| format!("{path}{rest}")).collect()
+
+    let longest = moved.iter().filter(|(target, _)| after_target(directive, target) == Some(rest));
+    longest.map(|(_, path)| format!("{path}{rest}")).collect()
+}
+
+/// The rest of a directive that starts with the target. `lockgate::log` does not match `lockgate::logging`.
+fn after_target<'a>(directive: &'a str, target: &str) -> Option<&'a str> {
+    let rest = directive.trim_start().strip_prefix(target)?;
+    let continues_name = rest.starts_with(|next: char| next.is_alphanumeric() || next == '_');
+    if continues_name { None } else { Some(rest) }
 }
 
 #[cfg(test)]

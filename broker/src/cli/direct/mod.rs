@@ -140,10 +140,12 @@ impl BucketAccess for DirectAccess {
         Box::pin(async move {
             let from = open_points(&transfer.from).await?;
             let (to, transfers) = open_target(to, transfer).await?;
+
             let id = transfer.id.as_deref();
             let now_ms = SystemClock.now_ms();
             let restoring = backup::restore(&from, id, &to, options, now_ms, &transfers);
             let report = warn_of_refusal(&transfers, restoring).await.map_err(failed)?;
+
             if !options.dry_run && !report.repeated {
                 let resource = format!("RestorePoint:{}", report.point.id);
                 if let Err(error) = audit_direct_change(to, now_ms, "RestoreCluster", resource).await {

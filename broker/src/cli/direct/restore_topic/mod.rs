@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use lockgate_cli::{CliError, CliResult};
 use lockgate_client::Admin;
 use lockgate_client::transfer::{RestoredPartition, TopicRestore, TopicRestoreReport};
-use lockgate_cluster::backup::{PointStore, PointTopic};
+use lockgate_cluster::backup::{PointStore, PointTopic, SourcePartition};
 use lockgate_store_bucket::RestorePoint;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -64,21 +64,7 @@ pub(super) async fn run(restore: &TopicRestore) -> CliResult<TopicRestoreReport>
     if !restore.dry_run {
         eprintln!("Restoring {} from the point {} into {}.", restore.topic, point.id, restore.new_topic);
         let target = TargetTopic::open(restore, marker).await?;
-        let waiting = Mutex::new(readable.into_iter());
-        let mut workers = Vec::new();
-        for _ in 0..(restore.transfer.memory_mib / PARTITION_MIB).min(MAX_PARALLEL_PARTITIONS) {
-            workers.push(async {
-                // A connection carries one request at a time.
-                let admin = Admin::new(restore.admin.profile().clone());
-                loop {
-                    let Some((partition, report)) = waiting.lock().next() else { break };
-                    if let Err(error) = PartitionRestore::new(&admin, &target, &partition, report).run(&source).await {
-                        report.error = Some(error.to_string());
-                    }
-                }
-            });
-        }
-        join_all(workers).await;
+        restore_partitions(&target, &source, readable).await;
     }
 
     Ok(TopicRestoreReport {
@@ -90,10 +76,36 @@ pub(super) async fn run(restore: &TopicRestore) -> CliResult<TopicRestoreReport>
     })
 }
 
+/// Restores as many partitions at a time as the memory allows. Each one's result goes into its report.
+async fn restore_partitions(
+    target: &TargetTopic<'_>,
+    source: &PointTopic,
+    partitions: Vec<(SourcePartition, &mut RestoredPartition)>,
+) {
+    let restore = target.restore;
+    let waiting = Mutex::new(partitions.into_iter());
+
+    let mut workers = Vec::new();
+    for _ in 0..(restore.transfer.memory_mib / PARTITION_MIB).min(MAX_PARALLEL_PARTITIONS) {
+        workers.push(async {
+            // A connection carries one request at a time.
+            let admin = Admin::new(restore.admin.profile().clone());
+            loop {
+                let Some((partition, report)) = waiting.lock().next() else { break };
+                if let Err(error) = PartitionRestore::new(&admin, target, &partition, report).run(source).await {
+                    report.error = Some(error.to_string());
+                }
+            }
+        });
+    }
+    join_all(workers).await;
+}
+
 /// A repeated command continues with the point that it began with, although there may be newer ones by now.
 async fn choose_point(restore: &TopicRestore, from: &PointStore, marker: Option<Marker>) -> CliResult<RestorePoint> {
     let id = restore.transfer.id.as_deref();
     let Some(marker) = marker else { return from.choose(id).await.map_err(failed) };
+
     let mut points = from.read_valid().await.map_err(failed)?.into_iter();
     while let Some(point) = points.next() {
         if marker.is_of(&point, &restore.topic) && id.is_none_or(|id| id == point.id) {

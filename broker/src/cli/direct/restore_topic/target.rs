@@ -1,4 +1,4 @@
-//! The topic that a restore creates, and how a later run knows it again.
+//! The topic that a restore creates, and how a later run recognizes it.
 
 use std::collections::BTreeMap;
 
@@ -110,7 +110,8 @@ impl<'a> TargetTopic<'a> {
         Ok(Self { restore, producer_id: marker.producer_id, batch_bytes, max_message_bytes: Mutex::new(max_bytes) })
     }
 
-    /// Raises the topic's limit if a batch needs that. The original's does not tell: it may have been higher once.
+    /// Raises the topic's `max.message.bytes` if a batch needs that.
+    /// Copying the original topic's limit would not be enough, because it may have been higher once.
     pub(super) async fn allow_batch(&self, bytes: usize) -> CliResult {
         let mut limit = self.max_message_bytes.lock().await;
         if bytes <= *limit {
