@@ -73,18 +73,16 @@ impl Authentication {
     pub(super) fn new(info: &ConnectionInfo, certificate: Option<&[u8]>, services: &Services) -> Self {
         let unauthenticated =
             Self { session: None, mechanism: None, expires: None, exchange: None, last_reauthentication: None };
-        match &info.sasl {
-            Some(_) => Self { exchange: SaslExchange::start(info, services), ..unauthenticated },
-            None => {
-                let proof =
-                    certificate.and_then(|certificate| Proof::of_certificate(certificate, info.is_revoked.clone()));
-                let principal = match proof {
-                    Some(proof) => info.principal.clone().with_proof(proof),
-                    None => info.principal.clone(),
-                };
-                Self { session: Some(new_session(info, principal)), ..unauthenticated }
-            }
+        if info.sasl.is_some() {
+            return Self { exchange: SaslExchange::start(info, services), ..unauthenticated };
         }
+
+        let proof = certificate.and_then(|certificate| Proof::of_certificate(certificate, info.is_revoked.clone()));
+        let principal = match proof {
+            Some(proof) => info.principal.clone().with_proof(proof),
+            None => info.principal.clone(),
+        };
+        Self { session: Some(new_session(info, principal)), ..unauthenticated }
     }
 
     pub(super) fn session(&self) -> Option<&Arc<Session>> {
@@ -124,6 +122,7 @@ impl Authentication {
             exchange.has_bare_tokens = true;
             return Ok(self.bare_token(&frame, info, services).await);
         }
+
         let request = EncodedRequest::parse(frame)?;
         if request.api.handler != Handler::Authentication {
             return Err(ProtocolError::NotAuthenticated(request.api.key));
@@ -147,6 +146,7 @@ impl Authentication {
         if info.sasl.is_none() || is_too_early {
             return Ok(respond_after_authentication(request, services)?.into());
         }
+
         self.last_reauthentication = Some(Instant::now());
         self.exchange = SaslExchange::start(info, services);
         self.handshake(request, info, services)
@@ -161,9 +161,11 @@ impl Authentication {
         let Some(exchange) = &mut self.exchange else {
             return Ok(respond_after_authentication(request, services)?.into());
         };
+
         let handshake: SaslHandshakeRequest = request.decode()?;
         let mechanisms = exchange.sasl.mechanisms().map(StrBytes::from_static_str).collect();
         let mut response = SaslHandshakeResponse::default().with_mechanisms(mechanisms);
+
         let mut failed = false;
         match exchange.sasl.handshake(&handshake.mechanism) {
             Ok(()) => exchange.has_bare_tokens = request.version == 0,
@@ -178,6 +180,7 @@ impl Authentication {
                 failed = true;
             }
         }
+
         let response = encode(&response, request.version, request.correlation_id)?;
         Ok(AuthenticationResponse { response, failed })
     }
@@ -191,13 +194,17 @@ impl Authentication {
         if self.exchange.is_none() {
             return Ok(respond_after_authentication(request, services)?.into());
         }
+
         let message: SaslAuthenticateRequest = request.decode()?;
         let response = SaslAuthenticateResponse::default();
         let (response, failed) = match self.authenticate(&message.auth_bytes, info, services).await {
             TokenResult::Continue(bytes) => (response.with_auth_bytes(bytes), false),
             TokenResult::Authenticated(bytes, lifetime) => {
                 // Version 0 has no session lifetime. Such clients are disconnected when the session expires, as in Kafka.
-                let lifetime = lifetime.filter(|_| request.version >= 1).map_or(0, |lifetime| lifetime.as_millis());
+                let lifetime = match lifetime {
+                    Some(lifetime) if request.version >= 1 => lifetime.as_millis(),
+                    _ => 0,
+                };
                 (response.with_auth_bytes(bytes).with_session_lifetime_ms(lifetime as i64), false)
             }
             TokenResult::Failed(failure) => {
@@ -205,6 +212,7 @@ impl Authentication {
                 (response.with_error_code(failure.error.code()).with_error_message(message), true)
             }
         };
+
         let response = encode(&response, request.version, request.correlation_id)?;
         Ok(AuthenticationResponse { response, failed })
     }
@@ -234,6 +242,7 @@ impl Authentication {
             Some(before) if mechanism.is_some_and(|now| now != before) => SaslStep::Failed(other_mechanism(before)),
             _ => exchange.sasl.authenticate(message).await,
         };
+
         let failure = match step {
             SaslStep::Continue(bytes) => return TokenResult::Continue(bytes),
             SaslStep::Rejected { challenge, failure } => {
@@ -255,6 +264,7 @@ impl Authentication {
             },
             SaslStep::Failed(failure) => failure,
         };
+
         audit_failure(&failure, info, services);
         tokio::time::sleep(FAILURE_DELAY).await;
         TokenResult::Failed(failure)
@@ -293,10 +303,17 @@ pub(super) fn respond_after_authentication(
 
 /// How long a session may last: until its credential expires, and at most `connections_max_reauth_ms`.
 fn session_lifetime(ends_ms: Option<i64>, services: &Services) -> Option<Duration> {
-    let left = |ends_ms: i64| ends_ms.saturating_sub(services.clock.now_ms()).max(1) as u64;
-    let max = Some(services.config.connections_max_reauth_ms).filter(|max| *max > 0);
-    let shortest = ends_ms.map(left).into_iter().chain(max).min();
-    shortest.map(|ms| Duration::from_millis(ms).min(limits::SESSION))
+    let max_ms = services.config.connections_max_reauth_ms;
+    let has_max = max_ms > 0;
+    let lifetime_ms = match ends_ms {
+        Some(ends_ms) => {
+            let left_ms = ends_ms.saturating_sub(services.clock.now_ms()).max(1) as u64;
+            if has_max { left_ms.min(max_ms) } else { left_ms }
+        }
+        None if has_max => max_ms,
+        None => return None,
+    };
+    Some(Duration::from_millis(lifetime_ms).min(limits::SESSION))
 }
 
 fn other_mechanism(before: SaslMechanism) -> SaslFailure {

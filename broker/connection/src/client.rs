@@ -6,7 +6,7 @@ use lockgate_protocol::api_versions::client_software;
 
 use super::Connection;
 
-/// A client id can have 32 KiB.
+/// Names are cut at this length, because a client id can have 32 KiB.
 const NAME_CHARACTERS: usize = 128;
 
 impl<T> Connection<T> {
@@ -16,6 +16,7 @@ impl<T> Connection<T> {
         if self.is_identified && software.is_none() {
             return;
         }
+
         self.is_identified = true;
         self.services.clients.registry.remove(&self.client, self.id, true);
         self.client.client_id = printable(request.client_id.as_deref().unwrap_or_default(), NAME_CHARACTERS);

@@ -43,24 +43,24 @@ impl<T: Transport> Connection<T> {
     /// When the connection is closed unless something happens before, and the reason.
     fn deadline(&self) -> Option<(Instant, &'static str)> {
         if let Some(at) = self.stop_deadline {
-            return Some((
-                at,
-                if self.services.stopping.is_cancelled() {
-                    "the broker is shutting down"
-                } else {
-                    "an administrator has closed it"
-                },
-            ));
+            let reason = if self.services.stopping.is_cancelled() {
+                "the broker is shutting down"
+            } else {
+                "an administrator has closed it"
+            };
+            return Some((at, reason));
         }
         if let Some(deadline) = self.authentication.deadline() {
             return Some((deadline, AUTHENTICATION_TIMEOUT));
         }
+
         if self.muted_until.is_some() {
             return None;
         }
         if let Some(started) = self.frame_started {
             return Some((started + self.frame_timeout(), "timed out reading a request"));
         }
+
         let idle = idle_deadline(self.last_activity, self.services.config.limits.idle_seconds)?;
         // A connection that waits for a response is not idle.
         if self.pending.is_empty() { Some((idle, IDLE_TIMEOUT)) } else { None }
@@ -89,7 +89,9 @@ impl<T: Transport> Connection<T> {
     fn unmute(&mut self, now: Instant) {
         self.muted_until = None;
         self.last_activity = now;
-        self.frame_started = self.frame_started.map(|_| now);
+        if self.frame_started.is_some() {
+            self.frame_started = Some(now);
+        }
     }
 }
 

@@ -9,6 +9,11 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::memory_budget::{AddressBudget, MemoryShare};
 
+/// Each frame begins with its length, which does not count these bytes.
+const LENGTH_BYTES: usize = 4;
+/// The first bytes of a TLS handshake: its record type and the major version.
+const TLS_HANDSHAKE_START: [u8; 2] = [0x16, 0x03];
+
 #[derive(Debug, Error)]
 pub(super) enum FrameError {
     #[error("a request of {size} bytes exceeds the limit of {}{}", limit.bytes, limit.origin())]
@@ -66,13 +71,13 @@ impl FrameReader {
 
     /// The first `length` bytes of the frame that is being received, when they are there.
     pub(super) fn first_bytes(&self, length: usize) -> Option<Bytes> {
-        self.buffer.get(4..4 + length).map(Bytes::copy_from_slice)
+        self.buffer.get(LENGTH_BYTES..LENGTH_BYTES + length).map(Bytes::copy_from_slice)
     }
 
     /// Discards the frame of `size` bytes that is being received.
     pub(super) fn discard_frame(&mut self, size: usize) {
         self.discarded = 0;
-        self.to_discard = 4 + size;
+        self.to_discard = LENGTH_BYTES + size;
         self.discard_received();
     }
 
@@ -91,10 +96,11 @@ impl FrameReader {
     /// Takes the next frame (without its length) if it has arrived completely.
     pub(super) fn next_frame(&mut self, limit: FrameLimit) -> Result<Option<RequestFrame>, FrameError> {
         let Some(size) = self.frame_size(limit)? else { return Ok(None) };
-        if self.buffer.len() < 4 + size {
+        if self.buffer.len() < LENGTH_BYTES + size {
             return Ok(None);
         }
-        self.buffer.advance(4);
+
+        self.buffer.advance(LENGTH_BYTES);
         let bytes = self.buffer.split_to(size).freeze();
         if size > limits::RECEIVE_BUFFER_LARGE && self.buffer.len() < limits::RECEIVE_BUFFER_LARGE {
             // The next frame gets a new buffer, because this one would keep the memory of the large frame.
@@ -120,7 +126,7 @@ impl FrameReader {
     /// Missing bytes of the frame that is being received. 0 before its length is there.
     pub(super) fn missing_bytes(&self, limit: FrameLimit) -> usize {
         match self.frame_size(limit) {
-            Ok(Some(size)) => (4 + size).saturating_sub(self.buffer.len()),
+            Ok(Some(size)) => (LENGTH_BYTES + size).saturating_sub(self.buffer.len()),
             _ => 0,
         }
     }
@@ -131,6 +137,7 @@ impl FrameReader {
         let received = self.buffer.len();
         // The buffer at most doubles, so that memory follows the received bytes and not the claimed length.
         let space = if missing > self.read_size { missing.min(self.read_size.max(received)) } else { self.read_size };
+
         // Unauthenticated clients do not use the budget. Their frame limit is small enough.
         if limit.is_authenticated && (missing > limits::RECEIVE_BUFFER_SMALL || self.memory.is_some()) {
             let share = self.memory.get_or_insert_default();
@@ -138,35 +145,42 @@ impl FrameReader {
             self.budget.increase(share, received + space.min(missing)).await;
             self.waits_for_memory = false;
         }
-        if self.buffer.is_empty()
-            && self.read_size == limits::RECEIVE_BUFFER_SMALL
-            && self.buffer.capacity() > space * 4
-        {
-            // An idle connection releases its large buffer.
-            self.buffer = BytesMut::new();
-        }
-        let needed = if missing > self.read_size { 0 } else { missing };
-        if self.buffer.capacity() - self.buffer.len() < needed.max(limits::RECEIVE_BUFFER_SMALL) {
-            self.buffer.reserve(space);
-        }
+
+        self.prepare_buffer(missing, space);
         let free = self.buffer.capacity() - self.buffer.len();
         let count = source.read_buf(&mut self.buffer).await?;
+
         // Reads get larger when one fills the buffer, and smaller again after a small request.
         if count == free && limit.is_authenticated {
             self.read_size = limits::RECEIVE_BUFFER_LARGE;
         } else if count < limits::RECEIVE_BUFFER_SMALL / 2 && missing == 0 {
             self.read_size = limits::RECEIVE_BUFFER_SMALL;
         }
+
         self.discard_received();
         Ok(count)
     }
 
+    /// Reserves `space` bytes if the buffer has too little room for the next read of a frame that lacks `missing` bytes.
+    fn prepare_buffer(&mut self, missing: usize, space: usize) {
+        let is_idle = self.buffer.is_empty() && self.read_size == limits::RECEIVE_BUFFER_SMALL;
+        if is_idle && self.buffer.capacity() > space * 4 {
+            // An idle connection releases its large buffer.
+            self.buffer = BytesMut::new();
+        }
+
+        let needed = if missing > self.read_size { 0 } else { missing };
+        if self.buffer.capacity() - self.buffer.len() < needed.max(limits::RECEIVE_BUFFER_SMALL) {
+            self.buffer.reserve(space);
+        }
+    }
+
     fn frame_size(&self, limit: FrameLimit) -> Result<Option<usize>, FrameError> {
-        let Some(head) = self.buffer.first_chunk::<4>() else { return Ok(None) };
+        let Some(head) = self.buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
         let size = i32::from_be_bytes(*head);
         match usize::try_from(size) {
             Ok(size) if size <= limit.bytes => Ok(Some(size)),
-            _ if head.starts_with(&[0x16, 0x03]) => {
+            _ if head.starts_with(&TLS_HANDSHAKE_START) => {
                 Err(FrameError::NotKafka(": they look like TLS, but this listener has no TLS"))
             }
             _ if head.iter().all(|byte| byte.is_ascii_graphic() || *byte == b' ') => {

@@ -75,7 +75,8 @@ pub struct ConnectionSlot {
     pub holding: Holding,
     /// Set if the connection was accepted beyond a limit. It then stays only if its principal has at most this many connections.
     pub most_held: Option<u64>,
-    /// It came through one address for all brokers, and its TLS server name selects none of them. Cleared when that is reported.
+    /// The connection came through one address for all brokers, and its TLS server name selects none of them. The flag
+    /// is cleared when that has been reported.
     pub names_no_broker: bool,
 }
 
@@ -109,6 +110,7 @@ pub async fn serve(
     // Checking a token takes a lock, so each connection has a token of its own.
     let mut connection = Connection::new(transport, info, services, memory, stop.child_token());
     let span = tracing::debug_span!(target: "lockgate::span", "connection", %host, listener = &*listener);
+
     match connection.run().instrument(span).await {
         Ok(()) => tracing::debug!(%host, listener = &*listener, "connection ended"),
         Err(CloseReason::Io(error)) => tracing::debug!(%host, listener = &*listener, %error, "connection lost"),
@@ -129,6 +131,7 @@ pub async fn serve(
             }
         }
     }
+
     // The connection's requests are cancelled before its share sessions are closed, so that they acquire no more records.
     connection.pending.clear();
     connection.services.share.close_sessions(&*connection.services, connection.id);
@@ -136,7 +139,7 @@ pub async fn serve(
 
 struct Connection<T> {
     id: ConnectionId,
-    /// Its principal is empty before the authentication, and for the console's connections.
+    /// Who the client is. The principal is empty before the authentication, and for the console's connections.
     client: ClientName,
     is_identified: bool,
     activity: Arc<ClientActivity>,
@@ -210,36 +213,38 @@ impl<T: Transport> Connection<T> {
     async fn run(&mut self) -> Result<(), CloseReason> {
         let _open = self.traffic.open();
         self.count_for_principal()?;
+
         let stop = self.stop.clone();
         let mut stopped = pin!(stop.cancelled());
         // Resetting a timer costs more than a read, and every request moves a deadline. So the timer is only reset to earlier
         // deadlines, and sometimes fires too early.
         let mut timer = pin!(sleep_until(Instant::now() + IDLE_TIMER_INTERVAL));
+
         loop {
             while self.start_next_request().await? {
                 self.check_authentication_deadline()?;
             }
+
             if self.stop_deadline.is_none() && stop.is_cancelled() {
                 self.stop_deadline = Some(Instant::now() + STOP_TIMEOUT);
             }
             if self.stop_deadline.is_some() && self.pending.is_empty() {
                 return Ok(());
             }
+
             if let Some(next) = self.next_timer()
                 && next < timer.deadline()
             {
                 timer.as_mut().reset(next);
             }
+
             let frame_limit = self.frame_limit();
-            let may_read = self.stop_deadline.is_none()
-                && self.muted_until.is_none()
-                && self.held.is_none()
-                && self.appending.is_none()
-                && self.pending.len() < limits::PIPELINED_REQUESTS;
+            let may_read = self.may_read();
             if may_read {
                 // The socket does not have to wake this task for every part of a large frame.
                 self.transport.expect(self.frames.missing_bytes(frame_limit));
             }
+
             // Responses come first, so that a client that keeps sending cannot delay them.
             tokio::select! {
                 biased;
@@ -262,6 +267,15 @@ impl<T: Transport> Connection<T> {
         }
     }
 
+    /// Whether the connection takes more requests from its socket now.
+    fn may_read(&self) -> bool {
+        self.stop_deadline.is_none()
+            && self.muted_until.is_none()
+            && self.held.is_none()
+            && self.appending.is_none()
+            && self.pending.len() < limits::PIPELINED_REQUESTS
+    }
+
     fn frame_limit(&self) -> FrameLimit {
         let session = self.authentication.session();
         let bytes = match session {
@@ -276,6 +290,7 @@ impl<T: Transport> Connection<T> {
     fn count_for_principal(&mut self) -> Result<(), CloseReason> {
         let Some(session) = self.authentication.session() else { return Ok(()) };
         let Some(slot) = self.info.slot.as_mut() else { return Ok(()) };
+
         let principal = session.principal.as_str();
         self.frames.budget.principal = Some(self.services.clients.request_memory.take(Some(principal), 0));
         slot.holding.assign(principal);
@@ -284,6 +299,7 @@ impl<T: Transport> Connection<T> {
         {
             return Err(CloseReason::Limit);
         }
+
         if self.client.principal.is_empty() {
             self.client.principal = principal.to_owned();
             self.register();

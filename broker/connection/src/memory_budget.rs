@@ -14,6 +14,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Bytes per semaphore permit.
 const UNIT: usize = 1 << 10;
+/// Addresses without connections are not removed while there are fewer addresses than this.
+const MIN_PRUNE_AT: usize = 64;
 
 /// The budget of all connections.
 pub struct MemoryBudget {
@@ -52,8 +54,9 @@ impl MemoryBudget {
         let mut addresses = self.addresses.lock();
         if addresses.shares.len() >= addresses.prune_at {
             addresses.shares.retain(|_, share| share.strong_count() > 0);
-            addresses.prune_at = (addresses.shares.len() * 2).max(64);
+            addresses.prune_at = (addresses.shares.len() * 2).max(MIN_PRUNE_AT);
         }
+
         let known = addresses.shares.get(&address).and_then(Weak::upgrade);
         let address_share = known.unwrap_or_else(|| {
             let new = Arc::new(Semaphore::new(self.per_address));
@@ -61,6 +64,7 @@ impl MemoryBudget {
             new
         });
         drop(addresses);
+
         AddressBudget { budget: Arc::clone(self), address_share, principal: None }
     }
 }
@@ -90,6 +94,7 @@ impl AddressBudget {
         if more == 0 || share.reserve.is_some() {
             return;
         }
+
         let permits = u32::try_from(more).unwrap_or(u32::MAX);
         let budget = &self.budget;
         let pooled = async {
@@ -104,6 +109,7 @@ impl AddressBudget {
             }
             Arc::clone(&budget.spare).try_acquire_many_owned(permits).ok()
         };
+
         // The semaphores are never closed.
         tokio::select! {
             biased;
@@ -118,6 +124,7 @@ impl AddressBudget {
             }
             reserve = Arc::clone(&budget.reserve).acquire_owned() => share.reserve = reserve.ok(),
         }
+
         if let Some(principal) = &self.principal {
             share.holding.get_or_insert_with(|| principal.sibling()).set(bytes as u64);
         }
@@ -125,10 +132,10 @@ impl AddressBudget {
 }
 
 fn merge(held: &mut Option<OwnedSemaphorePermit>, more: Option<OwnedSemaphorePermit>) {
-    match (held.as_mut(), more) {
-        (Some(held), Some(more)) => held.merge(more),
-        (None, more) => *held = more,
-        (Some(_), None) => {}
+    let Some(more) = more else { return };
+    match held {
+        Some(held) => held.merge(more),
+        None => *held = Some(more),
     }
 }
 

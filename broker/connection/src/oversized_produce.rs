@@ -42,10 +42,12 @@ impl OversizedProduce {
         if request.api.key != ApiKey::Produce {
             return None;
         }
+
         let mut fields = PartialRequest { rest: &request.body, flexible: request.version >= FLEXIBLE };
         let _transactional_id = fields.read_string()?;
         let acks = fields.rest.try_get_i16().ok()?;
         let _timeout = fields.rest.try_get_i32().ok()?;
+
         let topics = fields.read_count()?;
         let topic = TopicProduceResponse::default();
         let topic = if request.version >= TOPIC_IDS {
@@ -55,6 +57,7 @@ impl OversizedProduce {
         };
         let partitions = fields.read_count()?;
         let partition = fields.rest.try_get_i32().ok()?;
+
         if acks == 0 || topics != 1 || partitions != 1 {
             return None;
         }
@@ -72,6 +75,7 @@ impl OversizedProduce {
                 format!("the request has {size} bytes, more than the broker accepts (limits.request_bytes = {limit})");
             partition.error_message = Some(StrBytes::from_string(message));
         }
+
         let topic = self.topic.clone().with_partition_responses(vec![partition]);
         encode(&ProduceResponse::default().with_responses(vec![topic]), version, correlation_id)
     }
@@ -83,20 +87,23 @@ impl<T: Transport> Connection<T> {
         if self.frames.is_discarding() {
             return Ok(None);
         }
-        let next = self.frames.next_frame(self.frame_limit());
+
         let is_authenticated = self.authentication.session().is_some() && !self.authentication.is_in_progress();
-        let Err(FrameError::TooLarge { size, limit }) = next else { return Ok(next?) };
-        if !is_authenticated {
-            return Ok(next?);
-        }
+        let (size, limit) = match self.frames.next_frame(self.frame_limit()) {
+            Err(FrameError::TooLarge { size, limit }) if is_authenticated => (size, limit),
+            next => return Ok(next?),
+        };
+
         let error = FrameError::TooLarge { size, limit };
         let Some(start) = self.frames.first_bytes(OversizedProduce::START_BYTES) else { return Ok(None) };
         let Some(oversized) = OversizedProduce::parse(start) else { return Err(error.into()) };
         self.identify(&oversized.request);
         let Some(context) = self.request_context(&oversized.request) else { return Err(error.into()) };
+
         self.activity.count_request(ApiKey::Produce, size);
         let topic = topic_name(&self.services, &oversized.topic.name, oversized.topic.topic_id);
         context.report_refused(&self.services, &topic, ResponseError::MessageTooLarge, &error.to_string());
+
         let throttle_ms =
             self.services.clients.quotas.charge(QuotaKey::ProducerByteRate, context.client(), size as f64);
         self.oversized = Some(ThrottledResponse { response: oversized.response(size, limit.bytes)?, throttle_ms });

@@ -19,6 +19,7 @@ pub(super) async fn load_into_page_cache(range: &FileRange) -> io::Result<()> {
     if probes.all(|position| is_cached(range, position)) {
         return Ok(());
     }
+
     let range = range.clone();
     run_blocking(move || {
         let mut scratch = vec![0; range.len.min(PROBE_STEP as usize)];

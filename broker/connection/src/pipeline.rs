@@ -61,6 +61,12 @@ impl PendingResponse {
     fn new(api: ApiKey, future: ResponseFuture) -> Self {
         Self { future, ready: None, api, is_large: false, is_read: false, started: Instant::now() }
     }
+
+    /// Takes the response if it is ready, has succeeded, and is small enough to be sent together with others.
+    fn take_if_small(&mut self) -> Option<ThrottledResponse> {
+        let is_small = matches!(&self.ready, Some(Ok(ready)) if ready.response.len() < MAX_JOINED_BYTES);
+        if is_small { self.ready.take()?.ok() } else { None }
+    }
 }
 
 impl<T: Transport> Connection<T> {
@@ -69,6 +75,7 @@ impl<T: Transport> Connection<T> {
         if self.muted_until.is_some() || self.appending.is_some() {
             return Ok(false);
         }
+
         if self.pending.is_empty()
             && let Some(HeldRequest { request, memory }) = self.held.take()
         {
@@ -78,6 +85,7 @@ impl<T: Transport> Connection<T> {
         if self.held.is_some() || self.pending.len() >= limits::PIPELINED_REQUESTS {
             return Ok(false);
         }
+
         // A produce request that was too large is answered when all its bytes are discarded.
         if !self.frames.is_discarding()
             && let Some(response) = self.oversized.take()
@@ -85,6 +93,7 @@ impl<T: Transport> Connection<T> {
             self.push_ready(ApiKey::Produce, Ok(response));
             return Ok(true);
         }
+
         let Some(frame) = self.next_frame()? else {
             if !self.frames.has_partial_frame() {
                 self.frame_started = None;
@@ -94,6 +103,7 @@ impl<T: Transport> Connection<T> {
             // If an oversized frame was discarded at once, the next call answers it.
             return Ok(self.oversized.is_some() && !self.frames.is_discarding());
         };
+
         self.frame_started = None;
         self.last_activity = Instant::now();
         if self.authentication.is_in_progress() {
@@ -116,6 +126,7 @@ impl<T: Transport> Connection<T> {
         if let Ok(request) = EncodedRequest::parse(frame.bytes.clone()) {
             self.identify(&request);
         }
+
         let response = self.authentication.handle_frame(frame.bytes, &self.info, &self.services).await?;
         self.count_for_principal()?;
         self.send_authentication_response(response, deadline).await
@@ -129,6 +140,7 @@ impl<T: Transport> Connection<T> {
         let AuthenticationResponse { response, failed } = response;
         let now = Instant::now();
         let deadline = deadline.unwrap_or(now + Duration::from_secs(limits::AUTHENTICATION_SECONDS));
+
         match timeout_at(deadline, self.send(response, now)).await {
             Ok(sent) => sent?,
             Err(_) => return Err(CloseReason::Timeout(AUTHENTICATION_TIMEOUT)),
@@ -146,6 +158,7 @@ impl<T: Transport> Connection<T> {
                 return Ok(());
             }
         };
+
         self.identify(&request);
         self.activity.count_request(request.api.key, size);
         if self.may_start(&request, frame.memory.is_some()) {
@@ -161,6 +174,7 @@ impl<T: Transport> Connection<T> {
         if self.pending.is_empty() {
             return true;
         }
+
         let pipelining = request.api.pipelining;
         // A connection runs only one large request at a time, so that pipelining does not use more memory.
         let is_second_large = is_large && self.pending.iter().any(|pending| pending.is_large);
@@ -175,6 +189,7 @@ impl<T: Transport> Connection<T> {
         if api == ApiKey::SaslHandshake || !self.authentication.has_expired() {
             return Ok(request);
         }
+
         self.services.metrics.expired_sessions.inc();
         let user = self.authentication.session().map(|session| session.principal.name());
         let reason = "the session has ended and the client did not authenticate again";
@@ -203,10 +218,12 @@ impl<T: Transport> Connection<T> {
             let response = self.authentication.reauthenticate(&request, &self.info, &self.services)?;
             return self.send_authentication_response(response, None).await;
         }
+
         let Some(context) = self.request_context(&request) else { return Ok(()) };
         self.pipelining = api.pipelining;
         self.check_server_name(api, &context);
         self.stalled_transaction.observe(&self.services, &request);
+
         let pending = match api.handler {
             Handler::Produce => {
                 let ProduceTask { response, throttle_ms, appended } = start_produce(&self.services, &context, request);
@@ -246,17 +263,17 @@ impl<T: Transport> Connection<T> {
         self.last_activity = now;
         self.remove_first(response.is_ok(), now);
         let ThrottledResponse { mut response, mut throttle_ms } = response?;
+
         // A response with a throttle time is the last of those that are joined.
         while throttle_ms == 0
             && response.len() < MAX_JOINED_BYTES
-            && let Some(next) = self.pending.front_mut()
-            && let Some(Ok(ready)) =
-                next.ready.take_if(|ready| matches!(ready, Ok(ready) if ready.response.len() < MAX_JOINED_BYTES))
+            && let Some(ready) = self.pending.front_mut().and_then(PendingResponse::take_if_small)
         {
             self.remove_first(true, now);
             response.parts.extend(ready.response.parts);
             throttle_ms = ready.throttle_ms;
         }
+
         // A produce request with acks=0 has an empty response.
         if !response.is_empty() {
             self.send(response, now).await?;
@@ -308,6 +325,7 @@ pub(super) async fn next_response(pending: &mut VecDeque<PendingResponse>) -> Re
                 Poll::Pending => is_behind_waiting = true,
             }
         }
+
         match pending.front_mut().and_then(|first| first.ready.take()) {
             Some(response) => Poll::Ready(response),
             None => Poll::Pending,

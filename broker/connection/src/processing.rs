@@ -70,12 +70,14 @@ async fn process_within_quota(
     if !services.clients.quotas.is_set(QUOTA_KEY) {
         return dispatch(services, context, request, memory).await;
     }
+
     let api = request.api;
     let version = request.version;
     let mut client_context = context.clone();
     client_context.detach();
     let (result, cpu_time) = MeasuredFuture::new(dispatch(Arc::clone(&services), context, request, memory)).await;
     let mut throttled = result?;
+
     let throttle_ms = services.clients.quotas.charge(QUOTA_KEY, client_context.client(), milliseconds(cpu_time));
     if throttle_ms > throttled.throttle_ms {
         set_throttle_time(api, version, &mut throttled.response, throttle_ms);
@@ -117,6 +119,7 @@ pub(super) fn start_produce(
     let quotas = &services.clients.quotas;
     // The time is measured only if there is a quota for it.
     let started = quotas.is_set(QuotaKey::RequestPercentage).then(Instant::now);
+
     let decoded = match request.decode::<ProduceRequest>() {
         Ok(decoded) => decoded,
         Err(error) => return ProduceTask::failed(error),
@@ -127,12 +130,14 @@ pub(super) fn start_produce(
     if matches!(&progress, ProduceProgress::Appended(pending) if pending.failed_without_response()) {
         return ProduceTask::failed(ProtocolError::Unacknowledged);
     }
+
     let bytes_throttle_ms = quotas.charge(QuotaKey::ProducerByteRate, context.client(), size as f64);
     let time_throttle_ms = match started {
         Some(started) => quotas.charge(QuotaKey::RequestPercentage, context.client(), milliseconds(started.elapsed())),
         None => 0,
     };
     let throttle_ms = bytes_throttle_ms.max(time_throttle_ms);
+
     let (notify, appended) = match &progress {
         ProduceProgress::Appended(_) => (None, None),
         ProduceProgress::Waiting(_) => {
@@ -151,6 +156,7 @@ pub(super) fn start_produce(
         }
         // The records are appended, so the connection may start its next request.
         drop(notify);
+
         pending.set_throttle_time(throttle_ms);
         let response = match pending.response().await {
             Some(response) => encode(&response, version, correlation_id)?,
@@ -170,6 +176,7 @@ pub(super) fn api_versions_response(
     if !request.has_supported_version() {
         return encode(&api_versions(0, false), 0, request.correlation_id);
     }
+
     let cluster = &services.cluster;
     let expected = expected_broker(request)?;
     let response = match check_expected_broker(expected, &cluster.id, cluster.membership.id()) {

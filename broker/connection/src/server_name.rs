@@ -7,7 +7,11 @@ use super::Connection;
 
 impl<T> Connection<T> {
     pub(super) fn check_server_name(&mut self, api: &Api, context: &RequestContext) {
-        let Some(slot) = self.info.slot.as_mut().filter(|slot| slot.names_no_broker) else { return };
+        let Some(slot) = &mut self.info.slot else { return };
+        if !slot.names_no_broker {
+            return;
+        }
+
         let client_id = context.client_id.as_deref().unwrap_or_default();
         let is_for_one_broker = match api.key {
             ApiKey::Produce | ApiKey::Fetch | ApiKey::JoinGroup => true,
@@ -17,6 +21,7 @@ impl<T> Connection<T> {
         if !is_for_one_broker || self.services.cluster.membership.is_single_broker() {
             return;
         }
+
         slot.names_no_broker = false;
         self.services.metrics.wrong_server_names.inc();
         // The line is limited like the client's logins.

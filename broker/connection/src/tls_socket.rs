@@ -53,6 +53,31 @@ struct SendBuffer {
     end: usize,
 }
 
+/// Why rustls has written nothing into the send buffer.
+enum WriteError {
+    /// The buffer needs room for this many bytes.
+    NeedsRoom(usize),
+    Failed,
+}
+
+impl From<EncodeError> for WriteError {
+    fn from(error: EncodeError) -> Self {
+        match error {
+            EncodeError::InsufficientSize(InsufficientSizeError { required_size }) => Self::NeedsRoom(required_size),
+            _ => Self::Failed,
+        }
+    }
+}
+
+impl From<EncryptError> for WriteError {
+    fn from(error: EncryptError) -> Self {
+        match error {
+            EncryptError::InsufficientSize(InsufficientSizeError { required_size }) => Self::NeedsRoom(required_size),
+            _ => Self::Failed,
+        }
+    }
+}
+
 /// What to encrypt when the connection is ready for it.
 enum OutgoingData<'a> {
     Nothing,
@@ -75,14 +100,15 @@ enum TlsProgress {
 }
 
 impl<S: Socket> TlsSocket<S> {
-    /// Performs the handshake. Errors return the socket; those of kind `InvalidData` are TLS errors, for which the client has been sent
-    /// an alert.
-    /// `buffer` has the bytes that were already read.
+    /// Performs the handshake. `buffer` has the bytes that were already read.
+    ///
+    /// Errors return the socket. Those of kind `InvalidData` are TLS errors, for which the client has been sent an alert.
     pub async fn accept(config: Arc<ServerConfig>, socket: S, mut buffer: Vec<u8>) -> Result<Self, (io::Error, S)> {
         let tls = match UnbufferedServerConnection::new(config) {
             Ok(tls) => tls,
             Err(error) => return Err((io::Error::other(error), socket)),
         };
+
         let end = buffer.len();
         buffer.resize(end.max(BUFFER_SMALL), 0);
         let receive_buffer = ReceiveBuffer { buffer, start: 0, end, max_size: BUFFER_HANDSHAKE };
@@ -94,6 +120,7 @@ impl<S: Socket> TlsSocket<S> {
             send_buffer: SendBuffer::default(),
             expected: 0,
         };
+
         match accepted.handshake().await {
             Ok(()) => Ok(accepted),
             Err(error) => {
@@ -108,12 +135,14 @@ impl<S: Socket> TlsSocket<S> {
         while self.tls.is_handshaking() {
             if let TlsProgress::Receive = self.process_records(None, &OutgoingData::Nothing)? {
                 self.flush().await?;
-                if std::future::poll_fn(|context| self.receive_buffer.poll_fill(&mut self.socket, context)).await? == 0
-                {
+                let received =
+                    std::future::poll_fn(|context| self.receive_buffer.poll_fill(&mut self.socket, context)).await?;
+                if received == 0 {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
             }
         }
+
         self.receive_buffer.max_size = BUFFER_LARGE;
         // In TLS 1.2 the server sends the last message. Session tickets of TLS 1.3 are sent with the first read, because the client may not read
         // yet.
@@ -138,15 +167,15 @@ impl<S: Socket> TlsSocket<S> {
     /// Processes received records once. Decrypted bytes go to `out`, and to `decrypted` what does not fit.
     fn process_records(
         &mut self,
-        out: Option<&mut ReadBuf<'_>>,
+        mut out: Option<&mut ReadBuf<'_>>,
         outgoing: &OutgoingData<'_>,
     ) -> io::Result<TlsProgress> {
         let Self { tls, receive_buffer, decrypted, send_buffer, .. } = self;
         let UnbufferedStatus { mut discard, state } =
             tls.process_tls_records(&mut receive_buffer.buffer[receive_buffer.start..receive_buffer.end]);
+
         let step = match state.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))? {
             ConnectionState::ReadTraffic(mut traffic) => {
-                let mut out = out;
                 while let Some(record) = traffic.next_record() {
                     let record = record.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
                     discard += record.discard;
@@ -160,12 +189,7 @@ impl<S: Socket> TlsSocket<S> {
                 TlsProgress::Continue
             }
             ConnectionState::EncodeTlsData(mut data) => {
-                send_buffer.extend(|buffer| match data.encode(buffer) {
-                    Err(EncodeError::InsufficientSize(InsufficientSizeError { required_size })) => {
-                        Err(Some(required_size))
-                    }
-                    encoded => encoded.map_err(|_| None),
-                })?;
+                send_buffer.extend(|buffer| Ok(data.encode(buffer)?))?;
                 TlsProgress::Continue
             }
             ConnectionState::TransmitTlsData(transmit) => {
@@ -173,31 +197,24 @@ impl<S: Socket> TlsSocket<S> {
                 transmit.done();
                 TlsProgress::Continue
             }
-            ConnectionState::WriteTraffic(mut traffic) => {
-                let size = |encrypted: Result<usize, EncryptError>| match encrypted {
-                    Err(EncryptError::InsufficientSize(InsufficientSizeError { required_size })) => {
-                        Err(Some(required_size))
-                    }
-                    encrypted => encrypted.map_err(|_| None),
-                };
-                match outgoing {
-                    OutgoingData::Nothing => TlsProgress::Receive,
-                    OutgoingData::Data(data) => {
-                        send_buffer.extend(|buffer| size(traffic.encrypt(data, buffer)))?;
-                        TlsProgress::Encrypted
-                    }
-                    OutgoingData::CloseNotify => {
-                        send_buffer.extend(|buffer| size(traffic.queue_close_notify(buffer)))?;
-                        TlsProgress::Encrypted
-                    }
+            ConnectionState::WriteTraffic(mut traffic) => match outgoing {
+                OutgoingData::Nothing => TlsProgress::Receive,
+                OutgoingData::Data(data) => {
+                    send_buffer.extend(|buffer| Ok(traffic.encrypt(data, buffer)?))?;
+                    TlsProgress::Encrypted
                 }
-            }
+                OutgoingData::CloseNotify => {
+                    send_buffer.extend(|buffer| Ok(traffic.queue_close_notify(buffer)?))?;
+                    TlsProgress::Encrypted
+                }
+            },
             ConnectionState::BlockedHandshake => TlsProgress::Receive,
             ConnectionState::PeerClosed => TlsProgress::PeerClosed,
             ConnectionState::Closed => TlsProgress::Closed,
             // Early data is disabled, and there is no other state.
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "a state that TLS cannot be in")),
         };
+
         receive_buffer.start += discard;
         Ok(step)
     }
@@ -215,12 +232,14 @@ impl ReceiveBuffer {
             self.end -= self.start;
             self.start = 0;
         }
+
         if self.end == self.buffer.len() {
             if self.end >= self.max_size {
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, "a TLS message without an end")));
             }
             self.buffer.resize(self.max_size, 0);
         }
+
         let mut fresh = ReadBuf::new(&mut self.buffer[self.end..]);
         ready!(Pin::new(socket).poll_read(context, &mut fresh))?;
         let count = fresh.filled().len();
@@ -234,9 +253,9 @@ impl ReceiveBuffer {
 
 impl SendBuffer {
     /// Adds the bytes that `write` puts into the buffer. It returns their number, or the size that it needs.
-    fn extend(&mut self, mut write: impl FnMut(&mut [u8]) -> Result<usize, Option<usize>>) -> io::Result<()> {
+    fn extend(&mut self, mut write: impl FnMut(&mut [u8]) -> Result<usize, WriteError>) -> io::Result<()> {
         let written = match write(&mut self.buffer[self.end..]) {
-            Err(Some(required)) => {
+            Err(WriteError::NeedsRoom(required)) => {
                 self.buffer.resize(self.end + required, 0);
                 write(&mut self.buffer[self.end..])
             }
@@ -279,6 +298,7 @@ impl<S: Socket> AsyncRead for TlsSocket<S> {
             }
             return Poll::Ready(Ok(()));
         }
+
         let before = out.filled().len();
         while out.remaining() > 0 {
             let step = match this.process_records(Some(out), &OutgoingData::Nothing) {
@@ -313,6 +333,7 @@ impl<S: Socket> AsyncWrite for TlsSocket<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = &mut *self;
         ready!(this.send_buffer.poll_send(&mut this.socket, context))?;
+
         let piece = &bytes[..bytes.len().min(MAX_WRITE)];
         loop {
             match this.process_records(None, &OutgoingData::Data(piece))? {
@@ -324,6 +345,7 @@ impl<S: Socket> AsyncWrite for TlsSocket<S> {
                 }
             }
         }
+
         if let Poll::Ready(sent) = this.send_buffer.poll_send(&mut this.socket, context) {
             sent?;
         }
@@ -346,6 +368,7 @@ impl<S: Socket> AsyncWrite for TlsSocket<S> {
         while let Ok(TlsProgress::Continue | TlsProgress::PeerClosed) =
             this.process_records(None, &OutgoingData::CloseNotify)
         {}
+
         ready!(this.send_buffer.poll_send(&mut this.socket, context))?;
         Pin::new(&mut this.socket).poll_shutdown(context)
     }

@@ -50,7 +50,8 @@ impl Transport for TcpSocket {
 /// The console's connection within the process.
 impl Transport for DuplexStream {
     async fn send(&mut self, pieces: Vec<ByteSource>) -> io::Result<()> {
-        self.write_all(&read_slice(BatchSlice { pieces, next_offset: 0 }).await.map_err(io::Error::other)?).await
+        let bytes = read_slice(BatchSlice { pieces, next_offset: 0 }).await.map_err(io::Error::other)?;
+        self.write_all(&bytes).await
     }
 }
 
@@ -80,10 +81,13 @@ async fn write_memory(stream: &mut TcpSocket, buffers: &mut Vec<Bytes>) -> io::R
             slices[count] = IoSlice::new(buffer);
             count += 1;
         }
+
         let mut written = stream.write_vectored(&slices[..count]).await?;
         if written == 0 && buffers[first..].iter().any(|buffer| !buffer.is_empty()) {
             return Err(io::ErrorKind::WriteZero.into());
         }
+
+        // The next write begins behind the bytes that were written, which may be inside a buffer.
         while first < buffers.len() && written >= buffers[first].len() {
             written -= buffers[first].len();
             first += 1;
@@ -92,11 +96,13 @@ async fn write_memory(stream: &mut TcpSocket, buffers: &mut Vec<Bytes>) -> io::R
             buffers[first].advance(written);
         }
     }
+
     buffers.clear();
     Ok(())
 }
 
-/// A file that is too short is an error, which closes the connection. Otherwise the client would wait for the rest of the frame.
+/// Sends a range of a file without copying it. A file that is too short is an error, which closes the connection.
+/// Otherwise the client would wait for the rest of the frame.
 async fn send_file(stream: &mut TcpSocket, range: &FileRange) -> io::Result<()> {
     let mut position = range.position;
     let end = range.position + range.len as u64;
