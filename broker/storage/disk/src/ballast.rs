@@ -34,22 +34,31 @@ impl Ballast {
     /// Fills the file up if there is space. A store with a small reserve has no ballast: records would use up what it releases.
     pub(super) fn fill(&self) {
         let mut len = self.len.lock();
-        let has_space = || self.volume.space().is_ok_and(|space| space.free >= 2 * BALLAST_BYTES);
-        if *len >= BALLAST_BYTES || self.reserve_bytes < BALLAST_BYTES || !has_space() {
+        if *len >= BALLAST_BYTES || self.reserve_bytes < BALLAST_BYTES {
             return;
         }
-        let mut write = || -> io::Result<()> {
-            let file = if *len == 0 { self.fs.create(&self.path) } else { self.fs.open(&self.path) }?;
-            let zeros = vec![0; STEP_BYTES as usize];
-            while *len < BALLAST_BYTES {
-                file.write_at(*len, [&zeros, &[]])?;
-                *len += STEP_BYTES;
-            }
-            Ok(())
-        };
-        if let Err(error) = write() {
+
+        let has_space = self.volume.space().is_ok_and(|space| space.free >= 2 * BALLAST_BYTES);
+        if has_space && let Err(error) = self.write_zeros(&mut len) {
             tracing::warn!(path = %self.path.display(), %error, "ballast file not written");
         }
+    }
+
+    fn write_zeros(&self, len: &mut u64) -> io::Result<()> {
+        let file = if *len == 0 { self.fs.create(&self.path) } else { self.fs.open(&self.path) }?;
+        let zeros = vec![0; STEP_BYTES as usize];
+        while *len < BALLAST_BYTES {
+            file.write_at(*len, [&zeros, &[]])?;
+            *len += STEP_BYTES;
+        }
+        Ok(())
+    }
+
+    fn shorten(&self, len: u64) -> io::Result<()> {
+        let file = self.fs.open(&self.path)?;
+        file.set_len(len)?;
+        // File systems with a journal reuse the blocks only after a flush.
+        file.sync_data()
     }
 
     /// Repeats a change that fails on a full volume, while there is space to release.
@@ -68,9 +77,9 @@ impl Ballast {
         if *len == 0 || !self.volume.space().is_ok_and(|space| space.free < STEP_BYTES / 2) {
             return false;
         }
+
         *len = len.saturating_sub(STEP_BYTES);
-        // File systems with a journal reuse the blocks only after a flush.
-        let released = self.fs.open(&self.path).and_then(|file| file.set_len(*len).and_then(|()| file.sync_data()));
+        let released = self.shorten(*len);
         match &released {
             Ok(()) => tracing::warn!(left_bytes = *len, "data volume full: ballast file shortened"),
             Err(error) => tracing::warn!(%error, "data volume full: ballast file not shortened"),

@@ -31,6 +31,7 @@ impl<'a> HeaderScanner<'a> {
         if position + HEADER_LEN as u64 > self.end {
             return Ok(None);
         }
+
         let inside =
             position >= self.window_at && position + HEADER_LEN as u64 <= self.window_at + self.window_len as u64;
         if !inside {
@@ -38,6 +39,7 @@ impl<'a> HeaderScanner<'a> {
             self.window_len = self.file.read_at(position, &mut self.window[..wanted], self.cached)?;
             self.window_at = position;
         }
+
         let from = (position - self.window_at) as usize;
         let header = StoredBatchHeader::parse(&self.window[from..self.window_len]);
         Ok(header.filter(|header| position + header.size <= self.end))
@@ -67,6 +69,7 @@ impl<'a> BatchScanner<'a> {
             self.buffer_at = position;
             read_exact_at(self.file, position, &mut self.buffer)?;
         }
+
         let from = (position - self.buffer_at) as usize;
         Ok(&self.buffer[from..from + len as usize])
     }
@@ -80,6 +83,7 @@ impl<'a> BatchScanner<'a> {
         if header.size > MAX_BATCH_BYTES || position + header.size > self.end {
             return Ok(None);
         }
+
         let bytes = self.bytes(position, header.size)?;
         Ok(crc_matches(bytes).then_some((header, bytes)))
     }

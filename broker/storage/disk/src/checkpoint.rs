@@ -46,29 +46,32 @@ impl LocalPartition {
 
     pub(super) fn update_state_locked(&self, change: impl FnOnce(&mut PartitionState)) -> Result<(), StoreError> {
         self.check_usable()?;
-        let fs = &*self.shared.fs;
-        let mut state = read_state(fs, self.folder())?;
+        let state = read_state(&*self.shared.fs, self.folder())?;
+        self.write_state(state, change).map_err(|error| self.change_error("writing the checkpoint", &error))
+    }
+
+    fn write_state(&self, mut state: PartitionState, change: impl FnOnce(&mut PartitionState)) -> io::Result<()> {
         let before = state.encode();
-        let write = || -> io::Result<()> {
-            state.checkpoint = self.checkpoint_mark()?;
-            change(&mut state);
-            self.write_indexes(state.checkpoint.offset)?;
-            let after = state.encode();
-            let was_durable = std::mem::replace(&mut self.stored.lock().durable, false);
-            if after != before || !was_durable {
-                write_checksummed(fs, &self.folder().join(STATE_FILE), &after)?;
-                self.sync_folder()?;
-            }
-            let mut stored = self.stored.lock();
-            *stored = CheckpointStatus {
-                checkpoint: state.checkpoint,
-                state_end: state.state_end,
-                durable: true,
-                indexed: stored.indexed,
-            };
-            Ok(())
+        state.checkpoint = self.checkpoint_mark()?;
+        change(&mut state);
+        self.write_indexes(state.checkpoint.offset)?;
+
+        // The file counts as not durable until the write has succeeded, so that a failed one is repeated.
+        let after = state.encode();
+        let was_durable = std::mem::replace(&mut self.stored.lock().durable, false);
+        if after != before || !was_durable {
+            write_checksummed(&*self.shared.fs, &self.folder().join(STATE_FILE), &after)?;
+            self.sync_folder()?;
+        }
+
+        let mut stored = self.stored.lock();
+        *stored = CheckpointStatus {
+            checkpoint: state.checkpoint,
+            state_end: state.state_end,
+            durable: true,
+            indexed: stored.indexed,
         };
-        write().map_err(|error| self.change_error("writing the checkpoint", &error))
+        Ok(())
     }
 
     /// The error for an incomplete change of files. The handle survives a lack of space or file descriptors. After other errors a
@@ -87,14 +90,15 @@ impl LocalPartition {
     /// The durable end of the log, in a segment whose name is durable, too.
     fn checkpoint_mark(&self) -> io::Result<LogPosition> {
         let mark = *self.synced.borrow();
-        let follows = {
+        let starts_next_segment = {
             let view = self.view.read();
             let mut bases = view.closed.iter().map(|segment| segment.base).chain([view.active.base]);
             bases.any(|base| base == mark.offset && base != mark.base)
         };
-        if !follows {
+        if !starts_next_segment {
             return Ok(mark);
         }
+
         self.sync_folder()?;
         Ok(LogPosition { offset: mark.offset, base: mark.offset, position: 0 })
     }
@@ -113,6 +117,7 @@ impl LocalPartition {
                 written.push(segment);
             }
         }
+
         if !written.is_empty() {
             self.sync_folder()?;
             for segment in &written {
@@ -138,6 +143,7 @@ impl LocalPartition {
             return Ok(());
         }
         debug_assert!(log_start <= self.synced.borrow().offset, "the log start does not pass the flushed end");
+
         {
             let mut writer = self.writer.lock();
             if writer.end == log_start && writer.len > 0 {
@@ -145,6 +151,7 @@ impl LocalPartition {
                     .map_err(|error| write_error("starting a new segment", self.folder(), &error))?;
             }
         }
+
         // This also syncs the folder, so that the name of the last segment is durable before others are removed.
         self.update_state_locked(|state| state.log_start = log_start)?;
         let removed: Vec<_> = {
@@ -165,21 +172,27 @@ impl LocalPartition {
     pub(super) fn close_blocking(&self) -> Result<(), StoreError> {
         let _structure = self.entry.structure.lock();
         self.check_usable()?;
+
         let mark = *self.synced.borrow();
         let stored = *self.stored.lock();
         let index_is_old = mark.position - stored.indexed(mark.base) > MAX_LEFT_FOR_START;
         if index_is_old {
             self.write_active_index().map_err(|error| self.change_error("writing the index", &error))?;
         }
+
         // Recovery uses an index only before the checkpoint.
         let is_old =
             stored.checkpoint.base != mark.base || mark.position - stored.checkpoint.position > MAX_LEFT_FOR_START;
-        let unwritten = || self.view.read().closed.iter().any(|segment| segment.unwritten_index().is_some());
-        if index_is_old || is_old || !stored.durable || unwritten() {
+        if index_is_old || is_old || !stored.durable || self.has_unwritten_index() {
             self.update_state_locked(|_| {})?;
         }
+
         self.finish_close();
         Ok(())
+    }
+
+    fn has_unwritten_index(&self) -> bool {
+        self.view.read().closed.iter().any(|segment| segment.unwritten_index().is_some())
     }
 
     fn write_active_index(&self) -> io::Result<()> {
@@ -192,6 +205,7 @@ impl LocalPartition {
             let indexed = IndexedPart { base: view.active.base, bytes: view.active.len };
             ([&base[..], &len, &count, &offsets, &times].concat(), indexed)
         };
+
         write_checksummed(&*self.shared.fs, &self.folder().join(ACTIVE_INDEX_FILE), &body)?;
         self.stored.lock().indexed = indexed;
         Ok(())

@@ -128,12 +128,14 @@ impl Flusher {
             FlushUrgency::Background => Some(now + BACKGROUND_DELAY),
             FlushUrgency::Awaited => None,
         };
+
         let mut queue = self.queue.lock();
         if queue.stopped {
             drop(queue);
             partition.fail("the store is closed");
             return;
         }
+
         if newly_queued {
             queue.dirty.push(partition.clone());
         }
@@ -173,6 +175,7 @@ impl Flusher {
         if queue.flushing || queue.stopped || !few || !self.can_flush_inline() {
             return self.set_due_now(&mut queue);
         }
+
         let round = std::mem::take(&mut queue.dirty);
         queue.begin_round();
         drop(queue);
@@ -181,8 +184,8 @@ impl Flusher {
     }
 
     fn can_flush_inline(&self) -> bool {
-        let multi_threaded = |handle: Handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread;
-        self.average_round() < BRIEF_FLUSH && Handle::try_current().is_ok_and(multi_threaded)
+        self.average_round() < BRIEF_FLUSH
+            && Handle::try_current().is_ok_and(|handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread)
     }
 
     /// Whether the number of flushes matters more than their size.
@@ -198,6 +201,7 @@ impl Flusher {
         let started = Instant::now();
         self.flush(shared, round);
         let took = started.elapsed();
+
         // Only one round runs at a time, so no other thread changes the average meanwhile.
         let average = self.average_round_ns.load(Ordering::Relaxed);
         self.average_round_ns.store((average * 7 + took.as_nanos() as u64) / 8, Ordering::Relaxed);
@@ -210,6 +214,7 @@ impl Flusher {
         // Waiting for more producers only helps if flushes are slow.
         let average = self.average_round();
         let slow_average = if average >= BRIEF_FLUSH { Some(average) } else { None };
+
         let mut queue = self.queue.lock();
         queue.flushing = false;
         queue.batching.end_round(Instant::now(), slow_average);
@@ -227,6 +232,7 @@ impl Flusher {
         self.wake.notify_all();
         self.wake_checkpoints.notify_all();
         drop(queue);
+
         self.workers.stop();
         for partition in &left {
             partition.fail("the store is closed");
@@ -252,10 +258,16 @@ impl Flusher {
     fn next_round(&self, round: &mut Vec<Arc<LocalPartition>>) -> bool {
         let mut queue = self.queue.lock();
         loop {
+            if queue.stopped {
+                return false;
+            }
+            if queue.flushing {
+                self.wake.wait(&mut queue);
+                continue;
+            }
+
             let now = Instant::now();
             match queue.due {
-                _ if queue.stopped => return false,
-                _ if queue.flushing => self.wake.wait(&mut queue),
                 Some(due) if due <= now => match queue.batching.wait_deadline(now) {
                     Some(until) => _ = self.wake.wait_until(&mut queue, until),
                     None => break,
@@ -264,22 +276,25 @@ impl Flusher {
                 None => self.wake.wait(&mut queue),
             }
         }
+
         queue.begin_round();
         std::mem::swap(&mut queue.dirty, round);
         true
     }
 
     fn flush(&self, shared: &StoreContext, round: &[Arc<LocalPartition>]) {
-        let work = |partition: &Arc<LocalPartition>| PartitionFlush {
-            partition: partition.clone(),
-            work: partition.take_flush_work(),
-        };
-        let flushes = round.iter().map(work).filter(|flush| !flush.work.is_done()).collect();
+        let flushes = round
+            .iter()
+            .map(|partition| PartitionFlush { partition: partition.clone(), work: partition.take_flush_work() })
+            .filter(|flush| !flush.work.is_done())
+            .collect();
+
         // The write-ahead log takes the small appends. The files of the other partitions are flushed.
         let flushes = shared.wal.write(flushes);
         if flushes.len() < MIN_PARTITIONS_FOR_VOLUME_SYNC {
             return self.workers.run_all(flushes, |flush| self.flush_one(flush));
         }
+
         match shared.volume.sync() {
             Ok(()) => {
                 for flush in &flushes {
@@ -325,19 +340,7 @@ impl Flusher {
 
     /// Runs the thread that writes index files and checkpoints after segments were closed, so that recovery reads less.
     pub(super) fn run_checkpoints(&self) {
-        loop {
-            let partition = {
-                let mut queue = self.queue.lock();
-                loop {
-                    if queue.stopped {
-                        return;
-                    }
-                    if let Some(partition) = queue.checkpoints.pop() {
-                        break partition;
-                    }
-                    self.wake_checkpoints.wait(&mut queue);
-                }
-            };
+        while let Some(partition) = self.next_checkpoint() {
             // Deleted and failed partitions need no checkpoint.
             if partition.check_usable().is_ok()
                 && let Err(error) = partition.update_state(|_| {})
@@ -345,6 +348,18 @@ impl Flusher {
                 tracing::warn!(folder = %partition.folder().display(), %error, "partition checkpoint failed");
             }
         }
+    }
+
+    /// Waits for a partition that needs a checkpoint. Returns `None` after `stop`.
+    fn next_checkpoint(&self) -> Option<Arc<LocalPartition>> {
+        let mut queue = self.queue.lock();
+        while !queue.stopped {
+            if let Some(partition) = queue.checkpoints.pop() {
+                return Some(partition);
+            }
+            self.wake_checkpoints.wait(&mut queue);
+        }
+        None
     }
 }
 
@@ -358,8 +373,9 @@ fn sync_files(partition: &LocalPartition, work: &FlushWork) -> io::Result<()> {
     {
         logged.file.sync_data()?;
     }
-    if !work.folder {
-        return Ok(());
+
+    if work.folder {
+        partition.sync_folder()?;
     }
-    partition.sync_folder()
+    Ok(())
 }

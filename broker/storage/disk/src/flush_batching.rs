@@ -19,7 +19,9 @@ pub(super) struct FlushBatching {
     served: usize,
     /// The next round does not wait for more requests than this.
     expected: usize,
+    /// The latest time at which the next round starts, if it may wait.
     until: Option<Instant>,
+    /// The number of rounds that still start without a wait.
     paused: u32,
 }
 

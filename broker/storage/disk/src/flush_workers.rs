@@ -37,10 +37,12 @@ impl<T> FlushWorkers<T> {
         for _ in 0..help {
             self.wake.notify_one();
         }
+
         while let Some(task) = self.take() {
             work(task);
             self.finish_task();
         }
+
         let mut queue = self.queue.lock();
         while queue.working > 0 {
             self.ended.wait(&mut queue);
@@ -62,6 +64,7 @@ impl<T> FlushWorkers<T> {
             };
             queue.working += 1;
             drop(queue);
+
             work(task);
             self.finish_task();
         }

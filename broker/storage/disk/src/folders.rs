@@ -42,12 +42,21 @@ impl StoredEpoch {
     }
 
     fn encode(self) -> Vec<u8> {
-        self.number.to_be_bytes().into_iter().chain(self.needs_wal.then_some(1)).collect()
+        let mut bytes = self.number.to_be_bytes().to_vec();
+        if self.needs_wal {
+            bytes.push(1);
+        }
+        bytes
     }
 
     fn parse(bytes: &[u8]) -> Option<Self> {
         let (number, rest) = bytes.split_first_chunk()?;
-        matches!(rest, [] | [1]).then(|| Self { number: i32::from_be_bytes(*number), needs_wal: !rest.is_empty() })
+        let needs_wal = match rest {
+            [] => false,
+            [1] => true,
+            _ => return None,
+        };
+        Some(Self { number: i32::from_be_bytes(*number), needs_wal })
     }
 }
 
@@ -77,55 +86,76 @@ pub(super) fn prepare_data_folder(
     let names = fs.read_dir(data).map_err(failed)?;
     let has = |name: &str| names.iter().any(|there| there == name);
     let clean = has(CLEAN_SHUTDOWN_FILE);
+    // The epoch file is created before the folder of partitions. Without that folder, this is the first start.
+    let is_first_start = !has(PARTITIONS_FOLDER);
+
     let file = data.join(LEADER_EPOCH_FILE);
     let advice = "restore it, or write a file with a higher number, before starting again";
     let epoch = match read_checksummed(fs, &file) {
         Ok(Some(bytes)) => StoredEpoch::parse(&bytes),
-        // The epoch file is created before the folder of partitions. Without that folder, this is the first start.
-        Ok(None) => (!has(PARTITIONS_FOLDER)).then_some(StoredEpoch { number: 0, needs_wal: false }),
+        Ok(None) if is_first_start => Some(StoredEpoch { number: 0, needs_wal: false }),
+        Ok(None) => None,
         Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
         Err(error) => return Err(failed(error)),
     };
     let damaged = || StoreError::Corrupt(format!("{} is missing or damaged; {advice}", file.display()).into());
     let stored = epoch.ok_or_else(damaged)?;
-    let mut epoch = StoredEpoch { number: next_epoch(stored.number, now_ms).ok_or_else(damaged)?, needs_wal: false };
-    if !clean {
+    let number = next_epoch(stored.number, now_ms).ok_or_else(damaged)?;
+
+    if clean {
+        fs.remove_file(&data.join(CLEAN_SHUTDOWN_FILE)).map_err(failed)?;
+    } else {
         replay(fs, data, None)?;
         // A killed process leaves bytes and names in the page cache. They become durable here, before recovery depends
         // on them.
         volume.sync().map_err(failed)?;
     }
-    let is_unchanged = || read_checksummed(fs, &file).is_ok_and(|bytes| bytes == Some(stored.encode()));
-    let mut change = || -> io::Result<()> {
-        if clean {
-            fs.remove_file(&data.join(CLEAN_SHUTDOWN_FILE))?;
+
+    let leader_epoch = replace_epoch(fs, data, stored, number).map_err(failed)?;
+    release_segments(fs, data).map_err(failed)?;
+    if is_first_start {
+        create_partitions_folder(fs, data).map_err(failed)?;
+    }
+    remove_temporary_folders(fs, data).map_err(failed)?;
+    Ok(PreparedFolder { started_clean: clean, leader_epoch })
+}
+
+/// Stores the leader epoch `number`. If the volume has no room for a new file, the old one is overwritten in place.
+fn replace_epoch(fs: &dyn FileSystem, data: &Path, stored: StoredEpoch, number: i32) -> io::Result<StoredEpoch> {
+    let epoch = StoredEpoch { number, needs_wal: false };
+    let Err(error) = epoch.write(fs, data) else { return Ok(epoch) };
+
+    // The volume is still full if the ballast is used up, or if what it frees is reserved for root.
+    let file = data.join(LEADER_EPOCH_FILE);
+    let may_overwrite = error.kind() == io::ErrorKind::StorageFull
+        && read_checksummed(fs, &file).is_ok_and(|bytes| bytes == Some(stored.encode()));
+    if !may_overwrite {
+        return Err(error);
+    }
+
+    // Keeping `needs_wal` keeps the length of the file.
+    let epoch = StoredEpoch { number, needs_wal: stored.needs_wal };
+    overwrite_checksummed(fs, &file, &epoch.encode())?;
+    fs.sync_dir(data)?;
+    Ok(epoch)
+}
+
+fn create_partitions_folder(fs: &dyn FileSystem, data: &Path) -> io::Result<()> {
+    fs.create_dir(&data.join(PARTITIONS_FOLDER))?;
+    fs.sync_dir(data)?;
+    if let Some(parent) = data.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+        fs.sync_dir(parent)?;
+    }
+    Ok(())
+}
+
+fn remove_temporary_folders(fs: &dyn FileSystem, data: &Path) -> io::Result<()> {
+    for name in fs.read_dir(&data.join(PARTITIONS_FOLDER))? {
+        if is_temporary_folder(&name) {
+            remove_folder(fs, &data.join(PARTITIONS_FOLDER).join(name))?;
         }
-        match epoch.write(fs, data) {
-            // The ballast is used up, or what it frees is reserved for root.
-            Err(error) if error.kind() == io::ErrorKind::StorageFull && is_unchanged() => {
-                epoch.needs_wal = stored.needs_wal;
-                overwrite_checksummed(fs, &file, &epoch.encode())?;
-                fs.sync_dir(data)?;
-            }
-            written => written?,
-        }
-        release_segments(fs, data)?;
-        if !has(PARTITIONS_FOLDER) {
-            fs.create_dir(&data.join(PARTITIONS_FOLDER))?;
-            fs.sync_dir(data)?;
-            if let Some(parent) = data.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-                fs.sync_dir(parent)?;
-            }
-        }
-        for name in fs.read_dir(&data.join(PARTITIONS_FOLDER))? {
-            if is_temporary_folder(&name) {
-                remove_folder(fs, &data.join(PARTITIONS_FOLDER).join(name))?;
-            }
-        }
-        Ok(())
-    };
-    change().map_err(failed)?;
-    Ok(PreparedFolder { started_clean: clean, leader_epoch: epoch })
+    }
+    Ok(())
 }
 
 pub(super) fn remove_folder(fs: &dyn FileSystem, folder: &Path) -> io::Result<()> {
@@ -141,20 +171,23 @@ pub(super) fn create_partition_folder(fs: &dyn FileSystem, folder: &Path) -> Res
     if exists(fs, folder)? {
         return Err(rejected(format_args!("{} already exists", folder.display())));
     }
+
     let parent = folder.parent().expect("a partition's folder is inside that of all partitions");
-    let beside = folder.with_added_extension(&NEW_EXTENSION[1..]);
-    let make = || -> io::Result<()> {
-        if fs.read_dir(&beside).is_ok() {
-            remove_folder(fs, &beside)?;
-        }
-        fs.create_dir(&beside)?;
-        fs.create(&file_path(&beside, 0, LOG_EXTENSION))?;
-        write_checksummed(fs, &beside.join(STATE_FILE), &PartitionState::default().encode())?;
-        fs.sync_dir(&beside)?;
-        fs.rename(&beside, folder)
-    };
-    make().map_err(|error| write_error("creating the partition", folder, &error))?;
+    build_and_rename(fs, folder).map_err(|error| write_error("creating the partition", folder, &error))?;
     fs.sync_dir(parent).map_err(|error| unknown(format_args!("creating {}: {error}", folder.display())))
+}
+
+fn build_and_rename(fs: &dyn FileSystem, folder: &Path) -> io::Result<()> {
+    let beside = folder.with_added_extension(&NEW_EXTENSION[1..]);
+    if fs.read_dir(&beside).is_ok() {
+        remove_folder(fs, &beside)?;
+    }
+
+    fs.create_dir(&beside)?;
+    fs.create(&file_path(&beside, 0, LOG_EXTENSION))?;
+    write_checksummed(fs, &beside.join(STATE_FILE), &PartitionState::default().encode())?;
+    fs.sync_dir(&beside)?;
+    fs.rename(&beside, folder)
 }
 
 fn exists(fs: &dyn FileSystem, folder: &Path) -> Result<bool, StoreError> {
@@ -175,16 +208,17 @@ impl StoreContext {
     fn epoch_above(&self, last: i32) -> Result<i32, StoreError> {
         let mut epoch = self.leader_epoch.lock();
         if last >= epoch.number {
-            let raise = || -> io::Result<StoredEpoch> {
-                let number = epoch.number.checked_add(1);
-                let number = number.ok_or_else(|| io::Error::other("leader epoch limit reached"))?;
-                let next = StoredEpoch { number, ..*epoch };
-                next.write(&*self.fs, &self.data)?;
-                Ok(next)
-            };
-            *epoch = raise().map_err(|error| unknown(format_args!("raising the leader epoch: {error}")))?;
+            *epoch =
+                self.raise_epoch(*epoch).map_err(|error| unknown(format_args!("raising the leader epoch: {error}")))?;
         }
         Ok(epoch.number)
+    }
+
+    fn raise_epoch(&self, epoch: StoredEpoch) -> io::Result<StoredEpoch> {
+        let number = epoch.number.checked_add(1).ok_or_else(|| io::Error::other("leader epoch limit reached"))?;
+        let next = StoredEpoch { number, ..epoch };
+        next.write(&*self.fs, &self.data)?;
+        Ok(next)
     }
 
     /// Notes, durably, whether partition files lack what the write-ahead log has.
@@ -211,6 +245,7 @@ pub(super) fn open_partition(
     if !exists(&*shared.fs, &folder)? {
         return Err(StoreError::NotFound);
     }
+
     let (trust, last) = {
         let mut opened = entry.opened.lock();
         let trust = match opened.handle.take() {
@@ -221,9 +256,11 @@ pub(super) fn open_partition(
         };
         (trust, opened.leader_epoch)
     };
+
     let leader_epoch = shared.epoch_above(last)?;
     debug_assert!(last == 0 || last < leader_epoch, "each opening of a partition has a larger leader epoch");
     entry.opened.lock().leader_epoch = leader_epoch;
+
     if trust == FileTrust::Nothing {
         // Records may be durable only in the write-ahead log.
         shared.wal.finish_write();
@@ -231,6 +268,7 @@ pub(super) fn open_partition(
     }
     let (found, state) = recover(&*shared.fs, &folder, trust)?;
     shared.wal.forget(id);
+
     let loaded = LoadedLog {
         log_start: found.log_start,
         end: found.end,
@@ -260,6 +298,7 @@ pub(super) fn is_unused(fs: &dyn FileSystem, folder: &Path) -> Result<bool, Stor
     if logs != [0] || state.log_start != 0 || state.checkpoint.offset != 0 {
         return Ok(false);
     }
+
     let path = file_path(folder, 0, LOG_EXTENSION);
     let size = fs.open(&path).and_then(|file| file.size());
     Ok(size.map_err(|error| unknown(format_args!("{}: {error}", path.display())))? == 0)
@@ -279,14 +318,17 @@ pub(super) fn move_folder(
     if let Some(handle) = handle {
         handle.fail("the partition was deleted or set aside");
     }
+
     if !is_found(folder, retry_while_exhausted(|| fs.read_dir(folder)))? {
         return Err(StoreError::NotFound);
     }
-    let change = || -> io::Result<()> {
-        fs.rename(folder, to)?;
-        parents.iter().try_for_each(|parent| retry_while_exhausted(|| fs.sync_dir(parent)))
-    };
-    change().map_err(|error| unknown(format_args!("moving {} to {}: {error}", folder.display(), to.display())))
+
+    let failed = |error: io::Error| unknown(format_args!("moving {} to {}: {error}", folder.display(), to.display()));
+    fs.rename(folder, to).map_err(failed)?;
+    for parent in parents {
+        retry_while_exhausted(|| fs.sync_dir(parent)).map_err(failed)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

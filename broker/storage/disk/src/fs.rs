@@ -134,11 +134,12 @@ impl FileSystem for RealFs {
         let open = |flags: OFlags| -> io::Result<Arc<dyn DataFile>> {
             // On Linux, rustix's `OFlags::DSYNC` is `O_SYNC`, with which each write waits for the file system's journal.
             let flags = flags.bits() as i32 | libc::O_DSYNC;
-            let file =
-                RealFile(Arc::new(OpenOptions::new().read(true).write(true).custom_flags(flags).open(path)?.into()));
+            let file = OpenOptions::new().read(true).write(true).custom_flags(flags).open(path)?;
+            let file = RealFile(Arc::new(file.into()));
             file.write_at(0, [&ZEROS.0, &[]])?;
             Ok(Arc::new(file))
         };
+
         // Some file systems refuse direct access when a file is opened, others at the first write.
         open(linux::DIRECT).or_else(|_| open(OFlags::empty()))
     }
@@ -234,6 +235,7 @@ impl DataFile for RealFile {
     fn write_at(&self, position: u64, parts: [&[u8]; 2]) -> io::Result<()> {
         let [head, rest] = parts;
         let total = head.len() + rest.len();
+
         let mut done = 0;
         while done < total {
             let at = position + done as u64;

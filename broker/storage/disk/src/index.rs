@@ -33,6 +33,13 @@ pub(super) struct TimeEntry {
     pub(super) relative: u32,
 }
 
+impl TimeEntry {
+    fn encode(&self, output: &mut Vec<u8>) {
+        output.extend_from_slice(&self.timestamp.to_be_bytes());
+        output.extend_from_slice(&self.relative.to_be_bytes());
+    }
+}
+
 /// The indexes of a segment in memory.
 #[derive(Clone, Debug)]
 pub(super) struct SegmentIndex {
@@ -62,6 +69,7 @@ impl SegmentIndex {
         if header.max_timestamp > self.max.timestamp {
             self.max = TimeEntry { timestamp: header.max_timestamp, relative };
         }
+
         let due = self.offsets.last().is_none_or(|last| position - u64::from(last.position) >= INTERVAL_BYTES);
         if due {
             self.offsets.push(OffsetEntry { relative, position: position as u32 });
@@ -69,8 +77,13 @@ impl SegmentIndex {
         }
     }
 
+    /// Whether the largest timestamp is later than the last entry of the time index.
+    fn lacks_time_entry(&self) -> bool {
+        self.max.timestamp > self.times.last().map_or(-1, |last| last.timestamp)
+    }
+
     fn add_time_entry(&mut self) {
-        if self.max.timestamp > self.times.last().map_or(-1, |last| last.timestamp) {
+        if self.lacks_time_entry() {
             self.times.push(self.max);
         }
     }
@@ -98,12 +111,14 @@ impl SegmentIndex {
             offsets.extend_from_slice(&entry.relative.to_be_bytes());
             offsets.extend_from_slice(&entry.position.to_be_bytes());
         }
+
         let mut times = Vec::with_capacity(self.times.len() * TIME_ENTRY_LEN);
+        for entry in &self.times {
+            entry.encode(&mut times);
+        }
         // The last entry has the segment's largest timestamp.
-        let newest = (self.max.timestamp > self.times.last().map_or(-1, |last| last.timestamp)).then_some(&self.max);
-        for entry in self.times.iter().chain(newest) {
-            times.extend_from_slice(&entry.timestamp.to_be_bytes());
-            times.extend_from_slice(&entry.relative.to_be_bytes());
+        if self.lacks_time_entry() {
+            self.max.encode(&mut times);
         }
         (offsets, times)
     }
@@ -113,8 +128,10 @@ impl SegmentIndex {
         if !offsets.len().is_multiple_of(OFFSET_ENTRY_LEN) || !times.len().is_multiple_of(TIME_ENTRY_LEN) {
             return None;
         }
+
         let offsets: Vec<_> = offsets.chunks_exact(OFFSET_ENTRY_LEN).map(offset_entry).collect();
         let times: Vec<_> = times.chunks_exact(TIME_ENTRY_LEN).map(time_entry).collect();
+
         let ordered =
             offsets.windows(2).all(|two| two[0].relative < two[1].relative && two[0].position < two[1].position)
                 && times.windows(2).all(|two| two[0].timestamp < two[1].timestamp && two[0].relative < two[1].relative);
@@ -123,8 +140,12 @@ impl SegmentIndex {
             Some(first) => first.position == 0 && u64::from(offsets[offsets.len() - 1].position) < len,
             None => len == 0 && times.is_empty(),
         };
+        if !ordered || !complete {
+            return None;
+        }
+
         let max = times.last().copied().unwrap_or(TimeEntry { timestamp: -1, relative: 0 });
-        (ordered && complete).then_some(Self { base, offsets, times, max })
+        Some(Self { base, offsets, times, max })
     }
 }
 
@@ -177,13 +198,13 @@ impl IndexFiles {
     pub(super) fn floor(&self, before: impl Fn(OffsetEntry) -> bool, cached: bool) -> io::Result<Option<OffsetEntry>> {
         let read = |at: usize| self.offset_entry(at, cached);
         let count = partition_point(self.offset_entries, |at| Ok(before(read(at)?)))?;
-        count.checked_sub(1).map(read).transpose()
+        if count == 0 { Ok(None) } else { read(count - 1).map(Some) }
     }
 
     pub(super) fn next_after(&self, position: u64) -> io::Result<Option<OffsetEntry>> {
         let read = |at: usize| self.offset_entry(at, false);
         let count = partition_point(self.offset_entries, |at| Ok(u64::from(read(at)?.position) <= position))?;
-        (count < self.offset_entries).then(|| read(count)).transpose()
+        if count < self.offset_entries { read(count).map(Some) } else { Ok(None) }
     }
 
     pub(super) fn time_floor(&self, timestamp: i64) -> io::Result<Offset> {
@@ -193,7 +214,7 @@ impl IndexFiles {
             Ok(time_entry(&bytes))
         };
         let count = partition_point(self.time_entries, |at| Ok(read(at)?.timestamp < timestamp))?;
-        let relative = count.checked_sub(1).map(read).transpose()?.map_or(0, |entry| entry.relative);
+        let relative = if count == 0 { 0 } else { read(count - 1)?.relative };
         Ok(self.base + i64::from(relative))
     }
 }
@@ -204,6 +225,7 @@ pub(super) fn newest_timestamp(times: &dyn DataFile) -> io::Result<i64> {
     if !len.is_multiple_of(TIME_ENTRY_LEN as u64) {
         return Err(io::ErrorKind::InvalidData.into());
     }
+
     let Some(last) = len.checked_sub(TIME_ENTRY_LEN as u64) else { return Ok(-1) };
     let mut bytes = [0; TIME_ENTRY_LEN];
     read_entry(times, last as usize, &mut bytes, false)?;

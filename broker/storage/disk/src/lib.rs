@@ -53,7 +53,7 @@ mod tests;
 use std::collections::HashMap;
 use std::io;
 use std::num::NonZeroU64;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
@@ -220,17 +220,17 @@ impl LocalStore {
             )),
             _ => failed(error),
         })?;
+
         let ballast = Ballast::new(fs.clone(), volume.clone(), &path, reserve_bytes);
         ballast.make_room();
         let PreparedFolder { started_clean, leader_epoch } =
             prepare_data_folder(&*fs, &*volume, &path, clock.now_ms())?;
         ballast.fill();
-        let wal = match durability {
-            Durability::Fsync => Some(match wal {
-                Some(wal) => wal,
-                None => WalSettings::for_volume(volume.space().map_err(failed)?.total),
-            }),
-            Durability::PageCache => None,
+
+        let wal = match (durability, wal) {
+            (Durability::Fsync, Some(wal)) => Some(wal),
+            (Durability::Fsync, None) => Some(WalSettings::for_volume(volume.space().map_err(failed)?.total)),
+            (Durability::PageCache, _) => None,
         };
         let shared = Arc::new(StoreContext {
             data: path.clone(),
@@ -247,6 +247,7 @@ impl LocalStore {
             wal: WriteAheadLog::new(wal, &path),
             started_clean,
         });
+
         shared.wal.allocate_at_start(&shared).map_err(failed)?;
         let threads = start_threads(&shared).map_err(failed)?;
         Ok(Arc::new(Self { shared, table: Arc::default(), threads: Mutex::new(threads), scrubber: OnceLock::new() }))
@@ -302,6 +303,7 @@ fn start_threads(shared: &Arc<StoreContext>) -> io::Result<Vec<thread::JoinHandl
         let shared = shared.clone();
         thread::Builder::new().name(name.into()).spawn(move || run_essential(name, || run(&shared)))
     };
+
     let mut threads = vec![
         start("flush", |shared| shared.flusher.run(shared))?,
         start("checkpoint", |shared| shared.flusher.run_checkpoints())?,
@@ -309,10 +311,32 @@ fn start_threads(shared: &Arc<StoreContext>) -> io::Result<Vec<thread::JoinHandl
         start("worker-calls", |shared| shared.worker_calls.run())?,
     ];
     for _ in 0..FLUSH_WORKERS {
-        threads
-            .push(start("flush-worker", |shared| shared.flusher.workers.run(|flush| shared.flusher.flush_one(flush)))?);
+        let worker =
+            start("flush-worker", |shared| shared.flusher.workers.run(|flush| shared.flusher.flush_one(flush)))?;
+        threads.push(worker);
     }
     Ok(threads)
+}
+
+/// Creates the folder `strays` in `data`, and returns an unused path in it for this partition.
+fn prepare_stray_place(fs: &dyn FileSystem, data: &Path, strays: &Path, id: PartitionId) -> io::Result<PathBuf> {
+    fs.create_dir(strays)?;
+    fs.sync_dir(data)?;
+
+    let taken = fs.read_dir(strays)?;
+    let free = (0..).map(|count| format!("{}.{count}", folder_name(id))).find(|name| !taken.contains(name));
+    Ok(strays.join(free.expect("one of infinitely many names is unused")))
+}
+
+/// Tells the next start that the partitions' files are complete.
+fn mark_clean_shutdown(shared: &StoreContext) -> Result<(), StoreError> {
+    let data = &shared.data;
+    shared.note_wal(false).map_err(|error| unknown(format_args!("{}: {error}", data.display())))?;
+
+    let marker = data.join(CLEAN_SHUTDOWN_FILE);
+    let failed = |error: io::Error| unknown(format_args!("{}: {error}", marker.display()));
+    shared.fs.create(&marker).and_then(|file| file.sync_data()).map_err(failed)?;
+    shared.fs.sync_dir(data).map_err(failed)
 }
 
 impl Store for LocalStore {
@@ -326,6 +350,7 @@ impl Store for LocalStore {
                             delete topics";
                 return Err(StoreError::Full(text.into()));
             }
+
             let _structure = entry.structure.lock();
             create_partition_folder(&*shared.fs, &folder)
         })
@@ -344,14 +369,15 @@ impl Store for LocalStore {
         let folder = self.partitions();
         run_blocking(move || {
             let names = shared.fs.read_dir(&folder).map_err(|error| unknown(format_args!("listing: {error}")))?;
-            let (partitions, others): (Vec<_>, Vec<_>) = names
-                .iter()
-                .filter(|name| !is_temporary_folder(name))
-                .partition(|name| parse_folder_name(name).is_some());
-            for name in &others {
-                tracing::warn!(folder = %folder.display(), name, "unknown folder ignored");
+
+            let mut ids = Vec::new();
+            for name in names.iter().filter(|name| !is_temporary_folder(name)) {
+                match parse_folder_name(name) {
+                    Some(id) => ids.push(id),
+                    None => tracing::warn!(folder = %folder.display(), name, "unknown folder ignored"),
+                }
             }
-            Ok(partitions.iter().filter_map(|name| parse_folder_name(name)).collect())
+            Ok(ids)
         })
         .boxed()
     }
@@ -367,12 +393,17 @@ impl Store for LocalStore {
                 // The longer name may need another block.
                 shared.ballast.make_room();
                 move_folder(&*shared.fs, &entry, &folder, &away, [&partitions, &partitions])?;
-                remove_folder(&*shared.fs, &away).unwrap_or_else(|error| {
-                    tracing::warn!(folder = %away.display(), %error, "deleted partition folder not removed: it is removed at the next start");
-                });
+                if let Err(error) = remove_folder(&*shared.fs, &away) {
+                    tracing::warn!(
+                        folder = %away.display(),
+                        %error,
+                        "deleted partition folder not removed: it is removed at the next start"
+                    );
+                }
                 Ok(())
             })
             .await;
+
             if matches!(deleted, Ok(()) | Err(StoreError::NotFound)) {
                 self.forget(id);
             }
@@ -401,6 +432,7 @@ impl Store for LocalStore {
         let partitions = self.partitions();
         let strays = self.shared.data.join(STRAYS_FOLDER);
         let data = self.shared.data.clone();
+
         async move {
             let place = run_blocking(move || {
                 // The write-ahead log applies only to partitions in their folders.
@@ -408,15 +440,9 @@ impl Store for LocalStore {
                 if let Some(handle) = &handle {
                     handle.sync_logged();
                 }
-                let prepare = || -> io::Result<PathBuf> {
-                    fs.create_dir(&strays)?;
-                    fs.sync_dir(&data)?;
-                    let taken = fs.read_dir(&strays)?;
-                    let names = (0..).map(|count| format!("{}.{count}", folder_name(id)));
-                    let free = names.into_iter().find(|name| !taken.contains(name));
-                    Ok(strays.join(free.expect("one of infinitely many names is unused")))
-                };
-                let place = prepare().map_err(|error| unknown(format_args!("{}: {error}", strays.display())))?;
+
+                let place = prepare_stray_place(&*fs, &data, &strays, id)
+                    .map_err(|error| unknown(format_args!("{}: {error}", strays.display())))?;
                 move_folder(&*fs, &entry, &folder, &place, [&strays, &partitions])?;
                 Ok(place.display().to_string())
             })
@@ -435,7 +461,10 @@ impl Store for LocalStore {
     }
 
     fn scrub_status(&self) -> ScrubStatus {
-        self.scrubber.get().map_or_else(ScrubStatus::default, |scrubber| scrubber.status(&self.table))
+        match self.scrubber.get() {
+            Some(scrubber) => scrubber.status(&self.table),
+            None => ScrubStatus::default(),
+        }
     }
 
     fn close(&self) -> BoxFuture<'_, Result<(), StoreError>> {
@@ -452,8 +481,8 @@ impl Store for LocalStore {
             for closed in futures_util::future::join_all(open.map(|handle| handle.close())).await {
                 result = result.and(closed);
             }
+
             let shared = self.shared.clone();
-            let data = self.shared.data.clone();
             let threads = std::mem::take(&mut *self.threads.lock());
             self.stop_threads();
             run_blocking(move || {
@@ -464,13 +493,8 @@ impl Store for LocalStore {
                 for entry in &entries {
                     drop(entry.structure.lock());
                 }
-                let marked = result.and_then(|()| {
-                    shared.note_wal(false).map_err(|error| unknown(format_args!("{}: {error}", data.display())))?;
-                    let marker = data.join(CLEAN_SHUTDOWN_FILE);
-                    let mark = shared.fs.create(&marker).and_then(|file| file.sync_data());
-                    mark.and_then(|()| shared.fs.sync_dir(&data))
-                        .map_err(|error| unknown(format_args!("{}: {error}", marker.display())))
-                });
+
+                let marked = result.and_then(|()| mark_clean_shutdown(&shared));
                 shared.volume.unlock();
                 marked
             })

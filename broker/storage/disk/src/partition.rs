@@ -163,6 +163,7 @@ impl ActiveSegment {
         }
         let first = self.recent.partition_point(|(header, _)| header.last_offset < from);
         let (_, position) = *self.recent.get(first)?;
+
         let mut len = 0;
         let mut next_offset = from;
         for (header, _) in self.recent.range(first..) {
@@ -173,6 +174,7 @@ impl ActiveSegment {
             len += header.size;
             next_offset = header.last_offset + 1;
         }
+
         Some(match len {
             0 => SearchResult::Nothing,
             len => SearchResult::Batches { position, len: len as usize, next_offset },
@@ -217,6 +219,7 @@ impl LocalPartition {
             taken: synced,
             logged: None,
         };
+
         Arc::new_cyclic(|weak_self| Self {
             weak_self: weak_self.clone(),
             id,
@@ -251,9 +254,11 @@ impl LocalPartition {
         let reason: Arc<str> = reason.into();
         self.writer.lock().failure.get_or_insert_with(|| reason.clone());
         self.durable.send_if_modified(|durable| {
-            let first = durable.failed.is_none();
-            durable.failed.get_or_insert(reason);
-            first
+            if durable.failed.is_some() {
+                return false;
+            }
+            durable.failed = Some(reason);
+            true
         });
         // This wakes `wait_synced`, which then finds the failure.
         self.synced.send_modify(|_| {});
@@ -354,6 +359,7 @@ impl LocalPartition {
         let old = std::mem::replace(&mut view.active, active);
         let segment = LocalSegment::closed(&self.folder, writer.end, old.len, Arc::new(old.index));
         view.closed.push(Arc::new(segment));
+
         writer.file = file;
         writer.base = writer.end;
         writer.len = 0;
@@ -377,6 +383,7 @@ impl LocalPartition {
         if !writer.options.internal {
             self.shared.reserve.check(&*self.shared.volume, size)?;
         }
+
         let now = self.shared.clock.now_ms();
         let rolls = match writer.roll(size, batch.last_offset, now) {
             RollDecision::No => false,
@@ -387,6 +394,7 @@ impl LocalPartition {
         if rolls {
             self.roll_locked(writer).map_err(|error| write_error("starting a new segment", &self.folder, &error))?;
         }
+
         if let Err(error) = writer.file.write_at(writer.len, batch.parts) {
             // A part of the batch may have been written. The handle stays usable only if that part can be cut off.
             return Err(match writer.file.set_len(writer.len) {
@@ -398,6 +406,7 @@ impl LocalPartition {
                 }
             });
         }
+
         let NewBatch { base_offset, last_offset, max_timestamp, .. } = *batch;
         writer.first_append_ms.get_or_insert(now);
         writer.len += size;
@@ -407,6 +416,7 @@ impl LocalPartition {
             let file = writer.file.clone();
             writer.unsynced.push(file);
         }
+
         let mut view = self.view.write();
         view.active.add(StoredBatchHeader { base_offset, last_offset, max_timestamp, size });
         view.end = writer.end;
@@ -459,10 +469,11 @@ impl PartitionStore for LocalPartition {
     fn append(&self, batch: NewBatch<'_>, flush: FlushTiming) -> Result<(), StoreError> {
         let append = || self.append_locked(&mut self.writer.lock(), &batch);
         // Only the catalog may use the ballast. Committed offsets would use it up, and leave nothing for the deletion of a topic.
+        let may_use_ballast = self.id == CATALOG_PARTITION;
         let result = self
             .shared
             .worker_calls
-            .call(|| if self.id == CATALOG_PARTITION { self.shared.ballast.with_room(append) } else { append() });
+            .call(|| if may_use_ballast { self.shared.ballast.with_room(append) } else { append() });
         match result {
             Ok(()) => {}
             Err(StoreError::Unknown(reason)) => {
@@ -471,6 +482,7 @@ impl PartitionStore for LocalPartition {
             }
             Err(other) => return Err(other),
         }
+
         let urgency = match (self.shared.durability, flush) {
             (Durability::Fsync, FlushTiming::Now) => FlushUrgency::Awaited,
             (Durability::Fsync, FlushTiming::Soon) => FlushUrgency::Soon,
@@ -521,6 +533,7 @@ impl PartitionStore for LocalPartition {
         if from >= view.end {
             return 0;
         }
+
         let closed = view.closed.iter().rev().take_while(|segment| segment.end > from);
         let active = if view.active.base >= from {
             view.active.len
@@ -609,6 +622,7 @@ impl PartitionStore for LocalPartition {
                 writer.end
             };
             partition.wait_synced(end).await?;
+
             let closing = partition.clone();
             let closed = run_blocking(move || closing.close_blocking()).await;
             if closed.is_err() {

@@ -1,13 +1,16 @@
 //! Finds batches in an open partition by offset and by time.
 
 use std::io;
+use std::sync::Arc;
 
 use lockgate_log::descriptors::are_exhausted;
 use lockgate_log::store::{BatchSlice, Offset, ReadRange, StoreError};
+use parking_lot::RwLockReadGuard;
 
+use super::fs::DataFile;
 use super::index::OffsetEntry;
-use super::partition::LocalPartition;
-use super::segment::{SearchResult, SearchSpan, damage_error, locate};
+use super::partition::{LocalPartition, LogView};
+use super::segment::{LocalSegment, SearchResult, SearchSpan, damage_error, locate};
 use super::{rejected, unknown};
 
 pub(super) fn read_error(error: io::Error) -> StoreError {
@@ -20,6 +23,46 @@ pub(super) fn read_error(error: io::Error) -> StoreError {
     }
 }
 
+/// What a search has found in one segment.
+struct SegmentSearch {
+    file: Arc<dyn DataFile>,
+    found: SearchResult,
+    /// One past the segment's last offset.
+    end: Offset,
+}
+
+/// Whether a read that begins at the byte `start` reaches this index entry. The last such entry is a hint: the headers
+/// before it need not be read.
+fn is_within_limits(entry: OffsetEntry, read: &ReadRange, base: Offset, start: u64) -> bool {
+    u64::from(entry.position) <= start.saturating_add(read.max_bytes as u64)
+        && base + i64::from(entry.relative) <= read.until
+}
+
+fn search_active(
+    view: RwLockReadGuard<'_, LogView>,
+    read: &ReadRange,
+    from: Offset,
+    cached: bool,
+) -> io::Result<SegmentSearch> {
+    let active = &view.active;
+    let end = view.end;
+    let file = active.file.clone();
+    if let Some(found) = active.read_recent(read, from) {
+        return Ok(SegmentSearch { file, found, end });
+    }
+
+    let base = active.base;
+    let len = active.len;
+    let position_of = |entry: Option<OffsetEntry>| entry.map_or(0, |entry| u64::from(entry.position));
+    let start = position_of(active.index.floor(|entry| base + i64::from(entry.relative) <= from));
+    let hint = position_of(active.index.floor(|entry| is_within_limits(entry, read, base, start)));
+
+    // Appends must not wait while the file is read.
+    drop(view);
+    let found = locate(&SearchSpan { file: &*file, len, end, start, hint }, read, from, cached)?;
+    Ok(SegmentSearch { file, found, end })
+}
+
 impl LocalPartition {
     /// Finds batches. With `cached`, returns `WouldBlock` if this needs a read from the disk.
     pub(super) fn try_read(&self, read: &ReadRange, cached: bool) -> io::Result<BatchSlice> {
@@ -30,45 +73,18 @@ impl LocalPartition {
             if from >= view.end.min(read.until) {
                 return Ok(BatchSlice { pieces: Vec::new(), next_offset: read.from });
             }
-            // The last index entry within the read's limits is a hint: the headers before it need not be read.
-            let is_within_limits = |entry: OffsetEntry, base: Offset, start: u64| {
-                u64::from(entry.position) <= start.saturating_add(read.max_bytes as u64)
-                    && base + i64::from(entry.relative) <= read.until
-            };
-            let (file, found, end) = if from >= view.active.base {
-                let active = &view.active;
-                let end = view.end;
-                let file = active.file.clone();
-                let len = active.len;
-                match active.read_recent(read, from) {
-                    Some(found) => (file, found, end),
-                    None => {
-                        let position_of =
-                            |entry: Option<OffsetEntry>| entry.map_or(0, |entry| u64::from(entry.position));
-                        let base = active.base;
-                        let start = position_of(active.index.floor(|entry| base + i64::from(entry.relative) <= from));
-                        let hint = position_of(active.index.floor(|entry| is_within_limits(entry, base, start)));
-                        // Appends must not wait while the file is read.
-                        drop(view);
-                        let found = locate(&SearchSpan { file: &*file, len, end, start, hint }, read, from, cached)?;
-                        (file, found, end)
-                    }
-                }
+
+            let SegmentSearch { file, found, end } = if from >= view.active.base {
+                search_active(view, read, from, cached)?
             } else {
                 let at = view.closed.partition_point(|segment| segment.end <= from);
                 let Some(segment) = view.closed.get(at).cloned() else {
                     return Err(damage_error(format_args!("no segment holds offset {from}")));
                 };
                 drop(view);
-                let open = segment.open(&*self.shared.fs, &self.shared.segment_cache, cached)?;
-                let base = segment.base;
-                let len = segment.len;
-                let end = segment.end;
-                let start = open.floor(|entry| base + i64::from(entry.relative) <= from, cached)?;
-                let hint = open.floor(|entry| is_within_limits(entry, base, start), cached)?;
-                let span = SearchSpan { file: &*open.file, len, end, start, hint };
-                (open.file.clone(), locate(&span, read, from, cached)?, end)
+                self.search_closed(&segment, read, from, cached)?
             };
+
             match found {
                 SearchResult::Batches { position, len, next_offset } => {
                     return Ok(BatchSlice { pieces: vec![file.byte_source(position, len)?], next_offset });
@@ -80,13 +96,31 @@ impl LocalPartition {
         }
     }
 
+    fn search_closed(
+        &self,
+        segment: &LocalSegment,
+        read: &ReadRange,
+        from: Offset,
+        cached: bool,
+    ) -> io::Result<SegmentSearch> {
+        let open = segment.open(&*self.shared.fs, &self.shared.segment_cache, cached)?;
+        let LocalSegment { base, len, end, .. } = *segment;
+        let start = open.floor(|entry| base + i64::from(entry.relative) <= from, cached)?;
+        let hint = open.floor(|entry| is_within_limits(entry, read, base, start), cached)?;
+
+        let found = locate(&SearchSpan { file: &*open.file, len, end, start, hint }, read, from, cached)?;
+        Ok(SegmentSearch { file: open.file.clone(), found, end })
+    }
+
+    /// The offset at which a search for the first record at or after `timestamp` starts, if there is such a record.
     pub(super) fn seek_blocking(&self, timestamp: i64) -> io::Result<Option<Offset>> {
         let (log_start, closed, active) = {
             let view = self.view.read();
             let index = &view.active.index;
-            let active = (index.max_timestamp() >= timestamp).then(|| index.time_floor(timestamp));
+            let active = if index.max_timestamp() >= timestamp { Some(index.time_floor(timestamp)) } else { None };
             (view.log_start, view.closed.clone(), active)
         };
+
         let segment = closed.iter().find(|segment| segment.max_timestamp >= timestamp && segment.end > log_start);
         let offset = match segment {
             None => active,

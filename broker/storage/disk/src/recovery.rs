@@ -7,6 +7,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Buf;
 use lockgate_log::store::{Offset, StoreError};
 
 use super::batch::{BatchScanner, HeaderScanner};
@@ -26,6 +27,8 @@ const VERIFIED_BYTES_BELOW_CHECKPOINT: u64 = 1 << 20;
 const MAX_CUT_FILES: usize = 8;
 /// Largest valid `active-index` file (bytes).
 const MAX_ACTIVE_INDEX: usize = 128 << 20;
+/// A cut end is copied in pieces of this size.
+const COPY_BYTES: u64 = 1 << 20;
 
 /// How far the files of a partition can be trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +70,9 @@ pub(super) fn recover(
     folder: &Path,
     trust: FileTrust,
 ) -> Result<(RecoveredLog, PartitionState), StoreError> {
-    let state = complete_swap(fs, folder).and_then(|()| read_state(fs, folder))?;
+    complete_swap(fs, folder)?;
+    let state = read_state(fs, folder)?;
+
     let mut recovery = PartitionRecovery { fs, folder, trust, state, changed: false, indexed: IndexedPart::default() };
     let opened = recovery.run().map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
@@ -83,6 +88,7 @@ fn complete_swap(fs: &dyn FileSystem, folder: &Path) -> Result<(), StoreError> {
     let broken = |error: &dyn std::fmt::Display| {
         StoreError::Corrupt(format!("{}: {error}; set the partition aside", folder.join(SWAP_FILE).display()).into())
     };
+
     match read_checksummed(fs, &folder.join(SWAP_FILE)) {
         Ok(Some(bytes)) => {
             let swap = SegmentSwap::decode(&bytes).ok_or_else(|| broken(&"unknown layout"))?;
@@ -104,10 +110,12 @@ impl PartitionRecovery<'_> {
         let Some(from) = bases.iter().position(|base| *base == mark.base) else {
             return Err(damage_error(format_args!("segment {}, which has the checkpoint, is missing", mark.base)));
         };
+
         let mut closed = Vec::new();
         for two in bases[..=from].windows(2) {
             closed.push(Arc::new(LocalSegment::load(self.fs, self.folder, two[0], two[1])?));
         }
+
         let mut last = self.scan_from_checkpoint()?;
         let mut rest = bases[from + 1..].iter();
         for base in rest.by_ref() {
@@ -120,6 +128,7 @@ impl PartitionRecovery<'_> {
             let full = std::mem::replace(&mut last, next);
             closed.push(Arc::new(LocalSegment::closed(self.folder, full.end, full.len, Arc::new(full.index))));
         }
+
         for base in rest {
             self.set_segment_aside(*base)?;
         }
@@ -131,12 +140,14 @@ impl PartitionRecovery<'_> {
         let names = self.fs.read_dir(self.folder)?;
         let mut bases: Vec<_> = names.iter().filter_map(|name| base_of(name, LOG_EXTENSION)).collect();
         bases.sort_unstable();
+
         let start = self.state.log_start;
         let trimmed =
             bases.windows(2).take_while(|two| two[1] <= start && two[0] != self.state.checkpoint.base).count();
         for base in bases.drain(..trimmed) {
             remove_segment(self.fs, self.folder, base);
         }
+
         for name in names.iter().filter(|name| name.ends_with(".tmp")) {
             self.fs.remove_file(&self.folder.join(name))?;
         }
@@ -177,12 +188,14 @@ impl PartitionRecovery<'_> {
                 mark.base, mark.position
             )));
         }
+
         let (mut index, mut position) = match self.active_index(mark.base, mark.position) {
             Some((index, covered)) => (index, covered),
             None => (SegmentIndex::new(mark.base), 0),
         };
         self.indexed = IndexedPart { base: mark.base, bytes: position };
         extend_index(&mut index, &*file, &mut position, mark.position)?;
+
         if self.trust == FileTrust::Clean && len == mark.position {
             return Ok(ScannedSegment { index, end: mark.offset, len, file });
         }
@@ -195,6 +208,7 @@ impl PartitionRecovery<'_> {
     fn check_below(&self, mark: LogPosition, file: &dyn DataFile, index: &SegmentIndex) -> io::Result<()> {
         let below = mark.position.saturating_sub(VERIFIED_BYTES_BELOW_CHECKPOINT);
         let from = index.floor(|entry| u64::from(entry.position) <= below).map_or(0, |entry| entry.position.into());
+
         let mut scanner = BatchScanner::new(file, mark.position);
         let mut position = from;
         while position < mark.position {
@@ -219,6 +233,7 @@ impl PartitionRecovery<'_> {
     ) -> io::Result<ScannedSegment> {
         let file = self.open(base, position)?;
         let len = file.size()?;
+
         let mut position = position;
         let mut end = base + relative;
         let mut scanner = BatchScanner::new(&*file, len);
@@ -234,6 +249,7 @@ impl PartitionRecovery<'_> {
             position += header.size;
             end = header.last_offset + 1;
         }
+
         if position < len && self.trust == FileTrust::Clean {
             return Err(damage_error(format_args!(
                 "segment {base} is damaged at byte {position}, though it was intact at the last clean stop"
@@ -257,21 +273,23 @@ impl PartitionRecovery<'_> {
             segment = %file_path(self.folder, base, LOG_EXTENSION).display(), end, bytes = len - from, kept = %path.display(),
             "incomplete end of the log cut"
         );
-        let copy = || -> io::Result<()> {
-            let cut = self.fs.create(&path)?;
-            let mut buffer = vec![0; (len - from).min(1 << 20) as usize];
-            let mut position = from;
-            while position < len {
-                let piece = &mut buffer[..(len - position).min(1 << 20) as usize];
-                read_exact_at(file, position, piece)?;
-                cut.write_at(position - from, [piece, &[]])?;
-                position += piece.len() as u64;
-            }
-            cut.sync_data()
-        };
-        if let Err(error) = copy() {
+
+        if let Err(error) = self.copy_tail(file, from, len, &path) {
             tracing::warn!(kept = %path.display(), %error, "cut end of the log not kept");
         }
+    }
+
+    fn copy_tail(&self, file: &dyn DataFile, from: u64, len: u64, to: &Path) -> io::Result<()> {
+        let cut = self.fs.create(to)?;
+        let mut buffer = vec![0; (len - from).min(COPY_BYTES) as usize];
+        let mut position = from;
+        while position < len {
+            let piece = &mut buffer[..(len - position).min(COPY_BYTES) as usize];
+            read_exact_at(file, position, piece)?;
+            cut.write_at(position - from, [piece, &[]])?;
+            position += piece.len() as u64;
+        }
+        cut.sync_data()
     }
 
     /// Removes a segment from the log that does not follow the recovered end. Its records are kept in a separate file.
@@ -288,14 +306,15 @@ impl PartitionRecovery<'_> {
     fn active_index(&self, base: Offset, checkpoint: u64) -> Option<(SegmentIndex, u64)> {
         // After any failure, the index is built again from the log.
         let bytes = read_checksummed(self.fs, &self.folder.join(ACTIVE_INDEX_FILE)).ok()??;
-        let number = |at: usize| Some(u64::from_be_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
-        let of = number(0)? as i64;
-        let covered = number(8)?;
-        let count = number(16)? as usize;
-        if of != base || covered > checkpoint || bytes.len() > MAX_ACTIVE_INDEX {
+        let mut rest = &bytes[..];
+        let stored_base = rest.try_get_i64().ok()?;
+        let covered = rest.try_get_u64().ok()?;
+        let offsets_len = rest.try_get_u64().ok()? as usize;
+        if stored_base != base || covered > checkpoint || bytes.len() > MAX_ACTIVE_INDEX {
             return None;
         }
-        let (offsets, times) = bytes[24..].split_at_checked(count)?;
+
+        let (offsets, times) = rest.split_at_checked(offsets_len)?;
         Some((SegmentIndex::decode(base, offsets, times, covered)?, covered))
     }
 
@@ -311,9 +330,11 @@ impl PartitionRecovery<'_> {
             end = log_start;
             self.changed = true;
         }
+
         if self.changed || matches!(self.trust, FileTrust::Unsynced | FileTrust::Nothing) {
             self.fs.sync_dir(self.folder)?;
         }
+
         let PartitionState { checkpoint, state_end, .. } = self.state;
         let stored = CheckpointStatus { checkpoint, state_end, durable: true, indexed: self.indexed };
         Ok(RecoveredLog { log_start, end, closed, active, stored })
@@ -323,8 +344,6 @@ impl PartitionRecovery<'_> {
 /// Time of the first append to the active segment, estimated by the timestamp of its first batch.
 pub(super) fn first_append_ms(active: &ActiveSegment, now_ms: i64) -> Option<i64> {
     let header = HeaderScanner::new(&*active.file, active.len, false).header(0).ok()??;
-    Some(match header.max_timestamp {
-        plausible if (0..=now_ms).contains(&plausible) => plausible,
-        _ => now_ms,
-    })
+    let is_plausible = (0..=now_ms).contains(&header.max_timestamp);
+    Some(if is_plausible { header.max_timestamp } else { now_ms })
 }

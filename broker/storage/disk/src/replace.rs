@@ -34,46 +34,45 @@ impl LocalPartition {
         self.check_usable()?;
         let old: Vec<_> = {
             let view = self.view.read();
-            let inside = |segment: &&Arc<LocalSegment>| segment.base >= offsets.start && segment.end <= offsets.end;
-            view.closed.iter().filter(inside).cloned().collect()
+            view.closed
+                .iter()
+                .filter(|segment| segment.base >= offsets.start && segment.end <= offsets.end)
+                .cloned()
+                .collect()
         };
         let covers = old.first().map(|first| first.base) == Some(offsets.start)
             && old.last().map(|last| last.end) == Some(offsets.end);
         if !covers {
             return Err(rejected(format_args!("{offsets:?} does not match the bounds of closed segments")));
         }
+
         // Moves the checkpoint out of the replaced segments.
         self.update_state_locked(|_| {})?;
         let fs = &*self.shared.fs;
-        let written = self.write_replacement(&offsets, batches);
-        let (put, segments) = match written {
-            Ok(written) => written,
-            Err(error) => {
-                remove_cleaned(fs, self.folder());
-                return Err(error);
-            }
-        };
+        let (put, segments) =
+            self.write_replacement(&offsets, batches).inspect_err(|_| remove_cleaned(fs, self.folder()))?;
+
         let swap = SegmentSwap { remove: old.iter().map(|segment| segment.base).collect(), put };
-        let commit = || -> io::Result<()> {
-            self.sync_folder()?;
-            write_checksummed(fs, &self.folder().join(SWAP_FILE), &swap.encode())?;
-            self.sync_folder()
-        };
-        if let Err(error) = commit() {
-            // It is unknown whether the `swap` file is durable. The next opening finds out.
+        if let Err(error) = self.commit_swap(&swap) {
+            // The `swap` file may or may not be durable. The next opening finds out.
             let text = format!("replacing segments in {}: {error}", self.folder().display());
             self.fail(&text);
             return Err(unknown(text));
         }
-        finish_swap(fs, self.folder(), &swap).map_err(|error| {
-            let text = format!("replacing segments in {}: {error}", self.folder().display());
-            self.fail(&text);
-            unknown(text)
-        })?;
+
         let mut view = self.view.write();
         let first = view.closed.partition_point(|segment| segment.base < offsets.start);
         view.closed.splice(first..first + old.len(), segments.into_iter().map(Arc::new));
         Ok(())
+    }
+
+    /// Commits a replacement by writing the `swap` file, and then carries it out.
+    fn commit_swap(&self, swap: &SegmentSwap) -> io::Result<()> {
+        let fs = &*self.shared.fs;
+        self.sync_folder()?;
+        write_checksummed(fs, &self.folder().join(SWAP_FILE), &swap.encode())?;
+        self.sync_folder()?;
+        finish_swap(fs, self.folder(), swap)
     }
 
     /// Writes the new segments beside the old ones, durably.
@@ -85,6 +84,7 @@ impl LocalPartition {
         let limit = self.writer.lock().options.segment_bytes.min(MAX_SEGMENT_BYTES);
         let fs = &*self.shared.fs;
         let io = |error: io::Error| write_error("writing replaced segments", self.folder(), &error);
+
         let mut done: Vec<ReplacementSegment> = Vec::new();
         let mut current = ReplacementSegment::start(fs, self.folder(), offsets.start).map_err(io)?;
         let mut next = offsets.start;
@@ -97,6 +97,7 @@ impl LocalPartition {
                     rejected(format_args!("a batch for {offsets:?} is damaged or out of order, after {next}"))
                 })?;
             next = header.last_offset + 1;
+
             let far = header.last_offset - current.base > i64::from(i32::MAX);
             if current.len > 0 && (current.len + header.size > limit || far) {
                 let following = ReplacementSegment::start(fs, self.folder(), header.base_offset).map_err(io)?;
@@ -107,6 +108,7 @@ impl LocalPartition {
             current.len += header.size;
         }
         done.push(current);
+
         let ends: Vec<_> = done.iter().skip(1).map(|next| next.base).chain([offsets.end]).collect();
         let mut segments = Vec::new();
         for (replacement, end) in done.iter().zip(ends) {
@@ -155,6 +157,7 @@ pub(super) fn finish_swap(fs: &dyn FileSystem, folder: &Path, swap: &SegmentSwap
             }
         }
     }
+
     for base in &swap.put {
         for extension in [LOG_EXTENSION, INDEX_EXTENSION, TIME_INDEX_EXTENSION] {
             let path = file_path(folder, *base, extension);
@@ -165,6 +168,7 @@ pub(super) fn finish_swap(fs: &dyn FileSystem, folder: &Path, swap: &SegmentSwap
             }
         }
     }
+
     fs.sync_dir(folder)?;
     fs.remove_file(&folder.join(SWAP_FILE))?;
     fs.sync_dir(folder)

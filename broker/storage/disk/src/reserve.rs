@@ -28,6 +28,15 @@ struct SpaceReading {
     written: u64,
 }
 
+impl SpaceReading {
+    /// Whether the reading is still good enough for an append of `size` bytes.
+    fn is_fresh(&self, reserve_bytes: u64, size: u64) -> bool {
+        let left = self.free.saturating_sub(reserve_bytes);
+        // Near the reserve, every append reads the free space.
+        self.written + size <= MAX_WRITTEN.min(left / 2) && self.at.elapsed() < MAX_AGE
+    }
+}
+
 impl SpaceReserve {
     pub(super) fn new(bytes: u64) -> Self {
         Self { bytes, seen: Mutex::default(), logged_at: Mutex::default() }
@@ -50,19 +59,15 @@ impl SpaceReserve {
         if self.bytes == 0 {
             return Ok(());
         }
+
         let mut seen = self.seen.lock();
-        let fresh = |seen: &SpaceReading| {
-            let left = seen.free.saturating_sub(self.bytes);
-            // Near the reserve, every append reads the free space.
-            seen.written + size <= MAX_WRITTEN.min(left / 2) && seen.at.elapsed() < MAX_AGE
-        };
-        if !seen.as_ref().is_some_and(fresh) {
-            let space = volume.space();
-            let free = space
-                .map_err(|error| StoreError::Rejected(format!("reading the free space failed: {error}").into()))?
-                .free;
-            *seen = Some(SpaceReading { at: Instant::now(), free, written: 0 });
+        if !seen.as_ref().is_some_and(|seen| seen.is_fresh(self.bytes, size)) {
+            let space = volume
+                .space()
+                .map_err(|error| StoreError::Rejected(format!("reading the free space failed: {error}").into()))?;
+            *seen = Some(SpaceReading { at: Instant::now(), free: space.free, written: 0 });
         }
+
         let Some(seen) = seen.as_mut() else { return Ok(()) };
         if seen.free < self.bytes + seen.written + size {
             self.log_full_volume(seen.free);

@@ -86,7 +86,7 @@ impl Scrubber {
 
     /// Runs the thread. It starts after `pause`, because other reads are more urgent at the start of the broker.
     pub(super) fn run(&self, shared: &StoreContext, table: &PartitionTable, pause: Duration) {
-        if self.wait(pause).and_then(|()| self.recheck_damaged_segments(shared, table)).is_ok() {
+        if self.wait(pause).is_ok() && self.recheck_damaged_segments(shared, table).is_ok() {
             while self.run_round(shared, table).is_ok() {}
         }
         self.store_progress(shared);
@@ -107,6 +107,7 @@ impl Scrubber {
         let (first, base) = self.next_segment(shared, table)?;
         let mut ids: Vec<_> = table.lock().keys().copied().filter(|id| *id >= first).collect();
         ids.sort_unstable();
+
         for id in ids {
             let from = if id == first { base } else { 0 };
             for segment in closed_segments(table, id).iter().filter(|segment| segment.base >= from) {
@@ -117,6 +118,7 @@ impl Scrubber {
                 }
             }
         }
+
         self.round.lock().next = None;
         self.store_progress(shared);
         Ok(())
@@ -129,7 +131,8 @@ impl Scrubber {
             {
                 let mut round = self.round.lock();
                 // A negative difference means that the clock was set back, and does not delay the next round.
-                if round.next.is_none() && !(0..ROUND_INTERVAL_MS).contains(&now.saturating_sub(round.began_ms)) {
+                let is_recent = (0..ROUND_INTERVAL_MS).contains(&now.saturating_sub(round.began_ms));
+                if round.next.is_none() && !is_recent {
                     round.damaged.retain(|damage| is_stored(table, damage));
                     round.began_ms = now;
                     round.next = Some(FIRST_SEGMENT);
@@ -152,6 +155,7 @@ impl Scrubber {
         let found = self.read_segment(shared, segment)?;
         let known = |damage: &DamagedSegment| damage.id == id && damage.base == segment.base;
         let path = file_path(segment.folder(), segment.base, LOG_EXTENSION);
+
         match found {
             ScrubResult::Unread => {}
             ScrubResult::Intact => {
@@ -168,6 +172,7 @@ impl Scrubber {
                 if !is_stored_now(table, &damage) {
                     return Ok(());
                 }
+
                 let until = self.next_readable_offset(shared, segment, position);
                 let mut round = self.round.lock();
                 if round.damaged.iter().any(known) || round.damaged.len() >= MAX_DAMAGED_SEGMENTS {
@@ -175,6 +180,7 @@ impl Scrubber {
                 }
                 round.damaged.push(damage);
                 drop(round);
+
                 tracing::error!(
                     topic = %id.topic, partition = id.index, segment = %path.display(), byte = position, from, until, reason,
                     "segment damaged: consumers cannot read the offsets from `from` to before `until`"
@@ -196,10 +202,12 @@ impl Scrubber {
                 ScrubResult::Damaged { from, position, reason: error.to_string() }
             }
         };
+
         let file = match shared.fs.open_uncached(&file_path(segment.folder(), segment.base, LOG_EXTENSION)) {
             Ok(file) => ThrottledFile { file, scrubber: self },
             Err(error) => return Ok(failed(error, from, position)),
         };
+
         let mut scanner = BatchScanner::new(&file, segment.len);
         while position < segment.len {
             match scanner.batch(position) {
@@ -218,8 +226,10 @@ impl Scrubber {
     /// First offset after a damaged batch at which the index has an entry, so that reads can continue there.
     fn next_readable_offset(&self, shared: &StoreContext, segment: &LocalSegment, position: u64) -> Offset {
         let open = segment.open(&*shared.fs, &shared.segment_cache, false);
-        let next = open.and_then(|open| open.next_after(position)).ok().flatten();
-        next.map_or(segment.end, |entry| segment.base + i64::from(entry.relative))
+        match open.and_then(|open| open.next_after(position)) {
+            Ok(Some(entry)) => segment.base + i64::from(entry.relative),
+            Ok(None) | Err(_) => segment.end,
+        }
     }
 
     /// Waits for a time. Fails as soon as the store is closed.
@@ -252,9 +262,9 @@ fn is_stored(table: &PartitionTable, damage: &DamagedSegment) -> bool {
     let Some(entry) = table.lock().get(&damage.id).cloned() else { return false };
     let Some(handle) = entry.opened.lock().handle.clone() else { return true };
     let view = handle.view.read();
-    let is_same =
-        |segment: &Arc<LocalSegment>| (segment.base, segment.end, segment.len) == (damage.base, damage.end, damage.len);
-    view.closed.iter().any(is_same)
+    view.closed
+        .iter()
+        .any(|segment| segment.base == damage.base && segment.end == damage.end && segment.len == damage.len)
 }
 
 /// Checks like [`is_stored`], but first waits for a running change of the partition's files.

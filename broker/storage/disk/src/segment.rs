@@ -84,6 +84,7 @@ impl LocalSegment {
     pub(super) fn load(fs: &dyn FileSystem, folder: &Path, base: Offset, end: Offset) -> io::Result<Self> {
         let file = fs.open(&file_path(folder, base, LOG_EXTENSION))?;
         let len = file.size()?;
+
         // Only the largest timestamp is read now. The files are checked at the first read of the segment.
         let newest =
             fs.open(&file_path(folder, base, TIME_INDEX_EXTENSION)).and_then(|times| newest_timestamp(&*times));
@@ -94,6 +95,7 @@ impl LocalSegment {
                 (Some(index.clone()), index.max_timestamp())
             }
         };
+
         let memory = Mutex::new(memory);
         let opened = Mutex::new(Weak::new());
         Ok(Self { base, end, len, max_timestamp, folder: folder.to_owned(), memory, opened })
@@ -115,6 +117,7 @@ impl LocalSegment {
         if cached {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+
         let file = fs.open(&file_path(&self.folder, self.base, LOG_EXTENSION))?;
         let memory = self.memory.lock().clone();
         let index = match memory {
@@ -128,6 +131,7 @@ impl LocalSegment {
                 }
             },
         };
+
         let open = Arc::new(OpenSegment { file, index });
         *opened = Arc::downgrade(&open);
         cache.keep(open.clone());
@@ -260,6 +264,7 @@ pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cach
     let mut header_at = |position: u64| -> io::Result<StoredBatchHeader> {
         scanner.header(position)?.ok_or_else(|| damage_error(format_args!("expected a batch at byte {position}")))
     };
+
     let mut position = span.start;
     let first = loop {
         if position >= span.len {
@@ -271,16 +276,19 @@ pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cach
         }
         position += header.size;
     };
+
     let limit = position.saturating_add(read.max_bytes as u64);
     if first.last_offset >= read.until || (position + first.size > limit && !read.at_least_one) {
         return Ok(SearchResult::Nothing);
     }
+
     let found =
         |to: u64, next_offset| Ok(SearchResult::Batches { position, len: (to - position) as usize, next_offset });
     // If the whole rest of the segment fits, no more headers have to be read.
     if read.until >= span.end && span.len <= limit {
         return found(span.len, span.end);
     }
+
     let mut to = (position + first.size).max(span.hint);
     let mut next_offset = first.last_offset + 1;
     while to < span.len {
@@ -291,6 +299,7 @@ pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cach
         to += header.size;
         next_offset = header.last_offset + 1;
     }
+
     // The loop does not run if the hint or the first batch ends at the end of the segment.
     if to == span.len {
         next_offset = next_offset.max(span.end);

@@ -13,6 +13,8 @@ use super::fs::{FileSystem, read_whole};
 /// Largest valid file (bytes), with the state of very many producers. Limits the memory for a damaged file.
 const MAX_FILE_BYTES: u64 = 1 << 30;
 const MAGIC: &[u8; 4] = b"LGS1";
+/// A file begins with [`MAGIC`] and the CRC-32C of its body.
+const HEAD_LEN: usize = 8;
 
 /// A position in a partition's segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -129,12 +131,13 @@ impl ScrubRound {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut fields = FieldReader(bytes);
         let began_ms = fields.i64()?;
-        let count = fields.len()?;
-        let damage = |fields: &mut FieldReader<'_>| {
+
+        let mut damaged = Vec::new();
+        for _ in 0..fields.len()? {
             let (id, base) = fields.segment_id()?;
-            Some(DamagedSegment { id, base, end: fields.i64()?, len: fields.i64()? as u64 })
-        };
-        let damaged = (0..count).map(|_| damage(&mut fields)).collect::<Option<Vec<_>>>()?;
+            damaged.push(DamagedSegment { id, base, end: fields.i64()?, len: fields.i64()? as u64 });
+        }
+
         let next = if fields.0.is_empty() { None } else { Some(fields.segment_id()?) };
         fields.0.is_empty().then_some(Self { began_ms, next, damaged })
     }
@@ -154,6 +157,7 @@ impl PartitionState {
         for number in &numbers {
             out.extend_from_slice(&number.to_be_bytes());
         }
+
         for entry in &self.entries {
             put_bytes(&mut out, &entry.key);
             put_bytes(&mut out, &entry.value);
@@ -168,9 +172,13 @@ impl PartitionState {
         let base = fields.i64()?;
         let position = u64::try_from(fields.i64()?).ok()?;
         let state_end = fields.i64()?;
+
         let count = u64::try_from(fields.i64()?).ok()?;
-        let entry = |fields: &mut FieldReader<'_>| Some(StateEntry { key: fields.bytes()?, value: fields.bytes()? });
-        let entries = (0..count).map(|_| entry(&mut fields)).collect::<Option<Vec<_>>>()?;
+        let mut entries = Vec::new();
+        for _ in 0..count {
+            entries.push(StateEntry { key: fields.bytes()?, value: fields.bytes()? });
+        }
+
         let checkpoint = LogPosition { offset, base, position };
         let is_valid = fields.0.is_empty() && (0..=offset).contains(&base);
         is_valid.then_some(PartitionState { log_start, checkpoint, state_end, entries })
@@ -217,8 +225,8 @@ pub(super) fn overwrite_checksummed(fs: &dyn FileSystem, path: &Path, body: &[u8
     file.sync_data()
 }
 
-fn head_of(body: &[u8]) -> [u8; 8] {
-    let mut head = [0; 8];
+fn head_of(body: &[u8]) -> [u8; HEAD_LEN] {
+    let mut head = [0; HEAD_LEN];
     head[..4].copy_from_slice(MAGIC);
     head[4..].copy_from_slice(&crc32c::crc32c(body).to_be_bytes());
     head
@@ -230,12 +238,13 @@ pub(super) fn read_checksummed(fs: &dyn FileSystem, path: &Path) -> io::Result<O
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file?,
     };
+
     let mut bytes = read_whole(&*file, MAX_FILE_BYTES)?;
     let whole = bytes.len() >= 8 && bytes[..4] == *MAGIC && bytes[4..8] == crc32c::crc32c(&bytes[8..]).to_be_bytes();
     if !whole {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the file's checksum does not match"));
     }
-    bytes.drain(..8);
+    bytes.drain(..HEAD_LEN);
     Ok(Some(bytes))
 }
 

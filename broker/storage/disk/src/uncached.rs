@@ -32,6 +32,7 @@ impl UncachedFile {
         let direct = OpenOptions::new().read(true).custom_flags(linux::DIRECT.bits() as i32).open(path);
         let refused = direct.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput);
         let file = if refused { File::open(path)? } else { direct? };
+
         let file = Self { file: file.into(), direct: AtomicBool::new(true), blocks: Mutex::default() };
         if refused {
             file.use_cache()?;
@@ -52,11 +53,14 @@ impl UncachedFile {
     fn read_direct(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let before = (position % BLOCK_BYTES as u64) as usize;
         let wanted = (before + buffer.len()).next_multiple_of(BLOCK_BYTES);
+
+        // The buffer has one block to spare, so that an aligned part of it is large enough.
         let mut blocks = self.blocks.lock();
         let len = blocks.len().max(wanted + BLOCK_BYTES);
         blocks.resize(len, 0);
         let from = blocks.as_ptr().align_offset(BLOCK_BYTES);
         let aligned = &mut blocks[from..from + wanted];
+
         let read = read_whole_blocks(&self.file, position - before as u64, aligned)?;
         let found = read.saturating_sub(before).min(buffer.len());
         buffer[..found].copy_from_slice(&aligned[before..before + found]);
@@ -64,11 +68,9 @@ impl UncachedFile {
     }
 
     fn read_through_cache(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let probe = linux::read_cached(&self.file, &mut [0], position);
+        let was_cached = linux::read_cached(&self.file, &mut [0], position).is_ok();
         let read = self.file.read_at(buffer, position)?;
-        if probe.is_err()
-            && let Some(len) = std::num::NonZeroU64::new(read as u64)
-        {
+        if !was_cached && let Some(len) = std::num::NonZeroU64::new(read as u64) {
             linux::drop_pages(&self.file, position, Some(len))?;
         }
         Ok(read)
@@ -106,6 +108,7 @@ impl ReadFile for UncachedFile {
                 read => return read,
             }
         }
+
         let mut done = 0;
         while done < buffer.len() {
             match self.read_through_cache(position + done as u64, &mut buffer[done..])? {

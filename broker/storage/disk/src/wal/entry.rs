@@ -13,16 +13,23 @@
 //! Numbers are big-endian.
 
 use std::io;
+use std::ops::Range;
 
-use uuid::Uuid;
-
+use bytes::Buf;
 use lockgate_log::store::{Offset, PartitionId};
+use uuid::Uuid;
 
 /// Positions, lengths and addresses of writes without the page cache are multiples of the disk's block size, which is at most this.
 pub(super) const BLOCK: usize = 4096;
 const MAGIC: &[u8; 4] = b"LGW1";
 const HEADER: usize = 28;
 const EXTENT_HEADER: usize = 40;
+
+/// Where the fields are in an entry's header.
+const CHECKSUM: Range<usize> = 4..8;
+const LOG_ID: Range<usize> = 8..16;
+const SEQUENCE: Range<usize> = 16..24;
+const EXTENTS_LEN: Range<usize> = 24..28;
 
 /// Where bytes belong: a position in a segment file of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +76,7 @@ impl EntryWriter {
         self.put(&place.base.to_be_bytes());
         self.put(&place.position.to_be_bytes());
         self.put(&(place.len as u32).to_be_bytes());
+
         let from = self.end;
         self.end += place.len;
         read(&mut self.buffer[from..self.end])
@@ -83,12 +91,14 @@ impl EntryWriter {
     pub(super) fn finish(&mut self, log_id: u64, sequence: u64) -> &[u8] {
         let len = self.end - self.start;
         let (entry, after) = self.buffer[self.start..].split_at_mut(len);
-        entry[..4].copy_from_slice(MAGIC);
-        entry[8..16].copy_from_slice(&log_id.to_be_bytes());
-        entry[16..24].copy_from_slice(&sequence.to_be_bytes());
-        entry[24..28].copy_from_slice(&((len - HEADER) as u32).to_be_bytes());
+        entry[..MAGIC.len()].copy_from_slice(MAGIC);
+        entry[LOG_ID].copy_from_slice(&log_id.to_be_bytes());
+        entry[SEQUENCE].copy_from_slice(&sequence.to_be_bytes());
+        entry[EXTENTS_LEN].copy_from_slice(&((len - HEADER) as u32).to_be_bytes());
+
         let checksum = crc32c::crc32c(&entry[8..]);
-        entry[4..8].copy_from_slice(&checksum.to_be_bytes());
+        entry[CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
+
         let padded = len.next_multiple_of(BLOCK);
         after[..padded - len].fill(0);
         &self.buffer[self.start..][..padded]
@@ -108,16 +118,16 @@ impl EntryHeader {
     pub(super) fn parse(block: &[u8]) -> Option<Self> {
         let header = block.get(..HEADER).filter(|header| header.starts_with(MAGIC))?;
         Some(Self {
-            log_id: u64::from_be_bytes(header[8..16].try_into().ok()?),
-            sequence: u64::from_be_bytes(header[16..24].try_into().ok()?),
-            len: HEADER + u32::from_be_bytes(header[24..28].try_into().ok()?) as usize,
+            log_id: u64::from_be_bytes(header[LOG_ID].try_into().ok()?),
+            sequence: u64::from_be_bytes(header[SEQUENCE].try_into().ok()?),
+            len: HEADER + u32::from_be_bytes(header[EXTENTS_LEN].try_into().ok()?) as usize,
         })
     }
 }
 
 /// The extents of an entry, whose length has to be that in its header. `None` if the entry is incomplete or damaged.
 pub(super) fn extents(entry: &[u8]) -> Option<Vec<(ExtentPlace, &[u8])>> {
-    let checksum = entry.get(4..8)?;
+    let checksum = entry.get(CHECKSUM)?;
     if EntryHeader::parse(entry)?.len != entry.len() || crc32c::crc32c(&entry[8..]).to_be_bytes() != checksum {
         return None;
     }
@@ -127,17 +137,14 @@ pub(super) fn extents(entry: &[u8]) -> Option<Vec<(ExtentPlace, &[u8])>> {
 fn parse_extents(mut rest: &[u8]) -> Option<Vec<(ExtentPlace, &[u8])>> {
     let mut extents = Vec::new();
     while !rest.is_empty() {
-        let (header, after) = rest.split_at_checked(EXTENT_HEADER)?;
-        let len = u32::from_be_bytes(header[36..40].try_into().ok()?) as usize;
-        let (bytes, after) = after.split_at_checked(len)?;
-        let id = PartitionId {
-            topic: Uuid::from_slice(&header[..16]).ok()?,
-            index: i32::from_be_bytes(header[16..20].try_into().ok()?),
-        };
-        let base = Offset::from_be_bytes(header[20..28].try_into().ok()?);
-        let position = u64::from_be_bytes(header[28..36].try_into().ok()?);
+        let mut header = rest.split_off(..EXTENT_HEADER)?;
+        let id = PartitionId { topic: Uuid::from_u128(header.get_u128()), index: header.get_i32() };
+        let base = header.get_i64();
+        let position = header.get_u64();
+        let len = header.get_u32() as usize;
+
+        let bytes = rest.split_off(..len)?;
         extents.push((ExtentPlace { id, base, position, len }, bytes));
-        rest = after;
     }
     Some(extents)
 }

@@ -92,8 +92,14 @@ struct LoggedPartition {
 
 struct WalSegment {
     file: Arc<dyn DataFile>,
-    /// Sequence numbers of its first and last entry.
-    entries: Option<(u64, u64)>,
+    entries: Option<Entries>,
+}
+
+/// The sequence numbers of a segment's first and last entry.
+#[derive(Clone, Copy)]
+struct Entries {
+    first: u64,
+    last: u64,
 }
 
 #[derive(Default)]
@@ -117,6 +123,14 @@ struct WalState {
     /// A write failed, or there is no segment.
     disabled: bool,
     stopped: bool,
+}
+
+impl WalState {
+    /// Whether a partition still needs an entry of this segment.
+    fn needs(&self, segment: &WalSegment) -> bool {
+        let Some(Entries { first, last }) = segment.entries else { return false };
+        self.logged.values().any(|logged| logged.first <= last && logged.last >= first)
+    }
 }
 
 /// Where a new entry is written.
@@ -155,6 +169,7 @@ pub(super) fn release_segments(fs: &dyn FileSystem, data: &Path) -> io::Result<(
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         names => names?,
     };
+
     let used: Vec<_> = names.iter().filter(|name| log_id_of(name).is_some()).collect();
     let free = (0..).map(|number| format!("{number}{FREE_EXTENSION}")).filter(|name| !names.contains(name));
     for (name, free) in used.iter().zip(free) {
@@ -200,12 +215,14 @@ impl WriteAheadLog {
         let earlier_flushes = self.flushes.fetch_add(1 + bytes as u64 / BYTES_PER_COUNTED_FLUSH, Ordering::Relaxed);
         let is_worthwhile =
             earlier_flushes >= self.settings.first_flush && bytes <= small.len() * MAX_BYTES_PER_PARTITION;
+
         let mut writer = self.writer.lock();
         let reservation = if is_worthwhile { self.reserve(&mut small, &mut others) } else { None };
         let Some(reservation) = reservation else {
             others.append(&mut small);
             return others;
         };
+
         match self.write_entry(&mut writer, &reservation, &small) {
             Ok(()) => {
                 // All durable ends move before any request is woken. So a request for several partitions, which waits for
@@ -238,6 +255,7 @@ impl WriteAheadLog {
         if small.is_empty() || len > MAX_ENTRY_BYTES || !self.find_space(&mut state, len as u64) {
             return None;
         }
+
         let sequence = state.next_sequence;
         state.next_sequence += 1;
         for flush in small {
@@ -247,12 +265,14 @@ impl WriteAheadLog {
             logged.last = sequence;
             logged.handle = handle;
         }
+
         let active = state.active;
         let position = state.position;
         state.position += len as u64;
         state.unflushed_bytes += len as u64;
         let segment = &mut state.segments[active];
-        segment.entries = Some((segment.entries.map_or(sequence, |(first, _)| first), sequence));
+        let first = segment.entries.map_or(sequence, |entries| entries.first);
+        segment.entries = Some(Entries { first, last: sequence });
         let file = segment.file.clone();
         Some(Reservation { file, position, sequence })
     }
@@ -269,6 +289,7 @@ impl WriteAheadLog {
             }
             self.request_flush(state);
         }
+
         if state.segments.is_empty() {
             self.request_segment(state);
             return false;
@@ -281,18 +302,16 @@ impl WriteAheadLog {
             }
             return true;
         }
+
         // The active segment is full. The log continues in one whose entries no partition needs any more.
         self.request_flush(state);
-        let is_needed = |(first, last): (u64, u64)| {
-            state.logged.values().any(|logged| logged.first <= last && logged.last >= first)
-        };
-        let unused = state.segments.iter().position(|segment| !segment.entries.is_some_and(is_needed));
-        let Some(next) = unused else {
+        let Some(next) = state.segments.iter().position(|segment| !state.needs(segment)) else {
             if state.segments.len() < MAX_SEGMENTS {
                 self.request_segment(state);
             }
             return false;
         };
+
         state.active = next;
         state.position = 0;
         state.segments[next].entries = None;
@@ -308,7 +327,7 @@ impl WriteAheadLog {
 
     /// Lets the partitions with entries in the active segment be flushed in the background.
     fn request_flush(&self, state: &mut WalState) {
-        let last = state.segments[state.active].entries.map(|(_, last)| last);
+        let last = state.segments[state.active].entries.map(|entries| entries.last);
         state.unflushed_bytes = 0;
         state.is_flushing = last.is_some();
         if std::mem::replace(&mut state.flush_up_to, last).is_none() {
@@ -363,19 +382,7 @@ impl WriteAheadLog {
         let mut state = self.state.lock();
         while !state.stopped {
             if std::mem::take(&mut state.wants_segment) && !state.disabled {
-                let number = state.segments.len();
-                let added = MutexGuard::unlocked(&mut state, || self.allocate(shared, number));
-                match added {
-                    Ok(file) => state.segments.push(WalSegment { file, entries: None }),
-                    Err(error) => {
-                        state.disabled |= number == 0;
-                        state.allocation_failed = true;
-                        tracing::warn!(
-                            folder = %self.folder.display(), %error, bytes = self.settings.segment_bytes,
-                            "write-ahead log not allocated: partitions are flushed one by one, which is slower"
-                        );
-                    }
-                }
+                self.add_segment(shared, &mut state);
             } else if let Some(last) = state.flush_up_to.take() {
                 let old = state.logged.values().filter(|logged| logged.first <= last);
                 let handles: Vec<_> = old.filter_map(|logged| logged.handle.upgrade()).collect();
@@ -387,33 +394,38 @@ impl WriteAheadLog {
         }
     }
 
+    /// Allocates one more segment. The lock is released meanwhile.
+    fn add_segment(&self, shared: &StoreContext, state: &mut MutexGuard<'_, WalState>) {
+        let number = state.segments.len();
+        match MutexGuard::unlocked(state, || self.allocate(shared, number)) {
+            Ok(file) => state.segments.push(WalSegment { file, entries: None }),
+            Err(error) => {
+                state.disabled |= number == 0;
+                state.allocation_failed = true;
+                tracing::warn!(
+                    folder = %self.folder.display(), %error, bytes = self.settings.segment_bytes,
+                    "write-ahead log not allocated: partitions are flushed one by one, which is slower"
+                );
+            }
+        }
+    }
+
     /// Creates a segment, or takes one of the last log. Its blocks are written once, so that later writes change no metadata of the
     /// file system.
     fn allocate(&self, shared: &StoreContext, number: usize) -> io::Result<Arc<dyn DataFile>> {
         let fs = &*shared.fs;
         let bytes = self.settings.segment_bytes;
         shared.reserve.check_free(&*shared.volume, bytes * 2)?;
+
         fs.create_dir(&self.folder)?;
         let names = fs.read_dir(&self.folder)?;
         let free = names.iter().find(|name| name.ends_with(FREE_EXTENSION)).map(|name| self.folder.join(name));
         let path = free.unwrap_or_else(|| self.folder.join(format!("{number}{FREE_EXTENSION}")));
         let is_complete = fs.open(&path).and_then(|file| file.size()).is_ok_and(|size| size == bytes);
         if !is_complete {
-            let file = fs.create(&path)?;
-            let zeros = vec![0; FILL_BYTES];
-            let mut position = 0;
-            while position < bytes {
-                let part = (bytes - position).min(FILL_BYTES as u64);
-                file.write_at(position, [&zeros[..part as usize], &[]])?;
-                position += part;
-                // With a flush for each part, a slow disk would allocate a segment more slowly than producers fill one.
-                if position == bytes || position.is_multiple_of(FLUSH_BYTES) || !shared.flusher.is_disk_slow() {
-                    file.sync_data()?;
-                    thread::sleep(if self.settings.first_flush == 0 { Duration::ZERO } else { FILL_PAUSE });
-                }
-            }
-            file.drop_cache(0)?;
+            self.fill_with_zeros(shared, &path)?;
         }
+
         if number == 0 {
             shared.note_wal(true)?;
         }
@@ -423,10 +435,29 @@ impl WriteAheadLog {
         fs.sync_dir(&shared.data)?;
         fs.open_durable(&name)
     }
+
+    fn fill_with_zeros(&self, shared: &StoreContext, path: &Path) -> io::Result<()> {
+        let bytes = self.settings.segment_bytes;
+        let file = shared.fs.create(path)?;
+        let zeros = vec![0; FILL_BYTES];
+
+        let mut position = 0;
+        while position < bytes {
+            let part = (bytes - position).min(FILL_BYTES as u64);
+            file.write_at(position, [&zeros[..part as usize], &[]])?;
+            position += part;
+            // With a flush for each part, a slow disk would allocate a segment more slowly than producers fill one.
+            if position == bytes || position.is_multiple_of(FLUSH_BYTES) || !shared.flusher.is_disk_slow() {
+                file.sync_data()?;
+                thread::sleep(if self.settings.first_flush == 0 { Duration::ZERO } else { FILL_PAUSE });
+            }
+        }
+        file.drop_cache(0)
+    }
 }
 
-/// On a fast disk they take turns, because writes to the log would wait for all concurrent flushes together. A slow disk would
-/// then be flushing all the time, whereas concurrent flushes share a commit of the file system.
+/// Flushes the files of partitions. On a fast disk they take turns, because writes to the log would wait for all
+/// concurrent flushes together. On a slow disk they run concurrently, so that they share a commit of the file system.
 fn flush_partitions(partitions: &[Arc<LocalPartition>], is_disk_slow: bool) {
     let next = AtomicUsize::new(0);
     let flush_rest = || {
@@ -434,6 +465,7 @@ fn flush_partitions(partitions: &[Arc<LocalPartition>], is_disk_slow: bool) {
             partition.sync_logged();
         }
     };
+
     let helpers = if is_disk_slow { SLOW_DISK_HELPERS.min(partitions.len().saturating_sub(1)) } else { 0 };
     thread::scope(|scope| {
         for _ in 0..helpers {

@@ -32,7 +32,7 @@ struct ReplayTarget {
     folder: PathBuf,
     /// The partition's files have everything before this position.
     checkpoint: LogPosition,
-    /// The segment that was written last, unless it is gone.
+    /// The base offset of the segment that was written last, and its file unless that is gone.
     open: Option<(Offset, Option<Arc<dyn DataFile>>)>,
 }
 
@@ -45,36 +45,33 @@ pub(in super::super) fn replay(fs: &dyn FileSystem, data: &Path, only: Option<Pa
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         names => names.map_err(failed)?,
     };
+
     let mut files = Vec::new();
     let mut entries = Vec::new();
-    for (name, log_id) in names.iter().filter_map(|name| Some((name, log_id_of(name)?))) {
+    for name in &names {
+        let Some(log_id) = log_id_of(name) else { continue };
         let file = fs.open(&folder.join(name)).map_err(failed)?;
         find_entries(&*file, log_id, files.len(), &mut entries).map_err(failed)?;
         files.push(file);
     }
     entries.sort_unstable_by_key(|entry| entry.sequence);
+
     let mut targets = HashMap::new();
     let mut buffer = Vec::new();
     let mut bytes = 0;
     for entry in &entries {
         buffer.resize(entry.len, 0);
         read_exact_at(&*files[entry.file], entry.position, &mut buffer).map_err(failed)?;
-        for (place, extent) in extents(&buffer).into_iter().flatten() {
+        for (place, extent) in extents(&buffer).unwrap_or_default() {
             if only.is_some_and(|only| only != place.id) {
                 continue;
             }
             let target = targets.entry(place.id).or_insert_with(|| ReplayTarget::find(fs, data, place.id));
-            if let Some(target) = target {
-                let applied = target.apply(fs, &place, extent);
-                bytes += applied.map_err(|error| {
-                    unknown(format_args!(
-                        "writing records from the write-ahead log to {}: {error}; they are kept there until the next start",
-                        target.folder.display()
-                    ))
-                })?;
-            }
+            let Some(target) = target else { continue };
+            bytes += target.apply(fs, &place, extent).map_err(|error| target.write_error(&error))?;
         }
     }
+
     if bytes > 0 {
         tracing::info!(partitions = targets.len(), bytes, "write-ahead log applied");
     }
@@ -92,6 +89,7 @@ fn find_entries(file: &dyn DataFile, log_id: u64, index: usize, entries: &mut Ve
         let header = EntryHeader::parse(&buffer).filter(|header| {
             header.log_id == log_id && header.len <= MAX_ENTRY_BYTES && position + header.len as u64 <= size
         });
+
         let mut next = BLOCK;
         if let Some(EntryHeader { sequence, len, .. }) = header {
             buffer.resize(len, 0);
@@ -120,12 +118,20 @@ impl ReplayTarget {
         Some(Self { folder, checkpoint, open: None })
     }
 
+    fn write_error(&self, error: &io::Error) -> StoreError {
+        unknown(format_args!(
+            "writing records from the write-ahead log to {}: {error}; they are kept there until the next start",
+            self.folder.display()
+        ))
+    }
+
     /// Writes the bytes of one extent to their segment file, and returns the number of written bytes.
     fn apply(&mut self, fs: &dyn FileSystem, place: &ExtentPlace, bytes: &[u8]) -> io::Result<usize> {
         let end = (place.base, place.position.saturating_add(place.len as u64));
         if end <= (self.checkpoint.base, self.checkpoint.position) {
             return Ok(0);
         }
+
         if self.open.as_ref().is_none_or(|(base, _)| *base != place.base) {
             // The name of a segment is durable before the log has its bytes. So a missing one was deleted.
             let file = match fs.open(&file_path(&self.folder, place.base, LOG_EXTENSION)) {
@@ -134,13 +140,14 @@ impl ReplayTarget {
             };
             self.open = Some((place.base, file));
         }
-        match &self.open {
-            // A shorter file was restored from an older backup, and has no place for these records.
-            Some((_, Some(file))) if file.size()? >= place.position => {
-                file.write_at(place.position, [bytes, &[]]).map(|()| bytes.len())
-            }
-            _ => Ok(0),
+
+        let Some((_, Some(file))) = &self.open else { return Ok(0) };
+        // A shorter file was restored from an older backup, and has no place for these records.
+        if file.size()? < place.position {
+            return Ok(0);
         }
+        file.write_at(place.position, [bytes, &[]])?;
+        Ok(bytes.len())
     }
 }
 
