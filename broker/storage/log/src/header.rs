@@ -10,12 +10,16 @@ pub const HEADER_LEN: usize = 61;
 /// Base offset and batch length, which `batch_length` does not include.
 pub const LENGTH_OVERHEAD: usize = 12;
 
+/// The version of the batch format.
+const MAGIC: i8 = 2;
+
+// The positions of the fields in the header. The base offset is at 0.
 const LENGTH_AT: usize = 8;
 const EPOCH_AT: usize = 12;
 const MAGIC_AT: usize = 16;
 const CRC_AT: usize = 17;
 /// The CRC covers everything from here to the end.
-const ATTRIBUTES_AT: usize = 21;
+pub(crate) const ATTRIBUTES_AT: usize = 21;
 const LAST_DELTA_AT: usize = 23;
 const BASE_TIMESTAMP_AT: usize = 27;
 const MAX_TIMESTAMP_AT: usize = 35;
@@ -124,20 +128,32 @@ pub struct BatchHeader {
 impl BatchHeader {
     /// Parses the header. `bytes` may be shorter or longer than the batch.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchHeaderError> {
+        let header = Self::parse_unbounded(bytes)?;
+        if header.batch_length > i32::MAX - LENGTH_OVERHEAD as i32 {
+            return Err(BatchHeaderError::Length(header.batch_length));
+        }
+        Ok(header)
+    }
+
+    /// Parses like [`Self::parse`], but without an upper limit for the length.
+    /// It is always inlined, so that stores do not pay for the fields that they ignore.
+    #[inline(always)]
+    pub(crate) fn parse_unbounded(bytes: &[u8]) -> Result<Self, BatchHeaderError> {
         let head: &[u8; HEADER_LEN] = bytes.first_chunk().ok_or(BatchHeaderError::Short(bytes.len()))?;
         let magic = head[MAGIC_AT] as i8;
-        if magic != 2 {
+        if magic != MAGIC {
             return Err(BatchHeaderError::Magic(magic));
         }
         let batch_length = i32_at(head, LENGTH_AT);
-        if batch_length < (HEADER_LEN - LENGTH_OVERHEAD) as i32 || batch_length > i32::MAX - LENGTH_OVERHEAD as i32 {
+        if batch_length < (HEADER_LEN - LENGTH_OVERHEAD) as i32 {
             return Err(BatchHeaderError::Length(batch_length));
         }
+
         Ok(Self {
             base_offset: i64_at(head, 0),
             batch_length,
             leader_epoch: i32_at(head, EPOCH_AT),
-            crc: i32_at(head, CRC_AT) as u32,
+            crc: stored_crc(head),
             attributes: Attributes(i16_at(head, ATTRIBUTES_AT)),
             last_offset_delta: i32_at(head, LAST_DELTA_AT),
             base_timestamp: i64_at(head, BASE_TIMESTAMP_AT),
@@ -155,7 +171,7 @@ impl BatchHeader {
         put(&mut head, 0, self.base_offset.to_be_bytes());
         put(&mut head, LENGTH_AT, self.batch_length.to_be_bytes());
         put(&mut head, EPOCH_AT, self.leader_epoch.to_be_bytes());
-        head[MAGIC_AT] = 2;
+        head[MAGIC_AT] = MAGIC as u8;
         put(&mut head, CRC_AT, self.crc.to_be_bytes());
         put(&mut head, ATTRIBUTES_AT, self.attributes.0.to_be_bytes());
         put(&mut head, LAST_DELTA_AT, self.last_offset_delta.to_be_bytes());
@@ -219,6 +235,11 @@ pub(super) fn is_compressed(batch: &[u8]) -> bool {
     batch.get(ATTRIBUTES_AT + 1).is_some_and(|low| i16::from(*low) & CODEC_BITS != 0)
 }
 
+/// The CRC-32C that a header declares. The other fields need not be valid.
+pub(crate) fn stored_crc(head: &[u8; HEADER_LEN]) -> u32 {
+    u32::from_be_bytes(at(head, CRC_AT))
+}
+
 /// The correct CRC-32C of a whole batch.
 pub fn crc_of(batch: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(batch.get(ATTRIBUTES_AT..).unwrap_or_default())
@@ -242,6 +263,7 @@ impl<'a> Iterator for RecordBatches<'a> {
         if self.rest.is_empty() {
             return None;
         }
+
         let rest = std::mem::take(&mut self.rest);
         Some(BatchHeader::parse(rest).and_then(|header| {
             let (batch, rest) = rest.split_at_checked(header.total_len()).ok_or(BatchHeaderError::Short(rest.len()))?;
