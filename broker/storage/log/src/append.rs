@@ -16,12 +16,12 @@ use super::handle::{LogTail, PartitionHandle};
 use super::header::{Attributes, BatchHeader, NO_TIMESTAMP};
 use super::marker::EndMarker;
 use super::partition::Partition;
-use super::producer_state::{ProducerAppendInfo, SequenceCheck, has_gap_before};
+use super::producer_state::{SequenceCheck, has_gap_before};
 use super::{Acks, LogAppendInfo, LogError, PendingFlush, records, refusal, validate};
 use crate::store::{FlushTiming, NewBatch, StateEntry};
 
-/// The time in which a refused batch and those behind it arrive again. Responses keep their order and quotas delay
-/// requests, but librdkafka closes a connection after this time (`socket.timeout.ms`).
+/// How long the broker expects the retries of a refused batch and of those after it. Earlier responses and quotas can
+/// delay a retry, but librdkafka closes a connection after this time (`socket.timeout.ms`).
 pub const RETRY_WINDOW: Duration = Duration::from_secs(60);
 
 /// What the broker knows about the batches that a producer has sent to the partition before this one.
@@ -81,6 +81,7 @@ impl Partition {
         if config.internal {
             return Err(refusal(ResponseError::InvalidTopicException, "clients may not append to an internal topic"));
         }
+
         let handle = self.handle()?;
         let now = self.clock.now_ms();
         // Validation needs no lock. If it takes long, the other tasks of this worker move to another thread.
@@ -89,11 +90,13 @@ impl Partition {
         } else {
             validate::validate(&batch, &config, now)
         }?;
+
         let flush = if acks == Acks::All { FlushTiming::Now } else { FlushTiming::Soon };
         let log_append_time = (config.timestamp_type == TimestampType::LogAppendTime).then_some(now);
         let context = ProducerContext { guard, earlier };
         let expires = config.cleanup.delete && config.retention_ms >= 0;
         let is_expired = expires && (0..now - config.retention_ms).contains(&validated.header.max_timestamp);
+
         let mut appended =
             self.append_batch(&handle, validated.header, &validated.records, flush, log_append_time, context)?;
         appended.is_expired = is_expired && !appended.duplicate;
@@ -111,6 +114,7 @@ impl Partition {
     pub fn append_compressed_records(&self, records: &[records::NewRecord]) -> Result<LogAppendInfo, LogError> {
         let handle = self.handle()?;
         let (mut header, mut body) = validate::build_broker_batch(records, &self.config.load())?;
+
         if let Ok(compressed) = codec::compress_at(Codec::Zstd, Some(1), &body)
             && compressed.len() < body.len()
         {
@@ -118,6 +122,7 @@ impl Partition {
             header.attributes = Attributes::new(Codec::Zstd, false);
             header.seal(&body);
         }
+
         self.append_batch(&handle, header, &body, FlushTiming::Now, None, ProducerContext::BROKER)
     }
 
@@ -129,11 +134,13 @@ impl Partition {
     ) -> Result<Option<LogAppendInfo>, LogError> {
         let handle = self.handle()?;
         let (mut header, body) = validate::build_broker_batch(records, &self.config.load())?;
+
         let mut tail = handle.tail.lock();
         self.check_writable(&tail)?;
         if tail.next_offset != offset {
             return Ok(None);
         }
+
         self.write_batch(&handle, &mut tail, &mut header, &body, FlushTiming::Now, &Vec::new)?;
         drop(tail);
         Ok(Some(append_info(&handle, &header, FlushTiming::Now, None)))
@@ -156,6 +163,7 @@ impl Partition {
         (header.producer_id, header.producer_epoch) = producer;
         header.attributes = header.attributes.with_transactional();
         header.seal(&body);
+
         let context = ProducerContext { guard, earlier: EarlierBatches::Completed };
         self.append_batch(&handle, header, &body, FlushTiming::Now, None, context)
     }
@@ -165,6 +173,7 @@ impl Partition {
         let handle = self.handle()?;
         let now = self.clock.now_ms();
         let (mut header, body) = marker.batch(now);
+
         let mut tail = handle.tail.lock();
         match self.config.load().mode {
             WriteMode::Writable => {}
@@ -176,13 +185,19 @@ impl Partition {
             // The coordinator tries again: the partition may become writable.
             WriteMode::Mirrored { .. } | WriteMode::Sealed { .. } => return Err(LogError::NotLeader),
         }
+
         let update = tail.producers.check_marker(&marker, now)?;
         header.base_offset = tail.next_offset;
         let offset = header.base_offset;
-        let aborted = update
-            .ended_transaction
-            .and_then(|first| handle.transactions.lock().end(marker.producer_id, first, offset, marker.commit));
-        let delta = || [update.entry()].into_iter().chain(aborted.map(|aborted| aborted.entry())).collect();
+        let aborted = match update.ended_transaction {
+            Some(first) => handle.transactions.lock().end(marker.producer_id, first, offset, marker.commit),
+            None => None,
+        };
+
+        let delta = || match aborted {
+            Some(aborted) => vec![update.entry(), aborted.entry()],
+            None => vec![update.entry()],
+        };
         let written = self.write_batch(&handle, &mut tail, &mut header, &body, FlushTiming::Now, &delta);
         if written.is_err()
             && let Some(first) = update.ended_transaction
@@ -190,6 +205,7 @@ impl Partition {
             handle.transactions.lock().undo_end(marker.producer_id, first, offset);
         }
         written?;
+
         tail.producers.update(update);
         drop(tail);
         Ok(append_info(&handle, &header, FlushTiming::Now, None))
@@ -211,11 +227,13 @@ impl Partition {
             Some(guard) => guard.allows(handle, &tail, &header)?,
             None => false,
         };
+
         let sequence_check = tail.producers.check_batch(&header, tail.next_offset, verified, now);
         // A retry of a batch that was appended before the partition was sealed is still acknowledged.
         if !matches!(sequence_check, Ok(SequenceCheck::Duplicate { .. })) {
             self.check_writable(&tail)?;
         }
+
         // An earlier batch is missing and may still arrive, so the client has to retry. OUT_OF_ORDER_SEQUENCE_NUMBER would end a
         // producer of librdkafka, and make others begin a new epoch, in which duplicates of earlier batches are not detected.
         if has_gap_before(&sequence_check) && handle.may_miss_batches(earlier, sequence_check.is_ok()) {
@@ -225,14 +243,19 @@ impl Partition {
             SequenceCheck::New(update) => update,
             sequence_check => return self.duplicate_append_info(handle, sequence_check, log_append_time.is_some()),
         };
+
         // The transaction begins before its records are written, or consumers with `read_committed` could see them.
         let begins = update.as_ref().and_then(|update| update.begun_transaction);
         if let Some(first) = begins {
             handle.transactions.lock().begin(header.producer_id, first);
             handle.has_unstable.store(true, Ordering::Release);
         }
+
         // The entries are built on demand, because only some stores write them together with the batch.
-        let delta = || update.as_ref().map(ProducerAppendInfo::entry).into_iter().collect();
+        let delta = || match &update {
+            Some(update) => vec![update.entry()],
+            None => Vec::new(),
+        };
         let written = self.write_batch(handle, &mut tail, &mut header, records, flush, &delta);
         if written.is_err()
             && let Some(first) = begins
@@ -240,6 +263,7 @@ impl Partition {
             handle.transactions.lock().undo_begin(first);
         }
         written?;
+
         if let Some(update) = update {
             tail.producers.update(update);
         }
@@ -247,7 +271,7 @@ impl Partition {
         Ok(append_info(handle, &header, flush, log_append_time))
     }
 
-    /// Writes a batch at the log end.
+    /// Writes a batch at the log end. `delta` builds the entries of the partition's state that the batch changes.
     pub(super) fn write_batch(
         &self,
         handle: &Arc<PartitionHandle>,
@@ -261,24 +285,20 @@ impl Partition {
         header.base_offset = tail.next_offset + header.skipped_offsets();
         header.leader_epoch = handle.leader_epoch;
         let head = header.encode();
+
         let epochs = &tail.epochs;
         let now = self.clock.now_ms();
-        let appended = handle.bytes.append(
-            NewBatch {
-                base_offset: tail.next_offset,
-                last_offset: header.last_offset(),
-                // Retention needs a time: records without a timestamp count from now.
-                max_timestamp: if header.max_timestamp == NO_TIMESTAMP && header.count > 0 {
-                    now
-                } else {
-                    header.max_timestamp
-                },
-                parts: [&head, records],
-                delta: &|| epochs.last_entry().into_iter().chain(delta()).collect(),
-            },
-            flush,
-        );
-        appended.map_err(|error| self.store_error(handle, error))?;
+        // Retention needs a time: records without a timestamp count from now.
+        let lacks_timestamp = header.max_timestamp == NO_TIMESTAMP && header.count > 0;
+        let batch = NewBatch {
+            base_offset: tail.next_offset,
+            last_offset: header.last_offset(),
+            max_timestamp: if lacks_timestamp { now } else { header.max_timestamp },
+            parts: [&head, records],
+            delta: &|| epochs.last_entry().into_iter().chain(delta()).collect(),
+        };
+        handle.bytes.append(batch, flush).map_err(|error| self.store_error(handle, error))?;
+
         self.traffic.count_write(head.len() + records.len());
         tail.next_offset = header.last_offset() + 1;
         handle.log_end.store(tail.next_offset, Ordering::Release);
@@ -325,6 +345,7 @@ impl VerificationGuard {
         if self.opening_id != handle.opening_id {
             return Err(LogError::NotLeader);
         }
+
         let ends = tail.producers.ended_transactions_unless_open(header.producer_id, header.producer_epoch);
         Ok(self.producer_id == header.producer_id && ends.is_none_or(|ends| ends == self.ended_transactions))
     }

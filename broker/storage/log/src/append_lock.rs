@@ -1,4 +1,4 @@
-//! A lock that is held during appends, and so for as long as a disk stalls.
+//! The lock that appends hold. If the disk stalls, it stays locked for as long.
 
 use std::time::Duration;
 

@@ -40,7 +40,7 @@ pub struct BatchList {
 }
 
 impl Partition {
-    /// The batches that have any of `offsets`, or else the next one. Does not wait for a bucket, like
+    /// Lists the batches that contain any of `offsets`, or else the next batch. Does not wait for a bucket, like
     /// [`fetch_buffered`](Self::fetch_buffered).
     pub async fn list_batches(
         &self,
@@ -56,6 +56,7 @@ impl Partition {
         let len = slice.len();
         let end = bounds.visible_end(isolation);
         let mut list = BatchList { next_offset: slice.next_offset, cold, pieces: slice.pieces, batches: Vec::new() };
+
         if cold.is_none() && list.next_offset < offsets.end.min(end) {
             // Stores return no batch that ends after the range, so the batch with the last offsets needs a read of its own.
             let (last, cold) = self.fetch_with(list.next_offset..end, 0, true, isolation, Some(loaded)).await?;
@@ -63,7 +64,7 @@ impl Partition {
             if last.slice.is_empty() && cold.is_none() {
                 // Compaction has removed the rest.
                 list.next_offset = end;
-            } else if len + last.slice.len() <= max_bytes || len == 0 && at_least_one {
+            } else if len + last.slice.len() <= max_bytes || (len == 0 && at_least_one) {
                 list.next_offset = last.slice.next_offset;
                 for piece in last.slice.pieces {
                     push_joined(&mut list.pieces, piece);
@@ -71,6 +72,7 @@ impl Partition {
                 aborted.extend(last.aborted);
             }
         }
+
         list.next_offset = list.next_offset.min(end).max(offsets.start);
         list.batches = describe(&read_headers(&list.pieces).await?, aborted);
         Ok(list)
@@ -78,12 +80,13 @@ impl Partition {
 }
 
 impl BatchList {
-    /// The bytes from the batch with `first` to the one with `last`.
+    /// Returns the bytes of all batches that contain offsets from `first` to `last`.
     pub fn slice(&self, first: Offset, last: Offset) -> BatchSlice {
         let from = self.batches.partition_point(|batch| batch.last < first);
         let until = self.batches.partition_point(|batch| batch.first <= last);
         let chosen = self.batches.get(from..until).unwrap_or_default();
         let (Some(first), Some(last)) = (chosen.first(), chosen.last()) else { return BatchSlice::default() };
+
         let mut pieces = Vec::new();
         let mut at = 0;
         for piece in &self.pieces {
@@ -126,7 +129,9 @@ fn describe(headers: &[BatchHeader], mut aborted: Vec<(i64, Offset)>) -> Vec<Lis
     let mut aborted = aborted.into_iter().peekable();
     let mut aborting = HashSet::new();
     let mut at = 0;
-    let batches = headers.iter().map(|header| {
+
+    let mut batches = Vec::with_capacity(headers.len());
+    for header in headers {
         while let Some((producer, _)) = aborted.next_if(|(_, first)| *first <= header.last_offset()) {
             aborting.insert(producer);
         }
@@ -135,26 +140,31 @@ fn describe(headers: &[BatchHeader], mut aborted: Vec<(i64, Offset)>) -> Vec<Lis
         if is_marker && is_aborted {
             aborting.remove(&header.producer_id);
         }
+
         let bytes = at..at + header.total_len();
         at = bytes.end;
         let is_for_consumers = header.count > 0 && !is_marker && !is_aborted;
-        ListedBatch { first: header.base_offset, last: header.last_offset(), is_for_consumers, bytes }
-    });
-    batches.collect()
+        batches.push(ListedBatch { first: header.base_offset, last: header.last_offset(), is_for_consumers, bytes });
+    }
+    batches
 }
 
 pub(super) async fn read_headers(pieces: &[ByteSource]) -> Result<Vec<BatchHeader>, StoreError> {
-    let cached = |range: &FileRange, position: u64, buffer: &mut [u8]| match read_cached(&*range.file, buffer, position)
-    {
-        Ok(count) if count == buffer.len() => Ok(()),
-        _ => Err(std::io::ErrorKind::WouldBlock.into()),
-    };
     // Headers in the page cache are read at once. Only if that fails, a blocking thread reads them again.
-    if let Ok(headers) = scan(pieces, cached) {
+    if let Ok(headers) = scan(pieces, read_exact_cached) {
         return Ok(headers);
     }
+
     let pieces = pieces.to_vec();
     run_blocking(move || scan(&pieces, |range, position, buffer| range.file.read_exact_at(buffer, position))).await
+}
+
+/// Fills `buffer` from the page cache, and fails if that would have to wait for the disk.
+fn read_exact_cached(range: &FileRange, position: u64, buffer: &mut [u8]) -> std::io::Result<()> {
+    match read_cached(&*range.file, buffer, position) {
+        Ok(count) if count == buffer.len() => Ok(()),
+        _ => Err(std::io::ErrorKind::WouldBlock.into()),
+    }
 }
 
 /// Reads the headers of all batches. Each piece has to consist of whole batches.
@@ -171,13 +181,16 @@ fn scan(
                 ByteSource::Memory(bytes) => &bytes[at..],
                 ByteSource::File(range) => {
                     let is_small = headers.last().is_some_and(|last| last.total_len() < SMALL_BATCH_BYTES);
-                    buffer.resize((range.len - at).min(if is_small { HEADER_BUFFER_BYTES } else { HEADER_LEN }), 0);
+                    let wanted = if is_small { HEADER_BUFFER_BYTES } else { HEADER_LEN };
+                    buffer.resize((range.len - at).min(wanted), 0);
                     read(range, range.position + at as u64, &mut buffer).map_err(|error| {
                         StoreError::Rejected(format!("cannot read a batch header from a segment: {error}").into())
                     })?;
                     &buffer[..]
                 }
             };
+
+            // The first header is parsed even if it is cut short, so that this is an error and no endless loop.
             let mut used = 0;
             while used == 0 || used + HEADER_LEN <= bytes.len() {
                 let header = BatchHeader::parse(&bytes[used..]);
@@ -187,6 +200,7 @@ fn scan(
             }
             at += used;
         }
+
         if at > piece.len() {
             return Err(StoreError::Corrupt("a record batch is longer than the stored bytes".into()));
         }

@@ -51,6 +51,7 @@ impl CleanedTransactionMetadata {
         if !header.attributes.transactional() {
             return false;
         }
+
         self.start_aborted_transactions(header);
         match self.aborting.get_mut(&header.producer_id) {
             // The offset is compared because earlier releases could remove the marker of a transaction that is in the index.
@@ -65,23 +66,27 @@ impl CleanedTransactionMetadata {
         }
     }
 
+    /// Ends the transaction of a marker, and returns what the marker is still needed for.
     pub(super) fn on_control_batch_read(&mut self, header: &BatchHeader, batch: &[u8]) -> MarkerUse {
         self.start_aborted_transactions(header);
-        match EndMarker::read(header, batch) {
-            Some(EndMarker { commit: true, .. }) if self.committing.remove(&header.producer_id) => MarkerUse::Batches,
-            Some(EndMarker { commit: true, .. }) => MarkerUse::Unused,
-            Some(_) => match self.aborting.remove(&header.producer_id) {
-                Some(Aborting { has_batches: true, .. }) => MarkerUse::Batches,
-                Some(_) => MarkerUse::Index,
-                None => MarkerUse::Unused,
-            },
-            None => MarkerUse::Batches,
+        let Some(marker) = EndMarker::read(header, batch) else { return MarkerUse::Batches };
+
+        if marker.commit {
+            let has_batches = self.committing.remove(&header.producer_id);
+            return if has_batches { MarkerUse::Batches } else { MarkerUse::Unused };
+        }
+        match self.aborting.remove(&header.producer_id) {
+            Some(Aborting { has_batches: true, .. }) => MarkerUse::Batches,
+            Some(_) => MarkerUse::Index,
+            None => MarkerUse::Unused,
         }
     }
 
     /// Starts the aborted transactions that begin up to the end of this batch.
     fn start_aborted_transactions(&mut self, header: &BatchHeader) {
-        while let Some(begun) = self.aborted.get(self.next).filter(|aborted| aborted.first <= header.last_offset()) {
+        while let Some(begun) = self.aborted.get(self.next)
+            && begun.first <= header.last_offset()
+        {
             self.aborting.insert(begun.producer_id, Aborting { marker: begun.last, has_batches: false });
             self.next += 1;
         }

@@ -22,6 +22,8 @@ use crate::store::{BatchSlice, LogSegment, Offset, ReadRange, StoreError};
 
 /// Bytes that are read at a time.
 const READ_BYTES: usize = 4 << 20;
+/// While a search finds only gaps, each read is larger than the one before by this factor.
+const READ_GROWTH: usize = 256;
 /// Maximum offset range of a segment: indexes have 32-bit relative offsets.
 const MAX_OFFSET_SPAN: i64 = i32::MAX as i64;
 
@@ -36,14 +38,17 @@ impl Partition {
         if !config.cleanup.compact {
             return Ok(());
         }
+
         let handle = self.handle()?;
         self.roll_overdue_segment(&handle, &config).await?;
         let Some(log) = self.find_log_to_clean(&handle, &config).await? else { return Ok(()) };
+
         let offset_map = self.build_offset_map(&handle, &log, stop).await?;
         let end = offset_map.end;
         if end <= log.first_dirty {
             return Ok(());
         }
+
         let last_records = handle.tail.lock().producers.last_records();
         let rules = Arc::new(CompactionRules {
             offset_map,
@@ -51,6 +56,7 @@ impl Partition {
             delete_retention_ms: config.delete_retention_ms,
             last_records,
         });
+
         let cleaned = log.segments.partition_point(|segment| segment.offsets.start < end);
         let log_start = handle.bounds().log_start;
         let mut transaction_metadata =
@@ -59,9 +65,11 @@ impl Partition {
             if stop.is_cancelled() {
                 return Ok(());
             }
+            // Ends the pass if the partition is no longer open here.
             self.handle()?;
             transaction_metadata = self.clean_segments(&handle, group, &rules, transaction_metadata).await?;
         }
+
         handle.tail.lock().cleaned = end;
         // The previous pass removed all records of these transactions, and reads of the segments that it replaced have
         // ended.
@@ -72,9 +80,11 @@ impl Partition {
     /// Closes the active segment when `max.compaction.lag.ms` requires its compaction.
     async fn roll_overdue_segment(&self, handle: &Arc<PartitionHandle>, config: &LogConfig) -> Result<(), LogError> {
         let cutoff = self.clock.expiry_now_ms().saturating_sub(config.max_compaction_lag_ms);
-        let Some(open) = handle.bytes.segments().pop().filter(|open| cutoff > 0 && open.bytes > 0) else {
+        let Some(open) = handle.bytes.segments().pop() else { return Ok(()) };
+        if cutoff <= 0 || open.bytes == 0 {
             return Ok(());
-        };
+        }
+
         let all_old = (0..cutoff).contains(&open.max_timestamp);
         if all_old || self.first_timestamp(handle, open.offsets).await?.is_some_and(|first| first < cutoff) {
             let _appending = handle.tail.lock();
@@ -96,10 +106,11 @@ impl Partition {
         else {
             return Ok(None);
         };
+
         let cutoff = now.saturating_sub(config.max_compaction_lag_ms);
         // Timestamps are read only if there is a maximum lag.
         let is_due = log.ratio() > config.min_cleanable_dirty_ratio
-            || cutoff > 0 && self.begins_before(handle, &log, cutoff).await?;
+            || (cutoff > 0 && self.begins_before(handle, &log, cutoff).await?);
         Ok(is_due.then_some(log))
     }
 
@@ -130,16 +141,21 @@ impl Partition {
         let mut read = ReadRange { from, until: offsets.end, max_bytes: 1, at_least_one: true };
         loop {
             let slice = self.read(handle, read).await?;
-            read = ReadRange { from: slice.next_offset, max_bytes: (read.max_bytes * 256).min(READ_BYTES), ..read };
+            read.from = slice.next_offset;
+            read.max_bytes = (read.max_bytes * READ_GROWTH).min(READ_BYTES);
             let bytes = super::read_slice(slice).await?;
-            let mut times = RecordBatches::new(&bytes).filter_map(|batch| match batch {
-                Ok((BatchHeader { count: 0, max_timestamp: NO_TIMESTAMP, .. }, _)) => None,
-                Ok((header, _)) => Some(header.max_timestamp),
-                Err(_) => Some(NO_TIMESTAMP),
-            });
-            match times.next() {
-                None if !bytes.is_empty() => {}
-                time => return Ok(time.filter(|time| *time != NO_TIMESTAMP)),
+            if bytes.is_empty() {
+                return Ok(None);
+            }
+
+            for batch in RecordBatches::new(&bytes) {
+                let Ok((header, _)) = batch else { return Ok(None) };
+                if header.max_timestamp != NO_TIMESTAMP {
+                    return Ok(Some(header.max_timestamp));
+                }
+                if header.count != 0 {
+                    return Ok(None);
+                }
             }
         }
     }
@@ -153,25 +169,18 @@ impl Partition {
         let mut offset_map = OffsetMap::default();
         let mut transaction_metadata =
             CleanedTransactionMetadata::new(handle.transactions.lock().aborted_transactions_from(log.first_dirty));
+
         let mut from = log.first_dirty;
         while from < log.end && !offset_map.is_full() && !stop.is_cancelled() {
             let read = ReadRange { from, until: log.end, max_bytes: READ_BYTES, at_least_one: true };
             let slice = self.read(handle, read).await?;
             let next = slice.next_offset;
             (offset_map, transaction_metadata) = run_blocking(move || {
-                let bytes = read_slice_blocking(&slice)?;
-                let mut buffer = Vec::new();
-                for batch in RecordBatches::new(&bytes) {
-                    let (header, batch) = batch.map_err(|error| cleaning_error(from, error))?;
-                    let added = offset_map.add(&header, batch, &mut transaction_metadata, &mut buffer);
-                    added.map_err(|error| cleaning_error(header.base_offset, error))?;
-                    if offset_map.is_full() {
-                        break;
-                    }
-                }
+                add_keys(&slice, from, &mut offset_map, &mut transaction_metadata)?;
                 Ok((offset_map, transaction_metadata))
             })
             .await?;
+
             if next <= from {
                 // Earlier passes have removed all batches up to the end.
                 offset_map.end = log.end;
@@ -196,6 +205,8 @@ impl Partition {
         for segment in group {
             self.read_segment(handle, segment, &mut slices).await?;
         }
+
+        // A dry run finds out whether compaction would change any batch.
         let rules = Arc::clone(rules);
         let source = slices.clone();
         let mut dry_run = CleanedBatches::new(source, Arc::clone(&rules), transaction_metadata.clone());
@@ -207,6 +218,7 @@ impl Partition {
             Ok((changes, dry_run.transaction_metadata))
         })
         .await?;
+
         if changes || group.len() > 1 || handle.bytes.is_foreign(offsets.clone()) {
             handle.empty_batches_end.fetch_max(offsets.end, Ordering::AcqRel);
             let batches = Box::new(CleanedBatches::new(slices, rules, transaction_metadata));
@@ -226,6 +238,7 @@ impl Partition {
         let mut from = segment.offsets.start.max(handle.bounds().log_start);
         let whole = from == segment.offsets.start;
         let mut bytes = 0;
+
         while from < until {
             let slice = self.read(handle, ReadRange { from, until, max_bytes: READ_BYTES, at_least_one: true }).await?;
             if slice.next_offset <= from {
@@ -235,6 +248,7 @@ impl Partition {
             from = slice.next_offset;
             into.push(slice);
         }
+
         // Batches that were not read would be lost with the old segment.
         if whole && bytes != segment.bytes {
             let text = format!("{bytes} of {} bytes were read from offset {}", segment.bytes, segment.offsets.start);
@@ -242,6 +256,27 @@ impl Partition {
         }
         Ok(())
     }
+}
+
+/// Adds the keys of a slice, which was read at offset `from`, until the map is full. Blocks.
+fn add_keys(
+    slice: &BatchSlice,
+    from: Offset,
+    offset_map: &mut OffsetMap,
+    transaction_metadata: &mut CleanedTransactionMetadata,
+) -> Result<(), StoreError> {
+    let bytes = read_slice_blocking(slice)?;
+    let mut buffer = Vec::new();
+    for batch in RecordBatches::new(&bytes) {
+        let (header, batch) = batch.map_err(|error| cleaning_error(from, error))?;
+        offset_map
+            .add(&header, batch, transaction_metadata, &mut buffer)
+            .map_err(|error| cleaning_error(header.base_offset, error))?;
+        if offset_map.is_full() {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// The cleanable part of a log, as in Kafka's `LogToClean`.
@@ -265,12 +300,15 @@ impl LogToClean {
     ) -> Option<Self> {
         let cutoff = now_ms.saturating_sub(config.min_compaction_lag_ms);
         let is_dirty = |segment: &LogSegment| segment.offsets.end > first_dirty;
-        let cleanable = |segment: &LogSegment| {
-            let old = config.min_compaction_lag_ms <= 0 || segment.max_timestamp <= cutoff || !is_dirty(segment);
-            segment.closed && segment.offsets.end <= last_stable && old
-        };
-        let count = segments.iter().take_while(|segment| cleanable(segment)).count();
-        segments.truncate(count);
+        let cleanable = segments
+            .iter()
+            .take_while(|segment| {
+                let old = config.min_compaction_lag_ms <= 0 || segment.max_timestamp <= cutoff || !is_dirty(segment);
+                segment.closed && segment.offsets.end <= last_stable && old
+            })
+            .count();
+        segments.truncate(cleanable);
+
         let end = segments.last()?.offsets.end;
         let dirty_bytes = segments.iter().filter(|segment| is_dirty(segment)).map(|segment| segment.bytes).sum();
         let clean_bytes = segments.iter().filter(|segment| !is_dirty(segment)).map(|segment| segment.bytes).sum();
@@ -291,6 +329,7 @@ impl LogToClean {
 fn group_segments<'a>(segments: &'a [LogSegment], config: &LogConfig, max_segment_bytes: u64) -> Vec<&'a [LogSegment]> {
     let by_time = config.cleanup.delete && config.retention_ms >= 0;
     let max_age_difference = if by_time { config.segment_ms } else { i64::MAX };
+
     let mut groups = Vec::new();
     let mut rest = segments;
     while let Some(first) = rest.first() {
@@ -335,10 +374,12 @@ impl CleanedBatches {
                 None => return Ok(None),
             }
         }
+
         let Some(batch) = RecordBatches::new(&self.bytes).next() else { return Ok(None) };
         let (header, batch) = batch.map_err(|error| cleaning_error(-1, error))?;
         let batch = self.bytes.slice_ref(batch);
         self.bytes = self.bytes.slice(batch.len()..);
+
         let retention = self.rules.apply(&header, &batch, &mut self.transaction_metadata, &mut self.buffer);
         let retention = retention.map_err(|error| cleaning_error(header.base_offset, error))?;
         Ok(Some((batch, retention)))

@@ -93,6 +93,7 @@ impl OffsetMap {
                 }
             }
         }
+
         // The CRC does not cover the base offset, so a damaged batch may have any.
         self.end = header.last_offset().checked_add(1).ok_or(RecordError::BaseOffset(header.base_offset))?;
         Ok(())
@@ -128,8 +129,15 @@ impl CompactionRules {
         transaction_metadata: &mut CleanedTransactionMetadata,
         buffer: &mut Vec<u8>,
     ) -> Result<BatchRetention, RecordError> {
-        let marker_use = header.attributes.control().then(|| transaction_metadata.on_control_batch_read(header, batch));
-        let is_aborted = marker_use.is_none() && transaction_metadata.on_batch_read(header);
+        // The transaction metadata has to see every batch, also those that this pass leaves alone.
+        let mut marker_use = None;
+        let mut is_aborted = false;
+        if header.attributes.control() {
+            marker_use = Some(transaction_metadata.on_control_batch_read(header, batch));
+        } else {
+            is_aborted = transaction_metadata.on_batch_read(header);
+        }
+
         // The offset map does not cover this batch: the next pass will.
         if header.last_offset() >= self.offset_map.end {
             return Ok(BatchRetention::Retain);
@@ -143,7 +151,11 @@ impl CompactionRules {
         if is_aborted {
             return Ok(self.remove_records(header));
         }
-        let plain = records::plain(header, batch, buffer)?;
+        self.filter_records(header, records::plain(header, batch, buffer)?)
+    }
+
+    /// Decides on a data batch by its decompressed records.
+    fn filter_records(&self, header: &BatchHeader, plain: &[u8]) -> Result<BatchRetention, RecordError> {
         let mut kept = 0;
         let mut tombstones = false;
         for record in records::views(plain, header.count) {
@@ -153,16 +165,17 @@ impl CompactionRules {
                 tombstones |= record.value.is_none();
             }
         }
-        let horizon = (tombstones && !header.attributes.delete_horizon())
-            .then(|| self.now_ms.saturating_add(self.delete_retention_ms));
-        match kept {
-            0 => Ok(self.remove_records(header)),
-            _ if kept == header.count && horizon.is_none() => Ok(BatchRetention::Retain),
-            _ => {
-                let retains = |record: &RecordView<'_>| self.retains_record(header, record);
-                rebuild(header, plain, kept, horizon, retains).map(BatchRetention::Replace)
-            }
+
+        if kept == 0 {
+            return Ok(self.remove_records(header));
         }
+        let needs_horizon = tombstones && !header.attributes.delete_horizon();
+        if kept == header.count && !needs_horizon {
+            return Ok(BatchRetention::Retain);
+        }
+
+        let horizon = needs_horizon.then(|| self.now_ms.saturating_add(self.delete_retention_ms));
+        rebuild(header, plain, kept, horizon, |record| self.retains_record(header, record)).map(BatchRetention::Replace)
     }
 
     /// Keeps a marker for `delete.retention.ms` after the last batch of its transaction was removed.
@@ -179,6 +192,7 @@ impl CompactionRules {
             let is_removable = marker_use == MarkerUse::Unused && header.base_timestamp <= self.now_ms;
             return Ok(if is_removable { self.remove_records(header) } else { BatchRetention::Retain });
         }
+
         let horizon = self.now_ms.saturating_add(self.delete_retention_ms);
         let records = batch.get(HEADER_LEN..).unwrap_or_default();
         rebuild(header, records, header.count, Some(horizon), |_| true).map(BatchRetention::Replace)
@@ -194,8 +208,10 @@ impl CompactionRules {
 
     fn retains_record(&self, header: &BatchHeader, record: &RecordView<'_>) -> bool {
         let offset = header.offset(record.offset_delta);
-        let expired = || header.attributes.delete_horizon() && header.base_timestamp <= self.now_ms;
-        record.key.is_some_and(|key| self.offset_map.is_newest(key, offset)) && (record.value.is_some() || !expired())
+        let is_newest = record.key.is_some_and(|key| self.offset_map.is_newest(key, offset));
+        let is_expired_tombstone =
+            record.value.is_none() && header.attributes.delete_horizon() && header.base_timestamp <= self.now_ms;
+        is_newest && !is_expired_tombstone
     }
 
     fn retains_empty_batch(&self, header: &BatchHeader) -> bool {
@@ -211,7 +227,7 @@ impl CompactionRules {
     }
 }
 
-/// The batch with only the records that `retains` selects; there are `count` of them.
+/// Builds the batch again with only the `count` records that `retains` selects.
 fn rebuild(
     header: &BatchHeader,
     plain: &[u8],
@@ -224,6 +240,7 @@ fn rebuild(
         rebuilt.attributes = header.attributes.with_delete_horizon();
         rebuilt.base_timestamp = horizon;
     }
+
     let mut body = Vec::with_capacity(plain.len());
     let mut max_timestamp = NO_TIMESTAMP;
     for record in records::views(plain, header.count) {
@@ -235,6 +252,7 @@ fn rebuild(
             records::encode(&mut body, &RecordView { timestamp_delta, ..record });
         }
     }
+
     if !header.attributes.log_append_time() {
         rebuilt.max_timestamp = max_timestamp;
     }

@@ -59,6 +59,8 @@ impl Descriptors {
     pub fn allow(&self, purpose: DescriptorPurpose) -> bool {
         let left = self.limit.saturating_sub(limits::OTHER_DESCRIPTORS + self.files + self.connections);
         let reserve = limits::RESERVED_DESCRIPTORS.min(self.limit / 4);
+
+        // As descriptors run out, connections are refused first, then new partitions, and then early segments.
         match purpose {
             // A few connections are always possible, so that an administrator can delete topics.
             DescriptorPurpose::Connection => left > reserve || self.connections < self.limit / 16,

@@ -14,7 +14,7 @@ use super::partition::Partition;
 use super::{FetchDataInfo, IsolationLevel, LogError};
 use crate::store::{ByteSource, ColdRead, Offset};
 
-/// Reads with which one fetch looks for the records after empty batches. It bounds the work for a request.
+/// How many reads one fetch may spend to find the records after empty batches. It bounds the work for a request.
 const MAX_READS: usize = 1_000;
 
 /// The result of [`Partition::fetch_without_empty_batches`].

@@ -62,18 +62,20 @@ impl Partition {
         let handle = self.handle()?;
         let bounds = check_in_range(&handle, from)?;
         let until = bounds.visible_end(isolation).min(end);
+
         let (slice, cold) = if from >= until {
             (BatchSlice { pieces: Vec::new(), next_offset: from }, None)
         } else {
             let read = ReadRange { from, until, max_bytes, at_least_one };
             // A store whose reads need no network has no buffered reads, and is read directly.
-            let BufferedRead { slice, cold } = match loaded.and_then(|loaded| handle.bytes.read_buffered(read, loaded))
-            {
+            let buffered = loaded.and_then(|loaded| handle.bytes.read_buffered(read, loaded));
+            let BufferedRead { slice, cold } = match buffered {
                 Some(found) => self.check_read(&handle, from, found)?,
                 None => BufferedRead { slice: self.read(&handle, read).await?, cold: None },
             };
             (self.with_readable_lz4(&handle, read, slice).await?, cold)
         };
+
         // The slice includes aborted records. The consumer drops them by this list.
         let aborted = match isolation {
             IsolationLevel::ReadCommitted if !slice.is_empty() => {
@@ -84,7 +86,8 @@ impl Partition {
         Ok((FetchDataInfo { slice, bounds, aborted }, cold))
     }
 
-    /// The aborted transactions with records in `from..until`, as (producer id, first offset); also above the last stable offset.
+    /// Returns the aborted transactions with records in `from..until`, as (producer id, first offset). The range may
+    /// reach above the last stable offset.
     pub fn aborted_transactions(&self, from: Offset, until: Offset) -> Result<Vec<(i64, Offset)>, LogError> {
         Ok(self.handle()?.transactions.lock().aborted_transactions_in(from, until))
     }
@@ -128,6 +131,7 @@ impl Partition {
         let handle = self.handle()?;
         let start = handle.bytes.seek_time(timestamp).await.map_err(|error| self.read_error(&handle, error))?;
         let Some(start) = start else { return Ok(None) };
+
         self.find_in_batches(&handle, start, move |header, batch, log_start| {
             if header.max_timestamp < timestamp {
                 return Ok(None);
@@ -141,7 +145,7 @@ impl Partition {
     pub async fn next_record(&self, from: Offset) -> Result<Option<TimestampOffset>, LogError> {
         let handle = self.handle()?;
         let shared = Arc::clone(&handle);
-        let found = self.find_in_batches(&handle, from, move |header, batch, log_start| {
+        self.find_in_batches(&handle, from, move |header, batch, log_start| {
             if header.attributes.control() {
                 return Ok(None);
             }
@@ -153,8 +157,8 @@ impl Partition {
                 }
             }
             first_record_at(header, batch, i64::MIN, from.max(log_start))
-        });
-        found.await
+        })
+        .await
     }
 
     /// The record with the largest timestamp (timestamp -3 in ListOffsets).
@@ -166,6 +170,7 @@ impl Partition {
         if let Some(found) = self.offset_for_time(newest).await? {
             return Ok(Some(found));
         }
+
         let largest = self.largest_timestamp(&handle).await?;
         let Some(largest) = largest else { return Ok(None) };
         self.find_in_batches(&handle, handle.bounds().log_start, move |header, batch, log_start| {
@@ -193,11 +198,12 @@ impl Partition {
             Ok(None)
         })
         .await?;
+
         let largest = *largest.lock();
         Ok(largest)
     }
 
-    /// Visits durable batches in order until one returns a result.
+    /// Calls `visit` with each durable batch in order, and with the log start, until it returns a result.
     async fn find_in_batches(
         &self,
         handle: &Arc<PartitionHandle>,
@@ -217,6 +223,7 @@ impl Partition {
                 }
                 slice => slice?,
             };
+
             let next = slice.next_offset;
             let visit = Arc::clone(&visit);
             let found = run_blocking(move || {

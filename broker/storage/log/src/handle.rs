@@ -30,6 +30,7 @@ use crate::store::{
 
 /// Bytes that are read at a time to replay batches when a partition is opened.
 const REPLAY_READ_BYTES: usize = 1 << 20;
+/// The key of the state entry that stores [`LogTail::cleaned`].
 const CLEANED_KEY: &[u8] = b"c";
 /// Number of handles that this process has opened.
 static OPENINGS: AtomicU64 = AtomicU64::new(0);
@@ -88,14 +89,20 @@ impl LogTail {
             cleaned: 0,
         };
         let mut transactions = PartitionTransactions::default();
+
         for entry in state {
             if entry.key == CLEANED_KEY {
                 let value = entry.value.as_ref().try_into().map_err(|_| "the cleaned offset has an invalid length")?;
                 tail.cleaned = i64::from_be_bytes(value);
-            } else if !tail.epochs.restore(entry)? && !tail.producers.restore(entry)? && !transactions.restore(entry)? {
+                continue;
+            }
+            let is_known =
+                tail.epochs.restore(entry)? || tail.producers.restore(entry)? || transactions.restore(entry)?;
+            if !is_known {
                 return Err(format!("the stored state has an entry of unknown kind ({:?})", entry.key));
             }
         }
+
         // The stored state may cover batches that were lost in a crash.
         tail.producers.truncate(end);
         tail.epochs.truncate_from_end(end);
@@ -108,12 +115,14 @@ impl LogTail {
     /// Updates the state for a batch that is already in the log.
     fn replay(&mut self, header: &BatchHeader, batch: &[u8], transactions: &mut PartitionTransactions, now_ms: i64) {
         self.epochs.assign(header.leader_epoch, header.base_offset.saturating_sub(header.skipped_offsets()));
+
         if let Some(marker) = EndMarker::read(header, batch) {
             if let Some(first) = self.producers.replay_marker(&marker, now_ms) {
                 transactions.end(marker.producer_id, first, header.base_offset, marker.commit);
             }
             return;
         }
+
         let had_open_transaction = self.producers.has_open_transaction(header.producer_id);
         self.producers.replay(header, now_ms);
         if !had_open_transaction && self.producers.has_open_transaction(header.producer_id) {
@@ -136,6 +145,7 @@ impl PartitionHandle {
             None => store.open(id, options).await?,
         };
         debug_assert!(loaded.log_start <= loaded.end, "the log start of an opened log is not above its end");
+
         let (mut tail, mut transactions) = LogTail::restore(&loaded.state, loaded.end).map_err(|reason| {
             StoreError::Corrupt(Arc::from(format!("{reason}; restore this partition from a copy")))
         })?;
@@ -143,12 +153,14 @@ impl PartitionHandle {
             transactions.begin(producer_id, first);
         }
         replay(&*bytes, &loaded, &mut tail, &mut transactions, now_ms).await?;
+
         if let Some(location) = location {
             location.check_leader_epoch(loaded.leader_epoch, tail.epochs.epoch_for_offset(loaded.end))?;
         }
         tail.epochs.assign(loaded.leader_epoch, loaded.end);
         tail.epochs.truncate_from_start(loaded.log_start);
         transactions.forget_aborted_below(loaded.log_start);
+
         let has_unstable = transactions.first_unstable(loaded.end).is_some();
         Ok(Self {
             transactions: Mutex::new(transactions),
@@ -177,6 +189,7 @@ impl PartitionHandle {
         let log_end = self.log_end.load(Ordering::Acquire).max(high_watermark);
         let last_stable =
             if self.has_unstable.load(Ordering::Acquire) { self.last_stable(high_watermark) } else { high_watermark };
+
         // A handle that was replaced while it was being opened has failed, and reports a durable end of 0.
         debug_assert!(
             log_start <= high_watermark || self.has_failed(),
@@ -209,15 +222,16 @@ impl PartitionHandle {
         }
     }
 
-    /// Whether the batches that are missing before one of a producer may still arrive.
+    /// Whether a producer's earlier batches, which are missing in the log, may still arrive.
     pub(super) fn may_miss_batches(&self, earlier: EarlierBatches, is_unknown_producer: bool) -> bool {
         match earlier {
             EarlierBatches::Pending => true,
             EarlierBatches::Completed => false,
             // They may have gone to another broker, or to this one before its restart. The client's retry will show that.
             EarlierBatches::Unknown => {
-                (self.is_takeover || is_unknown_producer && !self.is_new.load(Ordering::Relaxed))
-                    && self.opened_at.elapsed() < RETRY_WINDOW
+                let may_predate_opening =
+                    self.is_takeover || (is_unknown_producer && !self.is_new.load(Ordering::Relaxed));
+                may_predate_opening && self.opened_at.elapsed() < RETRY_WINDOW
             }
         }
     }
@@ -259,6 +273,7 @@ async fn replay(
                 tail.replay(&header, batch, transactions, now_ms);
             }
         }
+
         if next <= from {
             break;
         }

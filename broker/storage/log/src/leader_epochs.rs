@@ -6,6 +6,7 @@ use bytes::Bytes;
 use super::EpochEnd;
 use crate::store::{Offset, StateEntry};
 
+/// The first byte in the key of a leader epoch's state entry.
 const KEY_TAG: u8 = b'e';
 
 /// Epochs with their start offsets, ascending in both.
@@ -30,6 +31,7 @@ impl LeaderEpochCache {
         if epoch < 0 {
             return None;
         }
+
         let next = self.starts.partition_point(|(other, _)| *other <= epoch);
         let floor = next.checked_sub(1).map(|index| self.starts[index].0);
         match self.starts.get(next) {
@@ -42,7 +44,7 @@ impl LeaderEpochCache {
     /// The epoch of an offset; -1 below the first known epoch.
     pub(super) fn epoch_for_offset(&self, offset: Offset) -> i32 {
         let next = self.starts.partition_point(|(_, start)| *start <= offset);
-        next.checked_sub(1).map_or(-1, |index| self.starts[index].0)
+        if next == 0 { -1 } else { self.starts[next - 1].0 }
     }
 
     /// Removes epochs that ended at or below the log start.
@@ -73,6 +75,7 @@ impl LeaderEpochCache {
         let wrong = || "a leader epoch's state has an invalid length".to_owned();
         let epoch = i32::from_be_bytes(epoch.try_into().map_err(|_| wrong())?);
         let start = i64::from_be_bytes(state.value.as_ref().try_into().map_err(|_| wrong())?);
+
         let at = self.starts.partition_point(|(other, _)| *other < epoch);
         self.starts.insert(at, (epoch, start));
         Ok(true)

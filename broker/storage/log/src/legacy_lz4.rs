@@ -41,18 +41,22 @@ impl CheckedLz4Ranges {
 
     pub(crate) fn covers(&self, offsets: &Range<Offset>) -> bool {
         let end = offsets.end.min(self.checked_from);
-        offsets.start >= end || {
-            let seen = self.checked_ranges.lock();
-            let at = seen.partition_point(|range| range.end < end);
-            seen.get(at).is_some_and(|range| range.start <= offsets.start)
+        if offsets.start >= end {
+            return true;
         }
+
+        let seen = self.checked_ranges.lock();
+        let at = seen.partition_point(|range| range.end < end);
+        seen.get(at).is_some_and(|range| range.start <= offsets.start)
     }
 
+    /// Adds a checked range, and merges it with those that it touches.
     fn add(&self, mut offsets: Range<Offset>) {
         let mut seen = self.checked_ranges.lock();
         if seen.len() >= MAX_RANGES {
             seen.clear();
         }
+
         let first = seen.partition_point(|range| range.end < offsets.start);
         let behind = seen.partition_point(|range| range.start <= offsets.end);
         for range in &seen[first..behind] {
@@ -74,6 +78,7 @@ impl Partition {
         if handle.checked_lz4.covers(&offsets) {
             return Ok(slice);
         }
+
         // Headers in memory are checked faster than another thread wakes up.
         let found = if slice.pieces.iter().all(|piece| matches!(piece, ByteSource::Memory(_))) {
             has_legacy_lz4(&slice).map_err(read_failed)
@@ -85,6 +90,7 @@ impl Partition {
             handle.checked_lz4.add(offsets);
             return Ok(slice);
         }
+
         let read = ReadRange { max_bytes: read.max_bytes.min(MAX_RECOMPRESSED_BYTES), ..read };
         let slice = self.read(handle, read).await?;
         run_blocking(move || recompress_legacy_lz4(slice, &read)).await.map_err(|error| self.read_error(handle, error))
@@ -120,10 +126,12 @@ fn has_legacy_lz4_in_file(range: &FileRange) -> io::Result<bool> {
             window = at..range.len.min(at + READ_BYTES);
             range.file.read_exact_at(&mut buffer[..window.len()], range.position + at as u64)?;
         }
+
         let batch = &buffer[at - window.start..window.len()];
         // The client's CRC check reports damaged batches.
         let Ok(header) = BatchHeader::parse(batch) else { return Ok(false) };
         at += header.total_len();
+
         if is_lz4(&header) && at <= range.len {
             let mut end = [0; lz4::END_LEN];
             range.file.read_exact_at(&mut end, range.position + (at - lz4::END_LEN) as u64)?;
@@ -152,6 +160,7 @@ fn recompress_legacy_lz4(slice: BatchSlice, read: &ReadRange) -> Result<BatchSli
         let Ok((header, batch)) = batch else { return Ok(slice) };
         let replaced = if is_legacy_lz4(&header, batch) { with_independent_blocks(&header, batch) } else { None };
         let batch = replaced.as_deref().unwrap_or(batch);
+
         let is_first = rebuilt.is_empty() && read.at_least_one;
         if rebuilt.len() + batch.len() > read.max_bytes && !is_first {
             return Ok(BatchSlice { pieces: vec![ByteSource::Memory(rebuilt.into())], next_offset });
@@ -167,6 +176,7 @@ fn with_independent_blocks(header: &BatchHeader, batch: &[u8]) -> Option<Vec<u8>
     if crc_of(batch) != header.crc {
         return None;
     }
+
     let mut buffer = Vec::new();
     let plain = records::plain(header, batch, &mut buffer).ok()?;
     let records = codec::compress(Codec::Lz4, plain).ok()?;

@@ -28,10 +28,11 @@ pub const INLINE_DECOMPRESSION_BYTES: usize = 32 << 10;
 /// Largest log end that a mirror takes from its source. The offsets above it are left for producers after a promotion.
 pub const MAX_MIRRORED_OFFSET: i64 = 1 << 62;
 
-/// Least size of a load for a sequential consumer (bytes). A fetch of many partitions loads only some of them at a time instead.
+/// The smallest load for a sequential consumer (bytes). Rather than make its loads smaller, a fetch of many partitions
+/// loads only some of them at a time.
 pub const MIN_READ_AHEAD_BYTES: usize = 256 << 10;
 
-/// What is read ahead for a fetch with a smaller `max_bytes` (bytes).
+/// At least this much is read ahead for a fetch, even if its `max_bytes` is smaller (bytes).
 pub const MIN_FETCH_READ_AHEAD_BYTES: usize = 8 << 20;
 
 /// How long a fetch with a `max_wait_ms` of 0 waits for its first stored records. Such clients ask not to wait for new records,

@@ -76,6 +76,16 @@ impl LogManager {
     /// the others.
     pub async fn load(&self, known: Vec<(PartitionId, Arc<LogConfig>)>, keep: &[PartitionId]) -> Result<(), LogError> {
         let wanted: HashSet<PartitionId> = known.iter().map(|(id, _)| *id).chain(keep.iter().copied()).collect();
+        self.remove_strays(&wanted).await?;
+
+        let opened = known.into_iter().map(|(id, config)| self.load_one(id, config));
+        let mut opened = stream::iter(opened).buffer_unordered(MAX_CONCURRENT);
+        while opened.next().await.is_some() {}
+        Ok(())
+    }
+
+    /// Sets aside or deletes the partitions in the store that are neither wanted nor open.
+    async fn remove_strays(&self, wanted: &HashSet<PartitionId>) -> Result<(), LogError> {
         let mut unused = 0;
         for stray in self.store.list().await?.into_iter().filter(|id| !wanted.contains(id)) {
             if self.partitions.read().contains_key(&stray) {
@@ -86,6 +96,7 @@ impl LogManager {
                 unused += 1;
                 continue;
             }
+
             match self.store.set_aside(stray).await {
                 Ok(place) => tracing::warn!(
                     topic = %stray.topic, partition = stray.index, place,
@@ -97,15 +108,13 @@ impl LogManager {
                 ),
             }
         }
+
         if unused > 0 {
             tracing::info!(
                 partitions = unused,
                 "empty partitions deleted: the creation of their topics was interrupted"
             );
         }
-        let opened = known.into_iter().map(|(id, config)| self.load_one(id, config));
-        let mut opened = stream::iter(opened).buffer_unordered(MAX_CONCURRENT);
-        while opened.next().await.is_some() {}
         Ok(())
     }
 
@@ -142,6 +151,7 @@ impl LogManager {
             partition.handle()?;
             return Ok(partition);
         }
+
         if create {
             match self.store.create(id, partition_options(id, &config)).await {
                 // `Rejected` is fine: an interrupted attempt may have created the partition. If not, opening it fails.
@@ -149,6 +159,7 @@ impl LogManager {
                 Err(error) => return Err(error.into()),
             }
         }
+
         let partition = Arc::new(self.open_stored(id, config, None).await);
         partition.handle()?.is_new.store(create, Ordering::Relaxed);
         self.partitions.write().insert(id, Arc::clone(&partition));
@@ -200,6 +211,7 @@ impl LogManager {
         if let Some(partition) = partition {
             close_deleted(&partition).await;
         }
+
         match self.store.delete(id).await {
             Ok(()) | Err(StoreError::NotFound) => Ok(()),
             Err(error) => Err(error.into()),
@@ -217,11 +229,13 @@ impl LogManager {
 
     /// Stored bytes of each open partition.
     pub fn sizes(&self) -> HashMap<PartitionId, u64> {
-        let size = |partition: Arc<Partition>| {
-            let segments = partition.handle().ok()?.bytes.segments();
-            Some((partition.id(), segments.iter().map(|segment| segment.bytes).sum()))
-        };
-        self.all_partitions().into_iter().filter_map(size).collect()
+        let mut sizes = HashMap::new();
+        for partition in self.all_partitions() {
+            if let Ok(handle) = partition.handle() {
+                sizes.insert(partition.id(), handle.bytes.segments().iter().map(|segment| segment.bytes).sum());
+            }
+        }
+        sizes
     }
 
     pub fn high_watermarks(&self) -> HashMap<PartitionId, crate::store::Offset> {
@@ -247,6 +261,7 @@ impl LogManager {
     pub async fn close(&self) -> Result<(), LogError> {
         self.changes.close();
         self.changes.wait().await;
+
         let partitions = self.all_partitions();
         let mut closed = stream::iter(partitions.iter().map(|partition| close_partition(partition)))
             .buffer_unordered(MAX_CONCURRENT);
@@ -275,6 +290,7 @@ async fn close_partition(partition: &Partition) {
         let id = partition.id();
         tracing::warn!(topic = %id.topic, partition = id.index, %error, "checkpoint at shutdown failed: the next start replays more batches");
     }
+
     if let Some(handle) = partition.close()
         && let Err(error) = handle.bytes.close().await
     {

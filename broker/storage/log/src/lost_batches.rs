@@ -22,9 +22,6 @@ pub fn aborted_producers(state: impl Iterator<Item = StateEntry>) -> BTreeMap<Of
 /// Returns empty batches for a gap, with their last offsets. Abort markers are restored: without one, a consumer also
 /// drops the producer's later transactions.
 pub fn lost_batches(gap: Range<Offset>, aborted: &BTreeMap<Offset, i64>, timestamp: i64) -> Vec<(Offset, Bytes)> {
-    let empty = |offsets: Range<Offset>| {
-        (!offsets.is_empty()).then(|| (offsets.end - 1, Bytes::copy_from_slice(&gap_batch(offsets).encode())))
-    };
     let mut batches = Vec::new();
     let mut next = gap.start;
     for (&offset, &producer_id) in aborted.range(gap.clone()) {
@@ -38,12 +35,21 @@ pub fn lost_batches(gap: Range<Offset>, aborted: &BTreeMap<Offset, i64>, timesta
         };
         let (mut header, body) = marker.batch(timestamp);
         header.base_offset = offset;
-        batches.extend(empty(next..offset));
+
+        push_gap(&mut batches, next..offset);
         batches.push((offset, [&header.encode()[..], &body].concat().into()));
         next = offset + 1;
     }
-    batches.extend(empty(next..gap.end));
+
+    push_gap(&mut batches, next..gap.end);
     batches
+}
+
+/// Adds the empty batch that stands for `offsets`, if there are any.
+fn push_gap(batches: &mut Vec<(Offset, Bytes)>, offsets: Range<Offset>) {
+    if !offsets.is_empty() {
+        batches.push((offsets.end - 1, Bytes::copy_from_slice(&gap_batch(offsets).encode())));
+    }
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use super::log_manager::LogManager;
 use super::partition::{Partition, ReopenBackoff};
 use crate::store::StoreError;
 
-/// Interval of checks for failed handles that were not reported. A request reports its partition's at once.
+/// How often the task looks for failed handles. A request that meets one wakes the task at once.
 const FAILURE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// With many partitions, the interval grows to this time for each of them, so that an idle broker stays idle.
 const FAILURE_CHECK_INTERVAL_PER_PARTITION: Duration = Duration::from_micros(500);
@@ -25,6 +25,7 @@ const CHECKPOINT_MS: u64 = 60_000;
 const PARTITIONS_MAINTAINED_AT_ONCE: usize = 256;
 /// `producer.id.expiration.ms`.
 const PRODUCER_EXPIRATION_MS: i64 = 86_400_000;
+/// The delays between attempts to reopen a partition (ms).
 pub(super) type Backoff = lockgate_common::Backoff<100, 10_000>;
 
 impl LogManager {
@@ -47,6 +48,7 @@ impl LogManager {
                     pause = Backoff::FIRST;
                 }
             }
+
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = self.failure_signal.notified() => {}
@@ -64,7 +66,7 @@ impl LogManager {
     /// Compacts one partition at a time, because each needs memory for its keys. Retention does not wait for this loop.
     async fn compact_partitions(&self, interval: Duration, stop: &CancellationToken) {
         while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
-            // In the same order, retention on a disk would queue behind each compaction.
+            // The order is the reverse of retention's. Otherwise retention on a disk would queue behind each compaction.
             for partition in self.all_partitions().iter().rev() {
                 if stop.is_cancelled() {
                     return;
@@ -97,6 +99,7 @@ impl Partition {
         if maintenance.reopen.not_before.is_some_and(|moment| moment > Instant::now()) {
             return;
         }
+
         let id = self.id();
         let failure = self.failure_reason();
         match self.reopen().await {
@@ -147,6 +150,7 @@ impl Partition {
     async fn checkpoint_when_due(&self) {
         let mut maintenance = self.maintenance.lock().await;
         let Ok(handle) = self.handle() else { return };
+
         let end = handle.bounds().log_end;
         let rolled =
             handle.bytes.segments().last().is_some_and(|segment| segment.offsets.start > maintenance.segment_start);

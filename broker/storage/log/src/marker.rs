@@ -32,9 +32,11 @@ impl EndMarker {
         let mut key = BytesMut::with_capacity(4);
         key.put_i16(VERSION);
         key.put_i16(if self.commit { COMMIT } else { ABORT });
+
         let mut value = BytesMut::with_capacity(6);
         value.put_i16(VERSION);
         value.put_i32(self.coordinator_epoch);
+
         let timestamp = self.decided_ms.unwrap_or(now_ms);
         let record = NewRecord { key: Some(key.freeze()), value: Some(value.freeze()), timestamp };
         let (mut header, body) = records::build_batch(&[record]);
@@ -51,17 +53,19 @@ impl EndMarker {
             return None;
         }
         let record = records::views(batch.get(HEADER_LEN..)?, header.count).next()?.ok()?;
+
         let mut key = record.key?;
-        let mut value = record.value?;
-        let _ = key.try_get_i16().ok()?;
-        let kind = key.try_get_i16().ok()?;
-        let _ = value.try_get_i16().ok()?;
-        let coordinator_epoch = value.try_get_i32().ok()?;
-        let commit = match kind {
+        let _key_version = key.try_get_i16().ok()?;
+        let commit = match key.try_get_i16().ok()? {
             COMMIT => true,
             ABORT => false,
             _ => return None,
         };
+
+        let mut value = record.value?;
+        let _value_version = value.try_get_i16().ok()?;
+        let coordinator_epoch = value.try_get_i32().ok()?;
+
         let producer_id = header.producer_id;
         let producer_epoch = header.producer_epoch;
         Some(Self { producer_id, producer_epoch, coordinator_epoch, commit, attempt: 0, decided_ms: None })
@@ -85,10 +89,12 @@ pub fn decode_batches(batches: Bytes) -> Result<Vec<DecodedBatch>, super::LogErr
     for batch in super::header::RecordBatches::new(&batches) {
         let (header, batch) = batch.map_err(records::RecordError::from)?;
         if header.attributes.control() {
-            let offset = header.base_offset;
-            decoded.extend(EndMarker::read(&header, batch).map(|marker| DecodedBatch::Marker { offset, marker }));
+            if let Some(marker) = EndMarker::read(&header, batch) {
+                decoded.push(DecodedBatch::Marker { offset: header.base_offset, marker });
+            }
             continue;
         }
+
         let records = records::read_batch(&header, &batches.slice_ref(batch))?;
         decoded.push(if header.attributes.transactional() {
             DecodedBatch::Transactional {

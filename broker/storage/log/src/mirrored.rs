@@ -39,9 +39,11 @@ impl Partition {
         };
         let MirroredBatch { end, stored } = prepared.map_err(|error| error.at(expected_end))?;
         let Some((mut header, records)) = stored else { return self.advance_to(expected_end, end) };
+
         let handle = self.handle()?;
         let mut tail = handle.tail.lock();
         self.check_mirrored_at(&tail, expected_end)?;
+
         // If the batch is then refused, the gap still has to become durable.
         if expected_end < header.base_offset {
             self.write_gap(&handle, &mut tail, expected_end..header.base_offset, FlushTiming::Soon)?;
@@ -57,12 +59,14 @@ impl Partition {
             let reason = format_args!("the source's offset {end} is above the limit of {MAX_MIRRORED_OFFSET}");
             return Err(refusal(ResponseError::InvalidRecord, reason));
         }
+
         let handle = self.handle()?;
         let mut tail = handle.tail.lock();
         self.check_mirrored_at(&tail, expected_end)?;
         if end <= expected_end {
             return Ok(None);
         }
+
         let header = self.write_gap(&handle, &mut tail, expected_end..end, FlushTiming::Now)?;
         drop(tail);
         Ok(Some(append_info(&handle, &header, FlushTiming::Now, None)))
@@ -73,17 +77,17 @@ impl Partition {
         loop {
             let handle = self.handle()?;
             let bounds = handle.bounds();
-            // An attempt that was interrupted has left one empty batch, which the first round removes.
-            let has_only_gap =
-                || handle.bytes.segments().iter().map(|segment| segment.bytes).sum::<u64>() <= HEADER_LEN as u64;
             let is_empty = bounds.log_start == bounds.log_end;
-            if bounds.log_start >= start || !(is_empty || has_only_gap()) {
+            // An attempt that was interrupted has left one empty batch, which the first round removes.
+            if bounds.log_start >= start || !(is_empty || has_only_gap(&handle)) {
                 return Ok(bounds.log_end);
             }
+
             let end = if is_empty { start } else { bounds.log_end };
             drop(self.advance_to(bounds.log_end, end)?);
             handle.bytes.flush();
             handle.wait_until_durable(end).await?;
+
             {
                 let _appending = handle.tail.lock();
                 handle.bytes.roll().map_err(|error| self.store_error(&handle, error))?;
@@ -95,11 +99,12 @@ impl Partition {
     /// Moves the log start of a mirrored partition to `start`, at most to the high watermark, and returns the new one. Unlike
     /// DeleteRecords, it works with any cleanup policy.
     pub async fn follow_log_start(&self, start: Offset) -> Result<Offset, LogError> {
-        // A compaction may hold the lock for minutes.
+        // This is checked first without the maintenance lock, which a compaction may hold for minutes.
         let bounds = self.handle()?.bounds();
         if start.min(bounds.high_watermark) <= bounds.log_start {
             return Ok(bounds.log_start);
         }
+
         let mut maintenance = self.maintenance.lock().await;
         if !matches!(self.config.load().mode, WriteMode::Mirrored { .. }) {
             return Err(LogError::NotLeader);
@@ -114,9 +119,12 @@ impl Partition {
         let end = {
             // Writers check the mode under this lock.
             let tail = handle.tail.lock();
-            matches!(self.config.load().mode, WriteMode::Sealed { .. }).then_some(tail.next_offset)
+            if !matches!(self.config.load().mode, WriteMode::Sealed { .. }) {
+                return Ok(None);
+            }
+            tail.next_offset
         };
-        let Some(end) = end else { return Ok(None) };
+
         handle.bytes.flush();
         handle.wait_until_durable(end).await?;
         handle.bytes.persist().await?;
@@ -151,4 +159,9 @@ impl Partition {
         self.write_batch(handle, tail, &mut header, &[], flush, &Vec::new)?;
         Ok(header)
     }
+}
+
+/// Whether the log stores at most one empty batch.
+fn has_only_gap(handle: &PartitionHandle) -> bool {
+    handle.bytes.segments().iter().map(|segment| segment.bytes).sum::<u64>() <= HEADER_LEN as u64
 }

@@ -66,11 +66,13 @@ pub fn prepare(
     if source.attributes.control() || source.count == 0 || offsets.is_empty() {
         return Ok(MirroredBatch { end: offsets.end, stored: None });
     }
+
     let codec = source.attributes.codec().ok_or(RecordError::UnknownCodec)?;
     let is_cut = offsets != (source.base_offset..source.last_offset() + 1);
     if codec == Codec::None || is_compacted || is_cut {
         check_records(&source, codec, &batch[HEADER_LEN..])?;
     }
+
     let mut header = BatchHeader {
         attributes: source.attributes.without_transaction(),
         producer_id: NO_PRODUCER,
@@ -86,7 +88,9 @@ pub fn prepare(
     if header != source {
         header.seal(&records);
     }
-    Ok(MirroredBatch { end: offsets.end, stored: (header.count > 0).then_some((header, records)) })
+
+    let stored = if header.count > 0 { Some((header, records)) } else { None };
+    Ok(MirroredBatch { end: offsets.end, stored })
 }
 
 /// Whether [`prepare`] would decompress this batch.
@@ -102,12 +106,14 @@ fn parse(batch: &[u8]) -> Result<BatchHeader, MirroredBatchError> {
         BatchHeaderError::Magic(magic @ (0 | 1)) => MirroredBatchError::OldFormat(magic),
         other => other.into(),
     })?;
+
     if header.total_len() != batch.len() {
         return Err(MirroredBatchError::Length { declared: header.total_len(), len: batch.len() });
     }
     if crc_of(batch) != header.crc {
         return Err(MirroredBatchError::Crc);
     }
+
     if header.base_offset < 0 || header.last_offset_delta < 0 || header.last_offset() >= MAX_MIRRORED_OFFSET {
         return Err(MirroredBatchError::Offsets);
     }
@@ -136,7 +142,11 @@ fn check_records(header: &BatchHeader, codec: Codec, records: &[u8]) -> Result<(
         previous = record.offset_delta;
         ControlFlow::Continue(())
     })?;
-    wrong.map_or(Ok(()), |delta| Err(RecordError::OffsetDelta(delta)))
+
+    match wrong {
+        Some(delta) => Err(RecordError::OffsetDelta(delta)),
+        None => Ok(()),
+    }
 }
 
 /// Narrows `header` to `offsets`, and returns the records that are left.
@@ -154,15 +164,17 @@ fn cut(header: &mut BatchHeader, codec: Codec, batch: &[u8], offsets: &Range<Off
             max_timestamp = max_timestamp.max(header.timestamp(record.timestamp_delta));
         }
     }
+
     let last_offset_delta = (offsets.end - 1 - offsets.start) as i32;
     *header = BatchHeader { base_offset: offsets.start, last_offset_delta, count, max_timestamp, ..*header };
     Ok(codec::compress(codec, &kept)?)
 }
 
-/// The empty batch that stands for `offsets`, which are not empty. Consumers continue after it, and stores find every offset in
-/// some batch, so they do not take lost data for a gap.
+/// Builds the empty batch that stands for `offsets`, of which there is at least one. Consumers continue after it.
+/// Because every offset is in some batch, stores can tell a gap from lost data.
 ///
-/// A batch has at most 2^31 offsets. That of a wider gap has only the last one, and [names the others](BatchHeader::skipped_offsets).
+/// A batch has at most 2^31 offsets. The batch for a wider gap has only the last offset, and counts the others as
+/// [skipped](BatchHeader::skipped_offsets).
 pub(crate) fn gap_batch(offsets: Range<Offset>) -> BatchHeader {
     let (mut header, _) = records::build_batch(&[]);
     let last = offsets.end - 1;
@@ -178,6 +190,7 @@ pub(crate) fn gap_batch(offsets: Range<Offset>) -> BatchHeader {
             header.base_timestamp = offsets.start - last;
         }
     }
+
     header.seal(&[]);
     header
 }

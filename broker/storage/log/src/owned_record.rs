@@ -22,13 +22,16 @@ impl OwnedRecord {
             records::put_nullable(&mut encoded_headers, Some(name));
             records::put_nullable(&mut encoded_headers, *value);
         }
+
         let view = RecordView { timestamp_delta: 0, offset_delta: 0, key, value, headers: &encoded_headers };
         records::encode(&mut encoded, &view);
         Self(encoded)
     }
 
     pub fn parse(encoded: Vec<u8>) -> Result<Self, RecordError> {
-        records::views(&encoded, 1).try_for_each(|view| view.map(drop))?;
+        for view in records::views(&encoded, 1) {
+            view?;
+        }
         Ok(Self(encoded))
     }
 
@@ -67,15 +70,20 @@ pub fn read_small_records<'a>(
     let codec = header.attributes.codec().ok_or(RecordError::UnknownCodec)?;
     let body = batch.get(HEADER_LEN..).unwrap_or_default();
     // A batch that compaction has emptied keeps its codec, but has no compressed stream.
-    let mut input = (header.count > 0).then(|| Decoder::new(codec, body)).transpose()?.map(BufReader::new);
+    let mut input = if header.count > 0 { Some(BufReader::new(Decoder::new(codec, body)?)) } else { None };
+
     let records = (0..header.count).map_while(move |_| {
         let record = read_record(input.as_mut()?, max_bytes);
-        input.take_if(|_| record.is_err());
+        if record.is_err() {
+            // Without an input, the next call ends the iterator.
+            input = None;
+        }
         Some(record)
     });
     Ok(records.filter_map(Result::transpose))
 }
 
+/// Reads the next record. Skips it and returns `None` if it has more than `max_bytes`.
 fn read_record(input: &mut impl Read, max_bytes: usize) -> Result<Option<OwnedRecord>, RecordError> {
     let mut encoded = Vec::new();
     let length = records::varint(|| {
@@ -85,11 +93,13 @@ fn read_record(input: &mut impl Read, max_bytes: usize) -> Result<Option<OwnedRe
         Ok(byte[0])
     })?;
     let length = usize::try_from(length).map_err(|_| RecordError::Malformed)?;
+
     let mut rest = input.take(length as u64);
     if length > max_bytes {
         io::copy(&mut rest, &mut io::sink())?;
         return if rest.limit() == 0 { Ok(None) } else { Err(RecordError::Malformed) };
     }
+
     encoded.reserve_exact(length.min(RESERVED_BYTES));
     rest.read_to_end(&mut encoded)?;
     OwnedRecord::parse(encoded).map(Some)

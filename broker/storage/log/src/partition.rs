@@ -113,8 +113,9 @@ pub(super) struct ReopenBackoff {
 /// The store's settings of a partition, made from those of its topic.
 pub(super) fn partition_options(id: PartitionId, config: &LogConfig) -> PartitionOptions {
     let max_ms = if config.cleanup.compact { config.max_compaction_lag_ms } else { i64::MAX };
-    let segment_ms =
-        config.segment_ms.min(max_ms) - jitter_ms(id, config.segment_jitter_ms.min(config.segment_ms).min(max_ms));
+    let unjittered_ms = config.segment_ms.min(max_ms);
+    let segment_ms = unjittered_ms - jitter_ms(id, config.segment_jitter_ms.min(unjittered_ms));
+
     PartitionOptions {
         segment_bytes: config.segment_bytes,
         segment_ms,
@@ -129,9 +130,13 @@ pub(super) fn partition_options(id: PartitionId, config: &LogConfig) -> Partitio
 /// Time by which this partition closes its segments before `segment.ms` (0 to `max_ms`, ms). It differs between
 /// partitions, so that those of one topic do not all begin new files at the same time.
 fn jitter_ms(id: PartitionId, max_ms: i64) -> i64 {
+    if max_ms == 0 {
+        return 0;
+    }
+
     let mut hasher = DefaultHasher::new();
     id.hash(&mut hasher);
-    hasher.finish().checked_rem(max_ms as u64).map_or(0, |part| part as i64)
+    (hasher.finish() % max_ms as u64) as i64
 }
 
 impl Partition {
@@ -150,6 +155,7 @@ impl Partition {
             Ok(handle) => PartitionPhase::Open(Arc::new(handle)),
             Err(error) => phase_after_open_error(id, &error),
         };
+
         Self {
             id,
             store,
@@ -179,6 +185,7 @@ impl Partition {
             }
             PartitionPhase::Deleted => return Err(LogError::UnknownPartition),
         };
+
         if handle.has_failed() {
             self.mark_failed(&handle, "the store closed the handle");
             return self.unavailable_error();
@@ -256,10 +263,12 @@ impl Partition {
         let config = self.config.load_full();
         let opened =
             PartitionHandle::open(&*self.store, self.location.as_ref(), self.id, &config, self.clock.now_ms()).await;
+
         let mut phase = self.phase.write();
         if !phase.may_reopen() {
             return Ok(());
         }
+
         match opened {
             Ok(mut handle) => {
                 debug_assert!(
@@ -369,11 +378,13 @@ impl Partition {
             state.extend(handle.transactions.lock().entries());
             (tail.next_offset, state)
         };
+
         // The state must not be ahead of the durable log: after a crash, batches that were lost would count as
         // duplicates.
         handle.bytes.flush();
         handle.wait_until_durable(end).await?;
         handle.bytes.checkpoint(end, state).await.map_err(|error| self.store_error(&handle, error))?;
+
         maintenance.checkpointed = end;
         maintenance.checkpointed_at = self.clock.now_ms();
         maintenance.segment_start = handle.bytes.segments().last().map_or(end, |segment| segment.offsets.start);

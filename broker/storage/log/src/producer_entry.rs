@@ -15,6 +15,9 @@ use crate::store::Offset;
 pub(super) const BATCHES_TO_RETAIN: usize = 5;
 /// The version of the stored form. Version 1 has no transactions.
 const VALUE_VERSION: u8 = 2;
+/// The bytes of the stored form without batches, and the bytes that each batch adds.
+const FIXED_VALUE_LEN: usize = 28;
+const BATCH_VALUE_LEN: usize = 24;
 /// Sequence numbers wrap at 2^31. Up to half of that, an old number can be told from a future one.
 const MAX_CONTIGUOUS_SEQUENCES: u32 = 1 << 30;
 /// The offset that is stored for producers without an open transaction.
@@ -85,16 +88,22 @@ impl ProducerStateEntry {
         if has_no_sequence(header) {
             return None;
         }
-        let same = |batch: &&BatchMetadata| {
-            batch.first_sequence == header.base_sequence && batch.delta == header.last_offset_delta
-        };
-        if let Some(batch) = self.batches().iter().rev().find(same) {
+
+        let original = self
+            .batches()
+            .iter()
+            .rev()
+            .find(|batch| batch.first_sequence == header.base_sequence && batch.delta == header.last_offset_delta);
+        if let Some(batch) = original {
             return Some(SequenceCheck::Duplicate {
                 base_offset: batch.base_offset,
                 last_offset: batch.last_offset(),
                 timestamp: batch.timestamp,
             });
         }
+
+        // A batch before the retained ones is a duplicate if its sequence numbers are among those appended without a gap.
+        // Sequence numbers wrap, so they are compared by how far they are behind the last one.
         let oldest = self.batches().first()?;
         let last = self.last_batch()?;
         let distance = |sequence: i32| (last.last_sequence().wrapping_sub(sequence) & i32::MAX) as u32;
@@ -113,44 +122,45 @@ impl ProducerStateEntry {
     }
 
     pub(super) fn check_sequence(&self, header: &BatchHeader) -> Result<(), LogError> {
-        let last = self.last_batch().filter(|_| header.producer_epoch == self.epoch);
-        let next = last.map_or(0, |last| sequence_after(last.last_sequence(), 1));
+        let next = match self.last_batch() {
+            Some(last) if header.producer_epoch == self.epoch => sequence_after(last.last_sequence(), 1),
+            _ => 0,
+        };
         let in_order = has_no_sequence(header) || header.base_sequence == next;
         if in_order { Ok(()) } else { Err(out_of_order_error(header, next)) }
     }
 
+    /// Returns the producer's state after this batch is appended at `base_offset`.
     pub(super) fn after_batch(
         known: Option<&ProducerStateEntry>,
         header: &BatchHeader,
         base_offset: Offset,
         now_ms: i64,
     ) -> ProducerStateEntry {
-        let batch = BatchMetadata {
+        let mut producer = ProducerStateEntry::in_epoch(known, header.producer_epoch, now_ms);
+        if header.attributes.transactional() && producer.open_transaction.is_none() {
+            producer.open_transaction = Some(base_offset);
+        }
+        if has_no_sequence(header) {
+            return producer;
+        }
+
+        let sequences = header.last_offset_delta.max(0) as u32 + 1;
+        let is_contiguous =
+            producer.last_batch().is_some_and(|last| sequence_after(last.last_sequence(), 1) == header.base_sequence);
+        let earlier = if is_contiguous { producer.contiguous_sequences } else { 0 };
+        producer.contiguous_sequences = earlier.saturating_add(sequences).min(MAX_CONTIGUOUS_SEQUENCES);
+
+        if producer.batch_count == BATCHES_TO_RETAIN {
+            producer.batches.rotate_left(1);
+            producer.batch_count -= 1;
+        }
+        producer.batches[producer.batch_count] = BatchMetadata {
             first_sequence: header.base_sequence,
             delta: header.last_offset_delta,
             base_offset,
             timestamp: header.max_timestamp,
         };
-        let sequences = header.last_offset_delta.max(0) as u32 + 1;
-        let mut producer = ProducerStateEntry::in_epoch(known, header.producer_epoch, now_ms);
-        if header.attributes.transactional() {
-            producer.open_transaction = producer.open_transaction.or(Some(base_offset));
-        }
-        if has_no_sequence(header) {
-            return producer;
-        }
-        let follows = |last: &BatchMetadata| sequence_after(last.last_sequence(), 1) == header.base_sequence;
-        producer.contiguous_sequences = match producer.last_batch() {
-            Some(last) if follows(last) => {
-                producer.contiguous_sequences.saturating_add(sequences).min(MAX_CONTIGUOUS_SEQUENCES)
-            }
-            _ => sequences.min(MAX_CONTIGUOUS_SEQUENCES),
-        };
-        if producer.batch_count == BATCHES_TO_RETAIN {
-            producer.batches.rotate_left(1);
-            producer.batch_count -= 1;
-        }
-        producer.batches[producer.batch_count] = batch;
         producer.batch_count += 1;
         producer
     }
@@ -168,6 +178,7 @@ impl ProducerStateEntry {
             attempt: 0,
             ended_transactions: 0,
         });
+
         if producer.epoch != epoch {
             producer.epoch = epoch;
             producer.contiguous_sequences = 0;
@@ -205,18 +216,20 @@ impl ProducerStateEntry {
 
     /// The stored form; [`Self::decode`] reads it.
     pub(super) fn encode(&self) -> Bytes {
-        let mut value = Vec::with_capacity(28 + 24 * self.batch_count);
+        let mut value = Vec::with_capacity(FIXED_VALUE_LEN + BATCH_VALUE_LEN * self.batch_count);
         value.put_u8(VALUE_VERSION);
         value.put_i16(self.epoch);
         value.put_i64(self.last_seen);
         value.put_u32(self.contiguous_sequences);
         value.put_u8(self.batch_count as u8);
+
         for batch in self.batches() {
             value.put_i32(batch.first_sequence);
             value.put_i32(batch.delta);
             value.put_i64(batch.base_offset);
             value.put_i64(batch.timestamp);
         }
+
         value.put_i32(self.coordinator_epoch);
         value.put_i64(self.open_transaction.unwrap_or(NO_OFFSET));
         Bytes::from(value)
@@ -228,6 +241,7 @@ impl ProducerStateEntry {
         if !(1..=VALUE_VERSION).contains(&version) {
             return Err(format!("unsupported version {version} of a producer's state"));
         }
+
         let mut producer = ProducerStateEntry {
             epoch: value.try_get_i16().map_err(wrong)?,
             last_seen: value.try_get_i64().map_err(wrong)?,
@@ -239,9 +253,10 @@ impl ProducerStateEntry {
             attempt: 0,
             ended_transactions: 0,
         };
-        for batch in
-            producer.batches.get_mut(..producer.batch_count).ok_or("a producer's state has too many batches")?
-        {
+
+        let batches =
+            producer.batches.get_mut(..producer.batch_count).ok_or("a producer's state has too many batches")?;
+        for batch in batches {
             *batch = BatchMetadata {
                 first_sequence: value.try_get_i32().map_err(wrong)?,
                 delta: value.try_get_i32().map_err(wrong)?,
@@ -252,9 +267,13 @@ impl ProducerStateEntry {
                 return Err("a producer's state has a negative sequence or offset".to_owned());
             }
         }
+
         if version >= 2 {
             producer.coordinator_epoch = value.try_get_i32().map_err(wrong)?;
-            producer.open_transaction = Some(value.try_get_i64().map_err(wrong)?).filter(|first| *first != NO_OFFSET);
+            let first = value.try_get_i64().map_err(wrong)?;
+            if first != NO_OFFSET {
+                producer.open_transaction = Some(first);
+            }
         }
         Ok(producer)
     }

@@ -17,6 +17,9 @@ use crate::store::{Offset, StateEntry};
 /// Producers kept per partition; beyond that, those that have been idle longest are removed. An entry has some 200
 /// bytes, so a partition uses at most about 20 MiB, whatever producer ids clients send.
 const MAX_PRODUCERS: usize = 100_000;
+/// Producers that are removed at once when there are too many.
+const EVICTED_PRODUCERS: usize = MAX_PRODUCERS / 10;
+/// The first byte in the key of a producer's state entry.
 const KEY_TAG: u8 = b'p';
 
 /// A producer, for DescribeProducers.
@@ -93,6 +96,7 @@ impl ProducerStateManager {
         if header.producer_id == NO_PRODUCER {
             return Ok(SequenceCheck::New(None));
         }
+
         let known = self.by_id.get(&header.producer_id);
         if let Some(known) = known {
             known.check_epoch(header.producer_id, header.producer_epoch)?;
@@ -102,11 +106,13 @@ impl ProducerStateManager {
                 return Ok(check);
             }
         }
-        let open_transaction =
-            known.filter(|known| known.epoch == header.producer_epoch).and_then(|known| known.open_transaction);
-        if header.attributes.transactional() && open_transaction.is_none() && !verified {
+
+        let is_in_transaction =
+            known.is_some_and(|known| known.epoch == header.producer_epoch && known.open_transaction.is_some());
+        if header.attributes.transactional() && !is_in_transaction && !verified {
             return Err(refusal(ResponseError::InvalidTxnState, "the batch is not part of an open transaction"));
         }
+
         if let Some(known) = known {
             known.check_sequence(header)?;
             if known.open_transaction.is_some() && !header.attributes.transactional() {
@@ -117,9 +123,10 @@ impl ProducerStateManager {
                 return Err(refusal(ResponseError::InvalidTxnState, text));
             }
         }
+
         let producer = ProducerStateEntry::after_batch(known, header, base_offset, now_ms);
-        let begun_transaction =
-            producer.open_transaction.filter(|_| known.is_none_or(|known| known.open_transaction.is_none()));
+        let had_open_transaction = known.is_some_and(|known| known.open_transaction.is_some());
+        let begun_transaction = if had_open_transaction { None } else { producer.open_transaction };
         Ok(SequenceCheck::New(Some(ProducerAppendInfo {
             producer_id: header.producer_id,
             producer,
@@ -138,6 +145,7 @@ impl ProducerStateManager {
                 let text = format!("the coordinator is fenced: the current epoch is {}", known.coordinator_epoch);
                 return Err(refusal(ResponseError::TransactionCoordinatorFenced, text));
             }
+
             let is_late = marker.coordinator_epoch == known.coordinator_epoch && marker.attempt <= known.attempt;
             if marker.attempt > 0 && is_late {
                 return Err(refusal(
@@ -146,6 +154,7 @@ impl ProducerStateManager {
                 ));
             }
         }
+
         let producer = ProducerStateEntry::after_marker(known, marker, now_ms);
         let ended_transaction = known.and_then(|known| known.open_transaction);
         Ok(ProducerAppendInfo { producer_id: marker.producer_id, producer, begun_transaction: None, ended_transaction })
@@ -155,20 +164,23 @@ impl ProducerStateManager {
     pub(super) fn ended_transactions_unless_open(&self, producer_id: i64, epoch: i16) -> Option<u32> {
         match self.by_id.get(&producer_id) {
             Some(known) if known.epoch == epoch && known.open_transaction.is_some() => None,
-            known => Some(known.map_or(0, |known| known.ended_transactions)),
+            Some(known) => Some(known.ended_transactions),
+            None => Some(0),
         }
     }
 
     pub(super) fn active_producers(&self) -> Vec<ActiveProducer> {
-        let active = |(id, producer): (&i64, &ProducerStateEntry)| ActiveProducer {
-            producer_id: *id,
-            producer_epoch: producer.epoch,
-            last_sequence: producer.last_batch().map_or(-1, BatchMetadata::last_sequence),
-            last_seen: producer.last_seen,
-            coordinator_epoch: producer.coordinator_epoch,
-            transaction_start: producer.open_transaction.unwrap_or(NO_OFFSET),
-        };
-        self.by_id.iter().map(active).collect()
+        self.by_id
+            .iter()
+            .map(|(id, producer)| ActiveProducer {
+                producer_id: *id,
+                producer_epoch: producer.epoch,
+                last_sequence: producer.last_batch().map_or(-1, BatchMetadata::last_sequence),
+                last_seen: producer.last_seen,
+                coordinator_epoch: producer.coordinator_epoch,
+                transaction_start: producer.open_transaction.unwrap_or(NO_OFFSET),
+            })
+            .collect()
     }
 
     pub(super) fn has_open_transaction(&self, producer_id: i64) -> bool {
@@ -206,6 +218,7 @@ impl ProducerStateManager {
         if header.producer_id <= NO_PRODUCER || header.attributes.control() {
             return;
         }
+
         let known = self.by_id.get(&header.producer_id).filter(|known| known.epoch <= header.producer_epoch);
         let producer = ProducerStateEntry::after_batch(known, header, header.base_offset, now_ms);
         self.insert(ProducerAppendInfo {
@@ -247,11 +260,13 @@ impl ProducerStateManager {
 
     /// The batch of each producer that compaction must keep: its last one, or the marker that began its epoch.
     pub(super) fn last_records(&self) -> HashMap<i64, LastRecord> {
-        let last_record = |producer: &ProducerStateEntry| match producer.last_batch() {
-            Some(batch) => LastRecord::Batch(batch.last_offset()),
-            None => LastRecord::Marker(producer.epoch),
-        };
-        self.by_id.iter().map(|(id, producer)| (*id, last_record(producer))).collect()
+        self.by_id
+            .iter()
+            .map(|(id, producer)| match producer.last_batch() {
+                Some(batch) => (*id, LastRecord::Batch(batch.last_offset())),
+                None => (*id, LastRecord::Marker(producer.epoch)),
+            })
+            .collect()
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = StateEntry> {
@@ -263,6 +278,7 @@ impl ProducerStateManager {
         let Some((&KEY_TAG, id)) = state.key.split_first() else { return Ok(false) };
         let id =
             id.try_into().map(i64::from_be_bytes).map_err(|_| "a producer's key has an invalid length".to_owned())?;
+
         if state.value.is_empty() {
             self.by_id.remove(&id);
         } else {
@@ -273,11 +289,14 @@ impl ProducerStateManager {
 
     fn evict_longest_idle(&mut self) {
         let mut seen: Vec<i64> = self.by_id.values().map(|producer| producer.last_seen).collect();
-        let (_, &mut cutoff, _) = seen.select_nth_unstable(MAX_PRODUCERS / 10);
-        let mut left = MAX_PRODUCERS / 10;
+        let (_, &mut cutoff, _) = seen.select_nth_unstable(EVICTED_PRODUCERS);
+
+        let mut left = EVICTED_PRODUCERS;
         self.by_id.retain(|_, producer| {
             let forget = left > 0 && producer.last_seen <= cutoff && producer.open_transaction.is_none();
-            left -= usize::from(forget);
+            if forget {
+                left -= 1;
+            }
             !forget
         });
     }
@@ -299,7 +318,7 @@ impl ProducerAppendInfo {
 }
 
 fn entry(id: i64, producer: &ProducerStateEntry) -> StateEntry {
-    let mut key = Vec::with_capacity(9);
+    let mut key = Vec::with_capacity(1 + size_of::<i64>());
     key.put_u8(KEY_TAG);
     key.put_i64(id);
     StateEntry { key: Bytes::from(key), value: producer.encode() }

@@ -5,11 +5,12 @@ use std::time::Duration;
 use crate::limits::{MIN_FETCH_READ_AHEAD_BYTES, MIN_READ_AHEAD_BYTES};
 use crate::store::{ColdRead, Offset};
 
-/// A small response is held back if at least this many partitions wait for loads. The next constant is the delay for each.
+/// A small response is held back if at least this many partitions wait for loads.
 const MIN_LINGER_PARTITIONS: usize = 64;
+/// Each waiting partition adds this much to the delay.
 const LINGER_PER_PARTITION: Duration = Duration::from_micros(100);
 const MAX_LINGER: Duration = Duration::from_millis(40);
-/// A response is small below this part of the fetch's limit.
+/// A response is small if it has fewer bytes than the fetch's limit divided by this.
 const SMALL_RESPONSE_DIVISOR: usize = 8;
 
 /// A partition of a fetch whose next records are in the bucket.
@@ -36,11 +37,17 @@ pub fn start_loads(
     max_bytes: usize,
     mut start: impl FnMut(&ColdPartition, usize) -> usize,
 ) -> Option<usize> {
+    if partitions.is_empty() {
+        return None;
+    }
     let limit = max_bytes.max(MIN_FETCH_READ_AHEAD_BYTES);
-    let share = limit.checked_div(partitions.len())?.max(MIN_READ_AHEAD_BYTES);
+    let share = (limit / partitions.len()).max(MIN_READ_AHEAD_BYTES);
     let mut ahead: usize = partitions.iter().map(|partition| partition.read.bytes_ahead).sum();
+
+    // Partitions that got nothing in this response come first.
     let waiting = partitions.iter().filter(|partition| partition.is_waiting());
-    for partition in waiting.chain(partitions.iter().filter(|partition| partition.has_records)) {
+    let served = partitions.iter().filter(|partition| partition.has_records);
+    for partition in waiting.chain(served) {
         if ahead < limit {
             ahead += start(partition, share);
         } else if partition.is_waiting() && partition.read.bytes_ahead == 0 {
@@ -50,8 +57,8 @@ pub fn start_loads(
     None
 }
 
-/// How long a response is held back. Each fetch visits all partitions that wait, so one fetch for each finished load would take more
-/// processor time than the loads do. These go on meanwhile, and the next response is larger.
+/// Returns how long a response is held back. Each fetch visits all waiting partitions, so one fetch for each finished
+/// load would take more CPU time than the loads do. The loads continue meanwhile, so the next response is larger.
 pub fn linger(partitions: &[ColdPartition], bytes: usize, max_bytes: usize) -> Duration {
     let waiting = partitions.iter().filter(|partition| partition.is_waiting()).count();
     if waiting < MIN_LINGER_PARTITIONS || bytes >= max_bytes / SMALL_RESPONSE_DIVISOR {

@@ -22,6 +22,7 @@ impl Partition {
                 "cannot delete records: the topic's cleanup.policy does not include delete",
             ));
         }
+
         let mut maintenance = self.maintenance.lock().await;
         let handle = self.handle()?;
         let bounds = handle.bounds();
@@ -33,6 +34,7 @@ impl Partition {
                 end: bounds.high_watermark,
             });
         }
+
         self.move_log_start(&mut maintenance, &handle, before).await
     }
 
@@ -42,11 +44,12 @@ impl Partition {
         if !config.cleanup.delete {
             return 0.0;
         }
-        let share = |used: u64, limit: i64| if limit < 0 { 0.0 } else { used as f64 / limit.max(1) as f64 };
+
         // A segment is deleted when the later ones alone have the size to keep.
         let segments = self.handle().map(|handle| handle.bytes.segments()).unwrap_or_default();
-        let later = segments.iter().filter(|segment| segment.offsets.start > offset);
-        share(later.map(|segment| segment.bytes).sum(), config.retention_bytes).max(share(age_ms, config.retention_ms))
+        let later_bytes =
+            segments.iter().filter(|segment| segment.offsets.start > offset).map(|segment| segment.bytes).sum();
+        share_of_limit(later_bytes, config.retention_bytes).max(share_of_limit(age_ms, config.retention_ms))
     }
 
     /// Deletes segments that exceed the topic's `retention.ms` or `retention.bytes`.
@@ -55,12 +58,14 @@ impl Partition {
         if !config.cleanup.delete {
             return Ok(());
         }
+
         let handle = self.handle()?;
         let segments = handle.bytes.segments();
         let high_watermark = handle.bounds().high_watermark;
         let expired = expired_count(&segments, &config, self.clock.expiry_now_ms());
         let durable = segments[..expired].iter().take_while(|segment| segment.offsets.end <= high_watermark).count();
-        let Some(last) = durable.checked_sub(1).map(|index| &segments[index]) else { return Ok(()) };
+        let Some(last) = segments[..durable].last() else { return Ok(()) };
+
         if !last.closed {
             let _appending = handle.tail.lock();
             // A batch was appended since, so the segment has not expired any more.
@@ -69,6 +74,7 @@ impl Partition {
             }
             handle.bytes.roll().map_err(|error| self.store_error(&handle, error))?;
         }
+
         self.move_log_start(maintenance, &handle, last.offsets.end).await?;
         Ok(())
     }
@@ -83,16 +89,18 @@ impl Partition {
         if before <= log_start {
             return Ok(log_start);
         }
+
         // Deleted batches cannot be replayed, so the producer state that was made from them is stored first.
         if before > maintenance.checkpointed {
             self.checkpoint(maintenance).await?;
         }
+
         handle.pending_log_start.store(before, Ordering::Release);
-        let trimmed = handle.bytes.trim(before).await;
-        if trimmed.is_err() {
+        if let Err(error) = handle.bytes.trim(before).await {
             handle.pending_log_start.store(log_start, Ordering::Release);
+            return Err(self.store_error(handle, error));
         }
-        trimmed.map_err(|error| self.store_error(handle, error))?;
+
         debug_assert!(before <= handle.durable.borrow().end, "the log start does not pass the high watermark");
         let previous = handle.log_start.fetch_max(before, Ordering::AcqRel);
         debug_assert!(previous < before, "the log start only grows, and only under the maintenance lock");
@@ -100,6 +108,11 @@ impl Partition {
         handle.transactions.lock().forget_aborted_below(before);
         Ok(before)
     }
+}
+
+/// The used share of a retention limit. A negative limit means that there is none.
+fn share_of_limit(used: u64, limit: i64) -> f64 {
+    if limit < 0 { 0.0 } else { used as f64 / limit.max(1) as f64 }
 }
 
 /// Number of the oldest segments that have expired.
@@ -112,6 +125,7 @@ fn expired_by_time(segments: &[LogSegment], retention_ms: i64, now_ms: i64) -> u
     if retention_ms < 0 {
         return 0;
     }
+
     let cutoff = now_ms.saturating_sub(retention_ms);
     let old = segments.iter().take_while(|segment| segment.max_timestamp < cutoff).count();
     segments[..old].iter().rposition(|segment| segment.max_timestamp >= 0).map_or(0, |index| index + 1)
@@ -122,6 +136,7 @@ fn expired_by_size(segments: &[LogSegment], retention_bytes: i64) -> usize {
     let Ok(keep) = u64::try_from(retention_bytes) else { return 0 };
     let total: u64 = segments.iter().map(|segment| segment.bytes).sum();
     let mut excess = total.saturating_sub(keep);
+
     segments
         .iter()
         .take_while(|segment| {

@@ -23,8 +23,9 @@ pub(super) struct ShardLocation {
 
 impl ShardLocation {
     pub(super) async fn open(&self, id: PartitionId, options: PartitionOptions) -> Result<OpenPartition, StoreError> {
-        let closed = || StoreError::NotOwner(format!("shard {} is not open here", self.number).into());
-        let shard = self.shard.upgrade().ok_or_else(closed)?;
+        let Some(shard) = self.shard.upgrade() else {
+            return Err(StoreError::NotOwner(format!("shard {} is not open here", self.number).into()));
+        };
         shard.open(id, options, self.placement).await
     }
 
@@ -47,8 +48,8 @@ impl Partition {
 
     /// The partition's placement, if it was opened in this opening of the shard.
     fn placement_in(&self, shard: &dyn ShardStore) -> Option<PartitionPlacement> {
-        let location = self.location.as_ref().filter(|location| std::ptr::addr_eq(location.shard.as_ptr(), shard))?;
-        Some(location.placement)
+        let location = self.location.as_ref()?;
+        if std::ptr::addr_eq(location.shard.as_ptr(), shard) { Some(location.placement) } else { None }
     }
 }
 
@@ -70,6 +71,7 @@ impl LogManager {
             partition.handle()?;
             return Ok(partition);
         }
+
         if create && placement.last_move == 0 {
             match shard.create(id, partition_options(id, &config)).await {
                 // `Rejected` means that the partition exists, or has moved away.
@@ -77,9 +79,11 @@ impl LogManager {
                 Err(error) => return Err(error.into()),
             }
         }
+
         let location = ShardLocation { shard: Arc::downgrade(&shard), number: shard.number(), placement };
         let partition = Arc::new(self.open_stored(id, config, Some(location)).await);
         let epoch = partition.handle()?.leader_epoch;
+
         let mut partitions = self.partitions.write();
         // This shard was taken over before the move, and does not know it yet.
         if partitions.get(&id).is_some_and(|known| known.leader_epoch() > epoch) {
@@ -96,20 +100,25 @@ impl LogManager {
     ///
     /// It waits for no compaction and stores no checkpoint: the stored rows are complete after every append, as for a failover.
     pub async fn seal(&self, shard: &dyn ShardStore, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
-        let release = |sealed: &PartitionMove| {
-            // The partition may have returned since.
-            let is_sealed = |open: &Partition| open.placement_in(shard).is_some_and(|at| at.last_move < sealed.number);
-            if let Some(partition) = self.remove_if(sealed.id, is_sealed) {
-                partition.close();
-            }
-        };
-        shard.seal(moves, &release).await
+        shard.seal(moves, &|sealed| self.release_sealed(shard, sealed)).await
+    }
+
+    fn release_sealed(&self, shard: &dyn ShardStore, sealed: &PartitionMove) {
+        // A partition that a later move has brought back to this shard stays open.
+        let removed = self.remove_if(sealed.id, |open| {
+            open.placement_in(shard).is_some_and(|placement| placement.last_move < sealed.number)
+        });
+        if let Some(partition) = removed {
+            partition.close();
+        }
     }
 
     /// Releases partitions like [`release`](Self::release), but only those that are open in this shard.
     pub fn release_from(&self, shard: &dyn ShardStore, ids: &[PartitionId]) {
-        for partition in ids.iter().filter_map(|id| self.remove_if(*id, |open| open.placement_in(shard).is_some())) {
-            partition.close();
+        for id in ids {
+            if let Some(partition) = self.remove_if(*id, |open| open.placement_in(shard).is_some()) {
+                partition.close();
+            }
         }
     }
 
@@ -130,7 +139,7 @@ impl LogManager {
 
     fn remove_if(&self, id: PartitionId, condition: impl Fn(&Partition) -> bool) -> Option<Arc<Partition>> {
         let mut partitions = self.partitions.write();
-        partitions.get(&id).filter(|partition| condition(partition))?;
-        partitions.remove(&id)
+        let partition = partitions.get(&id)?;
+        if condition(partition) { partitions.remove(&id) } else { None }
     }
 }

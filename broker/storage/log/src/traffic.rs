@@ -28,9 +28,11 @@ impl TrafficCounters {
     }
 
     fn take(&self) -> PartitionTraffic {
-        let [writes, bytes_in, bytes_out] =
-            [&self.writes, &self.bytes_in, &self.bytes_out].map(|count| count.swap(0, Relaxed));
-        PartitionTraffic { writes, bytes_in, bytes_out }
+        PartitionTraffic {
+            writes: self.writes.swap(0, Relaxed),
+            bytes_in: self.bytes_in.swap(0, Relaxed),
+            bytes_out: self.bytes_out.swap(0, Relaxed),
+        }
     }
 }
 
@@ -44,7 +46,10 @@ impl Partition {
 impl LogManager {
     /// The partitions that have had traffic since the last call.
     pub fn take_traffic(&self) -> Vec<(PartitionId, PartitionTraffic)> {
-        let taken = self.all_partitions().into_iter().map(|partition| (partition.id(), partition.traffic.take()));
-        taken.filter(|(_, traffic)| *traffic != PartitionTraffic::default()).collect()
+        self.all_partitions()
+            .into_iter()
+            .map(|partition| (partition.id(), partition.traffic.take()))
+            .filter(|(_, traffic)| *traffic != PartitionTraffic::default())
+            .collect()
     }
 }

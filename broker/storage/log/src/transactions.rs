@@ -8,6 +8,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::store::{Offset, StateEntry};
 
+/// The first byte in the key of an aborted transaction's state entry.
 const KEY_TAG: u8 = b'a';
 const VALUE_VERSION: u8 = 1;
 
@@ -58,6 +59,7 @@ impl PartitionTransactions {
         if commit {
             return None;
         }
+
         // In a replay, the marker's offset comes from a file, and the CRC does not cover it.
         let next = marker.saturating_add(1);
         let last_stable = self.ongoing.keys().next().map_or(next, |open| (*open).min(next));
@@ -78,6 +80,7 @@ impl PartitionTransactions {
         while self.completed.front().is_some_and(|completed| completed.marker < high_watermark) {
             self.completed.pop_front();
         }
+
         let open = self.ongoing.keys().next().copied();
         self.completed.iter().map(|completed| completed.first).chain(open).min()
     }
@@ -142,10 +145,11 @@ impl PartitionTransactions {
 
 impl AbortedTxn {
     pub(super) fn entry(&self) -> StateEntry {
-        let mut key = Vec::with_capacity(9);
+        let mut key = Vec::with_capacity(1 + size_of::<i64>());
         key.put_u8(KEY_TAG);
         key.put_i64(self.last);
-        let mut value = Vec::with_capacity(25);
+
+        let mut value = Vec::with_capacity(1 + 3 * size_of::<i64>());
         value.put_u8(VALUE_VERSION);
         value.put_i64(self.producer_id);
         value.put_i64(self.first);
@@ -159,6 +163,7 @@ impl AbortedTxn {
         if version != VALUE_VERSION {
             return Err(format!("unsupported version {version} of an aborted transaction"));
         }
+
         let producer_id = value.try_get_i64().map_err(wrong)?;
         let first = value.try_get_i64().map_err(wrong)?;
         let last_stable = value.try_get_i64().map_err(wrong)?;

@@ -55,6 +55,7 @@ pub fn validate<'a>(batch: &'a [u8], config: &LogConfig, now_ms: i64) -> Result<
     check_header(&header)?;
     let records = &batch[HEADER_LEN..];
     let max_timestamp = check_records(&header, records, config, now_ms)?;
+
     let mut validated = ValidatedBatch { header, records: Cow::Borrowed(records), log_append_time: NO_TIMESTAMP };
     if let Some(codec) = stored_codec(config.compression)
         && header.attributes.codec() != Some(codec)
@@ -64,6 +65,7 @@ pub fn validate<'a>(batch: &'a [u8], config: &LogConfig, now_ms: i64) -> Result<
             return Err(too_large(validated.records.len() + HEADER_LEN, config.max_message_bytes));
         }
     }
+
     match config.timestamp_type {
         TimestampType::LogAppendTime => {
             validated.header.attributes = validated.header.attributes.with_log_append_time();
@@ -73,6 +75,7 @@ pub fn validate<'a>(batch: &'a [u8], config: &LogConfig, now_ms: i64) -> Result<
         // Some clients do not set the largest timestamp, but the time index needs it.
         TimestampType::CreateTime => validated.header.max_timestamp = max_timestamp,
     }
+
     // A batch that has changed needs a new length and CRC.
     if validated.header != header {
         validated.header.seal(&validated.records);
@@ -94,6 +97,7 @@ fn parse_single_batch(batch: &[u8], max_message_bytes: usize) -> Result<BatchHea
         BatchHeaderError::Magic(0 | 1) => refusal(ResponseError::InvalidRecord, error),
         _ => refusal(ResponseError::CorruptMessage, error),
     })?;
+
     if header.total_len() > batch.len() {
         return Err(refusal(
             ResponseError::CorruptMessage,
@@ -106,6 +110,7 @@ fn parse_single_batch(batch: &[u8], max_message_bytes: usize) -> Result<BatchHea
     if batch.len() > max_message_bytes {
         return Err(too_large(batch.len(), max_message_bytes));
     }
+
     if crc_of(batch) != header.crc {
         return Err(refusal(ResponseError::CorruptMessage, "the batch is corrupt: CRC-32C mismatch"));
     }
@@ -122,6 +127,7 @@ fn too_large(len: usize, max_message_bytes: usize) -> LogError {
 /// Refuses headers that clients may not send or that contradict themselves.
 fn check_header(header: &BatchHeader) -> Result<(), LogError> {
     let invalid = |message: String| Err(refusal(ResponseError::InvalidRecord, message));
+
     let attributes = header.attributes;
     if attributes.codec().is_none() {
         return invalid("the compression codec is unknown".to_owned());
@@ -138,6 +144,7 @@ fn check_header(header: &BatchHeader) -> Result<(), LogError> {
             "producers may not set the timestamp type to LogAppendTime",
         ));
     }
+
     if header.base_offset != 0 {
         return invalid(format!("the base offset must be 0, but it is {}", header.base_offset));
     }
@@ -150,6 +157,7 @@ fn check_header(header: &BatchHeader) -> Result<(), LogError> {
             header.last_offset_delta, header.count
         ));
     }
+
     if header.producer_id < NO_PRODUCER {
         return invalid(format!("producer id {} is negative", header.producer_id));
     }
@@ -172,6 +180,7 @@ fn check_header(header: &BatchHeader) -> Result<(), LogError> {
 fn check_records(header: &BatchHeader, records: &[u8], config: &LogConfig, now_ms: i64) -> Result<i64, LogError> {
     let codec = header.attributes.codec().unwrap_or(Codec::None);
     codec::check(codec, records).map_err(|error| refusal(ResponseError::InvalidRecord, RecordError::from(error)))?;
+
     let rules = RecordRules::of(config, now_ms);
     let mut expected_delta = 0;
     let mut max_timestamp = NO_TIMESTAMP;
@@ -182,6 +191,7 @@ fn check_records(header: &BatchHeader, records: &[u8], config: &LogConfig, now_m
             wrong_delta = Some(record.offset_delta);
             return ControlFlow::Break(());
         }
+
         let timestamp = header.base_timestamp.saturating_add(record.timestamp_delta);
         max_timestamp = max_timestamp.max(timestamp);
         if let Some(fault) = rules.fault(record.has_key, timestamp)
@@ -192,6 +202,7 @@ fn check_records(header: &BatchHeader, records: &[u8], config: &LogConfig, now_m
         expected_delta += 1;
         ControlFlow::Continue(())
     });
+
     if let Some(delta) = wrong_delta {
         return Err(refusal(ResponseError::InvalidRecord, format!("record {expected_delta} has offset delta {delta}")));
     }
@@ -264,11 +275,13 @@ pub(super) fn build_broker_batch(
     if records.is_empty() {
         return Err(refusal(ResponseError::InvalidRecord, "a batch must have at least one record"));
     }
+
     // Keys and values are checked first, so that a batch that is far too large is not built.
     let len: usize = records.iter().map(record_len).sum();
     if len > config.max_message_bytes {
         return Err(too_large(len, config.max_message_bytes));
     }
+
     let (header, body) = records::build_batch(records);
     if header.total_len() > config.max_message_bytes {
         return Err(too_large(header.total_len(), config.max_message_bytes));

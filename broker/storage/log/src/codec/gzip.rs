@@ -13,11 +13,13 @@ const TRAILER_LEN: usize = 8;
 /// After a member, Java ignores fewer bytes than this: they are too few for another one.
 const MIN_FOLLOWING: usize = 19;
 
+// Flags for the optional fields of a member's header.
 const HEADER_CRC: u8 = 1 << 1;
 const EXTRA: u8 = 1 << 2;
 const NAME: u8 = 1 << 3;
 const COMMENT: u8 = 1 << 4;
 
+/// Decompresses one member after the other. Holds the current member, or `None` after the last one.
 pub(super) struct GzipMembers<'a>(Option<GzipMember<'a>>);
 
 struct GzipMember<'a> {
@@ -39,6 +41,7 @@ impl Read for GzipMembers<'_> {
                 member.crc.update(&buf[..read]);
                 return Ok(read);
             }
+
             let rest = member.end()?;
             self.0 = if rest.len() < MIN_FOLLOWING { None } else { GzipMember::new(rest).ok() };
         }
@@ -62,23 +65,27 @@ impl<'a> GzipMember<'a> {
     }
 }
 
+/// Returns the bytes after a member's header, or `None` if the header is damaged.
 fn skip_header(bytes: &[u8]) -> Option<&[u8]> {
     let (head, mut rest) = bytes.split_first_chunk::<FIXED_HEADER_LEN>()?;
     if !head.starts_with(&MAGIC_AND_METHOD) {
         return None;
     }
+
     // Java ignores reserved flags.
     let flags = head[3];
     if flags & EXTRA != 0 {
         let (len, behind) = rest.split_first_chunk()?;
         rest = behind.get(usize::from(u16::from_le_bytes(*len))..)?;
     }
+
     for text in [NAME, COMMENT] {
         if flags & text != 0 {
             let end = rest.iter().position(|byte| *byte == 0)?;
             rest = &rest[end + 1..];
         }
     }
+
     if flags & HEADER_CRC != 0 {
         let mut crc = Crc::new();
         crc.update(&bytes[..bytes.len() - rest.len()]);

@@ -17,6 +17,7 @@ const CHECKSUM_LEN: usize = 4;
 /// A block of length 0.
 const END_MARK: [u8; 4] = [0; 4];
 
+// The bits of the flags byte in the frame header.
 const VERSION_BITS: u8 = 0b1100_0000;
 const VERSION: u8 = 0b0100_0000;
 const INDEPENDENT: u8 = 1 << 5;
@@ -44,8 +45,8 @@ impl Lz4FrameDescriptor {
         if !frame.starts_with(&MAGIC) {
             return Err(invalid("not a valid lz4 frame"));
         }
-        let cut = || invalid("the lz4 frame is truncated");
-        let Some(&[flags, sizes]) = frame.get(MAGIC.len()..MIN_DESCRIPTOR_LEN) else { return Err(cut()) };
+        let Some(&[flags, sizes]) = frame.get(MAGIC.len()..MIN_DESCRIPTOR_LEN) else { return Err(truncated_frame()) };
+
         if flags & VERSION_BITS != VERSION || flags & RESERVED != 0 {
             return Err(invalid("the lz4 frame uses a dictionary, or a version that Kafka's clients do not read"));
         }
@@ -55,6 +56,7 @@ impl Lz4FrameDescriptor {
                  independent blocks",
             ));
         }
+
         let max_block = match sizes {
             0x40 => 64 << 10,
             0x50 => 256 << 10,
@@ -62,11 +64,14 @@ impl Lz4FrameDescriptor {
             0x70 => 4 << 20,
             _ => return Err(invalid("the lz4 frame has an unknown block size")),
         };
+
         let end = MIN_DESCRIPTOR_LEN + if flags & HAS_CONTENT_SIZE != 0 { CONTENT_SIZE_LEN } else { 0 };
-        let checksum = frame.get(end).ok_or_else(cut)?;
+        // The checksum is the second byte of the header's hash.
+        let checksum = frame.get(end).ok_or_else(truncated_frame)?;
         if *checksum != (XxHash32::oneshot(0, &frame[MAGIC.len()..end]) >> 8) as u8 {
             return Err(invalid("lz4 frame header checksum mismatch"));
         }
+
         Ok(Self {
             len: end + 1,
             max_block,
@@ -74,6 +79,10 @@ impl Lz4FrameDescriptor {
             content_checksum: flags & CONTENT_CHECKSUM != 0,
         })
     }
+}
+
+fn truncated_frame() -> io::Error {
+    invalid("the lz4 frame is truncated")
 }
 
 /// Bytes that [`is_legacy_frame`] needs from the beginning of a frame.
@@ -85,7 +94,8 @@ pub(crate) const END_LEN: usize = END_MARK.len() + CHECKSUM_LEN;
 /// blocks, no end mark, or the format before frames. `start` and `end` are its first and last bytes.
 pub(crate) fn is_legacy_frame(start: &[u8], end: &[u8]) -> bool {
     let has_checksum = start.get(MAGIC.len()).is_some_and(|flags| flags & CONTENT_CHECKSUM != 0);
-    let end = &end[..end.len().saturating_sub(if has_checksum { CHECKSUM_LEN } else { 0 })];
+    let checksum_len = if has_checksum { CHECKSUM_LEN } else { 0 };
+    let end = &end[..end.len().saturating_sub(checksum_len)];
     has_legacy_blocks(start) || !end.ends_with(&END_MARK)
 }
 
@@ -96,16 +106,21 @@ fn has_legacy_blocks(start: &[u8]) -> bool {
 /// Refuses frames that Kafka's Java client cannot read. The blocks are not decompressed.
 pub(super) fn check(frame: &[u8]) -> io::Result<()> {
     let descriptor = Lz4FrameDescriptor::read(frame)?;
-    let cut = || invalid("the lz4 frame is truncated");
     let mut rest = &frame[descriptor.len..];
     loop {
-        let (size, behind) = rest.split_first_chunk().ok_or_else(cut)?;
+        let (size, behind) = rest.split_first_chunk().ok_or_else(truncated_frame)?;
         let size = u32::from_le_bytes(*size);
         let len = (size & !STORED) as usize;
-        let checksum = if len == 0 { descriptor.content_checksum } else { descriptor.block_checksums };
-        rest = behind.get(len + if checksum { CHECKSUM_LEN } else { 0 }..).ok_or_else(cut)?;
+        let is_end_mark = len == 0;
+
+        let has_checksum = if is_end_mark { descriptor.content_checksum } else { descriptor.block_checksums };
+        let checksum_len = if has_checksum { CHECKSUM_LEN } else { 0 };
+        rest = behind.get(len + checksum_len..).ok_or_else(truncated_frame)?;
+
         // Kafka's Java client stops at a block that decompresses to nothing: one byte without literals.
-        if len == 0 || (size == 1 && behind[0] < 1 << 4) {
+        // The upper four bits of that byte are the number of literals.
+        let is_empty_block = size == 1 && behind[0] >> 4 == 0;
+        if is_end_mark || is_empty_block {
             return Ok(());
         }
     }
@@ -167,6 +182,7 @@ impl Lz4Blocks<'_> {
             self.rest = &[];
             return Ok(());
         }
+
         if len > self.descriptor.max_block {
             return Err(invalid("an lz4 block exceeds the block size of its frame"));
         }
@@ -179,6 +195,7 @@ impl Lz4Blocks<'_> {
             rest = behind;
         }
         self.rest = rest;
+
         let decompressed = if size & STORED != 0 {
             self.buffer.clear();
             self.buffer.extend_from_slice(block);

@@ -88,6 +88,7 @@ impl Read for Decoder<'_> {
         if buf.is_empty() {
             return Ok(0);
         }
+
         // Reading one byte more than allowed tells a batch that is too large from one of exactly the limit.
         let wanted = buf.len().min(self.left.saturating_add(1));
         let buf = &mut buf[..wanted];
@@ -98,6 +99,7 @@ impl Read for Decoder<'_> {
             CodecStream::Lz4(frame) => frame.read(buf)?,
             CodecStream::Zstd(frames) => frames.read(buf)?,
         };
+
         self.left =
             self.left.checked_sub(read).ok_or_else(|| invalid("the decompressed records exceed the size limit"))?;
         Ok(read)
@@ -130,8 +132,10 @@ pub fn compress_at(codec: Codec, level: Option<i32>, bytes: &[u8]) -> io::Result
     match codec {
         Codec::None => Ok(bytes.to_vec()),
         Codec::Gzip => {
-            let level = level.and_then(|level| u32::try_from(level).ok());
-            let level = level.map_or_else(flate2::Compression::default, flate2::Compression::new);
+            let level = match level {
+                Some(level) if level >= 0 => flate2::Compression::new(level as u32),
+                _ => flate2::Compression::default(),
+            };
             let mut encoder = GzEncoder::new(Vec::new(), level);
             encoder.write_all(bytes)?;
             encoder.finish()

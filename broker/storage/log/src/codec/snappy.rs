@@ -37,11 +37,13 @@ impl<'a> SnappyBlocks<'a> {
             if len / MAX_RATIO > compressed.len() {
                 return Err(invalid("a snappy block is too short for the length that it declares"));
             }
+
             self.block.resize(len, 0);
             let written = snap::raw::Decoder::new().decompress(compressed, &mut self.block).map_err(invalid_data)?;
             self.block.truncate(written);
             self.position = 0;
         }
+
         let read = (&self.block[self.position..]).read(buf)?;
         self.position += read;
         Ok(read)
@@ -49,8 +51,10 @@ impl<'a> SnappyBlocks<'a> {
 
     fn next_block(&mut self) -> io::Result<Option<&'a [u8]>> {
         if !self.framed {
-            return Ok(Some(std::mem::take(&mut self.rest)).filter(|block| !block.is_empty()));
+            let block = std::mem::take(&mut self.rest);
+            return Ok(if block.is_empty() { None } else { Some(block) });
         }
+
         // Streams may follow each other, each with a header. Java skips a damaged header.
         while self.rest.starts_with(&MAGIC[..4]) {
             let (header, rest) =
@@ -61,6 +65,7 @@ impl<'a> SnappyBlocks<'a> {
             }
             self.rest = rest;
         }
+
         // Java ignores a rest that is too short for a length.
         let Some((len, rest)) = self.rest.split_first_chunk() else { return Ok(None) };
         let len =
@@ -76,7 +81,9 @@ pub(super) fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
     let mut out = Vec::with_capacity(HEADER_LEN + bytes.len() / 2);
     out.extend_from_slice(&MAGIC);
     out.extend_from_slice(&VERSION.to_be_bytes());
+    // The lowest compatible version is the same.
     out.extend_from_slice(&VERSION.to_be_bytes());
+
     let mut encoder = snap::raw::Encoder::new();
     let mut block = vec![0; snap::raw::max_compress_len(BLOCK)];
     for chunk in bytes.chunks(BLOCK) {

@@ -54,11 +54,13 @@ impl Read for ZstdFrames<'_> {
                 (self.piece, self.rest) = self.rest.split_at(self.rest.len().min(DCtx::in_size()));
                 self.ended = false;
             }
+
             let mut input = InBuffer::around(self.piece);
             let mut output = OutBuffer::around(buf);
             let left = self.decoder.run(&mut input, &mut output)?;
             let read = input.pos();
             let written = output.pos();
+
             self.piece = &self.piece[read..];
             self.more = left > 0 && written == buf.len();
             if left == 0 {

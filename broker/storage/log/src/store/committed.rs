@@ -11,7 +11,7 @@ use crate::transactions::PartitionTransactions;
 
 /// The aborted and open transactions of a partition.
 pub struct Uncommitted {
-    /// The end of each, by its producer and its first offset. That of an open one is `Offset::MAX`.
+    /// The last offset of each transaction, by producer id and first offset. An open one ends at `Offset::MAX`.
     ends: BTreeMap<(i64, Offset), Offset>,
 }
 
@@ -101,7 +101,7 @@ impl BatchBuilder {
         true
     }
 
-    /// Encodes the batch as an idempotent producer does that has sent this many records before.
+    /// Encodes the batch for an idempotent producer that has already sent `sent` records.
     pub fn finish(self, producer_id: i64, sent: i64) -> Result<Vec<u8>, RecordError> {
         let base_sequence = (sent & i64::from(i32::MAX)) as i32;
         let mut header = BatchHeader { producer_id, producer_epoch: 0, base_sequence, ..self.header };

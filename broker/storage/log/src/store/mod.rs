@@ -255,31 +255,41 @@ pub type OpenPartition = (Arc<dyn PartitionStore>, LoadedLog);
 pub trait Store: Send + Sync + 'static {
     /// Creates an empty partition, durably. `Rejected` if it exists.
     fn create(&self, id: PartitionId, options: PartitionOptions) -> BoxFuture<'_, Result<(), StoreError>>;
+
     /// Opens a partition after recovery, and ends all earlier handles to it.
     fn open(&self, id: PartitionId, options: PartitionOptions) -> BoxFuture<'_, Result<OpenPartition, StoreError>>;
+
     /// All stored partitions, also those that the catalog does not know.
     fn list(&self) -> BoxFuture<'_, Result<Vec<PartitionId>, StoreError>>;
+
     /// Deletes a partition with all its records. File ranges that were returned earlier stay readable.
     fn delete(&self, id: PartitionId) -> BoxFuture<'_, Result<(), StoreError>>;
+
     /// Deletes a partition that the catalog does not know, if it never had a record. Returns whether it was deleted.
     fn delete_unused(&self, _id: PartitionId) -> BoxFuture<'_, Result<bool, StoreError>> {
         Box::pin(std::future::ready(Ok(false)))
     }
+
     /// Removes a partition that the catalog does not know, but keeps its data. Returns where the data is.
     fn set_aside(&self, id: PartitionId) -> BoxFuture<'_, Result<String, StoreError>>;
+
     fn space(&self) -> StorageSpace;
+
     /// Returns the partitions among these that cannot move because they are damaged, with the reason. Other brokers may lead them.
     fn immovable(&self, _ids: Vec<PartitionId>) -> BoxFuture<'_, HashMap<PartitionId, String>> {
         Box::pin(async { HashMap::new() })
     }
+
     /// Whether partitions move between brokers, so that clients may request one here before it is open.
     fn is_shared(&self) -> bool {
         false
     }
+
     /// The status of the check for damaged segments. Object stores check their data themselves, so the default is empty.
     fn scrub_status(&self) -> ScrubStatus {
         ScrubStatus::default()
     }
+
     /// Makes everything durable, and records that the stop was clean.
     fn close(&self) -> BoxFuture<'_, Result<(), StoreError>>;
 }
@@ -291,47 +301,62 @@ pub trait Store: Send + Sync + 'static {
 pub trait PartitionStore: Send + Sync + 'static {
     /// Appends a batch. After an error other than `Rejected` and `Full`, the handle no longer works.
     fn append(&self, batch: NewBatch<'_>, flush: FlushTiming) -> Result<(), StoreError>;
+
     /// Applies back pressure to a produce request with this many bytes. It may append at once with `None`, and otherwise
     /// when the future is ready. Requests take turns, so the future has to be polled without pauses.
     fn throttle(&self, _bytes: usize) -> Option<BoxFuture<'static, ()>> {
         None
     }
+
     /// Sets whether appends bypass the journal although the options allow it.
     fn bypass_journal(&self, _bypasses: bool) {}
+
     /// Requests that all appends so far become durable now. May flush before it returns, if that is fast.
     fn flush(&self);
+
     fn durable_end(&self) -> watch::Receiver<DurableEnd>;
+
     /// Waits until batches that only a journal has acknowledged are stored. Stores without a journal have none.
     fn persist(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async { Ok(()) })
     }
+
     fn read(&self, read: ReadRange) -> BoxFuture<'_, Result<BatchSlice, StoreError>>;
+
     /// Reads what is in memory; `loaded` is notified when a load that it lacks has ended. `None` from stores whose
     /// [`read`](Self::read) needs no network.
     fn read_buffered(&self, _read: ReadRange, _loaded: &Arc<Notify>) -> Option<Result<BufferedRead, StoreError>> {
         None
     }
+
     /// Starts to load up to about `max_bytes` for a consumer at `from`, unless enough is loaded. Returns the size of the new load.
     fn read_ahead(&self, _from: Offset, _max_bytes: usize, _loaded: &Arc<Notify>) -> usize {
         0
     }
+
     /// Offset at or before the first batch with a timestamp at or after `timestamp` (ms). The caller finds the batch by reading on
     /// from there. `None` if there is no such batch.
     fn seek_time(&self, timestamp: i64) -> BoxFuture<'_, Result<Option<Offset>, StoreError>>;
+
     /// All segments, the oldest first. The last one is open.
     fn segments(&self) -> Vec<LogSegment>;
+
     /// Whether any of these offsets is still stored where the partition was before a move. Replacing it frees that place.
     fn is_foreign(&self, _offsets: Range<Offset>) -> bool {
         false
     }
+
     /// Limit for the segments of one replacement (bytes), which the store may hold in memory.
     fn max_segment_bytes(&self) -> u64 {
         u64::MAX
     }
+
     /// Closes the open segment, so that it can be replaced or deleted.
     fn roll(&self) -> Result<(), StoreError>;
+
     /// Moves the log start, durably, and deletes segments below it.
     fn trim(&self, log_start: Offset) -> BoxFuture<'_, Result<(), StoreError>>;
+
     /// Replaces the closed segments that cover `offsets` by `batches`, atomically. The batches have the same offsets, but fewer
     /// records. They become one segment, if the store can keep them together.
     fn replace(
@@ -339,14 +364,18 @@ pub trait PartitionStore: Send + Sync + 'static {
         offsets: Range<Offset>,
         batches: Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>,
     ) -> BoxFuture<'_, Result<(), StoreError>>;
+
     /// Bytes of batches that the next opening would replay to complete the state. The default is the maximum, so that the
     /// caller stores the state.
     fn replay_bytes(&self) -> u64 {
         u64::MAX
     }
+
     /// Stores the whole state, which includes all batches below `end`, so that the next opening replays less.
     fn checkpoint(&self, end: Offset, state: Vec<StateEntry>) -> BoxFuture<'_, Result<(), StoreError>>;
+
     fn set_options(&self, options: PartitionOptions);
+
     /// Waits until all appends are durable, and ends the handle.
     fn close(&self) -> BoxFuture<'_, Result<(), StoreError>>;
 }

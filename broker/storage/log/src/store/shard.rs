@@ -28,20 +28,24 @@ pub struct PartitionPlacement {
 /// One opening of a shard.
 pub trait ShardStore: Send + Sync + 'static {
     fn number(&self) -> u32;
+
     /// Creates an empty partition. Fails with `Rejected` if it exists, or has moved away.
     fn create(&self, id: PartitionId, options: PartitionOptions) -> BoxFuture<'_, Result<(), StoreError>>;
+
     fn open(
         &self,
         id: PartitionId,
         options: PartitionOptions,
         placement: PartitionPlacement,
     ) -> BoxFuture<'_, Result<OpenPartition, StoreError>>;
+
     /// Calls `release` for each partition that takes no more appends. Returns a result for each move, when the seals are durable.
     fn seal<'a>(
         &'a self,
         moves: &'a [PartitionMove],
         release: &'a (dyn Fn(&PartitionMove) + Sync),
     ) -> BoxFuture<'a, Vec<Result<(), StoreError>>>;
+
     /// Deletes all rows and loans of the partition.
     fn delete(&self, id: PartitionId) -> BoxFuture<'_, Result<(), StoreError>>;
 }

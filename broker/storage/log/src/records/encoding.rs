@@ -1,0 +1,101 @@
+//! The encoding of a record's fields: varints, and bytes that follow their length. A length of -1 means null.
+//!
+//! A varint has seven bits in each byte, lowest first. The top bit says that another byte follows. Signed numbers are
+//! zigzag-encoded: 0, -1, 1, -2 become 0, 1, 2, 3.
+
+use super::RecordError;
+
+/// Reads a zigzag varint of at most five bytes.
+#[inline]
+pub(crate) fn varint(mut byte: impl FnMut() -> Result<u8, RecordError>) -> Result<i32, RecordError> {
+    let first = byte()?;
+    let mut value = u32::from(first & 0x7f);
+    if first < 0x80 {
+        return Ok(zigzag(value));
+    }
+
+    for shift in [7, 14, 21, 28] {
+        let next = byte()?;
+        value |= u32::from(next & 0x7f) << shift;
+        if next < 0x80 {
+            // Only four bits of the fifth byte fit into the value.
+            return if shift == 28 && next > 0x0f { Err(RecordError::Malformed) } else { Ok(zigzag(value)) };
+        }
+    }
+    Err(RecordError::Malformed)
+}
+
+fn zigzag(value: u32) -> i32 {
+    (value >> 1) as i32 ^ -((value & 1) as i32)
+}
+
+/// Reads a zigzag varint of at most ten bytes.
+#[inline]
+pub(super) fn varlong(mut byte: impl FnMut() -> Result<u8, RecordError>) -> Result<i64, RecordError> {
+    let mut value = 0u64;
+    for shift in (0..64).step_by(7) {
+        let next = byte()?;
+        value |= u64::from(next & 0x7f) << shift;
+        if next < 0x80 {
+            // Only one bit of the tenth byte fits into the value.
+            if shift == 63 && next > 1 {
+                return Err(RecordError::Malformed);
+            }
+            return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
+        }
+    }
+    Err(RecordError::Malformed)
+}
+
+#[inline]
+pub(super) fn take_byte(rest: &mut &[u8]) -> Result<u8, RecordError> {
+    let (&byte, tail) = rest.split_first().ok_or(RecordError::Malformed)?;
+    *rest = tail;
+    Ok(byte)
+}
+
+pub(super) fn take_varint(rest: &mut &[u8]) -> Result<i32, RecordError> {
+    varint(|| take_byte(rest))
+}
+
+/// Takes a length and that number of bytes off the front of `rest`.
+#[inline]
+pub(super) fn take_nullable<'a>(rest: &mut &'a [u8]) -> Result<Option<&'a [u8]>, RecordError> {
+    let len = take_varint(rest)?;
+    take_bytes(rest, len)
+}
+
+#[inline]
+pub(super) fn take_bytes<'a>(rest: &mut &'a [u8], len: i32) -> Result<Option<&'a [u8]>, RecordError> {
+    if len == -1 {
+        return Ok(None);
+    }
+    let len = usize::try_from(len).map_err(|_| RecordError::Malformed)?;
+    let (bytes, tail) = rest.split_at_checked(len).ok_or(RecordError::Malformed)?;
+    *rest = tail;
+    Ok(Some(bytes))
+}
+
+pub(super) fn nullable_len(bytes: Option<&[u8]>) -> usize {
+    bytes.map_or(1, |bytes| varlong_len(bytes.len() as i64) + bytes.len())
+}
+
+pub(crate) fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
+    put_varlong(out, bytes.map_or(-1, |bytes| bytes.len() as i64));
+    out.extend_from_slice(bytes.unwrap_or_default());
+}
+
+pub(super) fn varlong_len(value: i64) -> usize {
+    let zigzag = ((value << 1) ^ (value >> 63)) as u64;
+    (64 - (zigzag | 1).leading_zeros() as usize).div_ceil(7)
+}
+
+/// Appends a zigzag varlong. It also serves for varints, which have the same encoding.
+pub(crate) fn put_varlong(out: &mut Vec<u8>, value: i64) {
+    let mut zigzag = ((value << 1) ^ (value >> 63)) as u64;
+    while zigzag >= 0x80 {
+        out.push(zigzag as u8 | 0x80);
+        zigzag >>= 7;
+    }
+    out.push(zigzag as u8);
+}

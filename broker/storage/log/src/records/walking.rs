@@ -1,0 +1,228 @@
+//! Walks through the records of a batch and checks their structure, without keeping them in memory.
+
+use std::cell::RefCell;
+use std::io::Read;
+use std::ops::ControlFlow;
+
+use super::RecordError;
+use super::encoding::{take_byte, take_bytes, varint, varlong};
+use crate::codec::{Codec, Decoder};
+
+/// Size of the buffer for decompressed records in [`walk`].
+const WALK_BUFFER_BYTES: usize = 64 * 1024;
+
+/// The fields of a record that validation needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordHead {
+    pub timestamp_delta: i64,
+    pub offset_delta: i32,
+    pub has_key: bool,
+}
+
+/// Visits exactly `count` records without keeping them in memory. When the visitor breaks, the rest is not checked.
+pub fn walk(
+    codec: Codec,
+    records: &[u8],
+    count: i32,
+    visit: impl FnMut(RecordHead) -> ControlFlow<()>,
+) -> Result<(), RecordError> {
+    thread_local! {
+        static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    }
+
+    match codec {
+        Codec::None => walk_input(SliceInput { rest: records }, count, visit),
+        compressed => {
+            // The buffer is taken out during the walk, so that a visitor may call `walk` too.
+            let mut buffer = BUFFER.take();
+            buffer.resize(WALK_BUFFER_BYTES, 0);
+            let decoder = Decoder::new(compressed, records)?;
+            let input = StreamInput { reader: decoder, buffer: &mut buffer, position: 0, filled: 0 };
+            let walked = walk_input(input, count, visit);
+            BUFFER.replace(buffer);
+            walked
+        }
+    }
+}
+
+/// Reads bytes once, in order.
+trait ByteCursor {
+    fn byte(&mut self) -> Result<u8, RecordError>;
+    fn skip(&mut self, len: usize) -> Result<(), RecordError>;
+
+    #[inline]
+    fn varint(&mut self) -> Result<i32, RecordError> {
+        varint(|| self.byte())
+    }
+
+    /// Skips a length and that number of bytes; false if the length is -1.
+    #[inline]
+    fn nullable_bytes(&mut self) -> Result<bool, RecordError> {
+        match self.varint()? {
+            -1 => Ok(false),
+            len => {
+                self.skip(usize::try_from(len).map_err(|_| RecordError::Malformed)?)?;
+                Ok(true)
+            }
+        }
+    }
+
+    /// Reads a record after its length.
+    #[inline]
+    fn body(&mut self) -> Result<RecordHead, RecordError> {
+        self.byte()?; // attributes, unused
+        let timestamp_delta = varlong(|| self.byte())?;
+        let offset_delta = self.varint()?;
+        let has_key = self.nullable_bytes()?;
+        self.nullable_bytes()?; // value
+
+        let headers = self.varint()?;
+        if headers < 0 {
+            return Err(RecordError::Malformed);
+        }
+        for _ in 0..headers {
+            let has_name = self.nullable_bytes()?;
+            if !has_name {
+                return Err(RecordError::Malformed);
+            }
+            self.nullable_bytes()?; // value
+        }
+        Ok(RecordHead { timestamp_delta, offset_delta, has_key })
+    }
+}
+
+/// A sequence of records.
+trait RecordInput: ByteCursor {
+    fn record(&mut self) -> Result<RecordHead, RecordError>;
+    fn at_end(&mut self) -> Result<bool, RecordError>;
+}
+
+/// Uncompressed records.
+struct SliceInput<'a> {
+    rest: &'a [u8],
+}
+
+impl ByteCursor for SliceInput<'_> {
+    #[inline]
+    fn byte(&mut self) -> Result<u8, RecordError> {
+        take_byte(&mut self.rest)
+    }
+
+    #[inline]
+    fn skip(&mut self, len: usize) -> Result<(), RecordError> {
+        self.rest = self.rest.get(len..).ok_or(RecordError::Malformed)?;
+        Ok(())
+    }
+}
+
+impl RecordInput for SliceInput<'_> {
+    /// The fast path of uncompressed batches: it reads a slice that is exactly the record.
+    #[inline]
+    fn record(&mut self) -> Result<RecordHead, RecordError> {
+        let length = self.varint()?;
+        let record = take_bytes(&mut self.rest, length)?.ok_or(RecordError::Malformed)?;
+        parse_record(record)
+    }
+
+    fn at_end(&mut self) -> Result<bool, RecordError> {
+        Ok(self.rest.is_empty())
+    }
+}
+
+/// Validates exactly one record, without its length.
+#[inline]
+pub(super) fn parse_record(record: &[u8]) -> Result<RecordHead, RecordError> {
+    let mut fields = SliceInput { rest: record };
+    let head = fields.body()?;
+    if fields.rest.is_empty() { Ok(head) } else { Err(RecordError::Malformed) }
+}
+
+/// Records that are decompressed into a buffer, one part at a time.
+struct StreamInput<'a, R> {
+    reader: R,
+    buffer: &'a mut [u8],
+    position: usize,
+    filled: usize,
+}
+
+impl<R: Read> StreamInput<'_, R> {
+    /// Whether there is at least one more byte.
+    fn fill(&mut self) -> Result<bool, RecordError> {
+        if self.position == self.filled {
+            self.position = 0;
+            self.filled = self.reader.read(self.buffer)?;
+        }
+        Ok(self.filled > 0)
+    }
+}
+
+impl<R: Read> ByteCursor for StreamInput<'_, R> {
+    #[inline]
+    fn byte(&mut self) -> Result<u8, RecordError> {
+        if !self.fill()? {
+            return Err(RecordError::Malformed);
+        }
+        let byte = self.buffer[self.position];
+        self.position += 1;
+        Ok(byte)
+    }
+
+    fn skip(&mut self, mut len: usize) -> Result<(), RecordError> {
+        while len > 0 {
+            if !self.fill()? {
+                return Err(RecordError::Malformed);
+            }
+            let step = len.min(self.filled - self.position);
+            self.position += step;
+            len -= step;
+        }
+        Ok(())
+    }
+}
+
+impl<R: Read> RecordInput for StreamInput<'_, R> {
+    fn record(&mut self) -> Result<RecordHead, RecordError> {
+        let length = self.varint()?;
+        let left = usize::try_from(length).map_err(|_| RecordError::Malformed)?;
+        let mut fields = RecordFields { input: self, left };
+        let head = fields.body()?;
+        if fields.left == 0 { Ok(head) } else { Err(RecordError::Malformed) }
+    }
+
+    fn at_end(&mut self) -> Result<bool, RecordError> {
+        Ok(!self.fill()?)
+    }
+}
+
+/// An input limited to the rest of the current record.
+struct RecordFields<'i, I> {
+    input: &'i mut I,
+    left: usize,
+}
+
+impl<I: RecordInput> ByteCursor for RecordFields<'_, I> {
+    #[inline]
+    fn byte(&mut self) -> Result<u8, RecordError> {
+        self.left = self.left.checked_sub(1).ok_or(RecordError::Malformed)?;
+        self.input.byte()
+    }
+
+    #[inline]
+    fn skip(&mut self, len: usize) -> Result<(), RecordError> {
+        self.left = self.left.checked_sub(len).ok_or(RecordError::Malformed)?;
+        self.input.skip(len)
+    }
+}
+
+fn walk_input<I: RecordInput>(
+    mut input: I,
+    count: i32,
+    mut visit: impl FnMut(RecordHead) -> ControlFlow<()>,
+) -> Result<(), RecordError> {
+    for _ in 0..count {
+        if visit(input.record()?).is_break() {
+            return Ok(());
+        }
+    }
+    if input.at_end()? { Ok(()) } else { Err(RecordError::Count(count)) }
+}
