@@ -15,7 +15,7 @@ use super::loaded::LoadedPartition;
 use super::state::{CurrentTime, Group};
 use crate::runtime::{Coordinator, CoordinatorRuntime, LoadedState};
 
-/// Sleep while no group has a deadline.
+/// How long the timer task sleeps while no group has a deadline.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// After a lease is back, members have this long to find the coordinator again before sessions end.
@@ -33,10 +33,12 @@ impl Coordinator for GroupCoordinator {
             let mut loaded = LoadedPartition::read(&*self.runtime.log, index).await?;
             let mut holders = std::mem::take(&mut loaded.holders);
             let mut groups = loaded.into_groups(&self.settings, &self.catalog.image(), self.now());
+
             for group in &mut groups {
                 group.holder = self.runtime.loaded_holder(&mut holders, &group.id);
             }
             self.runtime.remove_unused_holders(index, holders, self.clock.now_ms());
+
             Ok(groups.into_iter().map(|group| (Arc::clone(&group.id), AppendLock::new(group))).collect())
         })
     }
@@ -78,6 +80,7 @@ impl GroupCoordinator {
                 () = tokio::time::sleep_until(until) => {}
                 () = self.timers.next_changed.notified() => {}
             }
+
             for (at, entry) in self.timers.due(Instant::now()) {
                 if self.lacked_lease_recently(entry.partition) {
                     self.timers.add(Instant::now() + LEASE_CHECK_INTERVAL, &entry);
@@ -99,12 +102,15 @@ impl GroupCoordinator {
     async fn watch_leases(&self) {
         while self.runtime.log.needs_leases() {
             sleep_about(LEASE_CHECK_INTERVAL).await;
+
             let now = Instant::now();
             let mut without_lease = self.without_lease.lock();
             without_lease.retain(|_, at| now.duration_since(*at) < LEASE_GRACE_PERIOD);
-            let active = self.runtime.partitions.iter().filter(|partition| partition.error().is_none());
-            let refused = active.map(|partition| partition.index).filter(|index| !self.runtime.log.has_lease(*index));
-            without_lease.extend(refused.map(|index| (index, now)));
+            for partition in self.runtime.partitions.iter() {
+                if partition.error().is_none() && !self.runtime.log.has_lease(partition.index) {
+                    without_lease.insert(partition.index, now);
+                }
+            }
         }
     }
 
@@ -135,32 +141,45 @@ impl GroupCoordinator {
         self.with_group(entry, |group, now| {
             group.clamp_future_timestamps(now);
             self.remove_share_states_of_deleted_topics(entry, group, now);
-            // This also finds an offset whose commit was overtaken by the restore of its topic.
-            group.offsets_placed_at = None;
-            let removed = self.place_offsets(entry, group, now).and_then(|()| {
-                let image = self.catalog.image();
-                let mut removable = group.removable_offsets(&image, now);
-                removable.retain(|partition| !group.is_offset_retained(&image, partition));
-                self.remove_offsets(entry, group, removable, now)
-            });
-            if let Err(code) = removed {
+            if let Err(code) = self.expire_offsets(entry, group, now) {
                 tracing::info!(group = %group.id, %code, "expired offsets cannot be removed");
                 return false;
             }
+
             if !group.is_disposable() {
                 return group.is_dead() && !group.has_in_flight();
             }
+
             // Nothing of this group was ever stored, so no tombstones are needed.
             if !group.was_stored() {
                 self.runtime.forget_holder(entry, group.holder.as_ref(), now.wall_ms);
                 group.close(ResponseError::CoordinatorNotAvailable, now);
                 return true;
             }
+
             if let Err(code) = self.delete(entry, group, now) {
                 tracing::info!(group = %group.id, %code, "empty group cannot be removed");
             }
             false
         })
+    }
+
+    /// Appends tombstones for the offsets that the group no longer has to keep.
+    fn expire_offsets(
+        self: &Arc<Self>,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        now: CurrentTime,
+    ) -> Result<(), ResponseError> {
+        // Placing the offsets again also finds one whose commit was overtaken by the restore of its topic.
+        group.offsets_placed_at = None;
+        self.place_offsets(entry, group, now)?;
+
+        let image = self.catalog.image();
+        let mut removable = group.removable_offsets(&image, now);
+        removable.retain(|partition| !group.is_offset_retained(&image, partition));
+        self.remove_offsets(entry, group, removable, now)?;
+        Ok(())
     }
 
     /// Until the tombstones are durable, readers ignore these offsets: see [`super::OffsetCommitValue::is_current`].
@@ -174,6 +193,7 @@ impl GroupCoordinator {
         if let Err(code) = self.place_offsets(entry, group, now) {
             tracing::warn!(group = %group.id, %code, "offsets of deleted or restored topics cannot be moved yet");
         }
+
         let offsets = group.offsets_of_deleted_topics(&self.catalog.image());
         if !offsets.is_empty() {
             tracing::info!(group = %group.id, offsets = offsets.len(), "removing offsets of deleted topics");
@@ -188,6 +208,7 @@ impl GroupCoordinator {
         let mut changes = self.catalog.watch();
         let mut topics = self.catalog.image().topic_names.clone();
         let mut retained = self.catalog.image().retained.clone();
+
         while changes.changed().await.is_ok() {
             let image = self.catalog.image();
             let before = std::mem::replace(&mut topics, image.topic_names.clone());
@@ -196,6 +217,7 @@ impl GroupCoordinator {
             if none_deleted && Arc::ptr_eq(&retained_before, &retained) {
                 continue;
             }
+
             for entry in self.runtime.partitions.entries() {
                 self.with_group(&entry, |group, now| self.remove_offsets_of_deleted_topics(&entry, group, now));
             }

@@ -13,7 +13,7 @@ use super::classic::ClassicGroup;
 /// The causes that a broker keeps, for all its groups together.
 const KEPT_CAUSES: usize = 1_000;
 const CAUSE_CHARACTERS: usize = 600;
-/// The group is locked until its line is written, and thousands of members can join at once.
+/// Limits the log lines for causes: a group is locked until its line is written, and thousands of members can join at once.
 const LOGGED_PER_SECOND: usize = 100;
 
 #[derive(Default)]
@@ -22,6 +22,7 @@ pub struct RebalanceCauses {
     logged: Mutex<Logged>,
 }
 
+/// Counts the causes of the current second.
 #[derive(Default)]
 struct Logged {
     since: Option<Instant>,
@@ -36,6 +37,7 @@ impl Logged {
             suppressed = self.causes.saturating_sub(LOGGED_PER_SECOND);
             *self = Self { since: Some(now), causes: 0 };
         }
+
         self.causes += 1;
         (self.causes <= LOGGED_PER_SECOND).then_some(suppressed)
     }
@@ -55,16 +57,20 @@ impl RebalanceCauses {
         if let Some(suppressed) = admitted {
             tracing::info!(%group, cause = text, suppressed, "group rebalances");
         }
+
         let mut causes = self.kept.lock();
         causes.push_front(Cause { group: group.clone(), at, text });
         causes.truncate(KEPT_CAUSES);
     }
 
-    /// The newest cause comes first.
+    /// Returns the causes of a group's recent rebalances, newest first.
     pub fn of(&self, group: &str) -> Vec<ClientEvent> {
-        let event =
-            |cause: &Cause| ClientEvent { seconds_ago: cause.at.elapsed().as_secs(), reason: cause.text.clone() };
-        self.kept.lock().iter().filter(|cause| *cause.group == *group).map(event).collect()
+        self.kept
+            .lock()
+            .iter()
+            .filter(|cause| *cause.group == *group)
+            .map(|cause| ClientEvent { seconds_ago: cause.at.elapsed().as_secs(), reason: cause.text.clone() })
+            .collect()
     }
 }
 
@@ -73,6 +79,7 @@ pub(super) fn describe(member: &str, [client_id, host]: [&str; 2], event: &str) 
 }
 
 impl ClassicGroup {
+    /// Records that a member has caused a rebalance.
     /// `reason` is the client's own (KIP-800), and may be empty. Java's clients send up to 255 characters.
     pub(super) fn note_cause(&mut self, id: &str, event: &str, reason: &str) {
         if let Some(member) = self.members.get(id) {

@@ -16,7 +16,7 @@ use super::records::{OffsetCommitValue, OffsetsTopicKey};
 use super::state::{CurrentTime, Group, GroupChange, GroupKind};
 use crate::runtime::{AppendFuture, Requester, append_error_code};
 
-/// Fewer records of a share group are not worth the time of compressing them.
+/// A share group's change is compressed from this many records on. With fewer, it is not worth the time.
 const MIN_COMPRESSED_RECORDS: usize = 16;
 
 /// Receives the result of a change when it is durable.
@@ -45,6 +45,7 @@ impl GroupCoordinator {
                 records = share.tombstones().iter().map(|record| record.encode(&group.id)).collect()
             }
         }
+
         let receiver = self.write_encoded(entry, group, records, GroupChange::GroupDeleted, now)?;
         self.runtime.forget_holder(entry, group.holder.as_ref(), now.wall_ms);
         group.mark_dead(now);
@@ -59,13 +60,10 @@ impl GroupCoordinator {
         offsets: Vec<(TopicPartition, OffsetCommitValue)>,
         now: CurrentTime,
     ) -> Result<ChangeReceiver, ResponseError> {
-        let record = |((topic, partition), value): &(TopicPartition, OffsetCommitValue)| {
-            let group = Arc::clone(&group.id);
-            let topic = Arc::clone(topic);
-            (OffsetsTopicKey::Offset { group, topic, partition: *partition }, Some(value.encode()))
-        };
-        let records = offsets.iter().map(record).collect();
+        let records =
+            offsets.iter().map(|(partition, value)| (offset_key(&group.id, partition), Some(value.encode()))).collect();
         let partitions: Vec<_> = offsets.iter().map(|(partition, _)| partition.clone()).collect();
+
         let written = self.write(entry, group, records, GroupChange::OffsetsCommitted(offsets), now)?;
         group.offsets.pending.remove(partitions.iter());
         Ok(written)
@@ -83,6 +81,7 @@ impl GroupCoordinator {
         if removed.is_empty() || group.is_dead() {
             return Ok(None);
         }
+
         let records = offset_tombstones(&group.id, &removed);
         let written = self.write(entry, group, records, GroupChange::OffsetsRemoved(removed.clone()), now)?;
         group.offsets.pending.remove(removed.iter());
@@ -108,11 +107,13 @@ impl GroupCoordinator {
         let now = self.now();
         let mut group = entry.lock();
         let result = change(&mut group, now);
+
         if let GroupKind::Classic(classic) = &mut group.kind {
             for cause in std::mem::take(&mut classic.new_causes) {
                 self.causes.add(&entry.id, &cause);
             }
         }
+
         self.write_metadata(entry, &mut group, now);
         self.schedule_timer(entry, &mut group);
         if let Some(requester) = requester {
@@ -166,7 +167,8 @@ impl GroupCoordinator {
         self.apply_when_durable(entry, group, durable, change, now)
     }
 
-    /// Compresses the states of many partitions. They differ in a few bytes, and a shard's buffers keep them for a minute.
+    /// Appends the records of a share group. The states of many partitions are compressed: they differ
+    /// in only a few bytes, and a shard's buffers keep them for a minute.
     pub(super) fn write_share_records(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -179,7 +181,7 @@ impl GroupCoordinator {
         self.apply_when_durable(entry, group, durable, GroupChange::AppliedRecords, now)
     }
 
-    /// Like [`Self::write`], in one batch, which is atomic.
+    /// Appends like [`Self::write`], but in one batch, so that the change is atomic.
     pub(super) fn write_batch(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -188,8 +190,11 @@ impl GroupCoordinator {
         change: GroupChange,
         now: CurrentTime,
     ) -> Result<ChangeReceiver, ResponseError> {
-        let record = |(key, value): EncodedRecord| NewRecord { key: Some(key), value, timestamp: now.wall_ms };
-        let batch: Vec<_> = records.into_iter().map(record).collect();
+        let batch: Vec<_> = records
+            .into_iter()
+            .map(|(key, value)| NewRecord { key: Some(key), value, timestamp: now.wall_ms })
+            .collect();
+
         let appended = self.runtime.log.append(entry.partition, &batch);
         let durable = appended.map_err(|error| self.append_failed(entry, &error));
         self.apply_when_durable(entry, group, durable, change, now)
@@ -211,23 +216,17 @@ impl GroupCoordinator {
                 return Err(code);
             }
         };
+
         let is_applied = matches!(change, GroupChange::AppliedRecords);
         let number = group.add_in_flight(change);
         let (sender, receiver) = oneshot::channel();
+
         let coordinator = Arc::clone(self);
         let entry = Arc::clone(entry);
         self.runtime.tasks.spawn(async move {
             let result = match durable.await {
                 Ok(()) => {
-                    let dead = coordinator.with_group(&entry, |group, now| {
-                        group.apply_durable(number, now);
-                        let is_dead = group.is_dead() && !group.has_in_flight();
-                        is_dead.then(|| Arc::clone(&group.id))
-                    });
-                    // The next request for this id creates a new group.
-                    if let Some(Ok(partition)) = dead.map(|id| coordinator.runtime.partitions.partition_for(&id)) {
-                        partition.remove(&entry);
-                    }
+                    coordinator.finish_change(&entry, number);
                     Ok(())
                 }
                 Err(error) => {
@@ -245,6 +244,20 @@ impl GroupCoordinator {
         Ok(receiver)
     }
 
+    /// Applies the change with this number, which has become durable, and removes the group if that has ended it.
+    fn finish_change(self: &Arc<Self>, entry: &Arc<GroupEntry>, number: u64) {
+        let is_gone = self.with_group(entry, |group, now| {
+            group.apply_durable(number, now);
+            group.is_dead() && !group.has_in_flight()
+        });
+
+        // The next request for this id creates a new group.
+        if is_gone && let Ok(partition) = self.runtime.partitions.partition_for(&entry.id) {
+            partition.remove(entry);
+        }
+    }
+
+    /// Appends records in batches of limited size. The returned future is ready when all of them are durable.
     fn append(
         &self,
         entry: &GroupEntry,
@@ -262,6 +275,7 @@ impl GroupCoordinator {
             if bytes < BATCH_BYTES && records.peek().is_some() {
                 continue;
             }
+
             let appended = if is_repetitive {
                 self.runtime.log.append_compressed(entry.partition, &batch)
             } else {
@@ -279,6 +293,7 @@ impl GroupCoordinator {
                     return Err(code);
                 }
             }
+
             batch.clear();
             bytes = 0;
         }
@@ -306,10 +321,9 @@ fn encoded(records: Vec<(OffsetsTopicKey, Option<Bytes>)>) -> Vec<EncodedRecord>
 }
 
 fn offset_tombstones(group: &Arc<str>, partitions: &[TopicPartition]) -> Vec<(OffsetsTopicKey, Option<Bytes>)> {
-    let key = |(topic, partition): &TopicPartition| OffsetsTopicKey::Offset {
-        group: Arc::clone(group),
-        topic: Arc::clone(topic),
-        partition: *partition,
-    };
-    partitions.iter().map(|partition| (key(partition), None)).collect()
+    partitions.iter().map(|partition| (offset_key(group, partition), None)).collect()
+}
+
+fn offset_key(group: &Arc<str>, (topic, partition): &TopicPartition) -> OffsetsTopicKey {
+    OffsetsTopicKey::Offset { group: Arc::clone(group), topic: Arc::clone(topic), partition: *partition }
 }

@@ -62,7 +62,7 @@ pub(super) struct ClassicGroup {
     /// Whether a member has joined since the initial delay was last extended.
     pub(super) new_member_added: bool,
     pub(super) sync_deadline: Option<Instant>,
-    /// Stored by the coordinator before it releases the group's lock.
+    /// The coordinator stores these before it releases the group's lock.
     pub(super) metadata_writes: Vec<MetadataWrite>,
     /// Causes of rebalances, which the coordinator takes at the same time.
     pub(super) new_causes: Vec<String>,
@@ -100,8 +100,11 @@ impl ClassicGroup {
     ) -> Self {
         let mut group = Self::new(id, settings, now);
         group.generation = value.generation;
-        group.protocol_type = Some(value.protocol_type).filter(|name| !name.is_empty());
+        if !value.protocol_type.is_empty() {
+            group.protocol_type = Some(value.protocol_type);
+        }
         group.state_since_ms = value.state_timestamp;
+
         for member in value.members {
             let member = ClassicMember::from_record(member, value.protocol.as_ref(), now.at);
             if let Some(instance) = &member.instance {
@@ -109,11 +112,14 @@ impl ClassicGroup {
             }
             group.members.insert(Arc::clone(&member.id), member);
         }
+
         if !group.members.is_empty() {
             group.state = GroupState::Stable;
             group.protocol = value.protocol;
-            let leader = value.leader.filter(|leader| group.members.contains_key(leader));
-            group.leader = leader.or_else(|| group.members.keys().next().cloned());
+            group.leader = match value.leader {
+                Some(leader) if group.members.contains_key(&leader) => Some(leader),
+                _ => group.members.keys().next().cloned(),
+            };
         }
         group
     }
@@ -121,17 +127,22 @@ impl ClassicGroup {
     /// The group's record. `assignments` are new ones, which the members get when the record is durable.
     pub(super) fn to_record(&self, assignments: Option<&HashMap<Arc<str>, Bytes>>) -> GroupMetadataValue {
         let protocol = self.protocol.as_deref().unwrap_or_default();
-        let assignment = |member: &ClassicMember| match assignments {
-            Some(assignments) => assignments.get(&member.id).cloned().unwrap_or_default(),
-            None => member.assignment.clone(),
-        };
+        let mut members = Vec::with_capacity(self.members.len());
+        for member in self.members.values() {
+            let assignment = match assignments {
+                Some(assignments) => assignments.get(&member.id).cloned().unwrap_or_default(),
+                None => member.assignment.clone(),
+            };
+            members.push(member.to_record(protocol, assignment));
+        }
+
         GroupMetadataValue {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             generation: self.generation,
             protocol: self.protocol.clone(),
             leader: self.leader.clone(),
             state_timestamp: self.state_since_ms,
-            members: self.members.values().map(|member| member.to_record(protocol, assignment(member))).collect(),
+            members,
         }
     }
 
@@ -209,22 +220,21 @@ impl ClassicGroup {
 
     /// The protocol that all members support and most prefer.
     pub(super) fn select_protocol(&self) -> Option<Arc<str>> {
-        let is_common = |name: &str| self.members.values().all(|member| member.supports(name));
-        let candidates: HashSet<Arc<str>> = self
-            .members
-            .first()?
-            .1
+        let (_, first) = self.members.first()?;
+        let candidates: HashSet<Arc<str>> = first
             .protocols
             .iter()
             .map(|protocol| Arc::clone(&protocol.name))
-            .filter(|name| is_common(name))
+            .filter(|name| self.members.values().all(|member| member.supports(name)))
             .collect();
+
         let mut votes: IndexMap<&Arc<str>, usize> = IndexMap::new();
         for member in self.members.values() {
-            if let Some(vote) = member.protocols.iter().map(|p| &p.name).find(|name| candidates.contains(*name)) {
-                *votes.entry(vote).or_default() += 1;
+            if let Some(vote) = member.protocols.iter().find(|protocol| candidates.contains(&protocol.name)) {
+                *votes.entry(&vote.name).or_default() += 1;
             }
         }
+
         let most = *votes.values().max()?;
         votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| Arc::clone(name))
     }
@@ -232,12 +242,14 @@ impl ClassicGroup {
     /// All members with their metadata for the selected protocol, for the leader.
     pub(super) fn response_members(&self) -> Vec<JoinResponseMember> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
-        let response = |member: &ClassicMember| JoinResponseMember {
-            id: Arc::clone(&member.id),
-            instance: member.instance.clone(),
-            metadata: member.metadata(protocol),
-        };
-        self.members.values().map(response).collect()
+        self.members
+            .values()
+            .map(|member| JoinResponseMember {
+                id: Arc::clone(&member.id),
+                instance: member.instance.clone(),
+                metadata: member.metadata(protocol),
+            })
+            .collect()
     }
 
     /// The response to a member's JoinGroup.

@@ -10,6 +10,7 @@ use lockgate_catalog::acl::ResourceType;
 use lockgate_common::clock::Clock;
 use lockgate_log::append_lock::AppendLock;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::causes::RebalanceCauses;
@@ -43,6 +44,12 @@ pub struct GroupCoordinator {
     pub(super) without_lease: Mutex<HashMap<i32, Instant>>,
 }
 
+/// The answer to a SyncGroup. Only a classic group can make a member wait for it.
+enum SyncAnswer {
+    Ready(SyncResult),
+    Pending(oneshot::Receiver<SyncResult>),
+}
+
 impl GroupCoordinator {
     pub fn new(
         settings: GroupCoordinatorSettings,
@@ -73,15 +80,18 @@ impl GroupCoordinator {
         } else {
             self.find_member_group(&join.group).map_err(refused)?
         };
+
         if let Some(result) = self.join_consumer(requester, &entry, &join).await {
             return result;
         }
+
         let member = Arc::clone(&join.member);
         let receiver = self.with_group_for(Some(requester), &entry, |group, now| {
-            self.replace_empty_streams_group(&entry, group, now)
-                .map(|()| group.join(join, self.memory.room(Some(requester)), now))
+            self.replace_empty_streams_group(&entry, group, now)?;
+            Ok(group.join(join, self.memory.room(Some(requester)), now))
         });
         let receiver = receiver.map_err(|code| JoinError { code, member: Arc::clone(&member) })?;
+
         // The sender is dropped if the member joins again on another connection.
         receiver.await.unwrap_or(Err(JoinError { code: ResponseError::NotCoordinator, member }))
     }
@@ -92,9 +102,11 @@ impl GroupCoordinator {
         if !sessions.contains(&join.session_timeout) {
             return Err(ResponseError::InvalidSessionTimeout);
         }
-        let names = join.protocols.iter().map(|protocol| &protocol.name);
-        let names = names.chain(&join.instance).chain([&join.protocol_type, &join.client_id, &join.client_host]);
-        if join.protocols.len() > MAX_PROTOCOLS || names.into_iter().any(|name| name.len() > MAX_NAME_BYTES) {
+
+        let required_names = [&join.protocol_type, &join.client_id, &join.client_host];
+        let mut names =
+            join.protocols.iter().map(|protocol| &protocol.name).chain(&join.instance).chain(required_names);
+        if join.protocols.len() > MAX_PROTOCOLS || names.any(|name| name.len() > MAX_NAME_BYTES) {
             return Err(ResponseError::InvalidRequest);
         }
         Ok(())
@@ -104,17 +116,20 @@ impl GroupCoordinator {
     pub async fn sync(self: &Arc<Self>, requester: &Requester, sync: SyncRequest) -> SyncResult {
         check_group_id(&sync.identity.group)?;
         let entry = self.find_member_group(&sync.identity.group)?;
+
         let image = self.catalog.image();
-        let receiver = self.with_group_for(Some(requester), &entry, |group, now| match &mut group.kind {
-            GroupKind::Consumer(consumer) => Err(consumer.classic_sync(&sync, &image, now)),
-            GroupKind::Share(_) | GroupKind::Streams(_) => Err(Err(ResponseError::UnknownMemberId)),
-            GroupKind::Classic(classic) => Ok(classic.sync(sync, self.memory.room(Some(requester)), now)),
+        let answer = self.with_group_for(Some(requester), &entry, |group, now| match &mut group.kind {
+            GroupKind::Consumer(consumer) => SyncAnswer::Ready(consumer.classic_sync(&sync, &image, now)),
+            GroupKind::Share(_) | GroupKind::Streams(_) => SyncAnswer::Ready(Err(ResponseError::UnknownMemberId)),
+            GroupKind::Classic(classic) => {
+                SyncAnswer::Pending(classic.sync(sync, self.memory.room(Some(requester)), now))
+            }
         });
-        let receiver = match receiver {
-            Ok(receiver) => receiver,
-            Err(response) => return response,
-        };
-        receiver.await.unwrap_or(Err(ResponseError::NotCoordinator))
+
+        match answer {
+            SyncAnswer::Ready(result) => result,
+            SyncAnswer::Pending(receiver) => receiver.await.unwrap_or(Err(ResponseError::NotCoordinator)),
+        }
     }
 
     pub fn heartbeat(&self, requester: &Requester, identity: &MemberIdentity) -> Result<(), ResponseError> {
@@ -124,6 +139,7 @@ impl GroupCoordinator {
             Err(ResponseError::CoordinatorLoadInProgress) => return Ok(()),
             found => found?.ok_or(ResponseError::UnknownMemberId)?,
         };
+
         let now = self.now();
         let mut group = entry.lock();
         match &mut group.kind {
@@ -151,18 +167,21 @@ impl GroupCoordinator {
         let Some(entry) = self.runtime.partitions.find(group)? else {
             return Ok(vec![Err(ResponseError::UnknownMemberId); members.len()]);
         };
+
         if let Some(result) = self.leave_consumer(requester, &entry, members) {
             return result;
         }
+
         self.with_group_for(Some(requester), &entry, |group, now| {
             group.check_alive()?;
             let classic = match &mut group.kind {
                 GroupKind::Classic(classic) => classic,
-                // A consumer group has just moved to that protocol.
+                // This can only be a consumer group if it has moved to that protocol since the check above.
                 GroupKind::Consumer(_) | GroupKind::Share(_) | GroupKind::Streams(_) => {
                     return Ok(vec![Err(ResponseError::UnknownMemberId); members.len()]);
                 }
             };
+
             let results: Vec<_> =
                 members.iter().map(|(member, instance)| classic.leave(member, instance.as_ref(), reason)).collect();
             if results.iter().any(Result::is_ok) {
@@ -186,12 +205,14 @@ impl GroupCoordinator {
         } else {
             self.runtime.partitions.find(&identity.group)?.ok_or(ResponseError::IllegalGeneration)?
         };
+
         let receiver = self.with_group_for(Some(requester), &entry, |group, now| {
             group.check_commit(identity, &offsets, now)?;
             self.place_offsets(&entry, group, now)?;
             if !group.has_room_for(&offsets, self.memory.room(Some(requester))) {
                 return Err(ResponseError::InvalidCommitOffsetSize);
             }
+
             for (_, value) in &mut offsets {
                 value.second_of_first_hour = group.offsets.second_of_first_hour(value.commit_timestamp);
             }
@@ -216,13 +237,23 @@ impl GroupCoordinator {
         let (results, receiver) = self.with_group_for(Some(requester), &entry, |group, now| {
             group.check_offset_delete()?;
             let subscribed = group.subscribed();
-            let is_allowed = |(topic, _): &TopicPartition| !subscribed.contains(topic);
-            let result = |ok| if ok { Ok(()) } else { Err(ResponseError::GroupSubscribedToTopic) };
-            let results: Vec<_> = partitions.iter().map(|partition| result(is_allowed(partition))).collect();
-            let is_stored = |(topic, partition): &TopicPartition| group.offsets.get(topic, *partition).is_some();
-            let deleted: Vec<_> = partitions.into_iter().filter(|p| is_allowed(p) && is_stored(p)).collect();
+
+            let mut results = Vec::with_capacity(partitions.len());
+            let mut deleted = Vec::new();
+            for (topic, partition) in partitions {
+                if subscribed.contains(&topic) {
+                    results.push(Err(ResponseError::GroupSubscribedToTopic));
+                    continue;
+                }
+                results.push(Ok(()));
+                if group.offsets.get(&topic, partition).is_some() {
+                    deleted.push((topic, partition));
+                }
+            }
+
             Ok((results, self.remove_offsets(&entry, group, deleted, now)?))
         })?;
+
         if let Some(receiver) = receiver {
             wait_until_durable(receiver).await?;
         }
@@ -258,6 +289,7 @@ impl GroupCoordinator {
         if let Some(entry) = partition.get(group)? {
             return Ok(entry);
         }
+
         let holder = self.runtime.admit(group, requester)?;
         let now = self.now();
         let entry = partition.get_or_insert(group, || {

@@ -1,5 +1,7 @@
-//! Tells a group that was used once from one that has committed for more than an hour, also after a failover. Only the commits of
-//! the first hour have a mark, so a group from an earlier release or from a mirror counts as one that has lasted.
+//! Tells a group that was used only briefly from one that has committed for more than an hour, even after a failover.
+//!
+//! A commit in a group's first hour is marked with its second in that hour. Later commits have no mark. Neither do
+//! those of earlier releases and of mirrors, so their groups count as long-lived.
 
 use std::num::NonZeroU16;
 
@@ -8,11 +10,15 @@ use super::offsets::GroupOffsets;
 const HOUR_SECONDS: u16 = 3_600;
 
 impl GroupOffsets {
-    /// The mark for a commit at this time.
+    /// Returns the mark for a commit at this time, counted from 1, or `None` if the group's first hour is over.
     pub(super) fn second_of_first_hour(&self, commit_ms: i64) -> Option<NonZeroU16> {
         let Some(earlier) = self.iter().next() else { return Some(NonZeroU16::MIN) };
+
+        // Any earlier commit tells when the hour began: it has its own time and its mark.
         let seconds_since = (commit_ms / 1_000 - earlier.value.commit_timestamp / 1_000).max(0);
-        let second = earlier.value.second_of_first_hour?.checked_add(u16::try_from(seconds_since).ok()?)?;
+        let seconds_since = u16::try_from(seconds_since).ok()?;
+        let earlier_second = earlier.value.second_of_first_hour?;
+        let second = earlier_second.checked_add(seconds_since)?;
         if second.get() <= HOUR_SECONDS { Some(second) } else { None }
     }
 

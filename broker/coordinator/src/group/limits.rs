@@ -7,61 +7,88 @@ pub use lockgate_share_groups::limits::MAX_SHARE_MEMBER_ID_CHARS;
 
 /// Groups in memory. Clients create groups by naming them.
 pub const MAX_GROUPS: usize = 200_000;
+
 /// Protocols (assignors) of one member. Clients send one to five.
 pub const MAX_PROTOCOLS: usize = 64;
+
 /// Names, subscriptions and assignments of a group's members (bytes). They are stored in one record.
 pub const MAX_GROUP_BYTES: usize = 8 << 20;
+
 /// `max.message.bytes` of the offsets topic: a record with [`MAX_GROUP_BYTES`], with room for its framing.
 pub const MAX_BATCH_BYTES: usize = 10 << 20;
+
 /// Size at which a batch is appended if a change has many records (bytes, before framing).
 pub const BATCH_BYTES: usize = 512 << 10;
+
 /// Partitions with a committed offset or a delivery state in one group.
 pub const MAX_OFFSETS_PER_GROUP: usize = 500_000;
+
 /// Committed offsets of one group with their metadata (bytes): [`MAX_OFFSETS_PER_GROUP`], each with short metadata.
 pub const MAX_OFFSET_BYTES_PER_GROUP: usize = 128 << 20;
+
 /// Approximate memory of an offset without its metadata (bytes).
 pub const OFFSET_BYTES: usize = 128;
+
 /// Approximate memory of a share group's partition without its ranges of records (bytes).
 pub const SHARE_STATE_BYTES: usize = 192;
+
 /// Approximate memory of a member without its names, subscriptions and assignment (bytes).
 pub const MEMBER_BYTES: usize = 512;
+
 /// Members and offsets of all groups (bytes): a hundred thousand members with 4 KiB each and some million offsets.
 pub const MAX_BYTES: usize = 1 << 30;
+
 /// Groups, and their bytes, beyond which mirrors add nothing, so that a source cannot use up the room of local groups.
 pub const MAX_GROUPS_FOR_MIRRORS: usize = MAX_GROUPS / 2;
 pub const MAX_BYTES_FOR_MIRRORS: usize = MAX_BYTES / 2;
-/// Series of single groups in the metrics: about 2 MiB of text.
+
+/// The most metric series about individual groups: about 2 MiB of text.
 pub const MAX_GROUP_SERIES: usize = 20_000;
+
 /// Length of a regular expression in a subscription (bytes): enough for thousands of topic names, and quick to compile.
 pub const MAX_REGEX_BYTES: usize = 32 << 10;
+
 /// Memory of a compiled regular expression (bytes). Repetitions can make a short one large.
 pub const MAX_REGEX_PROGRAM_BYTES: usize = 1 << 20;
+
 /// Minimum time between evaluations of a regular expression because of changed topics (milliseconds), as in Kafka.
 pub const MIN_REGEX_REFRESH_INTERVAL_MS: u64 = 10_000;
+
 /// Members plus partitions up to which a group is assigned without delay: that takes some hundred microseconds.
 pub const MAX_IMMEDIATE_ASSIGNMENT: u32 = 500;
-/// Minimum time between assignments of a larger group, for each member and partition: about twenty times the computing
-/// time.
+
+/// Each member and each partition of a larger group adds this to the minimum time between its assignments. It is about
+/// twenty times the computing time.
 pub const ASSIGNMENT_INTERVAL_PER_ITEM: Duration = Duration::from_micros(50);
-/// Upper limit of that time, which is Kafka's default interval.
+
+/// The upper limit of the time between assignments, which is Kafka's default interval.
 pub const MAX_ASSIGNMENT_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Time for which the zones of its partitions must stay the same before a group with racks is assigned again: longer
 /// than a failover, and than the steps of a rolling restart.
 pub const ZONE_SETTLE_TIME: Duration = Duration::from_secs(30);
-/// Time after which it is assigned again although they keep changing.
+
+/// After this time a group with racks is assigned again, even if the zones keep changing.
 pub const MAX_ZONE_SETTLE_TIME: Duration = Duration::from_secs(600);
-/// Pairs of a kind of partition (by subscribers and zone) and a class of members (by subscription and zone) in an
-/// assignment by zones. Its time grows with their square, to some ten milliseconds; a usual group has nine.
+
+/// The most links in an assignment by zones. A link pairs a kind of partition (by subscribers and zone) with a class of
+/// members (by subscription and zone). A usual group has nine. The time grows with their square, to tens of milliseconds.
 pub const MAX_ZONE_LINKS: usize = 2_500;
+
 /// Minimum heartbeat interval of members that wait for their first assignment.
 pub const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Length of a subtopology's id (bytes), which each assignment repeats. Kafka Streams uses numbers.
 pub const MAX_SUBTOPOLOGY_ID_BYTES: usize = 255;
+
 /// Memory of a topic, config, tag or task offset in a streams group, without its text (bytes).
 pub const TOPOLOGY_ITEM_BYTES: usize = 128;
+
 /// Characters of an unknown assignor's name that the error message repeats.
 pub const MAX_ASSIGNOR_NAME_CHARS: usize = 100;
+
 /// Delay until expired members are fenced again after a failed append.
 pub const FENCE_RETRY: Duration = Duration::from_secs(1);
+
 /// Members of one group: `group.max.size`, which Kafka does not limit by default.
 pub const DEFAULT_MAX_SIZE: usize = 10_000;

@@ -40,23 +40,26 @@ pub(super) struct LoadedPartition {
 impl LoadedPartition {
     pub(super) async fn read(log: &dyn StateLog, partition: i32) -> Result<Self, LogError> {
         let mut loaded = Self::default();
-        let apply_all = |loaded: &mut Self, records: Vec<Record>, producer_id: Option<i64>| {
-            for record in records {
-                let offset = record.offset;
-                if let Err(error) = loaded.apply(record, producer_id) {
-                    log_skipped_record(log, partition, offset, &error);
-                }
-            }
-        };
-        let mut visit = |batch: DecodedBatch| match batch {
-            DecodedBatch::Records(records) => apply_all(&mut loaded, records, None),
-            DecodedBatch::Transactional { producer_id, records, .. } => {
-                apply_all(&mut loaded, records, Some(producer_id))
-            }
-            DecodedBatch::Marker { marker, .. } => loaded.end_transaction(&marker),
-        };
-        log.read(partition, &mut visit).await?;
+        log.read(partition, &mut |batch| loaded.apply_batch(log, partition, batch)).await?;
         Ok(loaded)
+    }
+
+    fn apply_batch(&mut self, log: &dyn StateLog, partition: i32, batch: DecodedBatch) {
+        let (records, producer_id) = match batch {
+            DecodedBatch::Records(records) => (records, None),
+            DecodedBatch::Transactional { producer_id, records, .. } => (records, Some(producer_id)),
+            DecodedBatch::Marker { marker, .. } => {
+                self.end_transaction(&marker);
+                return;
+            }
+        };
+
+        for record in records {
+            let offset = record.offset;
+            if let Err(error) = self.apply(record, producer_id) {
+                log_skipped_record(log, partition, offset, &error);
+            }
+        }
     }
 
     /// Applies a record. With a `producer_id`, it is pending until the producer's transaction ends.
@@ -68,6 +71,7 @@ impl LoadedPartition {
         if let Some(producer_id) = producer_id {
             return self.add_pending(producer_id, key, record.value);
         }
+
         if let Some((group, change)) = ConsumerRecord::decode(&key, record.value.as_ref())? {
             apply_modern_record(&mut self.consumer_groups, group, change);
             return Ok(());
@@ -83,7 +87,12 @@ impl LoadedPartition {
             }
             return Ok(());
         }
-        match (OffsetsTopicKey::decode(key)?, record.value) {
+        self.apply_offset_or_classic_group(key, record.value)
+    }
+
+    /// Applies a committed offset or the metadata of a classic group. Without a value, the record is a tombstone.
+    fn apply_offset_or_classic_group(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), RecordError> {
+        match (OffsetsTopicKey::decode(key)?, value) {
             (OffsetsTopicKey::Offset { group, topic, partition }, Some(value)) => {
                 let value = OffsetCommitValue::decode(value)?;
                 self.remove_pending(&group, &(Arc::clone(&topic), partition));
@@ -110,8 +119,8 @@ impl LoadedPartition {
     }
 
     fn add_pending(&mut self, producer_id: i64, key: Bytes, value: Option<Bytes>) -> Result<(), RecordError> {
-        if let (OffsetsTopicKey::Offset { group, topic, partition }, Some(value)) =
-            (OffsetsTopicKey::decode(key)?, value)
+        if let OffsetsTopicKey::Offset { group, topic, partition } = OffsetsTopicKey::decode(key)?
+            && let Some(value) = value
         {
             let value = OffsetCommitValue::decode(value)?;
             let producers = self.pending.entry(group).or_default();
@@ -131,7 +140,8 @@ impl LoadedPartition {
 
     fn end_transaction(&mut self, marker: &EndMarker) {
         for (group, producers) in &mut self.pending {
-            if let Some(offsets) = producers.remove(&marker.producer_id).filter(|_| marker.commit) {
+            let Some(offsets) = producers.remove(&marker.producer_id) else { continue };
+            if marker.commit {
                 self.offsets.entry(Arc::clone(group)).or_default().extend(offsets);
             }
         }
@@ -151,34 +161,41 @@ impl LoadedPartition {
             .drain()
             .map(|(id, value)| (Arc::clone(&id), Group::from_record(id, value, Arc::clone(settings), now)))
             .collect();
+
         for (id, offsets) in self.offsets {
             let group = groups.entry(Arc::clone(&id)).or_insert_with(|| Group::new(id, Arc::clone(settings), now));
             group.offsets.apply(offsets.into_iter().collect());
         }
+
         for (id, consumer) in self.consumer_groups {
             let Some(mut consumer) = consumer.finish_load(settings) else { continue };
             consumer.start_sessions(image, now);
             let group = groups.entry(Arc::clone(&id)).or_insert_with(|| Group::new(id, Arc::clone(settings), now));
             group.become_modern_group(GroupKind::Consumer(Box::new(consumer)));
         }
+
         for (id, streams) in self.streams_groups {
             let Some(mut streams) = streams.finish_load(settings) else { continue };
             streams.start(image, now);
             let group = groups.entry(Arc::clone(&id)).or_insert_with(|| Group::new(id, Arc::clone(settings), now));
             group.become_modern_group(GroupKind::Streams(Box::new(streams)));
         }
+
         for (id, mut share) in self.share_groups.into_iter().filter(|(_, share)| share.exists()) {
             share.start_sessions(settings.share.of(&id, image).session_timeout, now.at);
             let group = groups.entry(Arc::clone(&id)).or_insert_with(|| Group::new(id, Arc::clone(settings), now));
             group.kind = GroupKind::Share(Box::new(share));
         }
+
         for (id, producers) in self.pending {
             for (producer_id, offsets) in producers.into_iter().filter(|(_, offsets)| !offsets.is_empty()) {
-                let create = || Group::new(Arc::clone(&id), Arc::clone(settings), now);
-                let group = groups.entry(Arc::clone(&id)).or_insert_with(create);
+                let group = groups
+                    .entry(Arc::clone(&id))
+                    .or_insert_with(|| Group::new(Arc::clone(&id), Arc::clone(settings), now));
                 group.offsets.pending.add(producer_id, offsets.into_iter().collect(), 0);
             }
         }
+
         groups.into_values().collect()
     }
 }

@@ -18,7 +18,7 @@ pub struct GroupProtocol {
     pub metadata: Bytes,
 }
 
-/// JoinGroup.
+/// A JoinGroup request.
 #[derive(Clone, Debug)]
 pub struct JoinRequest {
     pub group: Arc<str>,
@@ -70,7 +70,7 @@ pub struct JoinError {
 
 pub type JoinResult = Result<JoinResponse, JoinError>;
 
-/// SyncGroup. Only the leader sends assignments.
+/// A SyncGroup request. Only the leader sends assignments.
 #[derive(Clone, Debug)]
 pub struct SyncRequest {
     pub identity: MemberIdentity,
@@ -139,6 +139,11 @@ impl ClassicMember {
     /// A member from the group's record, with a new session.
     pub(super) fn from_record(value: GroupMemberValue, protocol: Option<&Arc<str>>, now: Instant) -> Self {
         let session_timeout = duration_from_ms(value.session_timeout_ms);
+        let protocols = match protocol {
+            Some(name) => vec![GroupProtocol { name: Arc::clone(name), metadata: value.subscription }],
+            None => Vec::new(),
+        };
+
         Self {
             id: value.id,
             instance: value.instance_id,
@@ -146,10 +151,7 @@ impl ClassicMember {
             client_host: value.client_host,
             session_timeout,
             rebalance_timeout: duration_from_ms(value.rebalance_timeout_ms),
-            protocols: protocol
-                .map(|name| GroupProtocol { name: Arc::clone(name), metadata: value.subscription })
-                .into_iter()
-                .collect(),
+            protocols,
             assignment: value.assignment,
             is_new: false,
             joining: None,

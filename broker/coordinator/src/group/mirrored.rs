@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::changes::wait_until_durable;
-use super::coordinator::{GroupCoordinator, GroupEntry, check_group_id};
+use super::coordinator::{GroupCoordinator, check_group_id};
 use super::limits::{MAX_BYTES_FOR_MIRRORS, MAX_GROUPS_FOR_MIRRORS};
 use super::offsets::TopicPartition;
 use super::records::OffsetCommitValue;
@@ -45,6 +45,7 @@ impl GroupCoordinator {
         if is_new && self.runtime.partitions.entry_count() >= MAX_GROUPS_FOR_MIRRORS {
             return Err(ResponseError::InvalidCommitOffsetSize);
         }
+
         let entry = self.find_or_create(id, None)?;
         let (is_copied, receiver) = self.with_group(&entry, |group, now| {
             group.check_alive()?;
@@ -52,21 +53,25 @@ impl GroupCoordinator {
             if matches!(group.kind, GroupKind::Share(_)) || group.has_committed_since(mirror_created_ms) {
                 return Ok((false, None));
             }
+
+            // While changes are in flight, the stored offsets are not the final ones, so all copies are written.
             if !group.has_offsets_in_flight() {
                 offsets.retain(|((topic, partition), value)| group.offsets.get(topic, *partition) != Some(value));
             }
             if offsets.is_empty() {
                 return Ok((true, None));
             }
+
             let (_, growth) = group.offsets.growth(&offsets);
-            if !group.has_room_for(&offsets, self.memory.room(None))
-                || (growth > 0 && self.memory.bytes() + growth > MAX_BYTES_FOR_MIRRORS)
-            {
+            let exceeds_mirror_limit = growth > 0 && self.memory.bytes() + growth > MAX_BYTES_FOR_MIRRORS;
+            if !group.has_room_for(&offsets, self.memory.room(None)) || exceeds_mirror_limit {
                 return Err(ResponseError::InvalidCommitOffsetSize);
             }
+
             let receiver = self.write_offsets(&entry, group, offsets, now)?;
             Ok((true, Some(receiver)))
         })?;
+
         if let Some(receiver) = receiver {
             wait_until_durable(receiver).await?;
         }
@@ -80,32 +85,24 @@ impl GroupCoordinator {
         mirror_created_ms: i64,
         offsets: &[MirroredOffset],
     ) -> Result<bool, ResponseError> {
-        let (Some(entry), image) = (self.runtime.partitions.find(id)?, self.catalog.image()) else { return Ok(false) };
+        let Some(entry) = self.runtime.partitions.find(id)? else { return Ok(false) };
+        let image = self.catalog.image();
         Ok(self.with_group(&entry, |group, _| {
-            let here = |MirroredOffset { topic, partition, .. }: &MirroredOffset| match &group.kind {
-                GroupKind::Share(share) => share.start_offset((*topic, *partition)),
-                _ => Some(group.offsets.get(image.topic_by_id(*topic)?.name.as_str(), *partition)?.offset),
-            };
-            group.has_moved(mirror_created_ms) && offsets.iter().any(|offset| here(offset).unwrap_or(0) < offset.offset)
+            group.has_moved(mirror_created_ms)
+                && offsets.iter().any(|source| group.local_offset(&image, source).unwrap_or(0) < source.offset)
         }))
     }
 
-    /// The groups of this broker that have copied offsets, with the topics of these.
+    /// Returns the groups of this broker that have copied offsets, each with the topics of those offsets.
     pub fn copied_groups(self: &Arc<Self>) -> Vec<(String, BTreeSet<Uuid>)> {
-        let copied = |entry: Arc<GroupEntry>| {
-            let topics: BTreeSet<_> = self.with_group(&entry, |group, _| match &group.kind {
-                GroupKind::Share(share) => {
-                    share.topics().filter_map(|(topic, is_copy)| is_copy.then_some(topic)).collect()
-                }
-                _ => {
-                    let copies =
-                        group.offsets.iter().filter(|stored| stored.value.commit_timestamp == COPIED_TIMESTAMP);
-                    copies.filter_map(|stored| stored.value.topic_id).collect()
-                }
-            });
-            (!topics.is_empty()).then(|| (entry.id.to_string(), topics))
-        };
-        self.runtime.partitions.entries().into_iter().filter_map(copied).collect()
+        let mut groups = Vec::new();
+        for entry in self.runtime.partitions.entries() {
+            let topics = self.with_group(&entry, |group, _| group.copied_topics());
+            if !topics.is_empty() {
+                groups.push((entry.id.to_string(), topics));
+            }
+        }
+        groups
     }
 
     /// Removes a group's offsets of topics that are still mirrored, unless it has moved here.
@@ -118,29 +115,35 @@ impl GroupCoordinator {
         let entry = self.runtime.partitions.find(id)?.ok_or(ResponseError::GroupIdNotFound)?;
         let image = self.catalog.image();
         topics.retain(|id| image.topic_by_id(*id).is_some_and(|topic| topic.active_mirror().is_some()));
+
         let receiver = self.with_group(&entry, |group, now| {
-            let is_removed = |id: Option<Uuid>| id.is_some_and(|id| topics.contains(&id));
-            let removed = group.offsets.partitions_where(|_, value| is_removed(value.topic_id));
+            if group.has_moved(mirror_created_ms) || group.is_dead() {
+                return Err(ResponseError::NonEmptyGroup);
+            }
+
+            let removed =
+                group.offsets.partitions_where(|_, value| value.topic_id.is_some_and(|id| topics.contains(&id)));
             let is_whole = match &group.kind {
                 GroupKind::Share(share) => share.topics().all(|(topic, _)| topics.contains(&topic)),
                 _ => removed.len() == group.offsets.len(),
             };
-            match group.has_moved(mirror_created_ms) || group.is_dead() {
-                true => Err(ResponseError::NonEmptyGroup),
-                false if is_whole && group.is_empty() => self.delete(&entry, group, now).map(Some),
-                false => self.remove_offsets(&entry, group, removed, now),
+            if is_whole && group.is_empty() {
+                self.delete(&entry, group, now).map(Some)
+            } else {
+                self.remove_offsets(&entry, group, removed, now)
             }
         })?;
-        match receiver {
-            Some(receiver) => wait_until_durable(receiver).await,
-            None => {
-                self.delete_share_offsets(None, id, &Vec::from_iter(topics)).await.map(drop).map_err(|error| error.code)
-            }
+        if let Some(receiver) = receiver {
+            return wait_until_durable(receiver).await;
         }
+
+        // There were no committed offsets to remove. A share group has delivery states instead.
+        self.delete_share_offsets(None, id, &Vec::from_iter(topics)).await.map_err(|error| error.code)?;
+        Ok(())
     }
 }
 
-/// Leaves out topics that have become writable while the offsets were on their way.
+/// Converts the source's offsets to commits. Leaves out topics that have become writable while the offsets were on their way.
 fn commit_values(
     image: &CatalogImage,
     offsets: Vec<MirroredOffset>,
@@ -165,6 +168,27 @@ fn commit_values(
 }
 
 impl Group {
+    /// The group's position here, in the partition that an offset of the source is for.
+    fn local_offset(&self, image: &CatalogImage, source: &MirroredOffset) -> Option<i64> {
+        if let GroupKind::Share(share) = &self.kind {
+            return share.start_offset((source.topic, source.partition));
+        }
+        let topic = image.topic_by_id(source.topic)?;
+        self.offsets.get(topic.name.as_str(), source.partition).map(|value| value.offset)
+    }
+
+    fn copied_topics(&self) -> BTreeSet<Uuid> {
+        if let GroupKind::Share(share) = &self.kind {
+            return share.topics().filter(|(_, is_copy)| *is_copy).map(|(topic, _)| topic).collect();
+        }
+        self.offsets
+            .iter()
+            .filter(|stored| stored.value.commit_timestamp == COPIED_TIMESTAMP)
+            .filter_map(|stored| stored.value.topic_id)
+            .collect()
+    }
+
+    /// Whether the group's consumers have used this cluster since the mirror was created.
     fn has_moved(&self, mirror_created_ms: i64) -> bool {
         match &self.kind {
             GroupKind::Share(share) => share.is_used_since(mirror_created_ms),
@@ -175,13 +199,11 @@ impl Group {
     /// Commits in flight and in open transactions count: a copy behind them in the log would replace them.
     fn has_committed_since(&self, since_ms: i64) -> bool {
         let is_own = |value: &OffsetCommitValue| value.commit_timestamp >= since_ms.max(COPIED_TIMESTAMP + 1);
-        let has_own = |change: &GroupChange| match change {
+        let has_own_in_flight = self.in_flight().any(|change| match change {
             GroupChange::OffsetsCommitted(offsets) => offsets.iter().any(|(_, value)| is_own(value)),
             _ => false,
-        };
-        !self.offsets.pending.is_empty()
-            || self.in_flight().any(has_own)
-            || self.offsets.iter().any(|stored| is_own(stored.value))
+        });
+        !self.offsets.pending.is_empty() || has_own_in_flight || self.offsets.iter().any(|stored| is_own(stored.value))
     }
 
     /// Whether an offset that would have expired stays: the retention time begins when its topic becomes writable.
@@ -193,13 +215,16 @@ impl Group {
     ) -> bool {
         let Some(value) = self.offsets.get(name, *partition) else { return false };
         let topic = image.topic(name).filter(|topic| value.topic_id.is_none_or(|id| id == topic.id));
-        match topic.and_then(|topic| topic.mirror.as_ref()).map(|origin| &origin.state) {
-            Some(TopicMirrorState::Ended { at_ms, .. }) => {
+        let Some(origin) = topic.and_then(|topic| topic.mirror.as_ref()) else {
+            // The topic has not reached this broker yet, or was deleted and restored. A copy has no age of its own.
+            return value.commit_timestamp == COPIED_TIMESTAMP;
+        };
+
+        match &origin.state {
+            TopicMirrorState::Ended { at_ms, .. } => {
                 now.wall_ms.saturating_sub(*at_ms) < self.settings.offsets_retention_ms
             }
-            Some(_) => true,
-            // The topic has not reached this broker yet, or was deleted and restored. A copy has no age of its own.
-            None => value.commit_timestamp == COPIED_TIMESTAMP,
+            _ => true,
         }
     }
 }

@@ -17,6 +17,8 @@ use super::restore::is_of_later_catalog;
 use super::state::{CurrentTime, Group, GroupChange, GroupKind, GroupState};
 use super::transactional::PendingTransactionalOffsets;
 
+const MS_PER_MINUTE: u64 = 60_000;
+
 /// Topic and partition index.
 pub type TopicPartition = (Arc<str>, i32);
 
@@ -109,8 +111,10 @@ impl GroupOffsets {
         &self,
         matches: impl Fn(&Arc<str>, &OffsetCommitValue) -> bool,
     ) -> Vec<TopicPartition> {
-        let found = self.iter().filter(|stored| matches(stored.topic, stored.value));
-        found.map(|stored| (Arc::clone(stored.topic), stored.partition)).collect()
+        self.iter()
+            .filter(|stored| matches(stored.topic, stored.value))
+            .map(|stored| (Arc::clone(stored.topic), stored.partition))
+            .collect()
     }
 }
 
@@ -241,8 +245,8 @@ impl Group {
         }
     }
 
-    /// Offsets of deleted topics, and expired ones. Without partitions that have another commit in flight: a tombstone
-    /// behind it would delete it.
+    /// Returns the expired offsets and those of deleted topics. It leaves out partitions with another commit in flight,
+    /// because a tombstone behind that commit would delete it.
     pub(super) fn removable_offsets(&self, image: &CatalogImage, now: CurrentTime) -> Vec<TopicPartition> {
         let mut offsets = self.offsets_of_deleted_topics(image);
         let expired = self.expired_offsets(image, now).into_iter();
@@ -260,20 +264,22 @@ impl Group {
 
     /// Offsets after their retention time, of topics without a subscription.
     pub(super) fn expired_offsets(&self, image: &CatalogImage, now: CurrentTime) -> Vec<TopicPartition> {
-        let reported_ms = image.broker_settings.longest(Retention::Offsets, 0).saturating_mul(60_000);
+        let reported_ms = image.broker_settings.longest(Retention::Offsets, 0).saturating_mul(MS_PER_MINUTE);
         let retention = self.settings.offsets_retention_ms.max(i64::try_from(reported_ms).unwrap_or(i64::MAX));
         // No consumer could commit between a restore point and its restore, so the retention begins again.
-        let restored = image.restored.as_ref().filter(|it| now.wall_ms.saturating_sub(it.at_ms) < retention);
-        let is_expired = |value: &OffsetCommitValue| {
+        let restored =
+            image.restored.as_ref().filter(|restored| now.wall_ms.saturating_sub(restored.at_ms) < retention);
+
+        let expired = self.offsets.partitions_where(|_, value| {
             if restored.is_some_and(|restored| value.commit_timestamp < restored.at_ms) {
                 return false;
             }
             self.retention_since(value).is_some_and(|since_ms| value.is_expired(since_ms, retention, now))
-        };
-        let expired = self.offsets.partitions_where(|_, value| is_expired(value));
+        });
         if expired.is_empty() {
             return expired;
         }
+
         let subscribed = self.subscribed();
         self.without_pending_commits(expired.into_iter().filter(|(topic, _)| !subscribed.contains(topic)).collect())
     }
@@ -296,6 +302,7 @@ impl Group {
         if partitions.is_empty() || (!self.has_in_flight() && self.offsets.pending.is_empty()) {
             return partitions;
         }
+
         let mut committing: HashSet<_> = self.offsets.pending.iter().collect();
         for change in self.in_flight() {
             if let GroupChange::OffsetsCommitted(offsets) = change {
@@ -325,10 +332,11 @@ impl ClassicGroup {
     }
 
     fn check_commit(&mut self, identity: &MemberIdentity, now: CurrentTime) -> Result<(), ResponseError> {
-        // Tools, and consumers that assign partitions themselves.
+        // Tools, and consumers that assign partitions themselves, commit without a generation.
         if self.state == GroupState::Empty && identity.generation < 0 {
             return Ok(());
         }
+
         if identity.generation < 0 && identity.member.is_empty() && identity.instance.is_none() {
             return Err(ResponseError::UnknownMemberId);
         }
@@ -336,6 +344,7 @@ impl ClassicGroup {
         if self.state == GroupState::CompletingRebalance {
             return Err(ResponseError::RebalanceInProgress);
         }
+
         if let Some(member) = self.members.get_mut(&identity.member) {
             member.restart_session(now.at);
         }
@@ -347,6 +356,7 @@ impl ClassicGroup {
         if !self.has_consumer_protocol_type() {
             return SubscribedTopics::Topics(topics);
         }
+
         for member in self.members.values() {
             let protocol = member.protocols.iter().find(|protocol| Some(&protocol.name) == self.protocol.as_ref());
             let protocol = protocol.or(member.protocols.first());
@@ -359,8 +369,11 @@ impl ClassicGroup {
     }
 
     fn retention_since(&self, value: &OffsetCommitValue) -> Option<i64> {
+        if self.protocol_type.is_none() {
+            return Some(value.commit_timestamp);
+        }
+
         match self.state {
-            _ if self.protocol_type.is_none() => Some(value.commit_timestamp),
             // Records of Kafka before 2.1 do not have the time.
             GroupState::Empty if self.state_since_ms < 0 => Some(value.commit_timestamp),
             GroupState::Empty => Some(self.state_since_ms),

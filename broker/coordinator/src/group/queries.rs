@@ -81,18 +81,23 @@ impl GroupCoordinator {
         read: impl FnOnce(&GroupOffsets) -> R,
     ) -> Result<R, ResponseError> {
         let partition = self.runtime.partitions.partition_for(group)?;
-        let commits = partition.get(group)?.map(|entry| {
-            let mut group = entry.lock();
-            self.place_offsets(&entry, &mut group, self.now())?;
-            Ok::<_, ResponseError>(group.has_offsets_in_flight().then(|| DurabilityWait::new(&group)))
-        });
-        if let Some(commits) = commits.transpose()?.flatten() {
+        if let Some(entry) = partition.get(group)?
+            && let Some(commits) = self.commits_in_flight(entry)?
+        {
             commits.wait().await?;
         }
+
         match partition.get(group)? {
             Some(entry) => Ok(read(&entry.lock().offsets)),
             None => Ok(read(&GroupOffsets::default())),
         }
+    }
+
+    /// Prepares a group's offsets for a read. Returns what the read has to wait for, if changes of them are in flight.
+    fn commits_in_flight(self: &Arc<Self>, entry: Arc<GroupEntry>) -> Result<Option<DurabilityWait>, ResponseError> {
+        let mut group = entry.lock();
+        self.place_offsets(&entry, &mut group, self.now())?;
+        if group.has_offsets_in_flight() { Ok(Some(DurabilityWait::new(&group))) } else { Ok(None) }
     }
 
     pub fn describe(&self, group: &str) -> Result<GroupDescription, ResponseError> {
@@ -105,16 +110,24 @@ impl GroupCoordinator {
                 return Err(ResponseError::GroupIdNotFound);
             }
         };
-        let protocol = group.protocol.clone().filter(|_| group.state == GroupState::Stable).unwrap_or_default();
-        let members = group.members.values().map(|member| MemberDescription {
-            id: Arc::clone(&member.id),
-            instance: member.instance.clone(),
-            client_id: Arc::clone(&member.client_id),
-            client_host: Arc::clone(&member.client_host),
-            metadata: member.metadata(&protocol),
-            assignment: member.assignment.clone(),
-        });
-        let members = members.collect();
+
+        let protocol = match &group.protocol {
+            Some(protocol) if group.state == GroupState::Stable => Arc::clone(protocol),
+            _ => Arc::default(),
+        };
+        let members = group
+            .members
+            .values()
+            .map(|member| MemberDescription {
+                id: Arc::clone(&member.id),
+                instance: member.instance.clone(),
+                client_id: Arc::clone(&member.client_id),
+                client_host: Arc::clone(&member.client_host),
+                metadata: member.metadata(&protocol),
+                assignment: member.assignment.clone(),
+            })
+            .collect();
+
         Ok(GroupDescription {
             state: group.state,
             protocol_type: group.protocol_type.clone().unwrap_or_default(),
@@ -125,16 +138,6 @@ impl GroupCoordinator {
 
     /// Returns all loaded groups, and an error if some are not loaded.
     pub fn list(&self) -> (Vec<GroupListing>, Option<ResponseError>) {
-        let listing = |entry: Arc<GroupEntry>| {
-            let group = entry.lock();
-            let (kind, protocol_type) = match &group.kind {
-                GroupKind::Consumer(_) => (GroupType::Consumer, super::CONSUMER_PROTOCOL_TYPE.into()),
-                GroupKind::Share(_) => (GroupType::Share, GroupType::Share.name().into()),
-                GroupKind::Streams(_) => (GroupType::Streams, GroupType::Streams.name().into()),
-                GroupKind::Classic(classic) => (GroupType::Classic, classic.protocol_type.clone().unwrap_or_default()),
-            };
-            GroupListing { group: Arc::clone(&group.id), protocol_type, state: group.state(), kind }
-        };
         // The error is read first, because the list also has the groups that are loaded in the meantime.
         let error = self.runtime.partitions.listing_error();
         let mut groups: Vec<_> = self.runtime.partitions.entries().into_iter().map(listing).collect();
@@ -157,4 +160,15 @@ impl GroupCoordinator {
     pub fn memory_bytes(&self) -> usize {
         self.memory.bytes()
     }
+}
+
+fn listing(entry: Arc<GroupEntry>) -> GroupListing {
+    let group = entry.lock();
+    let (kind, protocol_type) = match &group.kind {
+        GroupKind::Consumer(_) => (GroupType::Consumer, super::CONSUMER_PROTOCOL_TYPE.into()),
+        GroupKind::Share(_) => (GroupType::Share, GroupType::Share.name().into()),
+        GroupKind::Streams(_) => (GroupType::Streams, GroupType::Streams.name().into()),
+        GroupKind::Classic(classic) => (GroupType::Classic, classic.protocol_type.clone().unwrap_or_default()),
+    };
+    GroupListing { group: Arc::clone(&group.id), protocol_type, state: group.state(), kind }
 }

@@ -18,7 +18,7 @@ const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(300);
 type JoinSender = oneshot::Sender<JoinResult>;
 
 impl ClassicGroup {
-    /// JoinGroup. The response is sent when the next generation begins, or at once.
+    /// Handles a JoinGroup. The response is sent when the next generation begins, or at once.
     pub(super) fn join(
         &mut self,
         join: JoinRequest,
@@ -30,11 +30,13 @@ impl ClassicGroup {
             refuse(reply, code, &join.member);
             return receiver;
         }
+
         if !join.member.is_empty() {
             self.join_existing(join, reply, now);
-        } else if let Some(old) = join.instance.as_ref().and_then(|instance| self.static_members.get(instance)).cloned()
+        } else if let Some(instance) = &join.instance
+            && let Some(old) = self.static_members.get(instance)
         {
-            self.join_replacing_static(old, join, reply, now);
+            self.join_replacing_static(Arc::clone(old), join, reply, now);
         } else {
             let id = new_member_id(&join);
             if join.instance.is_none() && join.require_known_member_id {
@@ -44,6 +46,7 @@ impl ClassicGroup {
                 self.join_new(id, join, reply, now);
             }
         }
+
         self.complete_if_all_joined(now);
         receiver
     }
@@ -61,22 +64,32 @@ impl ClassicGroup {
             }
             _ => member.is_some() || self.members.len() < max,
         };
-        let instance = join.instance.as_ref().map_or(0, |instance| instance.len());
-        let names = join.client_id.len() + join.client_host.len() + instance;
-        let requested = names + protocol_bytes(&join.protocols);
-        let others = self.bytes() - member.map_or(0, ClassicMember::bytes);
-        let growth = member.map_or(MEMBER_BYTES + requested, |member| requested.saturating_sub(member.bytes()));
-        let fits = others + requested <= MAX_GROUP_BYTES && room.fits(growth);
+
+        let fits = self.has_memory_for(join, room);
         let ids_pending = if join.member.is_empty() { self.pending_join.len() } else { 0 };
         if !has_room || ids_pending >= max || !fits {
             self.remove(&join.member);
             self.pending_join.remove(&join.member);
             return Err(ResponseError::GroupMaxSizeReached);
         }
+
         if !self.supports_any(&join.protocol_type, join.protocols.iter().map(|protocol| &protocol.name)) {
             return Err(ResponseError::InconsistentGroupProtocol);
         }
         Ok(())
+    }
+
+    /// Whether the member's names and protocols fit into the group's record, and into the memory of all groups.
+    fn has_memory_for(&self, join: &JoinRequest, room: MemoryRoom<'_>) -> bool {
+        let instance = join.instance.as_ref().map_or(0, |instance| instance.len());
+        let names = join.client_id.len() + join.client_host.len() + instance;
+        let requested = names + protocol_bytes(&join.protocols);
+
+        let (others, growth) = match self.members.get(&join.member) {
+            Some(member) => (self.bytes() - member.bytes(), requested.saturating_sub(member.bytes())),
+            None => (self.bytes(), MEMBER_BYTES + requested),
+        };
+        others + requested <= MAX_GROUP_BYTES && room.fits(growth)
     }
 
     fn join_existing(&mut self, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
@@ -87,9 +100,11 @@ impl ClassicGroup {
             }
             return self.join_new(id, join, reply, now);
         }
+
         if let Err(code) = self.check_member(&id, join.instance.as_ref()) {
             return refuse(reply, code, &id);
         }
+
         let unchanged = self.members.get(&id).is_some_and(|member| member.protocols == join.protocols);
         match self.state {
             GroupState::PreparingRebalance => self.rejoin(join, reply, now),
@@ -115,11 +130,13 @@ impl ClassicGroup {
         if self.is_in_initial_delay() {
             self.new_member_added = true;
         }
+
         let protocol_type = Arc::clone(&join.protocol_type);
         let reason = join.reason.clone();
         let mut member = ClassicMember::new(id.clone(), join, reply);
         member.deadline = Some(now.at + NEW_MEMBER_JOIN_TIMEOUT);
         self.add(member, protocol_type);
+
         self.note_cause(&id, "joined", &reason);
         self.rebalance(now);
     }
@@ -143,16 +160,20 @@ impl ClassicGroup {
         let Some(member) = self.members.get_mut(&id) else { return };
         member.update(join, None);
         member.restart_session(now.at);
+
+        // A stable group needs no rebalance if its protocol stays the same.
         if self.state == GroupState::Stable && self.select_protocol() == self.protocol {
-            let mut response = self.join_response(&id, may_skip && self.is_leader(&id));
-            response.skip_assignment = may_skip && self.is_leader(&id);
+            let skips_assignment = may_skip && self.is_leader(&id);
+            let mut response = self.join_response(&id, skips_assignment);
+            response.skip_assignment = skips_assignment;
             // An older client would send new assignments as the leader, so it gets the previous leader's id.
-            if let (false, Some(leader)) = (may_skip, old_leader) {
+            if !may_skip && let Some(leader) = old_leader {
                 response.leader = leader;
             }
             self.metadata_writes.push(MetadataWrite::StaticMemberReplaced { reply, response });
             return;
         }
+
         if let Some(member) = self.members.get_mut(&id) {
             member.joining = Some(reply);
         }
@@ -167,6 +188,7 @@ impl ClassicGroup {
         member.refuse(ResponseError::FencedInstanceId, Arc::clone(old));
         member.id = Arc::clone(new);
         self.members.shift_insert(index, Arc::clone(new), member);
+
         if self.is_leader(old) {
             self.leader = Some(Arc::clone(new));
         }
@@ -198,6 +220,7 @@ impl ClassicGroup {
             self.answer_pending_syncs(Err(ResponseError::RebalanceInProgress), now);
         }
         self.sync_deadline = None;
+
         let was_empty = self.state == GroupState::Empty;
         self.transition(GroupState::PreparingRebalance, now);
         if was_empty {
@@ -246,18 +269,21 @@ impl ClassicGroup {
             self.join_timer = Some(JoinTimer::Rebalance { at: now.at + self.rebalance_timeout() });
             return;
         }
+
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.pending_sync.clear();
         self.protocol = self.select_protocol();
         let generation = self.generation;
         let members = self.members.len();
         tracing::info!(group = %self.id, generation, members, "group generation started");
+
         if self.members.is_empty() {
             self.leader = None;
             self.transition(GroupState::Empty, now);
             self.metadata_writes.push(MetadataWrite::EmptyGroup);
             return;
         }
+
         self.transition(GroupState::CompletingRebalance, now);
         self.answer_pending_joins(now);
         self.sync_deadline = Some(now.at + self.rebalance_timeout());
@@ -265,8 +291,12 @@ impl ClassicGroup {
 
     /// Removes dynamic members that have not joined again.
     fn remove_unjoined_members(&mut self) {
-        let is_removable = |member: &&ClassicMember| member.joining.is_none() && member.instance.is_none();
-        let removed: Vec<_> = self.members.values().filter(is_removable).map(|member| Arc::clone(&member.id)).collect();
+        let removed: Vec<_> = self
+            .members
+            .values()
+            .filter(|member| member.joining.is_none() && member.instance.is_none())
+            .map(|member| Arc::clone(&member.id))
+            .collect();
         for id in removed {
             self.note_cause(&id, "was removed", "no JoinGroup in time");
             self.remove(&id);
@@ -275,16 +305,16 @@ impl ClassicGroup {
 
     /// Replaces a leader that has not joined again. Returns false if no member has.
     fn elect_joined_leader(&mut self) -> bool {
-        let has_joined = |id: &Arc<str>| self.members.get(id).is_some_and(|member| member.joining.is_some());
-        if self.leader.as_ref().is_some_and(has_joined) {
+        if let Some(id) = &self.leader
+            && let Some(leader) = self.members.get(id)
+            && leader.joining.is_some()
+        {
             return true;
         }
-        let first = self.members.values().find(|member| member.joining.is_some()).map(|member| Arc::clone(&member.id));
-        let elected = first.is_some();
-        if elected {
-            self.leader = first;
-        }
-        elected
+
+        let Some(first) = self.members.values().find(|member| member.joining.is_some()) else { return false };
+        self.leader = Some(Arc::clone(&first.id));
+        true
     }
 
     fn answer_pending_joins(&mut self, now: CurrentTime) {

@@ -37,12 +37,12 @@ pub(super) enum OffsetsTopicKey {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetCommitValue {
     pub offset: i64,
-    /// -1 if the client did not send it.
+    /// The leader epoch is -1 if the client did not send one.
     pub leader_epoch: i32,
     pub metadata: Arc<str>,
-    /// Milliseconds since 1970.
+    /// When the offset was committed (ms since 1970).
     pub commit_timestamp: i64,
-    /// Milliseconds since 1970. Only if an old client has requested its own retention time.
+    /// When the offset expires (ms since 1970), if an old client has requested its own retention time.
     pub expire_timestamp: Option<i64>,
     /// For a commit within an hour of the group's first one: the second of that hour, from 1. The coordinator sets it.
     pub second_of_first_hour: Option<NonZeroU16>,
@@ -85,7 +85,7 @@ const GROUP_VALUE: i16 = 3;
 /// Latest and first flexible version of both values.
 const LATEST: i16 = 4;
 const TOPIC_ID_TAG: u32 = 0;
-/// Far from Kafka's tags. Kafka's tools and earlier releases skip it.
+/// Lockgate's own tag, with a number far from Kafka's. Kafka's tools and earlier releases skip it.
 const FIRST_HOUR_TAG: u32 = 10_000;
 
 impl OffsetsTopicKey {
@@ -131,6 +131,7 @@ impl OffsetCommitValue {
             (None, Some(_)) => OFFSET_VALUE_WITH_TOPIC,
             (None, None) => OFFSET_VALUE,
         };
+
         let mut value = RecordWriter::with_version(version, version >= LATEST);
         value.put_i64(self.offset);
         if version >= 3 {
@@ -138,6 +139,7 @@ impl OffsetCommitValue {
         }
         value.put_string(&self.metadata);
         value.put_i64(self.commit_timestamp);
+
         match (self.expire_timestamp, self.topic_id) {
             (Some(expire), _) => value.put_i64(expire),
             (None, Some(topic)) => {
@@ -159,19 +161,29 @@ impl OffsetCommitValue {
             leader_epoch: if version >= 3 { reader.read_i32()? } else { -1 },
             metadata: reader.read_string()?,
             commit_timestamp: reader.read_i64()?,
-            expire_timestamp: if version == 1 { Some(reader.read_i64()?).filter(|expire| *expire >= 0) } else { None },
+            expire_timestamp: None,
             second_of_first_hour: None,
             topic_id: None,
         };
+        if version == OFFSET_VALUE_WITH_EXPIRY {
+            let expire = reader.read_i64()?;
+            if expire >= 0 {
+                value.expire_timestamp = Some(expire);
+            }
+        }
+
         reader.read_tagged_fields(|tag, field| {
             if tag == TOPIC_ID_TAG {
                 let id = Uuid::from_slice(&field).map_err(|_| RecordError::InvalidLength(field.len() as i64))?;
-                value.topic_id = Some(id).filter(|id| !id.is_nil());
-            } else if let (FIRST_HOUR_TAG, Some(bytes)) = (tag, field.first_chunk()) {
+                value.topic_id = if id.is_nil() { None } else { Some(id) };
+            } else if tag == FIRST_HOUR_TAG
+                && let Some(bytes) = field.first_chunk()
+            {
                 value.second_of_first_hour = NonZeroU16::new(u16::from_be_bytes(*bytes));
             }
             Ok(())
         })?;
+
         reader.finish()?;
         Ok(value)
     }
@@ -185,6 +197,7 @@ impl GroupMetadataValue {
         value.put_nullable_string(self.protocol.as_deref());
         value.put_nullable_string(self.leader.as_deref());
         value.put_i64(self.state_timestamp);
+
         value.put_array_len(self.members.len());
         for member in &self.members {
             value.put_string(&member.id);
@@ -223,6 +236,7 @@ impl GroupMemberValue {
         let client_host = reader.read_string()?;
         let rebalance_timeout_ms = if version >= 1 { Some(reader.read_i32()?) } else { None };
         let session_timeout_ms = reader.read_i32()?;
+
         let member = Self {
             id,
             instance_id,
@@ -241,7 +255,7 @@ impl GroupMemberValue {
 /// The topics of a consumer's subscription (`ConsumerProtocolSubscription`), or `None` if the bytes are something else.
 pub(super) fn subscribed_topics(subscription: &Bytes) -> Option<Vec<Arc<str>>> {
     let mut reader = RecordReader::new(subscription.clone(), false);
-    reader.read_i16().ok()?;
+    let _version = reader.read_i16().ok()?;
     reader.read_array(RecordReader::read_string).ok()
 }
 

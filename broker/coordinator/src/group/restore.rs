@@ -19,7 +19,9 @@ use super::state::{CurrentTime, Group, GroupChange};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {
+    /// Moves an offset from a topic's name to the alias of its id.
     Park,
+    /// Moves an offset from the alias to the topic's current name.
     Unpark,
 }
 
@@ -32,12 +34,17 @@ struct OffsetMoves {
 /// What an offset that is stored under `topic` needs next, and its name afterwards.
 fn next_step(image: &CatalogImage, topic: &str, value: &OffsetCommitValue) -> Option<(Step, Arc<str>)> {
     let id = value.topic_id?;
-    match (image.topic_names.get(&id), parse_id_alias(topic).is_some()) {
-        (Some(name), true) => Some((Step::Unpark, name.as_str().into())),
-        (Some(name), false) => (name.as_str() != topic).then(|| (Step::Park, id_alias(id))),
-        (None, false) => image.retained.contains_key(&id).then(|| (Step::Park, id_alias(id))),
-        (None, true) => None,
+    let current_name = image.topic_names.get(&id);
+    let is_parked = parse_id_alias(topic).is_some();
+    if is_parked {
+        return current_name.map(|name| (Step::Unpark, name.as_str().into()));
     }
+
+    let needs_parking = match current_name {
+        Some(name) => name.as_str() != topic,
+        None => image.retained.contains_key(&id),
+    };
+    if needs_parking { Some((Step::Park, id_alias(id))) } else { None }
 }
 
 impl Group {
@@ -52,7 +59,7 @@ impl Group {
         self.offsets.iter().any(|stored| is_misplaced(stored.topic, stored.value))
             || self.in_flight().any(|change| match change {
                 GroupChange::OffsetsCommitted(offsets) => {
-                    offsets.iter().any(|(key, value)| is_misplaced(&key.0, value))
+                    offsets.iter().any(|((topic, _), value)| is_misplaced(topic, value))
                 }
                 _ => false,
             })
@@ -82,7 +89,11 @@ impl Group {
         let latest = self.latest_offsets();
         let mut moves = OffsetMoves::default();
         for (source @ (topic, partition), &value) in &latest {
-            let Some((_, name)) = next_step(image, topic, value).filter(|(next, _)| *next == step) else { continue };
+            let Some((next, name)) = next_step(image, topic, value) else { continue };
+            if next != step {
+                continue;
+            }
+
             let target = (name, *partition);
             let is_newer = match moves.copies.get(&target).or_else(|| latest.get(&target).copied()) {
                 // If two commits have the same millisecond, the parked one is the earlier.
@@ -97,6 +108,7 @@ impl Group {
                 // A record with an expiry time has no room for the topic's id.
                 moves.copies.insert(target, OffsetCommitValue { expire_timestamp: None, ..value.clone() });
             }
+
             // A tombstone would also delete the offset of an open transaction.
             if !self.offsets.is_unstable(topic, *partition) {
                 moves.removed.push(source.clone());
@@ -106,10 +118,10 @@ impl Group {
     }
 }
 
-/// In a cluster, this broker may receive a topic later than its offsets.
+/// Whether the offset's topic has not reached this broker yet. In a cluster, a topic may arrive later than its offsets.
 pub(super) fn is_of_later_catalog(image: &CatalogImage, value: &OffsetCommitValue) -> bool {
-    let is_unknown = |id| image.stored_topic(id).is_none() && !image.deleted_topics.contains(&id);
-    image.data_shards > 0 && value.topic_id.is_some_and(is_unknown)
+    let Some(id) = value.topic_id else { return false };
+    image.data_shards > 0 && image.stored_topic(id).is_none() && !image.deleted_topics.contains(&id)
 }
 
 impl GroupCoordinator {
@@ -125,15 +137,18 @@ impl GroupCoordinator {
         if !image.has_format(Feature::Mirrors) || group.offsets_placed_at == Some(image.version) || group.is_dead() {
             return Ok(());
         }
+
         if group.has_misplaced_offsets(&image) {
             for step in [Step::Park, Step::Unpark] {
                 let moves = group.plan_moves(&image, step);
                 self.write_moves(entry, group, moves, now)?;
             }
         }
+
         // A transaction may still commit offsets under the former name.
-        let is_final = group.offsets.pending.entries().all(|(key, value)| next_step(&image, &key.0, value).is_none());
-        group.offsets_placed_at = is_final.then_some(image.version);
+        let is_final =
+            group.offsets.pending.entries().all(|((topic, _), value)| next_step(&image, topic, value).is_none());
+        group.offsets_placed_at = if is_final { Some(image.version) } else { None };
         Ok(())
     }
 

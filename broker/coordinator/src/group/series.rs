@@ -14,9 +14,10 @@ use super::coordinator::{GroupCoordinator, GroupEntry};
 use super::offsets::StoredOffset;
 use super::state::{Group, GroupKind, GroupState};
 
-/// Series of a group without those of its offsets: state and members. That of its rebalances is not counted.
+/// Each group has two series besides those of its offsets: its state and its members. Its rebalances do not count.
 const SERIES_PER_GROUP: usize = 2;
-/// Beyond their limit, groups have a series for each topic instead of each partition, up to this multiple of the limit.
+/// Groups beyond the limit of series get one for each topic instead of each partition. These sums have their own limit,
+/// which is this multiple of the first one.
 const SUMS_PER_SERIES: usize = 5;
 
 /// A group with its own series.
@@ -74,18 +75,17 @@ impl CommittedOffset {
 }
 
 impl GroupCoordinator {
-    /// Returns groups with at most `max_series` series, further ones with sums, and the number of omitted series. Groups with
-    /// members come first, then the order of names, so that each scrape has the same groups. Series of one group are never split.
+    /// Returns the groups for the metrics, and the number of omitted series. Groups get all their series while `max_series`
+    /// lasts, and only sums after that. Their order is fixed, so that each scrape has the same groups.
     pub fn series(&self, image: &CatalogImage, max_series: usize) -> (Vec<GroupSeries>, usize) {
-        let mut entries: Vec<_> = self.runtime.partitions.entries().into_iter().filter_map(with_rank).collect();
-        entries.sort_unstable_by(|(rank, a), (other_rank, b)| (rank, &a.id).cmp(&(other_rank, &b.id)));
         let mut groups = Vec::new();
         let mut left = max_series;
-        // These have a limit of their own, so that they displace no group.
+        // Partitions without a commit have a limit of their own, so that they displace no group.
         let mut uncommitted_left = max_series;
         let mut sums_left = max_series.saturating_mul(SUMS_PER_SERIES);
         let mut omitted = 0;
-        for (_, entry) in entries {
+
+        for entry in self.groups_in_series_order() {
             let mut group = group_series(&entry.lock(), image);
             let series = SERIES_PER_GROUP + group.offsets.len();
             let sums = SERIES_PER_GROUP + group.offsets.chunk_by(|a, b| a.topic == b.topic).count();
@@ -106,23 +106,34 @@ impl GroupCoordinator {
         }
         (groups, omitted)
     }
-}
 
-/// A group after its rank, which is true for groups without members.
-fn with_rank(entry: Arc<GroupEntry>) -> Option<(bool, Arc<GroupEntry>)> {
-    let rank = {
-        let group = entry.lock();
-        (!group.is_dead()).then(|| group.member_count() == 0)
-    };
-    rank.map(|is_empty| (is_empty, entry))
+    /// Returns the live groups: first those with members and then the empty ones, each in the order of their names.
+    fn groups_in_series_order(&self) -> Vec<Arc<GroupEntry>> {
+        let mut with_members = Vec::new();
+        let mut empty = Vec::new();
+        for entry in self.runtime.partitions.entries() {
+            let group = entry.lock();
+            if group.is_dead() {
+                continue;
+            }
+            let has_members = group.member_count() > 0;
+            drop(group);
+
+            if has_members {
+                with_members.push(entry);
+            } else {
+                empty.push(entry);
+            }
+        }
+
+        with_members.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+        empty.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+        with_members.extend(empty);
+        with_members
+    }
 }
 
 fn group_series(group: &Group, image: &CatalogImage) -> GroupSeries {
-    let current = group.offsets.iter().filter(|stored| stored.value.is_current(image, stored.topic));
-    let offsets = current.filter_map(|StoredOffset { topic, partition, value }| {
-        let topic_id = image.topic(topic)?.id;
-        Some(CommittedOffset { topic: Arc::clone(topic), topic_id, partition, offset: value.offset, snapshot: None })
-    });
     let owners = owners(group, image);
     GroupSeries {
         group: Arc::clone(&group.id),
@@ -139,10 +150,28 @@ fn group_series(group: &Group, image: &CatalogImage) -> GroupSeries {
         has_only_sums: false,
         is_short_lived: group.offsets.are_all_of_first_hour(),
         offsets: match &group.kind {
-            GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) => offsets.collect(),
+            GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) => committed(group, image),
             GroupKind::Share(share) => share.committed_offsets(image),
         },
     }
+}
+
+fn committed(group: &Group, image: &CatalogImage) -> Vec<CommittedOffset> {
+    let mut found = Vec::new();
+    for StoredOffset { topic: name, partition, value } in group.offsets.iter() {
+        if value.is_current(image, name)
+            && let Some(topic) = image.topic(name)
+        {
+            found.push(CommittedOffset {
+                topic: Arc::clone(name),
+                topic_id: topic.id,
+                partition,
+                offset: value.offset,
+                snapshot: None,
+            });
+        }
+    }
+    found
 }
 
 fn uncommitted(

@@ -14,7 +14,7 @@ use super::memory::MemoryRoom;
 use super::state::{CurrentTime, GroupState};
 
 impl ClassicGroup {
-    /// SyncGroup. The response is sent when the leader's assignments are durable, or at once.
+    /// Handles a SyncGroup. The response is sent when the leader's assignments are durable, or at once.
     pub(super) fn sync(
         &mut self,
         sync: SyncRequest,
@@ -27,6 +27,7 @@ impl ClassicGroup {
             let _ = reply.send(Err(code));
             return receiver;
         }
+
         let id = sync.identity.member;
         self.pending_sync.remove(&id);
         let response = self.sync_response(&id);
@@ -36,6 +37,7 @@ impl ClassicGroup {
             let _ = reply.send(Ok(response));
             return receiver;
         }
+
         member.syncing = Some(reply);
         if self.is_leader(&id) {
             self.accept_assignments(id, sync.assignments, room, now);
@@ -49,11 +51,13 @@ impl ClassicGroup {
             return Err(ResponseError::CoordinatorNotAvailable);
         }
         self.check_identity(identity)?;
+
         let differs =
             |requested: &Option<Arc<str>>, actual: &Option<Arc<str>>| requested.is_some() && requested != actual;
         if differs(&sync.protocol_type, &self.protocol_type) || differs(&sync.protocol, &self.protocol) {
             return Err(ResponseError::InconsistentGroupProtocol);
         }
+
         match self.state {
             GroupState::Empty => Err(ResponseError::UnknownMemberId),
             GroupState::PreparingRebalance => Err(ResponseError::RebalanceInProgress),
@@ -83,6 +87,7 @@ impl ClassicGroup {
                 *current = assignment;
             }
         }
+
         let before: usize = self.members.values().map(|member| member.assignment.len()).sum();
         let after: usize = assignments.values().map(Bytes::len).sum();
         let fits = self.bytes() - before + after <= MAX_GROUP_BYTES;
@@ -90,6 +95,7 @@ impl ClassicGroup {
             let error = Err(ResponseError::UnknownServerError);
             return self.finish_assignment(self.generation, &leader, assignments, error, now);
         }
+
         self.metadata_writes.push(MetadataWrite::Assignment { generation: self.generation, leader, assignments });
     }
 
@@ -105,6 +111,7 @@ impl ClassicGroup {
         if self.state != GroupState::CompletingRebalance || self.generation != generation {
             return;
         }
+
         match result {
             Ok(()) => {
                 for member in self.members.values_mut() {
@@ -148,6 +155,7 @@ impl ClassicGroup {
         if self.state == GroupState::Empty {
             return Err(ResponseError::UnknownMemberId);
         }
+
         if let Some(member) = self.members.get_mut(&identity.member) {
             member.restart_session(now.at);
         }
@@ -165,6 +173,7 @@ impl ClassicGroup {
         if self.state == GroupState::Dead {
             return Err(ResponseError::CoordinatorNotAvailable);
         }
+
         let id = if member.is_empty() {
             let current = instance.and_then(|instance| self.static_members.get(instance));
             Arc::clone(current.ok_or(ResponseError::UnknownMemberId)?)
@@ -174,6 +183,7 @@ impl ClassicGroup {
             self.check_member(member, instance)?;
             Arc::from(member)
         };
+
         self.note_cause(&id, "left", reason);
         if let Some(mut member) = self.remove(&id) {
             member.refuse(ResponseError::UnknownMemberId, Arc::default());
@@ -197,11 +207,18 @@ impl ClassicGroup {
         if self.pending_join.len() < pending {
             self.complete_if_all_joined(now);
         }
+
         let is_due = |deadline: Option<tokio::time::Instant>| deadline.is_some_and(|deadline| deadline <= now.at);
-        let due = self.members.values().filter(|member| is_due(member.deadline));
-        for id in due.map(|member| Arc::clone(&member.id)).collect::<Vec<_>>() {
+        let due: Vec<_> = self
+            .members
+            .values()
+            .filter(|member| is_due(member.deadline))
+            .map(|member| Arc::clone(&member.id))
+            .collect();
+        for id in due {
             self.check_session(&id, now);
         }
+
         self.check_join_timer(now);
         if is_due(self.sync_deadline) {
             self.remove_unsynced_members(now);
@@ -219,6 +236,7 @@ impl ClassicGroup {
             member.deadline = None;
             return;
         }
+
         tracing::info!(group = %self.id, member = ?id, "group member session expired");
         self.note_cause(id, "was removed", "session timeout");
         self.remove_and_rebalance(id, now);
@@ -230,6 +248,7 @@ impl ClassicGroup {
         if !matches!(self.state, GroupState::CompletingRebalance | GroupState::Stable) || self.pending_sync.is_empty() {
             return;
         }
+
         for id in std::mem::take(&mut self.pending_sync) {
             self.note_cause(&id, "was removed", "no SyncGroup in time");
             if let Some(mut member) = self.remove(&id) {

@@ -112,7 +112,7 @@ pub struct Group {
     pub(super) id: Arc<str>,
     pub(super) settings: Arc<GroupCoordinatorSettings>,
     pub(super) kind: GroupKind,
-    /// Deleted or unloaded. A classic group is then in [`GroupState::Dead`], too.
+    /// Whether the group is deleted or unloaded. A classic group is then in [`GroupState::Dead`], too.
     is_dead: bool,
     pub(super) offsets: GroupOffsets,
     /// The version of the catalog by which all offsets are under the right name: see [`super::restore`].
@@ -124,7 +124,7 @@ pub struct Group {
     durable: watch::Sender<u64>,
     /// When the group's timer is due. Set by the coordinator.
     pub(super) timer_at: Option<Instant>,
-    /// Set by the coordinator.
+    /// The group's part of the memory of all groups. Set by the coordinator.
     pub(super) memory_share: Option<GroupMemoryShare>,
     /// The principal that has created it.
     pub(super) holder: Option<EntryHolder>,
@@ -197,6 +197,7 @@ impl Group {
                 self.become_empty_classic_group(now)
             }
         }
+
         self.in_flight.clear();
         self.durable = watch::Sender::new(0);
         self.mark_dead(now);
@@ -221,7 +222,14 @@ impl Group {
                 GroupChange::GroupDeleted => self.close(ResponseError::CoordinatorNotAvailable, now),
             }
         }
-        self.durable.send_if_modified(|durable| number > std::mem::replace(durable, number.max(*durable)));
+
+        self.durable.send_if_modified(|durable| {
+            let has_advanced = number > *durable;
+            if has_advanced {
+                *durable = number;
+            }
+            has_advanced
+        });
     }
 
     /// Answers the requests that wait for a metadata write. The group may have changed its kind since the write.
@@ -246,6 +254,7 @@ impl Group {
             GroupKind::Classic(classic) => classic,
             GroupKind::Consumer(_) | GroupKind::Share(_) | GroupKind::Streams(_) => return None,
         };
+
         let write = classic.metadata_writes.pop()?;
         let value = match &write {
             MetadataWrite::Assignment { assignments, .. } => classic.to_record(Some(assignments)),
@@ -254,7 +263,7 @@ impl Group {
         Some((write, value))
     }
 
-    /// JoinGroup, after the coordinator has found that this is no consumer group.
+    /// Handles a JoinGroup, after the coordinator has found that this is not a consumer group.
     pub(super) fn join(
         &mut self,
         join: JoinRequest,
@@ -270,6 +279,7 @@ impl Group {
             // The group has just moved to the consumer protocol.
             GroupKind::Consumer(_) => ResponseError::RebalanceInProgress,
         };
+
         let (reply, receiver) = oneshot::channel();
         let _ = reply.send(Err(JoinError { code, member: join.member }));
         receiver
@@ -284,7 +294,7 @@ impl Group {
         }
     }
 
-    /// Moves to the consumer protocol. Members whose requests wait have to join again.
+    /// Moves to the consumer or streams protocol. Members whose requests wait have to join again.
     pub(super) fn become_modern_group(&mut self, kind: GroupKind) {
         match std::mem::replace(&mut self.kind, kind) {
             GroupKind::Classic(mut classic) => classic.cancel_pending(ResponseError::RebalanceInProgress),
@@ -372,10 +382,12 @@ impl Group {
             GroupKind::Streams(streams) => streams.bytes(),
             GroupKind::Share(share) => share.bytes(),
         };
+
         let bytes = MEMBER_BYTES * self.member_count() + members + self.offsets.bytes();
         let share = self.memory_share.get_or_insert_with(|| GroupMemoryShare::new(total));
         share.set(bytes);
-        // Timers may keep the entry for a while.
+
+        // A dead group stops counting for its holder now, because timers may keep its entry for a while.
         if self.is_dead {
             self.holder = None;
         }
@@ -423,9 +435,11 @@ impl DurabilityWait {
 
     pub(super) async fn wait(mut self) -> Result<(), ResponseError> {
         let change = self.change;
-        // Fails if the group is closed.
-        let result = self.durable.wait_for(|durable| *durable >= change).await;
-        result.map(drop).map_err(|_| ResponseError::NotCoordinator)
+        match self.durable.wait_for(|durable| *durable >= change).await {
+            Ok(_) => Ok(()),
+            // The group was closed.
+            Err(_) => Err(ResponseError::NotCoordinator),
+        }
     }
 }
 

@@ -29,6 +29,7 @@ impl GroupTimers {
         let is_first = queue.peek().is_none_or(|Reverse(first)| at < first.at);
         queue.push(Reverse(GroupTimer { at, group: Arc::downgrade(entry) }));
         drop(queue);
+
         if is_first {
             self.next_changed.notify_one();
         }

@@ -81,6 +81,7 @@ impl PendingTransactionalOffsets {
         if self.by_producer.is_empty() {
             return;
         }
+
         for partition in partitions {
             for transaction in self.by_producer.values_mut() {
                 transaction.offsets.remove(partition);
@@ -102,6 +103,7 @@ impl Group {
         offsets: &[(TopicPartition, OffsetCommitValue)],
     ) -> Result<(), ResponseError> {
         self.check_alive()?;
+
         let is_anonymous = identity.generation < 0 && identity.member.is_empty() && identity.instance.is_none();
         let classic = match &self.kind {
             GroupKind::Share(_) => return Err(ResponseError::GroupIdNotFound),
@@ -110,6 +112,7 @@ impl Group {
             GroupKind::Consumer(consumer) => return consumer.check_commit(identity, offsets),
             GroupKind::Streams(streams) => return streams.check_commit(identity, offsets),
         };
+
         if identity.generation < 0 && classic.state == GroupState::Empty {
             return Ok(());
         }
@@ -160,21 +163,26 @@ impl GroupCoordinator {
         } else {
             self.runtime.partitions.find(&identity.group)?.ok_or(ResponseError::IllegalGeneration)?
         };
+
         let receiver = self.with_group_for(Some(requester), &entry, |group, now| {
             group.check_transactional_commit(&identity, &offsets)?;
             self.place_offsets(&entry, group, now)?;
             if !group.has_room_for_transactional(&offsets, self.memory.room(Some(requester))) {
                 return Err(ResponseError::InvalidCommitOffsetSize);
             }
+
             let records: Vec<_> = offsets.iter().map(|offset| record(&identity.group, offset, now)).collect();
             let appended = self.runtime.log.append_transactional(entry.partition, &records, producer, guard);
             let durable = appended.map_err(|error| self.append_failed(&entry, &error))?;
             let receiver =
                 self.apply_when_durable(&entry, group, Ok(durable), GroupChange::TransactionalOffsets, now)?;
+
             let change = group.last_change();
-            group.offsets.pending.add(producer.0, offsets, change);
+            let (producer_id, _) = producer;
+            group.offsets.pending.add(producer_id, offsets, change);
             Ok(receiver)
         })?;
+
         wait_until_durable(receiver).await
     }
 
@@ -186,6 +194,7 @@ impl GroupCoordinator {
         if state.error().is_some() {
             return Err(LogError::NotLeader);
         }
+
         self.runtime.log.append_marker(partition, marker)?.await?;
         for entry in state.entries() {
             self.with_group(&entry, |group, now| group.end_transaction(marker.producer_id, marker.commit, now));

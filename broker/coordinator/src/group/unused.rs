@@ -16,11 +16,12 @@ use crate::runtime::EntryHolder;
 fn is_unused(group: &Group, request: &FreeRequest) -> bool {
     let creator = group.holder.as_ref().and_then(EntryHolder::principal);
     let last_user = group.memory_share.as_ref().and_then(GroupMemoryShare::holder);
-    group.is_empty()
-        && !(request.keep_offsets && has_offsets(group))
-        && group.id.starts_with(&request.prefix)
-        && group.used_at.elapsed() >= Duration::from_millis(request.idle_ms.max(0).unsigned_abs())
-        && request.holder.as_deref().is_none_or(|holder| [creator, last_user].contains(&Some(holder)))
+    let matches_holder =
+        request.holder.as_deref().is_none_or(|holder| creator == Some(holder) || last_user == Some(holder));
+    let is_kept_for_offsets = request.keep_offsets && has_offsets(group);
+    let is_idle = group.used_at.elapsed() >= Duration::from_millis(request.idle_ms.max(0).unsigned_abs());
+
+    group.is_empty() && is_idle && !is_kept_for_offsets && matches_holder && group.id.starts_with(&request.prefix)
 }
 
 fn has_offsets(group: &Group) -> bool {
@@ -46,12 +47,15 @@ impl GroupCoordinator {
         entries.filter(|entry| is_unused(&entry.lock(), request)).map(|entry| entry.id.clone()).collect()
     }
 
-    /// False if the group is gone, or in use again.
+    /// Deletes a group that [`Self::find_unused`] has returned. Returns false if it is gone, or in use again.
     pub async fn delete_unused(self: &Arc<Self>, id: &str, request: &FreeRequest) -> Result<bool, ResponseError> {
         let Some(entry) = self.runtime.partitions.find(id)? else { return Ok(false) };
-        let deleted =
-            self.with_group(&entry, |group, now| is_unused(group, request).then(|| self.delete(&entry, group, now)));
+        let deleted = self.with_group(&entry, |group, now| {
+            if is_unused(group, request) { self.delete(&entry, group, now).map(Some) } else { Ok(None) }
+        })?;
+
         let Some(receiver) = deleted else { return Ok(false) };
-        wait_until_durable(receiver?).await.map(|()| true)
+        wait_until_durable(receiver).await?;
+        Ok(true)
     }
 }

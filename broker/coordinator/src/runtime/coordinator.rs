@@ -33,9 +33,11 @@ pub struct CoordinatorRuntime<T> {
     pub admission: Admission,
     /// Changes that are being stored. They finish even if their client disconnects.
     pub tasks: TaskTracker,
-    /// A single broker's first attempt to open the topic has not ended.
+    /// Whether a single broker is still in its first attempt to open the topic.
     opening: AtomicBool,
+    /// The partitions that have to be reloaded.
     failed: Mutex<Vec<FailedPartition>>,
+    /// Wakes the task that reloads them.
     failure: Notify,
 }
 
@@ -47,7 +49,7 @@ struct FailedPartition {
 }
 
 impl<T> CoordinatorRuntime<T> {
-    /// `limit` is that of its entries, which are resources of this type.
+    /// The coordinator's entries are resources of type `resource`, and `limit` limits their number.
     pub fn new(log: Arc<dyn StateLog>, resource: ResourceType, limit: usize) -> Self {
         Self {
             log,
@@ -101,8 +103,9 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
 
     /// Opens the topic, loads this broker's partitions and runs timers until `stop`.
     fn run(self: Arc<Self>, ownership: PartitionOwnership, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        // Set before the task runs, or the broker would be ready for a moment before the partitions load.
+        // This is set before the task runs, or the broker would be ready for a moment before the partitions load.
         self.runtime().opening.store(matches!(ownership, PartitionOwnership::All), Ordering::Release);
+
         Box::pin(async move {
             let work = async {
                 open(&*self, ownership).await;
@@ -112,6 +115,7 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
                 () = stop.cancelled() => {}
                 () = work => {}
             }
+
             let runtime = self.runtime();
             runtime.tasks.close();
             self.refuse_waiting(runtime.partitions.close());
@@ -198,6 +202,7 @@ async fn open<C: Coordinator>(coordinator: &C, ownership: PartitionOwnership) {
             }
         }
     };
+
     runtime.partitions.create(partitions, ownership);
     runtime.opening.store(false, Ordering::Release);
 }
@@ -226,6 +231,7 @@ async fn load<C: Coordinator>(coordinator: Arc<C>, partition: Arc<CoordinatorPar
                 if matches!(error, LogError::Offline(_)) {
                     partition.set_unavailable(load_epoch);
                 }
+
                 let topic = runtime.log.topic();
                 let partition = partition.index;
                 if !error.is_not_leader() {
@@ -249,6 +255,7 @@ async fn reload_failed<C: Coordinator>(coordinator: &Arc<C>) {
                 let Some(entries) = partition.unload(load_epoch, CoordinatorState::Loading) else { continue };
                 coordinator.refuse_waiting(entries);
             }
+
             tracing::info!(topic = runtime.log.topic(), partition = index, "coordinator partition failed, reloading");
             runtime.tasks.spawn(essential("coordinator load", load(Arc::clone(coordinator), Arc::clone(partition))));
         }

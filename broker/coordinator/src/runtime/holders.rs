@@ -1,7 +1,7 @@
 //! Who holds the groups or transactional ids of a coordinator, and whether a principal may create another one.
 //!
-//! Only the entries of a principal that holds many are stored with their holder, in a record that other readers of the
-//! topic skip. So such a principal does not get the reserve after a restart, and usual clusters store nothing more.
+//! The holder of an entry is stored only if that principal holds many entries, in a record that other readers of the
+//! topic skip. This keeps it from getting the limit's reserve after a restart, and costs a usual cluster nothing.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -101,7 +101,10 @@ impl Admission {
         let prefix = &namespace.spec.prefix;
         let limits = namespace.spec.limits;
         let limit = if self.resource == ResourceType::Group { limits.groups } else { limits.transactional_ids };
-        if let Some(limit) = limit.filter(|limit| self.count_of(prefix) >= *limit) {
+
+        if let Some(limit) = limit
+            && self.count_of(prefix) >= limit
+        {
             let is_refused = !namespace.spec.report_only;
             if self.is_log_due() {
                 let resource = self.resource;
@@ -120,6 +123,7 @@ impl Admission {
                 return Err(ResponseError::PolicyViolation);
             }
         }
+
         *self.counts.lock().own.entry(prefix.clone()).or_default() += 1;
         Ok(())
     }
@@ -140,29 +144,36 @@ impl<T> CoordinatorRuntime<T> {
         let Admission { resource, limit, holdings, .. } = &self.admission;
         let principal = requester.map(|requester| &*requester.principal);
         let held = principal.map(|principal| holdings.held_by(principal));
+
         if !holdings.admits_at(*limit, self.partitions.entry_count() as u64, principal, 1) {
-            match (self.admission.is_log_due(), resource) {
-                (false, _) => {}
-                (true, ResourceType::Group) => {
-                    tracing::warn!(group = id, principal, held, "too many groups: delete unused ones")
+            if self.admission.is_log_due() {
+                if *resource == ResourceType::Group {
+                    tracing::warn!(group = id, principal, held, "too many groups: delete unused ones");
+                } else {
+                    tracing::warn!(transactional_id = id, principal, held, "too many transactional ids");
                 }
-                (true, _) => tracing::warn!(transactional_id = id, principal, held, "too many transactional ids"),
             }
             return Err(ResponseError::CoordinatorNotAvailable);
         }
-        requester.map_or(Ok(()), |requester| self.admission.check_namespace(id, requester))?;
+        if let Some(requester) = requester {
+            self.admission.check_namespace(id, requester)?;
+        }
+
         let is_stored = held.is_some_and(|held| held >= limit.little() / STORED_FROM_DIVISOR);
         Ok(EntryHolder { holding: holdings.take(principal, 1), is_stored })
     }
 
     pub(crate) fn store_holder(&self, entry: &CoordinatorEntry<T>, holder: Option<&EntryHolder>, now_ms: i64) {
-        let stored = holder.filter(|holder| holder.is_stored).and_then(EntryHolder::principal);
-        if let Some(principal) = stored {
+        if let Some(holder) = holder
+            && holder.is_stored
+            && let Some(principal) = holder.principal()
+        {
             self.append_holder(entry, Some(principal), now_ms);
         }
     }
 
-    /// This has to be called before the entry is removed, so that the holder of the next one with its id is stored later.
+    /// Deletes the record of an entry's holder. Call it before the entry is removed, so that the tombstone comes before
+    /// the record for the next entry with the same id.
     pub(crate) fn forget_holder(&self, entry: &CoordinatorEntry<T>, holder: Option<&EntryHolder>, now_ms: i64) {
         if holder.is_some_and(|holder| holder.is_stored) {
             self.append_holder(entry, None, now_ms);
@@ -171,8 +182,10 @@ impl<T> CoordinatorRuntime<T> {
 
     /// No request waits for this record: without it, an entry has no holder after the next load.
     fn append_holder(&self, entry: &CoordinatorEntry<T>, principal: Option<&str>, now_ms: i64) {
-        let append = || drop(self.log.append(entry.partition, &[holder_record(&entry.id, principal, now_ms)]));
-        self.partitions.get(entry.partition).and_then(|partition| partition.append(entry, append));
+        let Some(partition) = self.partitions.get(entry.partition) else { return };
+        partition.append(entry, || {
+            let _ = self.log.append(entry.partition, &[holder_record(&entry.id, principal, now_ms)]);
+        });
     }
 
     pub(crate) fn loaded_holder(&self, stored: &mut StoredHolders, id: &str) -> Option<EntryHolder> {
@@ -216,7 +229,7 @@ fn holder_record(id: &str, principal: Option<&str>, timestamp: i64) -> NewRecord
 pub(crate) struct StoredHolders(HashMap<String, String>);
 
 impl StoredHolders {
-    /// False for another kind of record.
+    /// Applies a holder's record. Returns false for any other kind of record.
     pub(crate) fn apply(&mut self, record: &Record) -> bool {
         let Some(id) = record.key.as_ref().and_then(|key| key.strip_prefix(&KEY_VERSION)) else { return false };
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

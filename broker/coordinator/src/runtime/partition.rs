@@ -40,6 +40,10 @@ pub(super) enum CoordinatorState {
 }
 
 impl CoordinatorState {
+    fn needs_load(self) -> bool {
+        matches!(self, CoordinatorState::Loading | CoordinatorState::Unavailable)
+    }
+
     fn error(self) -> Option<ResponseError> {
         match self {
             CoordinatorState::Active => None,
@@ -80,7 +84,10 @@ impl<T> CoordinatorPartition<T> {
 
     pub fn get(&self, id: &str) -> Result<Option<Arc<CoordinatorEntry<T>>>, ResponseError> {
         let inner = self.inner.read();
-        inner.state.error().map_or_else(|| Ok(inner.entries.get(id).cloned()), Err)
+        match inner.state.error() {
+            Some(error) => Err(error),
+            None => Ok(inner.entries.get(id).cloned()),
+        }
     }
 
     /// Returns the entry, or a new one with the state from `create`. Nothing of a new entry is stored yet.
@@ -96,6 +103,7 @@ impl<T> CoordinatorPartition<T> {
         if let Some(entry) = inner.entries.get(id) {
             return Ok(Arc::clone(entry));
         }
+
         let entry = self.new_entry(Arc::clone(id), inner.load_epoch, create()?);
         inner.entries.insert(Arc::clone(id), Arc::clone(&entry));
         Ok(entry)
@@ -117,7 +125,7 @@ impl<T> CoordinatorPartition<T> {
     /// appends.
     pub fn append<R>(&self, entry: &CoordinatorEntry<T>, append: impl FnOnce() -> R) -> Option<R> {
         let inner = self.inner.read();
-        (inner.load_epoch == entry.load_epoch).then(append)
+        if inner.load_epoch == entry.load_epoch { Some(append()) } else { None }
     }
 
     /// Removes an entry, unless a new one has its id.
@@ -138,6 +146,7 @@ impl<T> CoordinatorPartition<T> {
         if load_epoch.is_some_and(|load_epoch| load_epoch != inner.load_epoch) {
             return None;
         }
+
         inner.load_epoch += 1;
         inner.state = state;
         Some(std::mem::take(&mut inner.entries).into_values().collect())
@@ -156,7 +165,7 @@ impl<T> CoordinatorPartition<T> {
     /// The epoch for [`Self::finish_load`]; `None` if the partition does not have to be loaded.
     pub(super) fn pending_load(&self) -> Option<u64> {
         let inner = self.inner.read();
-        matches!(inner.state, CoordinatorState::Loading | CoordinatorState::Unavailable).then_some(inner.load_epoch)
+        if inner.state.needs_load() { Some(inner.load_epoch) } else { None }
     }
 
     pub(super) fn set_unavailable(&self, load_epoch: u64) {
@@ -170,10 +179,10 @@ impl<T> CoordinatorPartition<T> {
     /// meantime.
     pub(super) fn finish_load(&self, load_epoch: u64, loaded: Vec<(Arc<str>, T)>) -> Vec<Arc<CoordinatorEntry<T>>> {
         let mut inner = self.inner.write();
-        let is_pending = matches!(inner.state, CoordinatorState::Loading | CoordinatorState::Unavailable);
-        if inner.load_epoch != load_epoch || !is_pending {
+        if inner.load_epoch != load_epoch || !inner.state.needs_load() {
             return Vec::new();
         }
+
         inner.load_epoch += 1;
         inner.state = CoordinatorState::Active;
         let entries: Vec<_> =

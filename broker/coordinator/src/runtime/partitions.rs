@@ -11,7 +11,7 @@ use super::partition::{CoordinatorEntry, CoordinatorPartition, CoordinatorState}
 /// Which partitions of its topic a coordinator serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartitionOwnership {
-    /// All: this is a single broker.
+    /// A single broker serves all partitions.
     All,
     /// The coordinator has a partition from `load_partition` until `unload_partition`.
     Assigned,
@@ -48,17 +48,22 @@ impl<T> CoordinatorPartitions<T> {
             PartitionOwnership::All => CoordinatorState::Loading,
             PartitionOwnership::Assigned => CoordinatorState::NotOwned,
         };
-        let create = || (0..count).map(|index| Arc::new(CoordinatorPartition::new(index, state))).collect();
-        self.partitions.get_or_init(create);
+        self.partitions
+            .get_or_init(|| (0..count).map(|index| Arc::new(CoordinatorPartition::new(index, state))).collect());
+
         let assigned = self.assigned.lock().clone();
-        let assigned = self.iter().filter(|partition| assigned.contains(&partition.index));
-        for partition in assigned {
-            partition.acquire();
+        for partition in self.iter() {
+            if assigned.contains(&partition.index) {
+                partition.acquire();
+            }
         }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Arc<CoordinatorPartition<T>>> {
-        self.partitions.get().into_iter().flatten()
+        match self.partitions.get() {
+            Some(partitions) => partitions.iter(),
+            None => [].iter(),
+        }
     }
 
     pub fn get(&self, index: i32) -> Option<&Arc<CoordinatorPartition<T>>> {
@@ -99,9 +104,10 @@ impl<T> CoordinatorPartitions<T> {
 
     /// Assigns a partition to this broker. Returns it if it has to be loaded.
     pub(super) fn assign(&self, index: i32) -> Option<Arc<CoordinatorPartition<T>>> {
-        // Inserted first, so that `create` on another thread finds it.
+        // The index is inserted first, so that `create` on another thread finds it.
         self.assigned.lock().insert(index);
-        self.get(index).filter(|partition| partition.acquire()).cloned()
+        let partition = self.get(index)?;
+        if partition.acquire() { Some(Arc::clone(partition)) } else { None }
     }
 
     /// Takes a partition from this broker. Returns its entries.

@@ -40,7 +40,7 @@ pub struct RecordReader {
 }
 
 impl RecordReader {
-    /// Reads fields without a version. `flexible` as in Kafka's message definitions.
+    /// Reads fields that have no version before them. `flexible` has the same meaning as in Kafka's message definitions.
     pub fn new(bytes: Bytes, flexible: bool) -> Self {
         Self { bytes, flexible }
     }
@@ -83,9 +83,10 @@ impl RecordReader {
         self.bytes.try_get_u128().map(Uuid::from_u128).map_err(|_| RecordError::TooShort)
     }
 
+    /// Reads an unsigned varint: up to five bytes with seven bits each, whose top bit says that another byte follows.
     fn read_varint(&mut self) -> Result<u32, RecordError> {
         let mut value = 0u32;
-        for shift in (0..35).step_by(7) {
+        for shift in [0, 7, 14, 21, 28] {
             let byte = self.bytes.try_get_u8().map_err(|_| RecordError::TooShort)?;
             value |= u32::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
@@ -95,17 +96,18 @@ impl RecordReader {
         Err(RecordError::InvalidLength(-1))
     }
 
-    /// A length, negative for null. Before flexible versions a string's length has two bytes, any other four.
-    fn read_length(&mut self, is_string: bool) -> Result<i64, RecordError> {
-        match (self.flexible, is_string) {
-            (true, _) => Ok(i64::from(self.read_varint()?) - 1),
-            (false, true) => Ok(i64::from(self.read_i16()?)),
-            (false, false) => Ok(i64::from(self.read_i32()?)),
-        }
+    /// Reads the length of a string, which is negative for null.
+    fn read_string_length(&mut self) -> Result<i64, RecordError> {
+        if self.flexible { self.read_length() } else { Ok(i64::from(self.read_i16()?)) }
+    }
+
+    /// Reads the length of an array or of bytes, which is negative for null.
+    fn read_length(&mut self) -> Result<i64, RecordError> {
+        if self.flexible { Ok(i64::from(self.read_varint()?) - 1) } else { Ok(i64::from(self.read_i32()?)) }
     }
 
     pub fn read_nullable_string(&mut self) -> Result<Option<Arc<str>>, RecordError> {
-        let len = match self.read_length(true)? {
+        let len = match self.read_string_length()? {
             -1 => return Ok(None),
             len => usize::try_from(len).map_err(|_| RecordError::InvalidLength(len))?,
         };
@@ -119,13 +121,13 @@ impl RecordReader {
 
     /// Returns a copy: a slice would keep the whole batch of the record in memory.
     pub fn read_bytes(&mut self) -> Result<Bytes, RecordError> {
-        let len = self.read_length(false)?;
+        let len = self.read_length()?;
         let len = usize::try_from(len).map_err(|_| RecordError::InvalidLength(len))?;
         self.take(len).map(|bytes| Bytes::copy_from_slice(&bytes))
     }
 
     pub fn skip_nullable_bytes(&mut self) -> Result<(), RecordError> {
-        let len = match self.read_length(false)? {
+        let len = match self.read_length()? {
             -1 => 0,
             len => usize::try_from(len).map_err(|_| RecordError::InvalidLength(len))?,
         };
@@ -136,7 +138,7 @@ impl RecordReader {
         &mut self,
         item: impl FnMut(&mut Self) -> Result<T, RecordError>,
     ) -> Result<Vec<T>, RecordError> {
-        let count = self.read_length(false)?;
+        let count = self.read_length()?;
         let count = usize::try_from(count).map_err(|_| RecordError::InvalidLength(count))?;
         self.read_items(count, item)
     }
@@ -146,7 +148,7 @@ impl RecordReader {
         &mut self,
         item: impl FnMut(&mut Self) -> Result<T, RecordError>,
     ) -> Result<Vec<T>, RecordError> {
-        let count = self.read_length(false)?;
+        let count = self.read_length()?;
         self.read_items(usize::try_from(count).unwrap_or(0), item)
     }
 
@@ -159,6 +161,7 @@ impl RecordReader {
         if count > self.bytes.len() {
             return Err(RecordError::TooShort);
         }
+
         let mut items = Vec::new();
         for _ in 0..count {
             items.push(item(self)?);
@@ -174,6 +177,7 @@ impl RecordReader {
         if !self.flexible {
             return Ok(());
         }
+
         for _ in 0..self.read_varint()? {
             let tag = self.read_varint()?;
             let len = self.read_varint()?;

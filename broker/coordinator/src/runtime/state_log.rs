@@ -26,14 +26,18 @@ pub type AppendFuture = BoxFuture<'static, Result<(), LogError>>;
 pub trait StateLog: Send + Sync + 'static {
     /// Name of the topic.
     fn topic(&self) -> &'static str;
+
     /// Returns the number of partitions, which never changes. Creates the topic if it does not exist.
     fn open(&self) -> BoxFuture<'_, Result<i32, LogError>>;
+
     /// Appends one batch. Batches are in the order of the calls.
     fn append(&self, partition: i32, records: &[NewRecord]) -> Result<AppendFuture, LogError>;
+
     /// Like [`Self::append`], for records that repeat each other.
     fn append_compressed(&self, partition: i32, records: &[NewRecord]) -> Result<AppendFuture, LogError> {
         self.append(partition, records)
     }
+
     /// See [`Partition::begin_verification`].
     fn begin_verification(
         &self,
@@ -41,6 +45,7 @@ pub trait StateLog: Send + Sync + 'static {
         producer_id: i64,
         producer_epoch: i16,
     ) -> Result<Option<VerificationGuard>, LogError>;
+
     /// Like [`Self::append`], as part of a producer's transaction.
     fn append_transactional(
         &self,
@@ -49,27 +54,34 @@ pub trait StateLog: Send + Sync + 'static {
         producer: (i64, i16),
         guard: Option<VerificationGuard>,
     ) -> Result<AppendFuture, LogError>;
+
     /// Ends a producer's transaction in a partition.
     fn append_marker(&self, partition: i32, marker: EndMarker) -> Result<AppendFuture, LogError>;
+
     /// Whether this broker's lease allows it to answer from the state of a partition. Without it, all requests are
     /// refused.
     fn has_lease(&self, _partition: i32) -> bool {
         true
     }
-    /// False for a single broker.
+
+    /// Whether partitions need a lease at all, which they do not on a single broker.
     fn needs_leases(&self) -> bool {
         true
     }
+
     /// Whether the bucket acknowledges this topic's records, while a journal acknowledges the appends of this log.
     fn is_outlived_by(&self, _topic: &str) -> bool {
         false
     }
+
     /// Waits until all earlier appends would survive the loss of a journal.
     fn persist(&self, _partition: i32) -> AppendFuture {
         Box::pin(async { Ok(()) })
     }
+
     /// Leader epoch of a partition. It increases each time the partition is opened.
     fn leader_epoch(&self, partition: i32) -> Result<i32, LogError>;
+
     /// Passes all batches of a partition to `visit`, oldest first. Fails if the partition fails before or during the
     /// read: it may have returned batches that recovery truncates.
     fn read<'a>(
@@ -95,7 +107,7 @@ pub struct StateTopicLog {
     /// Absent for a single broker.
     lease: Option<LeaseCheck>,
     partitions: i32,
-    /// A journal acknowledges the appends, and so the records of all topics that do not choose the bucket.
+    /// Whether a journal acknowledges the appends. It then also does so for all topics that do not choose the bucket.
     is_journaled: bool,
     /// Absent until the topic is open.
     id: OnceLock<Uuid>,
@@ -140,12 +152,14 @@ impl StateLog for StateTopicLog {
             let logs = self.logs.clone();
             let in_cluster = self.lease.is_some();
             let ensured = async move { topic.ensure(&catalog, &logs, in_cluster, partitions).await };
+
             let topic = if in_cluster {
                 ensured.await?
             } else {
                 // `run_to_completion` finishes even if the broker stops now: otherwise partitions without a topic would remain.
                 self.logs.run_to_completion(ensured).await.ok_or(LogError::NotLeader)??
             };
+
             self.id.get_or_init(|| topic.id);
             Ok(topic.partitions)
         })
@@ -201,13 +215,11 @@ impl StateLog for StateTopicLog {
     }
 
     fn persist(&self, partition: i32) -> AppendFuture {
-        let partition = self.is_journaled.then(|| self.partition(partition));
-        Box::pin(async move {
-            match partition {
-                Some(partition) => partition?.persist().await,
-                None => Ok(()),
-            }
-        })
+        if !self.is_journaled {
+            return Box::pin(async { Ok(()) });
+        }
+        let partition = self.partition(partition);
+        Box::pin(async move { partition?.persist().await })
     }
 
     fn leader_epoch(&self, partition: i32) -> Result<i32, LogError> {
@@ -224,6 +236,7 @@ impl StateLog for StateTopicLog {
             let watch = partition.watch();
             let check_open = || if watch.borrow().failed.is_some() { Err(LogError::NotLeader) } else { Ok(()) };
             check_open()?;
+
             let bounds = partition.bounds();
             let mut from = bounds.log_start;
             while from < bounds.log_end {
@@ -236,6 +249,7 @@ impl StateLog for StateTopicLog {
                     visit(batch);
                 }
             }
+
             check_open()
         })
     }

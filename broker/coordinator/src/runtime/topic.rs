@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::fmt::Display;
 use std::sync::Arc;
 
-use futures_util::{StreamExt, future, stream};
+use futures_util::{StreamExt, stream};
 use lockgate_catalog::{Catalog, CatalogRecord, Topic, TopicName};
 use lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE;
 use lockgate_log::store::StoreError;
@@ -63,6 +63,7 @@ impl StateTopic {
             // The first controller decides on the number of shards.
             let _ = catalog.watch().wait_for(|_| catalog.image().data_shards > 0).await;
         }
+
         let name = TopicName::parse(self.name).map_err(|error| rejected(&error))?;
         let configs = self.configs().into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         let id = Uuid::new_v4();
@@ -71,6 +72,7 @@ impl StateTopic {
         if !in_cluster {
             self.create_partitions(logs, &topic).await?;
         }
+
         let changed = catalog.change(|image| {
             // Another broker may have created the topic in the meantime.
             if let Some(existing) = image.topic(self.name) {
@@ -85,11 +87,20 @@ impl StateTopic {
     async fn create_partitions(&self, logs: &LogManager, topic: &Topic) -> Result<(), LogError> {
         let config = Arc::new(self.log_config());
         let ids: Vec<_> = (0..topic.partitions).map(|index| topic.partition_id(index)).collect();
-        let opened = stream::iter(ids.clone())
+
+        let mut openings = stream::iter(ids.clone())
             .map(|id| logs.open(id, Arc::clone(&config), true))
-            .buffer_unordered(PARTITIONS_OPENED_AT_ONCE)
-            .fold(Ok(()), |result, opened| future::ready(result.and(opened.map(drop))));
-        let result = opened.await;
+            .buffer_unordered(PARTITIONS_OPENED_AT_ONCE);
+        // All openings run to their end, and the first error is kept.
+        let mut result = Ok(());
+        while let Some(opened) = openings.next().await {
+            if result.is_ok()
+                && let Err(error) = opened
+            {
+                result = Err(error);
+            }
+        }
+
         if result.is_err()
             && let Err(error) = logs.delete(&ids).await
         {

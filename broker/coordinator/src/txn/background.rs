@@ -11,7 +11,7 @@ use lockgate_log::LogError;
 
 use super::coordinator::TransactionCoordinator;
 use super::handle::{TransactionEntry, TransactionHandle, read_transactions};
-use super::state::{Transaction, TransactionStatus};
+use super::state::TransactionStatus;
 use crate::runtime::{Coordinator, CoordinatorRuntime, EntryHolder, LoadedState};
 
 impl Coordinator for TransactionCoordinator {
@@ -26,14 +26,16 @@ impl Coordinator for TransactionCoordinator {
             let epoch = self.runtime.log.leader_epoch(index)?;
             let (transactions, mut holders) = read_transactions(&*self.runtime.log, index).await?;
             let now_ms = self.clock.now_ms();
-            let handle = |(id, mut transaction): (Arc<str>, Transaction)| {
+
+            let mut loaded = Vec::with_capacity(transactions.len());
+            for (id, mut transaction) in transactions {
                 if self.producer_ids.is_from_before_restore(transaction.producer_id) {
                     transaction = transaction.fenced_by_restore(now_ms);
                 }
                 let holder = self.runtime.loaded_holder(&mut holders, &id);
-                (id, TransactionHandle::new(transaction, epoch, holder, now_ms))
-            };
-            let loaded = transactions.into_iter().map(handle).collect();
+                loaded.push((id, TransactionHandle::new(transaction, epoch, holder, now_ms)));
+            }
+
             self.runtime.remove_unused_holders(index, holders, now_ms);
             Ok(loaded)
         })
@@ -41,7 +43,7 @@ impl Coordinator for TransactionCoordinator {
 
     fn on_loaded(self: &Arc<Self>, entry: &Arc<TransactionEntry>) {
         self.id_added.notify_one();
-        // The current status does not count: a request that has decided on an end since the load completes it.
+        // Only the status at the load counts: a request that has ended a transaction since then completes it itself.
         if entry.was_prepared {
             self.spawn_completion(entry, true);
         }
@@ -73,32 +75,34 @@ impl TransactionCoordinator {
     pub(super) async fn abort_timed_out_transactions(self: &Arc<Self>) {
         for entry in self.runtime.partitions.entries() {
             // A locked transaction is in use. The next check finds it if it still times out.
-            if !entry
+            let is_due = entry
                 .latest
                 .try_lock()
-                .is_ok_and(|latest| latest.has_timed_out() || self.has_lost_topic(&latest.transaction))
-            {
-                continue;
+                .is_ok_and(|latest| latest.has_timed_out() || self.has_lost_topic(&latest.transaction));
+            if is_due {
+                let coordinator = Arc::clone(self);
+                self.runtime.tasks.spawn(async move { coordinator.abort_if_still_due(&entry).await });
             }
-            let coordinator = Arc::clone(self);
-            self.runtime.tasks.spawn(async move {
-                let latest = entry.latest.lock().await;
-                if coordinator.has_lost_topic(&latest.transaction) {
-                    let _ = coordinator.abort_for_lost_topic(&entry, latest).await;
-                    return;
-                }
-                if !latest.has_timed_out() {
-                    return;
-                }
-                let aborted = latest.transaction.aborted_by_timeout(coordinator.clock.now_ms());
-                tracing::info!(
-                    transactional_id = %entry.id, producer_id = aborted.producer_id, timeout_ms = aborted.timeout_ms,
-                    "transaction timed out"
-                );
-                if coordinator.decide(&entry, latest, aborted).await.is_ok() {
-                    coordinator.timed_out.fetch_add(1, Ordering::Relaxed);
-                }
-            });
+        }
+    }
+
+    async fn abort_if_still_due(self: &Arc<Self>, entry: &Arc<TransactionEntry>) {
+        let latest = entry.latest.lock().await;
+        if self.has_lost_topic(&latest.transaction) {
+            let _ = self.abort_for_lost_topic(entry, latest).await;
+            return;
+        }
+        if !latest.has_timed_out() {
+            return;
+        }
+
+        let aborted = latest.transaction.aborted_by_timeout(self.clock.now_ms());
+        tracing::info!(
+            transactional_id = %entry.id, producer_id = aborted.producer_id, timeout_ms = aborted.timeout_ms,
+            "transaction timed out"
+        );
+        if self.decide(entry, latest, aborted).await.is_ok() {
+            self.timed_out.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -112,23 +116,33 @@ impl TransactionCoordinator {
     /// Removes transactional ids that have not been used for the expiration time.
     pub(super) async fn remove_expired_ids(self: &Arc<Self>) {
         for entry in self.runtime.partitions.entries() {
-            // One at a time: there can be very many.
+            // They are removed one at a time, because there can be very many.
             let _ = self.remove_if_idle(entry, self.settings.expiration_ms).await;
         }
     }
 
     /// Transactional ids without an open transaction that match the request.
     pub fn find_unused(&self, request: &FreeRequest) -> Vec<Arc<str>> {
-        let is_unused = |entry: &Arc<TransactionEntry>| {
-            let holder = entry.holder.as_ref().and_then(EntryHolder::principal);
-            entry.id.starts_with(&request.prefix)
-                && request.holder.as_deref().is_none_or(|wanted| holder == Some(wanted))
-                && entry.latest.try_lock().is_ok_and(|mut it| it.transaction.is_expired(request.idle_ms, self.now_ms()))
-        };
-        self.runtime.partitions.entries().into_iter().filter(is_unused).map(|entry| entry.id.clone()).collect()
+        self.runtime
+            .partitions
+            .entries()
+            .into_iter()
+            .filter(|entry| self.is_unused(entry, request))
+            .map(|entry| entry.id.clone())
+            .collect()
     }
 
-    /// False if the id is gone, or in use again.
+    fn is_unused(&self, entry: &TransactionEntry, request: &FreeRequest) -> bool {
+        let holder = entry.holder.as_ref().and_then(EntryHolder::principal);
+        entry.id.starts_with(&request.prefix)
+            && request.holder.as_deref().is_none_or(|wanted| holder == Some(wanted))
+            && entry
+                .latest
+                .try_lock()
+                .is_ok_and(|mut latest| latest.transaction.is_expired(request.idle_ms, self.now_ms()))
+    }
+
+    /// Deletes an id that [`Self::find_unused`] has returned. Returns false if it is gone, or in use again.
     pub async fn delete_unused(self: &Arc<Self>, id: &str, request: &FreeRequest) -> Result<bool, ResponseError> {
         let Some(entry) = self.runtime.partitions.find(id)? else { return Ok(false) };
         self.remove_if_idle(entry, request.idle_ms).await
@@ -146,10 +160,13 @@ impl TransactionCoordinator {
             if !latest.transaction.is_expired(idle_ms, now_ms) {
                 return Ok(false);
             }
+
             coordinator.append_record(&entry, None)?.await?;
             coordinator.runtime.forget_holder(&entry, entry.holder.as_ref(), now_ms);
             latest.transaction.status = TransactionStatus::Dead;
-            coordinator.runtime.partitions.get(entry.partition).inspect(|partition| partition.remove(&entry));
+            if let Some(partition) = coordinator.runtime.partitions.get(entry.partition) {
+                partition.remove(&entry);
+            }
             Ok(true)
         })
         .await

@@ -30,7 +30,8 @@ pub trait MarkerWriter: Send + Sync + 'static {
 }
 
 impl TransactionCoordinator {
-    /// `was_loaded`: the decision was read from the log, and not made by a request.
+    /// Completes a decided transaction in the background. `was_loaded` says that the decision was read from the log, and
+    /// not made by a request.
     pub(super) fn spawn_completion(self: &Arc<Self>, entry: &Arc<TransactionEntry>, was_loaded: bool) {
         let coordinator = Arc::clone(self);
         let entry = Arc::clone(entry);
@@ -54,7 +55,9 @@ impl TransactionCoordinator {
         if durable.await.is_err() {
             return;
         }
+
         self.write_markers(entry, &decided).await;
+
         let stored = loop {
             let mut latest = entry.latest.lock().await;
             if latest.transaction != decided {
@@ -63,6 +66,7 @@ impl TransactionCoordinator {
             let complete = latest.transaction.completed(self.clock.now_ms());
             let stored = self.append_state(entry, &mut latest, complete);
             drop(latest);
+
             match stored {
                 Err(ResponseError::CoordinatorNotAvailable) if !self.runtime.tasks.is_closed() => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
@@ -70,6 +74,7 @@ impl TransactionCoordinator {
                 stored => break stored,
             }
         };
+
         entry.completed.notify_waiters();
         // After a failure, the next load of the partition completes the transaction.
         if let Ok(durable) = stored {
@@ -86,14 +91,16 @@ impl TransactionCoordinator {
             attempt: 0,
             decided_ms: Some(decided.updated_ms),
         };
+
         let mut partitions = Vec::new();
         for (topic, indexes) in &decided.partitions {
             partitions.extend(indexes.iter().map(|index| (Arc::clone(topic), *index)));
         }
+
         stream::iter(partitions)
             .for_each_concurrent(CONCURRENT_MARKERS, |(topic, index)| async move {
                 self.write_marker(&topic, index, marker).await;
-                // Looked up afterwards: the topic may have been deleted meanwhile.
+                // The aliases are looked up after the write, because the topic may have been deleted during it.
                 for alias in self.former_topics_of(decided, &topic) {
                     self.write_marker(&alias, index, marker).await;
                 }

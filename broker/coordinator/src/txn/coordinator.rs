@@ -73,7 +73,7 @@ impl TransactionCoordinator {
         })
     }
 
-    /// InitProducerId with a transactional id.
+    /// Handles an InitProducerId request that has a transactional id.
     pub async fn init_producer_id(
         self: &Arc<Self>,
         requester: &Requester,
@@ -85,6 +85,7 @@ impl TransactionCoordinator {
         if !(1..=self.settings.max_timeout_ms).contains(&timeout_ms) {
             return Err(ResponseError::InvalidTransactionTimeout);
         }
+
         let coordinator = Arc::clone(self);
         let id = Arc::<str>::from(id);
         let requester = requester.clone();
@@ -117,10 +118,12 @@ impl TransactionCoordinator {
                     continue;
                 }
             }
+
             let producer = latest.transaction.producer();
             let durable = latest.durable.clone();
             drop(latest);
-            return durable.await.map(|()| producer);
+            durable.await?;
+            return Ok(producer);
         }
     }
 
@@ -134,24 +137,22 @@ impl TransactionCoordinator {
         client_version: i16,
     ) -> Result<(), ResponseError> {
         let entry = self.find(id)?;
-        let is_unchanged = |transaction: &Transaction| {
-            transaction.add(producer, &partitions, client_version, 0).is_ok_and(|next| next.is_none())
-        };
-        let unchanged = entry.latest.try_lock().ok().filter(|latest| is_unchanged(&latest.transaction));
-        if let Some(durable) = unchanged.map(|latest| latest.durable.clone()) {
+        if let Some(durable) = durable_if_already_added(&entry, producer, &partitions, client_version) {
             return durable.await;
         }
+
         let coordinator = Arc::clone(self);
         self.run_detached(async move {
             let mut latest = coordinator.lock_completed(&entry).await?;
-            if let Some(next) =
-                latest.transaction.add(producer, &partitions, client_version, coordinator.clock.now_ms())?
-            {
-                if next.partitions.values().map(|indexes| indexes.len()).sum::<usize>() > MAX_PARTITIONS {
+            let now_ms = coordinator.clock.now_ms();
+            if let Some(next) = latest.transaction.add(producer, &partitions, client_version, now_ms)? {
+                let partition_count: usize = next.partitions.values().map(|indexes| indexes.len()).sum();
+                if partition_count > MAX_PARTITIONS {
                     return Err(ResponseError::InvalidRequest);
                 }
                 _ = coordinator.append_state(&entry, &mut latest, next)?;
             }
+
             let durable = latest.durable.clone();
             drop(latest);
             durable.await
@@ -176,12 +177,14 @@ impl TransactionCoordinator {
         let entry = self.find(id)?;
         let latest = self.lock_completed(&entry).await?;
         let missing = latest.transaction.verify(producer, partitions)?;
+
         let durable = latest.durable.clone();
         drop(latest);
-        durable.await.map(|()| missing)
+        durable.await?;
+        Ok(missing)
     }
 
-    /// EndTxn. Returns the producer id and epoch for the next transaction when the decision is durable.
+    /// Handles an EndTxn request. When the decision is durable, returns the producer id and epoch for the next transaction.
     pub async fn end_transaction(
         self: &Arc<Self>,
         id: &str,
@@ -195,7 +198,7 @@ impl TransactionCoordinator {
             let latest = coordinator.lock_completed(&entry).await?;
             let transaction = &latest.transaction;
             let needs_producer_id = match transaction.end(producer, commit, client_version)? {
-                // Complete, so its decision is durable.
+                // The transaction is complete, so its decision is durable.
                 EndAction::AlreadyEnded => return Ok(transaction.producer()),
                 EndAction::Prepare { needs_producer_id } => needs_producer_id,
             };
@@ -203,6 +206,7 @@ impl TransactionCoordinator {
                 coordinator.abort_for_lost_topic(&entry, latest).await?;
                 return Err(ResponseError::ProducerFenced);
             }
+
             let now = coordinator.clock.now_ms();
             let next = if client_version >= TRANSACTION_VERSION_2 {
                 let next_id = if needs_producer_id { Some(coordinator.producer_ids.next().await?) } else { None };
@@ -210,8 +214,10 @@ impl TransactionCoordinator {
             } else {
                 transaction.prepared(commit, now)
             };
+
             let next_producer = next.next_producer();
-            coordinator.decide(&entry, latest, next).await.map(|()| next_producer)
+            coordinator.decide(&entry, latest, next).await?;
+            Ok(next_producer)
         })
         .await
     }
@@ -224,7 +230,7 @@ impl TransactionCoordinator {
         self.runtime.tasks.spawn(work).await.unwrap_or(Err(ResponseError::CoordinatorNotAvailable))
     }
 
-    /// Locks the transaction once no decided end is incomplete.
+    /// Locks the transaction. If its end is decided, this first waits until all its markers are written.
     pub(super) async fn lock_completed<'a>(
         &self,
         entry: &'a TransactionEntry,
@@ -233,13 +239,15 @@ impl TransactionCoordinator {
         loop {
             let mut notified = std::pin::pin!(entry.completed.notified());
             notified.as_mut().enable();
+
             let latest = entry.latest.lock().await;
             match latest.transaction.status {
-                // Expired in the meantime. The client's next request finds a new entry.
+                // The id has expired in the meantime. The client's next request finds a new entry.
                 TransactionStatus::Dead => return Err(ResponseError::NotCoordinator),
                 status if !status.is_prepared() => return Ok(latest),
                 _ => {}
             }
+
             drop(latest);
             timeout_at(deadline, notified).await.map_err(|_| ResponseError::ConcurrentTransactions)?;
         }
@@ -267,12 +275,14 @@ impl TransactionCoordinator {
         next: Transaction,
     ) -> Result<DurableFuture, ResponseError> {
         let durable = self.append_record(entry, Some(encode_value(&next)))?;
+
         let is_running = next.status == TransactionStatus::Ongoing || next.status.is_prepared();
         latest.needs_bucket = is_running
             && (latest.needs_bucket || next.partitions.keys().any(|topic| self.runtime.log.is_outlived_by(topic)));
         // A lost InitProducerId would give its epoch to a second producer, whose records would look like duplicates.
         let needs_bucket = latest.needs_bucket || next.status == TransactionStatus::Empty;
         latest.durable = if needs_bucket { self.persist_after(entry, durable) } else { durable };
+
         if latest.transaction.status != TransactionStatus::Ongoing {
             latest.times_out_at = Instant::now() + next.time_left(next.started_ms);
         }
@@ -289,6 +299,7 @@ impl TransactionCoordinator {
         let persisted = self.runtime.log.persist(entry.partition);
         let coordinator = Arc::clone(self);
         let entry = Arc::clone(entry);
+
         let both = async move {
             durable.await?;
             // The record is in the log. Only a load continues a decision that was not completed.
@@ -314,9 +325,11 @@ impl TransactionCoordinator {
         let appended = partition.append(entry, || self.runtime.log.append(entry.partition, &[record]));
         let durable =
             appended.ok_or(ResponseError::NotCoordinator)?.map_err(|error| self.append_failed(entry, &error))?;
+
         let coordinator = Arc::clone(self);
         let entry = Arc::clone(entry);
-        Ok(async move { durable.await.map_err(|error| coordinator.append_failed(&entry, &error)) }.boxed().shared())
+        let stored = async move { durable.await.map_err(|error| coordinator.append_failed(&entry, &error)) };
+        Ok(stored.boxed().shared())
     }
 
     /// Returns the error code for a failed append.
@@ -346,9 +359,11 @@ impl TransactionCoordinator {
         if let Some(entry) = partition.get(id)? {
             return Ok(entry);
         }
+
         let holder = self.runtime.admit(id, Some(&requester))?;
         let producer_id = self.producer_ids.next().await?;
         let now_ms = self.clock.now_ms();
+
         let entry = partition.get_or_insert(id, || {
             let epoch = self.runtime.log.leader_epoch(partition.index).map_err(|_| ResponseError::NotCoordinator)?;
             self.id_added.notify_one();
@@ -361,6 +376,22 @@ impl TransactionCoordinator {
     /// Number of transactions that were aborted by their timeout since the start.
     pub fn timed_out_count(&self) -> usize {
         self.timed_out.load(Ordering::Relaxed)
+    }
+}
+
+/// The fast path for partitions that the open transaction already has, which needs no task. Returns `None` if any is
+/// new, the request would be refused, or the transaction is locked.
+fn durable_if_already_added(
+    entry: &TransactionEntry,
+    producer: ProducerIdAndEpoch,
+    partitions: &TransactionPartitions,
+    client_version: i16,
+) -> Option<DurableFuture> {
+    let latest = entry.latest.try_lock().ok()?;
+    // The time does not matter, because a new state is not kept.
+    match latest.transaction.add(producer, partitions, client_version, 0) {
+        Ok(None) => Some(latest.durable.clone()),
+        Ok(Some(_)) | Err(_) => None,
     }
 }
 

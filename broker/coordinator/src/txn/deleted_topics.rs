@@ -15,20 +15,28 @@ use super::limits::DELETION_CLOCK_MARGIN_MS;
 use super::state::{Transaction, TransactionStatus};
 
 impl TransactionCoordinator {
-    /// The time by which transactions begin, in a cluster that of all brokers. Deletions are compared with it.
+    /// The current time on the clock that dates the start of transactions, which all brokers of a cluster share.
+    /// The times of deletions are compared with it.
     pub fn now_ms(&self) -> i64 {
         self.clock.now_ms()
     }
 
     /// Whether one of its topics was deleted while the transaction was open, so that it has to be aborted.
     pub(super) fn has_lost_topic(&self, transaction: &Transaction) -> bool {
-        let mut former = transaction.partitions.keys().flat_map(|topic| self.markers.former_topics(topic));
-        // After the clock was set back, a deletion seems to be later than transactions of a new topic with its name.
-        transaction.status == TransactionStatus::Ongoing
-            && former.any(|(_, deleted_ms)| transaction.started_ms < deleted_ms && deleted_ms <= self.now_ms())
+        if transaction.status != TransactionStatus::Ongoing {
+            return false;
+        }
+
+        // A deletion in the future does not count. After the clock was set back, it would seem to be later than the
+        // transactions of a new topic with the same name.
+        transaction
+            .partitions
+            .keys()
+            .flat_map(|topic| self.markers.former_topics(topic))
+            .any(|(_, deleted_ms)| transaction.started_ms < deleted_ms && deleted_ms <= self.now_ms())
     }
 
-    /// Fences the producer, like a timeout.
+    /// Aborts the transaction and fences its producer, as a timeout does.
     pub(super) async fn abort_for_lost_topic(
         self: &Arc<Self>,
         entry: &Arc<TransactionEntry>,
@@ -43,7 +51,11 @@ impl TransactionCoordinator {
     /// Aliases of the topics that had this name, and may have records of the transaction.
     pub(super) fn former_topics_of(&self, transaction: &Transaction, topic: &str) -> Vec<Arc<str>> {
         let earliest_ms = transaction.started_ms.saturating_sub(DELETION_CLOCK_MARGIN_MS);
-        let former = self.markers.former_topics(topic).into_iter();
-        former.filter(|(_, deleted_ms)| *deleted_ms >= earliest_ms).map(|(id, _)| id_alias(id)).collect()
+        self.markers
+            .former_topics(topic)
+            .into_iter()
+            .filter(|(_, deleted_ms)| *deleted_ms >= earliest_ms)
+            .map(|(id, _)| id_alias(id))
+            .collect()
     }
 }

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::{self, BoxFuture, Shared};
 use kafka_protocol::ResponseError;
+use lockgate_log::records::Record;
 use lockgate_log::{DecodedBatch, LogError};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 
 use super::records::{decode_key, decode_value};
 use super::state::{Transaction, TransactionStatus};
+use crate::runtime::records::RecordError;
 use crate::runtime::{CoordinatorEntry, EntryHolder, StateLog, StoredHolders, log_skipped_record};
 
 /// Resolves when a state is durable, for any number of requests.
@@ -80,17 +82,29 @@ pub(super) async fn read_transactions(
 ) -> Result<(HashMap<Arc<str>, Transaction>, StoredHolders), LogError> {
     let mut transactions = HashMap::new();
     let mut holders = StoredHolders::default();
-    let mut visit = |batch: DecodedBatch| {
+
+    log.read(partition, &mut |batch| {
         let DecodedBatch::Records(records) = batch else { return };
-        for record in records.into_iter().filter(|record| !holders.apply(record)) {
-            let Some(key) = record.key else { continue };
-            match decode_key(key).and_then(|id| Ok((id, record.value.map(decode_value).transpose()?))) {
-                Ok((id, Some(transaction))) => _ = transactions.insert(id, transaction),
-                Ok((id, None)) => _ = transactions.remove(&id),
-                Err(error) => log_skipped_record(log, partition, record.offset, &error),
+        for record in records {
+            if holders.apply(&record) {
+                continue;
+            }
+            let offset = record.offset;
+            if let Err(error) = apply_record(&mut transactions, record) {
+                log_skipped_record(log, partition, offset, &error);
             }
         }
-    };
-    log.read(partition, &mut visit).await?;
+    })
+    .await?;
     Ok((transactions, holders))
+}
+
+fn apply_record(transactions: &mut HashMap<Arc<str>, Transaction>, record: Record) -> Result<(), RecordError> {
+    let Some(key) = record.key else { return Ok(()) };
+    let id = decode_key(key)?;
+    match record.value {
+        Some(value) => transactions.insert(id, decode_value(value)?),
+        None => transactions.remove(&id),
+    };
+    Ok(())
 }

@@ -1,5 +1,5 @@
-//! Hanging transactions: open in a partition, although their coordinator will write no marker. They remain when a cluster loses
-//! acknowledged writes, of the partition (the marker) or of the coordinator (that the partition belongs to the transaction).
+//! A hanging transaction is open in a partition, although its coordinator will write no marker. That happens when a
+//! cluster loses an acknowledged write: the marker, or the coordinator's record that the transaction has the partition.
 
 use std::collections::BTreeSet;
 
@@ -31,9 +31,11 @@ impl TransactionCoordinator {
         let mut found = FoundTransactions::default();
         'partitions: for partition in self.runtime.partitions.iter().filter(|partition| partition.error().is_none()) {
             let entries = partition.entries();
+            // A partition that was unloaded in between has no entries, and must not count as searched.
             if partition.error().is_some() {
                 continue;
             }
+
             let mut transactions = Vec::new();
             for entry in entries {
                 let is_wanted = entry.latest.lock().await.transaction.producer_ids().any(|id| ids.contains(&id));
@@ -42,6 +44,7 @@ impl TransactionCoordinator {
                     transactions.push(transaction);
                 }
             }
+
             if has_lease(partition.index) {
                 found.searched.push(partition.index);
                 found.transactions.append(&mut transactions);
@@ -65,6 +68,7 @@ impl Transaction {
         if is_running && has_partition && self.producer_id == open.producer_id {
             return OpenTransactionAction::Wait;
         }
+
         let producer = (open.producer_id, open.producer_epoch);
         let is_last = if self.client_version >= TRANSACTION_VERSION_2 {
             self.is_ended(producer)
@@ -72,6 +76,7 @@ impl Transaction {
             // Transactions of older clients share an epoch, so only the time tells them apart.
             self.producer() == producer && (self.started_ms..=self.updated_ms).contains(&open.last_seen)
         };
+
         if is_last && self.status == TransactionStatus::CompleteCommit {
             OpenTransactionAction::Commit
         } else {

@@ -6,8 +6,9 @@
 //! commit or abort before it writes markers to the transaction's partitions ([`complete`]). After a crash the next load
 //! of the partition writes them again.
 //!
-//! If a journal acknowledges these states, a transaction with a topic that the bucket acknowledges waits for the bucket with
-//! each of them. A lost decision would leave markers in some partitions only; a lost partition would never get its marker.
+//! A journal may acknowledge these states. But if a transaction has a topic that the bucket acknowledges, each of its states
+//! waits for the bucket too. Otherwise a lost decision would leave markers in only some partitions, and a partition that
+//! the coordinator has forgotten would never get its marker.
 
 mod background;
 mod complete;

@@ -15,7 +15,16 @@ impl TransactionHandle {
         let transaction = latest.transaction.clone();
         let durable = latest.durable.clone();
         drop(latest);
-        durable.await.map(|()| transaction)
+
+        durable.await?;
+        Ok(transaction)
+    }
+
+    /// When the transaction began, unless it is complete or locked.
+    fn open_since_ms(&self) -> Option<i64> {
+        let Transaction { status, started_ms, .. } = self.latest.try_lock().ok()?.transaction;
+        let is_open = status == TransactionStatus::Ongoing || status.is_prepared();
+        if is_open && started_ms >= 0 { Some(started_ms) } else { None }
     }
 }
 
@@ -25,6 +34,7 @@ impl TransactionCoordinator {
         if self.runtime.partitions.listing_error().is_some() {
             return Err(ResponseError::CoordinatorLoadInProgress);
         }
+
         let mut found = Vec::new();
         for entry in self.runtime.partitions.entries() {
             if let Ok(transaction) = entry.durable_state().await {
@@ -44,12 +54,7 @@ impl TransactionCoordinator {
 
     /// Start of the oldest transaction that is not complete (ms since 1970), without those that a request has locked.
     pub fn oldest_start_ms(&self) -> Option<i64> {
-        let start = |entry: &TransactionHandle| {
-            let Transaction { status, started_ms, .. } = entry.latest.try_lock().ok()?.transaction;
-            let is_open = status == TransactionStatus::Ongoing || status.is_prepared();
-            (is_open && started_ms >= 0).then_some(started_ms)
-        };
-        self.runtime.partitions.entries().iter().filter_map(|entry| start(entry)).min()
+        self.runtime.partitions.entries().iter().filter_map(|entry| entry.open_since_ms()).min()
     }
 
     /// Number of transactional ids by status, without those that a request has locked.

@@ -59,14 +59,17 @@ fn put_partitions(value: &mut RecordWriter, partitions: &TransactionPartitions) 
 }
 
 fn tagged_fields(transaction: &Transaction) -> Vec<(u32, Bytes)> {
-    let id = |tag, id: Option<i64>| id.map(|id| (tag, Bytes::copy_from_slice(&id.to_be_bytes())));
-    let version = Some(transaction.client_version).filter(|version| *version > 0);
-    let fields = [
-        id(PREVIOUS_PRODUCER_ID, transaction.previous_producer_id),
-        id(NEXT_PRODUCER_ID, transaction.next_producer_id),
-        version.map(|version| (CLIENT_VERSION, Bytes::copy_from_slice(&version.to_be_bytes()))),
-    ];
-    fields.into_iter().flatten().collect()
+    let mut fields = Vec::new();
+    if let Some(id) = transaction.previous_producer_id {
+        fields.push((PREVIOUS_PRODUCER_ID, Bytes::copy_from_slice(&id.to_be_bytes())));
+    }
+    if let Some(id) = transaction.next_producer_id {
+        fields.push((NEXT_PRODUCER_ID, Bytes::copy_from_slice(&id.to_be_bytes())));
+    }
+    if transaction.client_version > 0 {
+        fields.push((CLIENT_VERSION, Bytes::copy_from_slice(&transaction.client_version.to_be_bytes())));
+    }
+    fields
 }
 
 pub fn decode_value(value: Bytes) -> Result<Transaction, RecordError> {
@@ -77,6 +80,7 @@ pub fn decode_value(value: Bytes) -> Result<Transaction, RecordError> {
     let status = value.read_i8()?;
     let status = TransactionStatus::from_code(status).ok_or(RecordError::UnknownTransactionStatus(status))?;
     let partitions = read_partitions(&mut value)?;
+
     let mut transaction = Transaction {
         producer_id,
         epoch,
@@ -87,6 +91,7 @@ pub fn decode_value(value: Bytes) -> Result<Transaction, RecordError> {
         started_ms: value.read_i64()?,
         ..Transaction::new(producer_id, timeout_ms, 0)
     };
+
     value.read_tagged_fields(|tag, field| read_tagged_field(&mut transaction, tag, field))?;
     value.finish()?;
     Ok(transaction)
@@ -94,10 +99,12 @@ pub fn decode_value(value: Bytes) -> Result<Transaction, RecordError> {
 
 fn read_partitions(value: &mut RecordReader) -> Result<TransactionPartitions, RecordError> {
     let topics = value.read_nullable_array(|value| {
-        let topic = (value.read_string()?, value.read_nullable_array(RecordReader::read_i32)?);
+        let topic = value.read_string()?;
+        let indexes = value.read_nullable_array(RecordReader::read_i32)?;
         value.skip_tagged_fields()?;
-        Ok(topic)
+        Ok((topic, indexes))
     })?;
+
     let mut partitions = TransactionPartitions::new();
     for (topic, indexes) in topics {
         partitions.entry(topic).or_default().extend(indexes);
@@ -106,15 +113,18 @@ fn read_partitions(value: &mut RecordReader) -> Result<TransactionPartitions, Re
 }
 
 fn read_tagged_field(transaction: &mut Transaction, tag: u32, mut field: Bytes) -> Result<(), RecordError> {
-    let too_short = |_| RecordError::TooShort;
-    let mut id = || field.try_get_i64().map_err(too_short).map(|id| Some(id).filter(|id| *id != NO_PRODUCER_ID));
     match tag {
-        PREVIOUS_PRODUCER_ID => transaction.previous_producer_id = id()?,
-        NEXT_PRODUCER_ID => transaction.next_producer_id = id()?,
-        CLIENT_VERSION => transaction.client_version = field.try_get_i16().map_err(too_short)?,
+        PREVIOUS_PRODUCER_ID => transaction.previous_producer_id = read_producer_id(field)?,
+        NEXT_PRODUCER_ID => transaction.next_producer_id = read_producer_id(field)?,
+        CLIENT_VERSION => transaction.client_version = field.try_get_i16().map_err(|_| RecordError::TooShort)?,
         _ => {}
     }
     Ok(())
+}
+
+fn read_producer_id(mut field: Bytes) -> Result<Option<i64>, RecordError> {
+    let id = field.try_get_i64().map_err(|_| RecordError::TooShort)?;
+    Ok(if id == NO_PRODUCER_ID { None } else { Some(id) })
 }
 
 /// Entry point for `fuzz/`: any bytes are decoded or refused, without a panic.

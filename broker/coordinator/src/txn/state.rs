@@ -19,7 +19,7 @@ const LAST_EPOCH: i16 = i16::MAX - 1;
 pub const TRANSACTION_VERSION_2: i16 = 2;
 pub(super) const NOT_STARTED: i64 = -1;
 
-/// Numbers and names are Kafka's.
+/// The status of a transactional id, with Kafka's numbers and names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum TransactionStatus {
@@ -65,6 +65,11 @@ impl TransactionStatus {
     /// Whether the end is decided and markers may be missing.
     pub(super) fn is_prepared(self) -> bool {
         matches!(self, TransactionStatus::PrepareCommit | TransactionStatus::PrepareAbort)
+    }
+
+    /// Whether the id exists, and has no transaction that is open or being ended.
+    fn is_idle(self) -> bool {
+        matches!(self, TransactionStatus::Empty | TransactionStatus::CompleteCommit | TransactionStatus::CompleteAbort)
     }
 }
 
@@ -135,25 +140,30 @@ impl Transaction {
 
     /// Producer id and epoch after this transaction.
     pub(super) fn next_producer(&self) -> ProducerIdAndEpoch {
-        self.next_producer_id.map_or(self.producer(), |id| (id, 0))
+        match self.next_producer_id {
+            Some(id) => (id, 0),
+            None => self.producer(),
+        }
     }
 
-    fn check(&self, producer: ProducerIdAndEpoch) -> Result<(), ResponseError> {
-        if producer.0 != self.producer_id {
+    fn check(&self, (id, epoch): ProducerIdAndEpoch) -> Result<(), ResponseError> {
+        if id != self.producer_id {
             return Err(ResponseError::InvalidProducerIdMapping);
         }
-        if producer.1 == self.epoch { Ok(()) } else { Err(ResponseError::ProducerFenced) }
+        if epoch == self.epoch { Ok(()) } else { Err(ResponseError::ProducerFenced) }
     }
 
-    /// InitProducerId by a new producer, or by the `current` one to continue after an error (KIP-360). The caller has
-    /// waited until no decided end is incomplete.
+    /// Decides on an InitProducerId by a new producer, or by the `current` one to continue after an error (KIP-360). The
+    /// caller has waited for the markers of a decided transaction.
     pub(super) fn init(
         &self,
         current: Option<ProducerIdAndEpoch>,
         timeout_ms: i32,
         now_ms: i64,
     ) -> Result<InitAction, ResponseError> {
-        if let Some((id, epoch)) = current.filter(|_| self.epoch != NO_EPOCH) {
+        if self.epoch != NO_EPOCH
+            && let Some((id, epoch)) = current
+        {
             let is_previous_id = self.previous_producer_id == Some(id) && epoch >= LAST_EPOCH;
             if id != self.producer_id && !is_previous_id {
                 return Err(ResponseError::ProducerFenced);
@@ -164,6 +174,7 @@ impl Transaction {
                 return if is_retry && free { Ok(InitAction::Unchanged) } else { Err(ResponseError::ProducerFenced) };
             }
         }
+
         let last_epoch = current.map_or(NO_EPOCH, |(_, epoch)| epoch);
         match self.status {
             TransactionStatus::Ongoing => {
@@ -211,6 +222,7 @@ impl Transaction {
         if ongoing && self.missing(partitions).is_empty() {
             return Ok(None);
         }
+
         let mut next = self.clone();
         if !ongoing {
             next.partitions.clear();
@@ -249,7 +261,7 @@ impl Transaction {
         missing
     }
 
-    /// EndTxn. The caller has waited until no decided end is incomplete.
+    /// Decides on an EndTxn. The caller has waited for the markers of a decided transaction.
     pub(super) fn end(
         &self,
         producer: ProducerIdAndEpoch,
@@ -258,27 +270,28 @@ impl Transaction {
     ) -> Result<EndAction, ResponseError> {
         let bumps_epoch = client_version >= TRANSACTION_VERSION_2;
         if bumps_epoch && self.is_ended(producer) {
-            return match (self.status, commit) {
+            return match self.status {
                 // The transaction has timed out. Kafka Streams recovers from this error, but not from an invalid state.
-                (TransactionStatus::CompleteAbort, true) => Err(ResponseError::ProducerFenced),
-                (TransactionStatus::CompleteCommit, false) => Err(ResponseError::InvalidTxnState),
+                TransactionStatus::CompleteAbort if commit => Err(ResponseError::ProducerFenced),
+                TransactionStatus::CompleteCommit if !commit => Err(ResponseError::InvalidTxnState),
                 _ => Ok(EndAction::AlreadyEnded),
             };
         }
+
         self.check(producer)?;
-        let prepare = Ok(EndAction::Prepare { needs_producer_id: bumps_epoch && self.epoch >= LAST_EPOCH });
-        match (self.status, commit) {
-            (TransactionStatus::Ongoing, _) => prepare,
-            // A producer aborts without knowing whether the coordinator has its transaction. It needs a new epoch in
-            // any case.
-            (
-                TransactionStatus::Empty | TransactionStatus::CompleteCommit | TransactionStatus::CompleteAbort,
-                false,
-            ) if bumps_epoch => prepare,
-            (TransactionStatus::CompleteCommit, true) | (TransactionStatus::CompleteAbort, false) if !bumps_epoch => {
-                Ok(EndAction::AlreadyEnded)
-            }
-            _ => Err(ResponseError::InvalidTxnState),
+        // A producer aborts without knowing whether the coordinator has its transaction. It needs a new epoch in
+        // any case.
+        let aborts_without_transaction = bumps_epoch && !commit && self.status.is_idle();
+        if self.status == TransactionStatus::Ongoing || aborts_without_transaction {
+            return Ok(EndAction::Prepare { needs_producer_id: bumps_epoch && self.epoch >= LAST_EPOCH });
+        }
+
+        // An older client keeps its epoch, so its retry is recognized by the outcome.
+        let outcome = if commit { TransactionStatus::CompleteCommit } else { TransactionStatus::CompleteAbort };
+        if !bumps_epoch && self.status == outcome {
+            Ok(EndAction::AlreadyEnded)
+        } else {
+            Err(ResponseError::InvalidTxnState)
         }
     }
 
@@ -324,6 +337,7 @@ impl Transaction {
         };
         let (producer_id, epoch) = self.next_producer();
         let with_new_producer_id = producer_id != self.producer_id;
+
         Self {
             producer_id,
             epoch,
@@ -359,12 +373,10 @@ impl Transaction {
     /// Whether the transactional id has not been used for `expiration_ms`. If the clock was set back since, the time
     /// starts now.
     pub(super) fn is_expired(&mut self, expiration_ms: i64, now_ms: i64) -> bool {
-        if !matches!(
-            self.status,
-            TransactionStatus::Empty | TransactionStatus::CompleteCommit | TransactionStatus::CompleteAbort
-        ) {
+        if !self.status.is_idle() {
             return false;
         }
+
         self.updated_ms = self.updated_ms.min(now_ms);
         now_ms.saturating_sub(self.updated_ms) >= expiration_ms
     }

@@ -18,7 +18,7 @@ use crate::group::state::CurrentTime;
 use crate::group::{CONSUMER_PROTOCOL_TYPE, GroupMigrationPolicy};
 
 impl ConsumerGroup {
-    /// JoinGroup by a new or existing member. The caller rolls back after an error.
+    /// Handles the JoinGroup of a new or existing member. The caller rolls back after an error.
     pub(super) fn classic_join(
         &mut self,
         join: &JoinRequest,
@@ -28,24 +28,18 @@ impl ConsumerGroup {
         let is_new = join.member.is_empty();
         let id = if is_new { new_member_id(join) } else { Arc::clone(&join.member) };
         let refused = |code| JoinError { code, member: Arc::clone(&join.member) };
-        // Members that joined under another policy may stay.
-        let is_known = self.members.get(&id).is_some_and(ConsumerMember::is_classic);
-        if self.consumer_settings().migration == GroupMigrationPolicy::Disabled && !is_known {
-            tracing::info!(group = %self.id, why = "migration is disabled", "classic member cannot join consumer group");
-            return Err(refused(ResponseError::InconsistentGroupProtocol));
-        }
-        self.check_group_size(&id, join.instance.as_ref()).map_err(|error| refused(error.code))?;
-        if !self.supports(join) {
-            return Err(refused(ResponseError::InconsistentGroupProtocol));
-        }
+
+        self.check_classic_join(join, &id).map_err(refused)?;
         if is_new && join.require_known_member_id && join.instance.is_none() {
             return Err(JoinError { code: ResponseError::MemberIdRequired, member: id });
         }
+
         let Some(protocol) = join.protocols.first() else {
             return Err(refused(ResponseError::InconsistentGroupProtocol));
         };
         let subscription = embedded::decode_subscription(&protocol.metadata)
             .map_err(|_| refused(ResponseError::InconsistentGroupProtocol))?;
+
         self.join_static_member(join, &id, is_new).map_err(|error| refused(error.code))?;
         let metadata = MemberMetadata {
             instance: join.instance.clone(),
@@ -62,16 +56,18 @@ impl ConsumerGroup {
             }),
         };
         let owned = partitions_by_id(context.image, &subscription.owned);
-        let result = self.update_member(&id, metadata, context, now).and_then(|()| self.reconcile(&id, Some(&owned)));
-        result.map_err(|error| refused(error.code))?;
+        self.update_member(&id, metadata, context, now).map_err(|error| refused(error.code))?;
+        self.reconcile(&id, Some(&owned)).map_err(|error| refused(error.code))?;
         let Some(generation) = self.members.get(&id).map(|member| member.current.epoch) else {
             return Err(refused(ResponseError::UnknownMemberId));
         };
+
         let deadlines = self.deadlines_of(&id);
         deadlines.session = Some(now.at + join.session_timeout);
         deadlines.sync = Some(now.at + join.rebalance_timeout);
         deadlines.join = None;
         deadlines.revocation = None;
+
         Ok(JoinResponse {
             generation,
             protocol_type: Some(CONSUMER_PROTOCOL_TYPE.into()),
@@ -83,15 +79,34 @@ impl ConsumerGroup {
         })
     }
 
+    /// Checks the migration policy, the group's size and the member's protocols.
+    fn check_classic_join(&self, join: &JoinRequest, id: &Arc<str>) -> Result<(), ResponseError> {
+        // Members that joined under another policy may stay.
+        let is_known = self.members.get(id).is_some_and(ConsumerMember::is_classic);
+        if self.consumer_settings().migration == GroupMigrationPolicy::Disabled && !is_known {
+            tracing::info!(group = %self.id, why = "migration is disabled", "classic member cannot join consumer group");
+            return Err(ResponseError::InconsistentGroupProtocol);
+        }
+
+        self.check_group_size(id, join.instance.as_ref()).map_err(|error| error.code)?;
+        if self.supports(join) { Ok(()) } else { Err(ResponseError::InconsistentGroupProtocol) }
+    }
+
     /// Whether all other classic members support one of these protocols.
     fn supports(&self, join: &JoinRequest) -> bool {
-        let others = self.members.iter().filter(|(id, _)| ***id != *join.member);
-        let others: Vec<_> = others.filter_map(|(_, member)| member.metadata.classic.as_ref()).collect();
-        let supports = |classic: &ClassicMemberMetadata, name: &str| {
-            classic.protocols.iter().any(|protocol| &*protocol.name == name)
-        };
-        &*join.protocol_type == CONSUMER_PROTOCOL_TYPE
-            && join.protocols.iter().any(|protocol| others.iter().all(|classic| supports(classic, &protocol.name)))
+        if &*join.protocol_type != CONSUMER_PROTOCOL_TYPE {
+            return false;
+        }
+
+        let others: Vec<_> = self
+            .members
+            .iter()
+            .filter(|(id, _)| **id != join.member)
+            .filter_map(|(_, member)| member.metadata.classic.as_ref())
+            .collect();
+        join.protocols.iter().any(|offered| {
+            others.iter().all(|other| other.protocols.iter().any(|protocol| protocol.name == offered.name))
+        })
     }
 
     fn join_static_member(&mut self, join: &JoinRequest, id: &Arc<str>, is_new: bool) -> Result<(), GroupError> {
@@ -114,6 +129,7 @@ impl ConsumerGroup {
         let identity = &sync.identity;
         let id = self.classic_member(identity)?;
         let Some(member) = self.members.get(&id) else { return Err(ResponseError::UnknownMemberId) };
+
         let classic = member.metadata.classic.clone().unwrap_or_default();
         let protocol = classic.protocols.first().map(|protocol| Arc::clone(&protocol.name));
         let differs = |requested: Option<&str>, actual: Option<&str>| requested.is_some() && requested != actual;
@@ -122,10 +138,12 @@ impl ConsumerGroup {
         {
             return Err(ResponseError::InconsistentGroupProtocol);
         }
+
         if self.epoch.epoch > member.current.epoch && member.current.state != MemberState::UnrevokedPartitions {
             self.require_rejoin(&id, now);
             return Err(ResponseError::RebalanceInProgress);
         }
+
         let assignment = classic_assignment(member, image);
         let session = now.at + member.session_timeout(self.consumer_settings().session_timeout);
         let deadlines = self.deadlines_of(&id);
@@ -141,10 +159,12 @@ impl ConsumerGroup {
     ) -> Result<(), ResponseError> {
         let id = self.classic_member(identity)?;
         let Some(member) = self.members.get(&id) else { return Err(ResponseError::UnknownMemberId) };
+
         let current = &member.current;
         let has_to_join = current.epoch < self.epoch.epoch
             || current.state == MemberState::UnrevokedPartitions
             || (current.state == MemberState::UnreleasedPartitions && !self.waits_for_unreleased(&id));
+
         let session = now.at + member.session_timeout(self.consumer_settings().session_timeout);
         self.deadlines_of(&id).session = Some(session);
         if has_to_join {
@@ -179,6 +199,7 @@ impl ConsumerGroup {
                 Some(_) => {}
             }
         }
+
         let member = self.members.get(&identity.member).filter(|member| member.is_classic());
         let member = member.ok_or(ResponseError::UnknownMemberId)?;
         if member.current.epoch != identity.generation {
@@ -192,33 +213,34 @@ impl ConsumerGroup {
         &self,
         members: &[(Arc<str>, Option<Arc<str>>)],
     ) -> Vec<Result<Arc<str>, ResponseError>> {
-        let leaver = |(member, instance): &(Arc<str>, Option<Arc<str>>)| {
-            let id = match instance {
-                None => member,
-                Some(instance) => {
-                    let current = self.static_members.get(instance).ok_or(ResponseError::UnknownMemberId)?;
-                    if !member.is_empty() && member != current {
-                        return Err(ResponseError::FencedInstanceId);
-                    }
-                    current
+        members.iter().map(|(member, instance)| self.classic_leaver(member, instance.as_ref())).collect()
+    }
+
+    fn classic_leaver(&self, member: &Arc<str>, instance: Option<&Arc<str>>) -> Result<Arc<str>, ResponseError> {
+        let id = match instance {
+            None => member,
+            Some(instance) => {
+                let current = self.static_members.get(instance).ok_or(ResponseError::UnknownMemberId)?;
+                if !member.is_empty() && member != current {
+                    return Err(ResponseError::FencedInstanceId);
                 }
-            };
-            if self.members.contains_key(id) { Ok(Arc::clone(id)) } else { Err(ResponseError::UnknownMemberId) }
+                current
+            }
         };
-        members.iter().map(leaver).collect()
+        if self.members.contains_key(id) { Ok(Arc::clone(id)) } else { Err(ResponseError::UnknownMemberId) }
     }
 }
 
 /// Replaces names with topic ids. Partitions of deleted topics are omitted.
 pub(super) fn partitions_by_id(image: &CatalogImage, partitions: &[(Arc<str>, i32)]) -> Assignment {
-    let with_id = |(topic, partition): &(Arc<str>, i32)| image.topic(topic).map(|topic| (topic.id, *partition));
-    partitions.iter().filter_map(with_id).collect()
+    partitions.iter().filter_map(|(name, partition)| Some((image.topic(name)?.id, *partition))).collect()
 }
 
 /// A classic member's current assignment in its own format.
 pub(super) fn classic_assignment(member: &ConsumerMember, image: &CatalogImage) -> bytes::Bytes {
     let classic = member.metadata.classic.as_ref();
     let subscription = classic.and_then(|classic| classic.protocols.first()).map(|protocol| protocol.metadata.clone());
+
     let topics = member.current.assigned.topics();
     let by_name: BTreeMap<_, _> = topics
         .filter_map(|(topic, partitions)| image.topic_names.get(&topic).map(|name| (name.as_str(), partitions)))

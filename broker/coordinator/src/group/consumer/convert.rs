@@ -28,16 +28,11 @@ impl ConsumerGroup {
             return Ok(consumer);
         }
         consumer.check_upgrade(group)?;
+
         for member in group.members.values() {
-            let malformed = |_| {
-                let message = format!(
-                    "Cannot upgrade the classic group {} to consumer group because the embedded consumer protocol is \
-                     malformed.",
-                    group.id
-                );
-                GroupError::new(ResponseError::GroupIdNotFound, message)
-            };
-            let (metadata, owned) = upgrade_member(member, group.protocol.as_deref()).map_err(malformed)?;
+            let (metadata, owned) =
+                upgrade_member(member, group.protocol.as_deref()).map_err(|_| malformed_protocol(&group.id))?;
+
             // A leader can assign a partition to several members. The first one keeps it.
             let mut assigned = partitions_by_id(context.image, &owned);
             let taken: Vec<_> =
@@ -45,6 +40,7 @@ impl ConsumerGroup {
             for (topic, partition) in taken {
                 assigned.remove(topic, partition);
             }
+
             let epoch = group.generation;
             let state = MemberState::Stable;
             let current = CurrentAssignment {
@@ -54,10 +50,12 @@ impl ConsumerGroup {
                 assigned: assigned.clone(),
                 ..Default::default()
             };
+
             consumer.put(ConsumerRecord::MemberMetadata(Arc::clone(&member.id), Some(metadata)));
             consumer.put(ConsumerRecord::TargetAssignment(Arc::clone(&member.id), Some(assigned)));
             consumer.put(ConsumerRecord::CurrentAssignment(Arc::clone(&member.id), Some(current)));
         }
+
         consumer.put(ConsumerRecord::GroupEpoch(Some(GroupEpoch { epoch: group.generation, metadata_hash: 0 })));
         consumer.put(ConsumerRecord::TargetAssignmentEpoch(Some(group.generation)));
         Ok(consumer)
@@ -73,6 +71,7 @@ impl ConsumerGroup {
         } else {
             return Ok(());
         };
+
         tracing::info!(group = %self.id, why, "classic group cannot be upgraded");
         let message = format!("Cannot upgrade classic group {} to consumer group because {why}.", self.id);
         Err(GroupError::new(ResponseError::GroupIdNotFound, message))
@@ -80,10 +79,11 @@ impl ConsumerGroup {
 
     /// Whether the group is downgraded when these members leave.
     pub(super) fn should_downgrade_without(&self, leaving: &[Arc<str>]) -> bool {
-        // Usually true for the first member.
+        // Usually the first member already shows that one with the consumer protocol stays.
         if self.members.iter().any(|(id, member)| !member.is_classic() && !leaving.contains(id)) {
             return false;
         }
+
         let (leaving, remaining): (Vec<_>, Vec<_>) = self.members.iter().partition(|(id, _)| leaving.contains(id));
         !remaining.is_empty()
             && leaving.iter().any(|(_, member)| !member.is_classic())
@@ -107,6 +107,7 @@ impl ConsumerGroup {
     pub(super) fn to_classic(&self, leaving: &[Arc<str>], image: &CatalogImage, now: CurrentTime) -> ClassicGroup {
         let mut group = ClassicGroup::new(Arc::clone(&self.id), Arc::clone(&self.settings), now);
         group.generation = self.epoch.epoch;
+
         for (id, member) in self.members.iter().filter(|(id, _)| !leaving.contains(id)) {
             let Some(classic) = &member.metadata.classic else { continue };
             let value = GroupMemberValue {
@@ -123,21 +124,32 @@ impl ConsumerGroup {
             member.protocols = classic.protocols.clone();
             group.add(member, CONSUMER_PROTOCOL_TYPE.into());
         }
+
         group.protocol = group.select_protocol();
         group.transition(GroupState::Stable, now);
         group
     }
 }
 
+fn malformed_protocol(group: &str) -> GroupError {
+    let message = format!(
+        "Cannot upgrade the classic group {group} to consumer group because the embedded consumer protocol is \
+         malformed."
+    );
+    GroupError::new(ResponseError::GroupIdNotFound, message)
+}
+
+/// Returns a classic member's metadata in the form of a consumer group, and the partitions that it owns.
 fn upgrade_member(
     member: &ClassicMember,
     protocol: Option<&str>,
 ) -> Result<(MemberMetadata, Vec<TopicPartition>), RecordError> {
     let selected = member.protocols.iter().find(|supported| Some(&*supported.name) == protocol);
     let selected = selected.or(member.protocols.first());
-    let subscription =
-        embedded::decode_subscription(&selected.map(|protocol| protocol.metadata.clone()).unwrap_or_default())?;
+    let encoded = selected.map(|protocol| protocol.metadata.clone()).unwrap_or_default();
+    let subscription = embedded::decode_subscription(&encoded)?;
     let owned = embedded::decode_assignment(&member.assignment)?;
+
     let metadata = MemberMetadata {
         instance: member.instance.clone(),
         rack: subscription.rack,

@@ -16,7 +16,7 @@ use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::runtime::Requester;
 
 impl GroupCoordinator {
-    /// ConsumerGroupHeartbeat. `may_describe` returns whether the client has access to a topic.
+    /// Handles a ConsumerGroupHeartbeat. `may_describe` returns whether the client has access to a topic.
     pub async fn consumer_heartbeat(
         self: &Arc<Self>,
         requester: &Requester,
@@ -28,6 +28,7 @@ impl GroupCoordinator {
             0 => self.find_or_create(&request.group, Some(requester))?,
             _ => self.runtime.partitions.find(&request.group)?.ok_or_else(|| not_found(&request.group))?,
         };
+
         let image = self.catalog.image();
         let zones = self.shard_zones();
         let context = RequestContext { image: &image, shard_zones: zones.as_ref(), may_describe };
@@ -50,6 +51,7 @@ impl GroupCoordinator {
         let now = self.now();
         let mut group = entry.lock();
         group.check_alive()?;
+
         let leaving = std::slice::from_ref(&request.member);
         let result = match &mut group.kind {
             GroupKind::Share(_) | GroupKind::Streams(_) => return Err(not_a_consumer_group(&entry.id)),
@@ -57,7 +59,7 @@ impl GroupCoordinator {
             GroupKind::Classic(classic) => {
                 let mut consumer = Box::new(ConsumerGroup::from_classic(classic, context)?);
                 let mut records = Vec::from_iter(classic.tombstone());
-                // After an error, the group stays classic.
+                // The heartbeat upgrades the group. After an error, the group stays classic.
                 self.apply_heartbeat(requester, &mut consumer, request, context, now).and_then(|response| {
                     records.extend(consumer.encoded_pending_records());
                     self.append_change(entry, &mut group, records, now)?;
@@ -77,12 +79,14 @@ impl GroupCoordinator {
                     group.note_use(requester);
                     return Ok((response, DurabilityWait::new(&group)));
                 }
+
                 self.apply_heartbeat(requester, consumer, request, context, now).and_then(|response| {
                     self.append_pending::<ConsumerProtocol>(entry, &mut group, now)?;
                     Ok(response)
                 })
             }
         };
+
         self.schedule_timer(entry, &mut group);
         group.note_use(requester);
         result.map(|response| (response, DurabilityWait::new(&group)))
@@ -116,10 +120,12 @@ impl GroupCoordinator {
     ) -> Result<(), ResponseError> {
         let Some(consumer) = group.as_consumer() else { return Err(ResponseError::GroupIdNotFound) };
         let mut classic = consumer.to_classic(leaving, image, now);
+
         let mut records = consumer.encoded_tombstones();
         let key = OffsetsTopicKey::Group { group: Arc::clone(&entry.id) };
         records.push((key.encode(), Some(classic.to_record(None).encode())));
         self.append_change(entry, group, records, now)?;
+
         tracing::info!(group = %entry.id, members = classic.members.len(), "group downgraded to classic protocol");
         classic.rebalance(now);
         group.become_classic_group(classic, now);
@@ -144,8 +150,8 @@ impl GroupCoordinator {
         self.append_pending::<ConsumerProtocol>(entry, group, now)
     }
 
-    /// JoinGroup by a classic member of a consumer group. Returns `None` if the group is of another kind, or becomes
-    /// classic because it is empty.
+    /// Handles the JoinGroup of a classic member of a consumer group. Returns `None` if the group is of another kind, or
+    /// becomes classic because it is empty.
     pub(in crate::group) async fn join_consumer(
         self: &Arc<Self>,
         requester: &Requester,
@@ -156,8 +162,11 @@ impl GroupCoordinator {
             Ok(joined) => joined,
             Err(error) => return Some(Err(error)),
         };
-        let refused = |code| JoinError { code, member: Arc::clone(&join.member) };
-        Some(durability.wait().await.map(|()| response).map_err(refused))
+
+        match durability.wait().await {
+            Ok(()) => Some(Ok(response)),
+            Err(code) => Some(Err(JoinError { code, member: Arc::clone(&join.member) })),
+        }
     }
 
     fn join_consumer_now(
@@ -170,34 +179,36 @@ impl GroupCoordinator {
         let image = self.catalog.image();
         let zones = self.shard_zones();
         let context = RequestContext { image: &image, shard_zones: zones.as_ref(), may_describe: &|_| true };
+
         let mut group = entry.lock();
         let refused = |code| JoinError { code, member: Arc::clone(&join.member) };
         let consumer = match &mut group.kind {
             GroupKind::Classic(_) | GroupKind::Share(_) | GroupKind::Streams(_) => return None,
             GroupKind::Consumer(consumer) => consumer,
         };
+
         if consumer.is_empty() {
             let records = consumer.encoded_tombstones();
-            return match self.append_change(entry, &mut group, records, now) {
-                Ok(()) => {
-                    group.become_empty_classic_group(now);
-                    None
-                }
-                Err(code) => Some(Err(refused(code))),
-            };
+            if let Err(code) = self.append_change(entry, &mut group, records, now) {
+                return Some(Err(refused(code)));
+            }
+            group.become_empty_classic_group(now);
+            return None;
         }
+
         let before = consumer.bytes();
-        let joined = consumer.classic_join(join, &context, now).and_then(|joined| {
-            let fits = self.memory.room(Some(requester)).fits(consumer.bytes().saturating_sub(before));
-            if fits { Ok(joined) } else { Err(refused(ResponseError::GroupMaxSizeReached)) }
-        });
-        let joined = match joined {
+        let joined = match consumer.classic_join(join, &context, now) {
             Ok(joined) => joined,
             Err(error) => {
                 consumer.roll_back();
                 return Some(Err(error));
             }
         };
+        if !self.memory.room(Some(requester)).fits(consumer.bytes().saturating_sub(before)) {
+            consumer.roll_back();
+            return Some(Err(refused(ResponseError::GroupMaxSizeReached)));
+        }
+
         if let Err(code) = self.append_pending::<ConsumerProtocol>(entry, &mut group, now) {
             return Some(Err(refused(code)));
         }
@@ -207,12 +218,14 @@ impl GroupCoordinator {
                 tracing::warn!(group = %entry.id, %code, "group cannot be downgraded to classic protocol");
             }
         }
+
         self.schedule_timer(entry, &mut group);
         group.note_use(requester);
         Some(Ok((joined, DurabilityWait::new(&group))))
     }
 
-    /// LeaveGroup by classic members of a consumer group, or by an administrator for any. Returns `None` if the group is of another kind.
+    /// Handles a LeaveGroup, with which classic members leave a consumer group or an administrator removes any members.
+    /// Returns `None` if the group is of another kind.
     pub(in crate::group) fn leave_consumer(
         self: &Arc<Self>,
         requester: &Requester,
@@ -226,13 +239,17 @@ impl GroupCoordinator {
             GroupKind::Classic(_) | GroupKind::Share(_) | GroupKind::Streams(_) => return None,
             GroupKind::Consumer(consumer) => consumer.classic_leavers(members),
         };
+
         let mut ids: Vec<_> = leavers.iter().flatten().cloned().collect();
         ids.sort();
         ids.dedup();
         let result = if ids.is_empty() { Ok(()) } else { self.fence_consumers(entry, &mut group, &ids, &image, now) };
+
         self.schedule_timer(entry, &mut group);
         group.note_use(requester);
-        Some(result.map(|()| leavers.into_iter().map(|leaver| leaver.map(drop)).collect()))
+
+        let per_member = leavers.into_iter().map(|leaver| leaver.map(drop));
+        Some(result.map(|()| per_member.collect()))
     }
 }
 

@@ -20,32 +20,34 @@ pub(super) fn decode_subscription(bytes: &Bytes) -> Result<ConsumerSubscription,
     let mut reader = RecordReader::new(bytes.clone(), false);
     let version = reader.read_i16()?;
     let topics = reader.read_array(RecordReader::read_string)?.into_iter().collect();
-    // User data.
-    reader.skip_nullable_bytes()?;
+    reader.skip_nullable_bytes()?; // user data
+
     let owned = if version >= 1 { read_partitions(&mut reader)? } else { Vec::new() };
     if version >= 2 {
-        // Generation.
-        reader.read_i32()?;
+        let _generation = reader.read_i32()?;
     }
     let rack = if version >= 3 { reader.read_nullable_string()? } else { None };
     Ok(ConsumerSubscription { topics, owned, rack })
 }
 
-/// A member without an assignment has no bytes.
+/// Decodes an assignment into topic names and partitions. Empty bytes mean that the member has none.
 pub(in crate::group) fn decode_assignment(bytes: &Bytes) -> Result<Vec<(Arc<str>, i32)>, RecordError> {
     if bytes.is_empty() {
         return Ok(Vec::new());
     }
     let mut reader = RecordReader::new(bytes.clone(), false);
-    reader.read_i16()?;
+    let _version = reader.read_i16()?;
     read_partitions(&mut reader)
 }
 
 fn read_partitions(reader: &mut RecordReader) -> Result<Vec<(Arc<str>, i32)>, RecordError> {
     let topics = reader.read_array(|reader| Ok((reader.read_string()?, reader.read_array(RecordReader::read_i32)?)))?;
-    let partitions =
-        |(topic, indexes): (Arc<str>, Vec<i32>)| indexes.into_iter().map(move |index| (Arc::clone(&topic), index));
-    Ok(topics.into_iter().flat_map(partitions).collect())
+
+    let mut partitions = Vec::new();
+    for (topic, indexes) in topics {
+        partitions.extend(indexes.into_iter().map(|index| (Arc::clone(&topic), index)));
+    }
+    Ok(partitions)
 }
 
 /// Encodes an assignment in the version of the member's subscription.
@@ -55,6 +57,7 @@ pub(super) fn encode_assignment<'a>(
 ) -> Bytes {
     let version = RecordReader::new(subscription.clone(), false).read_i16().unwrap_or(0);
     let mut assignment = RecordWriter::with_version(version, false);
+
     assignment.put_array_len(topics.len());
     for (topic, partitions) in topics {
         assignment.put_string(topic);
@@ -63,8 +66,7 @@ pub(super) fn encode_assignment<'a>(
             assignment.put_i32(*partition);
         }
     }
-    // User data.
-    assignment.put_null_array();
+    assignment.put_null_array(); // user data
     assignment.finish()
 }
 

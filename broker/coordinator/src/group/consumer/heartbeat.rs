@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::member::{ConsumerMember, MemberMetadata};
 use super::records::ConsumerRecord;
-use super::{Assignor, ConsumerGroup, ConsumerProtocol, RequestContext, target};
+use super::{Assignor, ConsumerGroup, ConsumerProtocol, RequestContext, named, target};
 use crate::group::ConsumerGroupSettings;
 use crate::group::limits::{MAX_ASSIGNOR_NAME_CHARS, MAX_GROUP_BYTES, MAX_NAME_BYTES, MIN_HEARTBEAT_INTERVAL};
 use crate::group::modern::{
@@ -60,6 +60,7 @@ impl ConsumerHeartbeatRequest {
     pub(super) fn check(&self, settings: &ConsumerGroupSettings) -> Result<(), GroupError> {
         let invalid = |message: &str| Err(GroupError::new(ResponseError::InvalidRequest, message));
         let is_empty = |text: &Option<Arc<str>>| text.as_ref().is_some_and(|text| text.is_empty());
+
         let needs_id = self.generates_member_id || self.epoch > 0 || self.is_leaving();
         if needs_id && self.member.is_empty() {
             return invalid("MemberId can't be empty.");
@@ -73,6 +74,7 @@ impl ConsumerHeartbeatRequest {
         if is_empty(&self.rack) {
             return invalid("RackId can't be empty.");
         }
+
         match self.epoch {
             0 if self.rebalance_timeout_ms == -1 => {
                 return invalid("RebalanceTimeoutMs must be provided in first request.");
@@ -87,6 +89,7 @@ impl ConsumerHeartbeatRequest {
             ..LEAVE_GROUP_STATIC_MEMBER_EPOCH => return invalid("MemberEpoch is invalid."),
             _ => {}
         }
+
         self.check_assignor(settings)?;
         let names = [&self.group, &self.member, &self.client_id, &self.client_host].into_iter();
         if names.chain(&self.instance).chain(&self.rack).any(|name| name.len() > MAX_NAME_BYTES) {
@@ -105,6 +108,7 @@ impl ConsumerHeartbeatRequest {
         if is_supported {
             return Ok(());
         }
+
         let supported: Vec<_> = settings.assignors.iter().map(|assignor| Assignor::name(*assignor)).collect();
         let name: String = name.chars().take(MAX_ASSIGNOR_NAME_CHARS).collect();
         let message = format!("ServerAssignor {name} is not supported. Supported assignors: {}.", supported.join(", "));
@@ -119,7 +123,10 @@ impl ConsumerHeartbeatRequest {
             rack: latest(&self.rack, &before.rack),
             client_id: Arc::clone(&self.client_id),
             client_host: Arc::clone(&self.client_host),
-            names: self.names.as_ref().map_or_else(|| before.names.clone(), |names| names.iter().cloned().collect()),
+            names: match &self.names {
+                Some(names) => names.iter().cloned().collect(),
+                None => before.names.clone(),
+            },
             regex: latest(&self.regex, &before.regex).filter(|regex| !regex.is_empty()),
             rebalance_timeout_ms: match self.rebalance_timeout_ms {
                 -1 => before.rebalance_timeout_ms,
@@ -138,7 +145,7 @@ impl ConsumerHeartbeatRequest {
 }
 
 impl ConsumerGroup {
-    /// A heartbeat of a member that stays or joins. The caller rolls back after an error.
+    /// Handles the heartbeat of a member that stays or joins. The caller rolls back after an error.
     pub(super) fn heartbeat(
         &mut self,
         request: &ConsumerHeartbeatRequest,
@@ -150,26 +157,29 @@ impl ConsumerGroup {
         let id =
             if request.member.is_empty() { Uuid::new_v4().to_string().into() } else { Arc::clone(&request.member) };
         let before = self.find_or_replace_member(&id, request.instance.as_ref(), request.epoch, owned.as_ref())?;
+
         let assigned_before = before.as_ref().map(|member| member.current.assigned.clone());
         let metadata = request.updated_metadata(&before.unwrap_or_default().metadata);
         self.update_member(&id, metadata, context, now)?;
         let current = self.keep_member(&id, owned.as_ref(), context.image, now)?;
+
         let times = ConsumerProtocol::times(self, context.image);
+        let heartbeat_interval = match self.time_to_assignment(&id, now) {
+            Some(wait) => wait.max(MIN_HEARTBEAT_INTERVAL).min(times.heartbeat_interval),
+            None => times.heartbeat_interval,
+        };
+
         let changed = assigned_before.as_ref() != Some(&current.assigned);
-        let wait = self.time_to_assignment(&id, now);
-        let by_topic = |(topic, partitions): (Uuid, &BTreeSet<i32>)| (topic, partitions.iter().copied().collect());
+        let assignment = if request.is_full_request() || changed { Some(named(&current.assigned)) } else { None };
         Ok(ConsumerHeartbeatResponse {
             member: id,
             epoch: current.epoch,
-            heartbeat_interval: Some(wait.map_or(times.heartbeat_interval, |wait| {
-                wait.max(MIN_HEARTBEAT_INTERVAL).min(times.heartbeat_interval)
-            })),
-            assignment: (request.is_full_request() || changed)
-                .then(|| current.assigned.topics().map(by_topic).collect()),
+            heartbeat_interval: Some(heartbeat_interval),
+            assignment,
         })
     }
 
-    /// The last heartbeat of a member.
+    /// Handles the last heartbeat of a member.
     pub(super) fn leave(
         &mut self,
         request: &ConsumerHeartbeatRequest,
@@ -196,7 +206,8 @@ impl ConsumerGroup {
         };
         // As in Kafka, a subscription by names and regular expression has the names at once, and the matches after the
         // next heartbeat.
-        let deferred = metadata.regex.clone().filter(|_| regex_changed && !metadata.names.is_empty());
+        let deferred = if regex_changed && !metadata.names.is_empty() { metadata.regex.clone() } else { None };
+
         if before.as_ref().is_some_and(|before| before.rack != metadata.rack) {
             self.protocol.zone_changes.note_change(now);
         }
@@ -208,12 +219,14 @@ impl ConsumerGroup {
                 return Err(ResponseError::GroupMaxSizeReached.into());
             }
         }
+
         let matches_changed = self.refresh_regexes(deferred.as_ref(), context, now);
         let assignor_changed = assignor_before.is_some_and(|before| before != self.preferred_assignor());
         self.update_epoch(names_changed || regex_changed || matches_changed || assignor_changed, context.image);
         if self.follow_zones(context, now) {
             self.update_epoch(true, context.image);
         }
+
         // A classic member without an assignment would join again and again.
         let is_classic = self.members.get(id).is_some_and(ConsumerMember::is_classic);
         self.update_target_assignment(context, now, is_classic);
@@ -228,19 +241,22 @@ impl ConsumerGroup {
     fn revoke_unsubscribed(&mut self, id: &Arc<str>, image: &CatalogImage) {
         let Some(member) = self.members.get(id) else { return };
         let Some(target) = self.target_assignments.get(id) else { return };
-        if self.epoch.epoch == self.target_assignment_epoch && member.current.state != MemberState::UnrevokedPartitions
-        {
+        let is_target_current = self.epoch.epoch == self.target_assignment_epoch;
+        if is_target_current && member.current.state != MemberState::UnrevokedPartitions {
             return;
         }
-        let topics = self.topics_of(&member.metadata).filter_map(|name| image.topic(name));
-        let topics: BTreeSet<_> = topics.map(|topic| topic.id).collect();
+
+        let topics: BTreeSet<_> =
+            self.topics_of(&member.metadata).filter_map(|name| image.topic(name)).map(|topic| topic.id).collect();
         let target = target.partitions().filter(|(topic, _)| topics.contains(topic)).collect();
+
         let mut current = member.current.clone();
         for (topic, partition) in member.current.assigned.partitions().filter(|(topic, _)| !topics.contains(topic)) {
             current.assigned.remove(topic, partition);
             current.revoking.insert(topic, partition);
             current.state = MemberState::UnrevokedPartitions;
         }
+
         self.put(ConsumerRecord::TargetAssignment(Arc::clone(id), Some(target)));
         self.put(ConsumerRecord::CurrentAssignment(Arc::clone(id), Some(current)));
     }

@@ -19,9 +19,9 @@ pub(in crate::group) struct MemberMetadata {
     pub(in crate::group) client_id: Arc<str>,
     pub(in crate::group) client_host: Arc<str>,
     pub(in crate::group) names: BTreeSet<Arc<str>>,
-    /// Never empty.
+    /// The subscribed regular expression, which is never empty.
     pub(in crate::group) regex: Option<Arc<str>>,
-    /// -1 if the member has not sent it.
+    /// The timeout is -1 if the member has not sent one.
     pub(in crate::group) rebalance_timeout_ms: i32,
     pub(in crate::group) assignor: Option<Arc<str>>,
     /// Only members that use the classic protocol have it.

@@ -16,7 +16,7 @@ mod target;
 mod tests;
 mod zones;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_set};
 use std::sync::Arc;
 
 use lockgate_catalog::CatalogImage;
@@ -107,7 +107,7 @@ impl Protocol for ConsumerProtocol {
         regexes.chain([SubscriptionRecord::PartitionMetadata]).collect()
     }
 
-    /// The matches of expressions are limited by the number of topics.
+    /// The matches of regular expressions are not counted, because the number of topics limits them.
     fn bytes(&self) -> usize {
         0
     }
@@ -129,8 +129,14 @@ impl ConsumerGroup {
 
     /// The topics that a member subscribes to, by name and by regular expression.
     fn topics_of<'a>(&'a self, metadata: &'a MemberMetadata) -> impl Iterator<Item = &'a Arc<str>> {
-        let resolved = metadata.regex.as_ref().and_then(|regex| self.protocol.regexes.get(regex));
-        metadata.names.iter().chain(resolved.into_iter().flat_map(|resolved| &resolved.topics))
+        let matches = if let Some(regex) = &metadata.regex
+            && let Some(resolved) = self.protocol.regexes.get(regex)
+        {
+            resolved.topics.iter()
+        } else {
+            btree_set::Iter::default()
+        };
+        metadata.names.iter().chain(matches)
     }
 
     /// The topics that any member subscribes to.

@@ -42,7 +42,17 @@ pub type TopicIdPartitions = Vec<(Uuid, Vec<i32>)>;
 
 impl ConsumerGroup {
     fn describe(&self) -> ConsumerGroupDescription {
-        let member = |(id, member): (&Arc<str>, &ConsumerMember)| ConsumerGroupMemberDescription {
+        ConsumerGroupDescription {
+            state: self.state(),
+            epoch: self.epoch.epoch,
+            assignment_epoch: self.target_assignment_epoch,
+            assignor: self.preferred_assignor().name(),
+            members: self.members.iter().map(|(id, member)| self.describe_member(id, member)).collect(),
+        }
+    }
+
+    fn describe_member(&self, id: &Arc<str>, member: &ConsumerMember) -> ConsumerGroupMemberDescription {
+        ConsumerGroupMemberDescription {
             id: Arc::clone(id),
             instance: member.metadata.instance.clone(),
             rack: member.metadata.rack.clone(),
@@ -54,17 +64,11 @@ impl ConsumerGroup {
             assignment: named(&member.current.owned().collect()),
             target: self.target_assignments.get(id).map(named).unwrap_or_default(),
             is_classic: member.is_classic(),
-        };
-        ConsumerGroupDescription {
-            state: self.state(),
-            epoch: self.epoch.epoch,
-            assignment_epoch: self.target_assignment_epoch,
-            assignor: self.preferred_assignor().name(),
-            members: self.members.iter().map(member).collect(),
         }
     }
 }
 
+/// Converts an assignment to the form that responses have.
 pub(in crate::group) fn named(assignment: &Assignment) -> TopicIdPartitions {
     assignment.topics().map(|(topic, partitions)| (topic, partitions.iter().copied().collect())).collect()
 }
@@ -72,12 +76,12 @@ pub(in crate::group) fn named(assignment: &Assignment) -> TopicIdPartitions {
 impl GroupCoordinator {
     pub fn describe_consumer_group(&self, group: &str) -> Result<ConsumerGroupDescription, GroupError> {
         check_group_id(group)?;
-        let not_found = |message: String| GroupError::new(ResponseError::GroupIdNotFound, message);
-        let entry =
-            self.runtime.partitions.find(group)?.ok_or_else(|| not_found(format!("Group {group} not found.")))?;
+        let not_found = || GroupError::new(ResponseError::GroupIdNotFound, format!("Group {group} not found."));
+        let entry = self.runtime.partitions.find(group)?.ok_or_else(not_found)?;
+
         let found = entry.lock();
         if found.is_dead() {
-            return Err(not_found(format!("Group {group} not found.")));
+            return Err(not_found());
         }
         match &found.kind {
             GroupKind::Consumer(consumer) => Ok(consumer.describe()),

@@ -23,6 +23,7 @@ use crate::group::modern::{
 };
 use crate::runtime::records::{RecordError, RecordReader, RecordWriter};
 
+// The numbers with which the keys begin.
 const GROUP: i16 = 3;
 const PARTITION_METADATA: i16 = 4;
 const MEMBER: i16 = 5;
@@ -30,8 +31,10 @@ const TARGET_EPOCH: i16 = 6;
 const TARGET: i16 = 7;
 const CURRENT: i16 = 8;
 const REGEX: i16 = 16;
+
 const VALUE_VERSION: i16 = 0;
-/// Tags of the only tagged field of two values, and of the partitions of a topic or subtopology.
+
+// The tags of tagged fields. Each is the only one in its structure.
 const METADATA_HASH_TAG: u32 = 0;
 const CLASSIC_METADATA_TAG: u32 = 0;
 const ASSIGNMENT_EPOCHS_TAG: u32 = 0;
@@ -52,7 +55,7 @@ pub(in crate::group) struct ResolvedRegex {
     pub(in crate::group) topics: BTreeSet<Arc<str>>,
     /// Version of the catalog's image.
     pub(in crate::group) version: i64,
-    /// Milliseconds since 1970.
+    /// When the expression was matched (ms since 1970).
     pub(in crate::group) at_ms: i64,
 }
 
@@ -91,6 +94,7 @@ impl ConsumerRecord {
         if !matches!(number, GROUP..=CURRENT | REGEX) {
             return Ok(None);
         }
+
         let group = reader.read_string()?;
         let record = match number {
             GROUP => Self::GroupEpoch(decode_value(value, read_group_epoch)?),
@@ -104,12 +108,13 @@ impl ConsumerRecord {
                 read_value(value, read_resolved_regex)?,
             )),
         };
+
         reader.finish()?;
         Ok(Some((group, record)))
     }
 }
 
-/// `id` is a member id or a regular expression.
+/// Encodes a record's key. `id` is a member id or a regular expression.
 pub(in crate::group) fn encode_key(number: i16, group: &str, id: Option<&str>) -> Bytes {
     let mut key = RecordWriter::with_version(number, false);
     key.put_string(group);
@@ -134,10 +139,11 @@ pub(in crate::group) fn encode_value<T>(
 fn encode_group_epoch(group: &GroupEpoch) -> Bytes {
     let mut value = RecordWriter::with_version(VALUE_VERSION, true);
     value.put_i32(group.epoch);
-    let hash = Bytes::copy_from_slice(&group.metadata_hash.to_be_bytes());
-    match group.metadata_hash {
-        0 => value.put_tagged_fields(&[]),
-        _ => value.put_tagged_fields(&[(METADATA_HASH_TAG, hash)]),
+    if group.metadata_hash == 0 {
+        value.put_tagged_fields(&[]);
+    } else {
+        let hash = Bytes::copy_from_slice(&group.metadata_hash.to_be_bytes());
+        value.put_tagged_fields(&[(METADATA_HASH_TAG, hash)]);
     }
     value.finish()
 }
@@ -166,6 +172,7 @@ fn encode_member_metadata(metadata: &MemberMetadata) -> Bytes {
     value.put_nullable_string(metadata.regex.as_deref());
     value.put_i32(metadata.rebalance_timeout_ms);
     value.put_nullable_string(metadata.assignor.as_deref());
+
     match &metadata.classic {
         Some(classic) => value.put_tagged_fields(&[(CLASSIC_METADATA_TAG, encode_classic_metadata(classic))]),
         None => value.put_tagged_fields(&[]),
@@ -173,7 +180,7 @@ fn encode_member_metadata(metadata: &MemberMetadata) -> Bytes {
     value.finish()
 }
 
-/// A nullable structure: 1, then its fields.
+/// Encodes a nullable structure, whose first byte is 1 if it is present.
 fn encode_classic_metadata(classic: &ClassicMemberMetadata) -> Bytes {
     let mut field = RecordWriter::new(true);
     field.put_i8(1);
@@ -218,7 +225,11 @@ pub(in crate::group) fn put_partitions<K: Clone + Ord>(
     for partition in partitions {
         value.put_i32(*partition);
     }
-    let Some(current) = current else { return value.put_tagged_fields(&[]) };
+
+    let Some(current) = current else {
+        value.put_tagged_fields(&[]);
+        return;
+    };
     let mut epochs = RecordWriter::new(true);
     epochs.put_array_len(partitions.len());
     for partition in partitions {
@@ -274,6 +285,7 @@ fn read_member_metadata(reader: &mut RecordReader) -> Result<MemberMetadata, Rec
         assignor: reader.read_nullable_string()?,
         classic: None,
     };
+
     reader.read_tagged_fields(|tag, field| {
         if tag == CLASSIC_METADATA_TAG {
             metadata.classic = decode_classic_metadata(field)?;
@@ -288,12 +300,14 @@ fn decode_classic_metadata(field: Bytes) -> Result<Option<ClassicMemberMetadata>
     if reader.read_i8()? < 0 {
         return Ok(None);
     }
+
     let session_timeout_ms = reader.read_i32()?;
     let protocols = reader.read_array(|reader| {
         let protocol = GroupProtocol { name: reader.read_string()?, metadata: reader.read_bytes()? };
         reader.skip_tagged_fields()?;
         Ok(protocol)
     })?;
+
     reader.skip_tagged_fields()?;
     reader.finish()?;
     Ok(Some(ClassicMemberMetadata { session_timeout_ms, protocols }))
@@ -336,10 +350,12 @@ pub(in crate::group) fn read_current<K: Ord>(
     let epoch = reader.read_i32()?;
     let previous_epoch = reader.read_i32()?;
     let state = MemberState::from_number(reader.read_i8()?);
+
     let mut since = AssignmentEpochs::new();
     let assigned = read(reader, &mut since)?;
     let revoking = read(reader, &mut since)?;
     reader.skip_tagged_fields()?;
+
     since.retain(|_, since| *since < epoch);
     Ok(CurrentAssignment { epoch, previous_epoch, state, assigned, revoking, since })
 }

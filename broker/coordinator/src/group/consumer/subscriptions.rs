@@ -11,27 +11,43 @@ use super::member::MemberMetadata;
 pub(super) struct SubscriptionCounts {
     names: BTreeMap<Arc<str>, usize>,
     regexes: BTreeMap<Arc<str>, usize>,
-    /// Members with a rack.
+    /// The number of members that have a rack.
     racks: usize,
 }
 
 impl SubscriptionCounts {
     /// Updates the counts for a changed, new or removed member.
     pub(super) fn update(&mut self, before: Option<&MemberMetadata>, after: Option<&MemberMetadata>) {
-        for name in after.iter().flat_map(|metadata| &metadata.names) {
+        if let Some(after) = after {
+            self.add_member(after);
+        }
+        if let Some(before) = before {
+            self.remove_member(before);
+        }
+    }
+
+    fn add_member(&mut self, member: &MemberMetadata) {
+        for name in &member.names {
             add(&mut self.names, name);
         }
-        for regex in after.iter().flat_map(|metadata| &metadata.regex) {
+        if let Some(regex) = &member.regex {
             add(&mut self.regexes, regex);
         }
-        for name in before.iter().flat_map(|metadata| &metadata.names) {
+        if member.rack.is_some() {
+            self.racks += 1;
+        }
+    }
+
+    fn remove_member(&mut self, member: &MemberMetadata) {
+        for name in &member.names {
             remove(&mut self.names, name);
         }
-        for regex in before.iter().flat_map(|metadata| &metadata.regex) {
+        if let Some(regex) = &member.regex {
             remove(&mut self.regexes, regex);
         }
-        let racks = |metadata: Option<&MemberMetadata>| metadata.iter().flat_map(|metadata| &metadata.rack).count();
-        self.racks = self.racks + racks(after) - racks(before);
+        if member.rack.is_some() {
+            self.racks -= 1;
+        }
     }
 
     pub(super) fn has_racks(&self) -> bool {
@@ -52,9 +68,10 @@ impl SubscriptionCounts {
 }
 
 fn add(counts: &mut BTreeMap<Arc<str>, usize>, key: &Arc<str>) {
-    match counts.get_mut(key) {
-        Some(count) => *count += 1,
-        None => _ = counts.insert(Arc::clone(key), 1),
+    if let Some(count) = counts.get_mut(key) {
+        *count += 1;
+    } else {
+        counts.insert(Arc::clone(key), 1);
     }
 }
 

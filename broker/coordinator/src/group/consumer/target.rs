@@ -19,16 +19,17 @@ use crate::group::state::CurrentTime;
 
 /// Compiles an expression that matches whole topic names. Kafka's syntax is RE2's, which `regex` almost supports.
 pub(super) fn compile_regex(regex: &str) -> Result<Regex, GroupError> {
-    let invalid = |reason: String| {
-        let message = format!("SubscribedTopicRegex `{regex}` is not a valid regular expression: {reason}");
-        GroupError::new(ResponseError::InvalidRegularExpression, message)
-    };
     if regex.len() > MAX_REGEX_BYTES {
         return Err(GroupError::new(
             ResponseError::InvalidRegularExpression,
             format!("SubscribedTopicRegex has {} bytes; the limit is {MAX_REGEX_BYTES}", regex.len()),
         ));
     }
+
+    let invalid = |reason: String| {
+        let message = format!("SubscribedTopicRegex `{regex}` is not a valid regular expression: {reason}");
+        GroupError::new(ResponseError::InvalidRegularExpression, message)
+    };
     let build = |text: &str| RegexBuilder::new(text).size_limit(MAX_REGEX_PROGRAM_BYTES).build();
     // It is compiled on its own first, because an unbalanced bracket could become valid within the group.
     build(regex).map_err(|error| invalid(error.to_string()))?;
@@ -41,14 +42,16 @@ pub(in crate::group) fn metadata_hash(topics: &[&Topic]) -> i64 {
     if topics.is_empty() {
         return 0;
     }
+
     let mut hash = Sha256::new();
     for topic in topics {
         hash.update(topic.name.as_str());
         hash.update(topic.id.as_bytes());
         hash.update(topic.partitions.to_be_bytes());
     }
+
     let digest = hash.finalize();
-    digest.iter().take(8).fold(0, |hash, byte| hash << 8 | i64::from(*byte))
+    i64::from_be_bytes(*digest.first_chunk().expect("a digest has 32 bytes"))
 }
 
 impl ConsumerGroup {
@@ -62,17 +65,25 @@ impl ConsumerGroup {
     ) -> bool {
         let used: Vec<Arc<str>> = self.protocol.subscriptions.regexes().cloned().collect();
         self.remove_unused_regexes();
+
         let mut changed = false;
         for regex in used {
             let known = self.protocol.regexes.get(&regex);
-            let is_due = known.map_or(deferred != Some(&regex), |known| self.is_due(known, context.image, now));
+            let is_due = match known {
+                Some(known) => self.is_due(known, context.image, now),
+                None => deferred != Some(&regex),
+            };
             if !is_due {
                 continue;
             }
+
             // A stored expression that does not compile is from a broker with another syntax.
-            let topics =
-                compile_regex(&regex).map_or_else(|_| BTreeSet::new(), |regex| matching_topics(&regex, context));
+            let topics = match compile_regex(&regex) {
+                Ok(compiled) => matching_topics(&compiled, context),
+                Err(_) => BTreeSet::new(),
+            };
             changed |= known.is_none_or(|known| known.topics != topics);
+
             let version = i64::try_from(context.image.version).unwrap_or(i64::MAX);
             let resolved = ResolvedRegex { topics, version, at_ms: now.wall_ms };
             self.put(ConsumerRecord::Protocol(SubscriptionRecord::Regex(regex, Some(resolved))));
@@ -81,8 +92,13 @@ impl ConsumerGroup {
     }
 
     pub(super) fn remove_unused_regexes(&mut self) {
-        let is_used = |regex: &Arc<str>| self.protocol.subscriptions.has_regex(regex);
-        let unused: Vec<_> = self.protocol.regexes.keys().filter(|regex| !is_used(regex)).cloned().collect();
+        let unused: Vec<_> = self
+            .protocol
+            .regexes
+            .keys()
+            .filter(|regex| !self.protocol.subscriptions.has_regex(regex))
+            .cloned()
+            .collect();
         for regex in unused {
             self.put(ConsumerRecord::Protocol(SubscriptionRecord::Regex(regex, None)));
         }
@@ -91,7 +107,7 @@ impl ConsumerGroup {
     /// As in Kafka, an expression is resolved again at most every ten seconds if topics have changed. It is also resolved at a
     /// longer interval, because ACLs may have changed.
     fn is_due(&self, resolved: &ResolvedRegex, image: &CatalogImage, now: CurrentTime) -> bool {
-        // Absolute, because the clock may have been set back.
+        // The difference is absolute, because the clock may have been set back.
         let age = now.wall_ms.abs_diff(resolved.at_ms);
         let interval = u64::try_from(self.consumer_settings().regex_refresh.as_millis()).unwrap_or(u64::MAX);
         let image_changed = i64::try_from(image.version).unwrap_or(i64::MAX) != resolved.version;
@@ -115,6 +131,7 @@ impl ConsumerGroup {
         if self.epoch.epoch <= self.target_assignment_epoch || (has_to_wait && !at_once) {
             return;
         }
+
         let spec = self.spec(context);
         let partitions = spec.topics.values().map(|partitions| *partitions as usize).sum();
         self.set_target_assignment(super::assignor::assign(self.preferred_assignor(), &spec), partitions, now);
@@ -123,14 +140,20 @@ impl ConsumerGroup {
     /// Time until the next target assignment, for members that are not in the current one.
     pub(super) fn time_to_assignment(&self, id: &str, now: CurrentTime) -> Option<Duration> {
         let is_missing = self.epoch.epoch > self.target_assignment_epoch && !self.target_assignments.contains_key(id);
-        self.next_assignment_at.filter(|_| is_missing).map(|until| until.saturating_duration_since(now.at))
+        if !is_missing {
+            return None;
+        }
+        self.next_assignment_at.map(|until| until.saturating_duration_since(now.at))
     }
 
     pub(super) fn spec(&self, context: &RequestContext) -> GroupSpec {
-        let topic = |name: &Arc<str>| context.image.topic(name).map(|topic| (topic.id, topic.partitions));
         let mut spec = GroupSpec::default();
         for (id, member) in &self.members {
-            let topics: BTreeMap<_, _> = self.topics_of(&member.metadata).filter_map(topic).collect();
+            let topics: BTreeMap<_, _> = self
+                .topics_of(&member.metadata)
+                .filter_map(|name| context.image.topic(name))
+                .map(|topic| (topic.id, topic.partitions))
+                .collect();
             let member = MemberSpec {
                 instance: member.metadata.instance.clone(),
                 zone: None,
@@ -140,6 +163,7 @@ impl ConsumerGroup {
             spec.topics.extend(topics);
             spec.members.insert(Arc::clone(id), member);
         }
+
         self.add_zones(&mut spec, context);
         spec
     }
@@ -148,13 +172,24 @@ impl ConsumerGroup {
     pub(super) fn preferred_assignor(&self) -> Assignor {
         let configured = &self.consumer_settings().assignors;
         let mut votes: BTreeMap<Assignor, usize> = BTreeMap::new();
-        let requested = self.members.values().filter_map(|member| member.metadata.assignor.as_deref());
-        for assignor in requested.filter_map(Assignor::parse).filter(|assignor| configured.contains(assignor)) {
-            *votes.entry(assignor).or_default() += 1;
+        for member in self.members.values() {
+            if let Some(name) = &member.metadata.assignor
+                && let Some(assignor) = Assignor::parse(name)
+                && configured.contains(&assignor)
+            {
+                *votes.entry(assignor).or_default() += 1;
+            }
         }
-        let most = votes.values().max().copied();
-        let winner = votes.into_iter().find(|(_, count)| Some(*count) == most).map(|(assignor, _)| assignor);
-        winner.or(configured.first().copied()).unwrap_or(Assignor::Uniform)
+
+        let mut winner = configured.first().copied().unwrap_or(Assignor::Uniform);
+        let mut most = 0;
+        for (assignor, count) in votes {
+            if count > most {
+                winner = assignor;
+                most = count;
+            }
+        }
+        winner
     }
 }
 

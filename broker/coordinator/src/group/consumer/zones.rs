@@ -33,12 +33,16 @@ pub(super) struct ZoneChanges {
 
 impl ZoneChanges {
     pub(super) fn note_change(&mut self, now: CurrentTime) {
-        self.unchecked = Some((self.unchecked.map_or(now.at, |(first, _)| first), now.at));
+        let first = match self.unchecked {
+            Some((first, _)) => first,
+            None => now.at,
+        };
+        self.unchecked = Some((first, now.at));
     }
 
     fn is_check_due(&self, now: CurrentTime) -> bool {
-        self.unchecked
-            .is_some_and(|(first, last)| now.at >= (last + ZONE_SETTLE_TIME).min(first + MAX_ZONE_SETTLE_TIME))
+        let Some((first, last)) = self.unchecked else { return false };
+        now.at >= last + ZONE_SETTLE_TIME || now.at >= first + MAX_ZONE_SETTLE_TIME
     }
 }
 
@@ -49,17 +53,12 @@ impl ConsumerGroup {
             self.protocol.zone_changes = ZoneChanges::default();
             return false;
         };
-        let current = Some((context.image.version, Arc::clone(shard_zones)));
-        if self.protocol.zone_changes.hashed != current {
-            self.protocol.zone_changes.hashed = current;
-            let hash = self.hash_zones(context, shard_zones);
-            if self.protocol.zone_changes.hash.replace(hash) != Some(hash) {
-                self.protocol.zone_changes.note_change(now);
-            }
-        }
+
+        self.detect_zone_change(context, shard_zones, now);
         if !self.protocol.zone_changes.is_check_due(now) || self.epoch.epoch > self.target_assignment_epoch {
             return false;
         }
+
         let spec = self.spec(context);
         let assigned = super::assignor::assign(self.preferred_assignor(), &spec);
         let before = spec.local_partitions(&self.target_assignments);
@@ -73,9 +72,26 @@ impl ConsumerGroup {
         after > before
     }
 
-    /// `None` unless both a member and a shard have a zone.
+    /// Notes a change if the subscribed partitions are in other zones than at the last call.
+    fn detect_zone_change(&mut self, context: &RequestContext, shard_zones: &ShardZones, now: CurrentTime) {
+        let current = Some((context.image.version, Arc::clone(shard_zones)));
+        if self.protocol.zone_changes.hashed == current {
+            return;
+        }
+
+        let hash = self.hash_zones(context, shard_zones);
+        let changes = &mut self.protocol.zone_changes;
+        changes.hashed = current;
+        if changes.hash != Some(hash) {
+            changes.hash = Some(hash);
+            changes.note_change(now);
+        }
+    }
+
+    /// Returns the zones of the shards, or `None` unless both a member and a shard have a zone.
     fn relevant_zones<'a>(&self, context: &RequestContext<'a>) -> Option<&'a ShardZones> {
-        context.shard_zones.filter(|zones| self.protocol.subscriptions.has_racks() && !zones.is_empty())
+        let zones = context.shard_zones?;
+        if self.protocol.subscriptions.has_racks() && !zones.is_empty() { Some(zones) } else { None }
     }
 
     fn hash_zones(&self, context: &RequestContext, shard_zones: &ShardZones) -> u64 {
@@ -91,16 +107,22 @@ impl ConsumerGroup {
     /// Gives the members and partitions of `spec` their zones, as far as both members and shards are in them.
     pub(super) fn add_zones(&self, spec: &mut GroupSpec, context: &RequestContext) {
         let Some(shard_zones) = self.relevant_zones(context) else { return };
+
         let with_shards: HashSet<&Arc<str>> = shard_zones.values().collect();
         let mut numbers: HashMap<&Arc<str>, Zone> = HashMap::new();
         for (member, member_spec) in self.members.values().zip(spec.members.values_mut()) {
-            let rack = member.metadata.rack.as_ref().filter(|rack| with_shards.contains(rack));
-            let next = numbers.len();
-            member_spec.zone = rack.map(|rack| *numbers.entry(rack).or_insert(next));
+            member_spec.zone = match &member.metadata.rack {
+                Some(rack) if with_shards.contains(rack) => {
+                    let next = numbers.len();
+                    Some(*numbers.entry(rack).or_insert(next))
+                }
+                _ => None,
+            };
         }
         if numbers.is_empty() {
             return;
         }
+
         for topic in spec.topics.keys().filter_map(|id| context.image.topic_by_id(*id)) {
             let zones = zones_of(topic, shard_zones).map(|zone| numbers.get(zone?).copied());
             spec.zones.insert(topic.id, zones.collect());

@@ -18,7 +18,11 @@ use crate::runtime::Requester;
 impl ClassicGroup {
     /// The record that deletes the group when it moves to another protocol. `None` if the group was never stored.
     pub(in crate::group) fn tombstone(&self) -> Option<EncodedRecord> {
-        (self.generation > 0).then(|| (OffsetsTopicKey::Group { group: Arc::clone(&self.id) }.encode(), None))
+        if self.generation <= 0 {
+            return None;
+        }
+        let key = OffsetsTopicKey::Group { group: Arc::clone(&self.id) };
+        Some((key.encode(), None))
     }
 }
 
@@ -31,14 +35,14 @@ impl GroupCoordinator {
         change: impl FnOnce(&mut ModernGroup<P>) -> Result<T, GroupError>,
     ) -> Result<T, GroupError> {
         let before = group.bytes();
-        let result = change(group).and_then(|response| {
-            let fits = self.memory.room(Some(requester)).fits(group.bytes().saturating_sub(before));
-            if fits { Ok(response) } else { Err(ResponseError::GroupMaxSizeReached.into()) }
-        });
-        if result.is_err() {
+        let response = change(group).inspect_err(|_| group.roll_back())?;
+
+        let growth = group.bytes().saturating_sub(before);
+        if !self.memory.room(Some(requester)).fits(growth) {
             group.roll_back();
+            return Err(ResponseError::GroupMaxSizeReached.into());
         }
-        result
+        Ok(response)
     }
 
     /// Appends records that are already applied. Responses wait for them with `DurabilityWait`.
@@ -66,6 +70,7 @@ impl GroupCoordinator {
         if let Some(cause) = modern.pending_cause() {
             self.causes.add(&entry.id, &cause);
         }
+
         let records = modern.encoded_pending_records().collect();
         let appended = self.append_change(entry, group, records, now);
         if let Some(modern) = P::group(&mut group.kind) {
@@ -101,6 +106,7 @@ impl GroupCoordinator {
             let is_member = identity.generation >= 0;
             return if is_member && has_member_epoch { Err(ResponseError::GroupIdNotFound) } else { Ok(()) };
         };
+
         let group = entry.lock();
         let needs_member_epoch = match &group.kind {
             GroupKind::Classic(_) => false,
@@ -123,6 +129,7 @@ impl GroupCoordinator {
     }
 }
 
+/// If the group has protocol `P`, calls `fence` with its expired members. After an error, they expire again later.
 fn fence_expired<P: Protocol>(
     group: &mut Group,
     now: CurrentTime,
@@ -131,9 +138,11 @@ fn fence_expired<P: Protocol>(
     let Some(modern) = P::group(&mut group.kind) else { return };
     modern.remove_void_deadlines(now);
     let expired = modern.expired_members(now);
-    if !expired.is_empty()
-        && let Err(code) = fence(group, &expired)
-    {
+    if expired.is_empty() {
+        return;
+    }
+
+    if let Err(code) = fence(group, &expired) {
         tracing::info!(group = %group.id, %code, "expired group members cannot be removed yet");
         if let Some(modern) = P::group(&mut group.kind) {
             modern.postpone_fencing(&expired, now);

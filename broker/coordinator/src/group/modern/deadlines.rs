@@ -11,6 +11,7 @@ use crate::group::limits::FENCE_RETRY;
 use crate::group::state::CurrentTime;
 
 impl<P: Protocol> ModernGroup<P> {
+    /// Returns a member's deadlines for changing them, and remembers the member for [`Self::next_deadline`].
     pub(in crate::group) fn deadlines_of(&mut self, id: &Arc<str>) -> &mut MemberDeadlines {
         self.changed_deadlines.push(Arc::clone(id));
         self.deadlines.entry(Arc::clone(id)).or_default()
@@ -22,10 +23,9 @@ impl<P: Protocol> ModernGroup<P> {
         let mut expired = Vec::new();
         for (id, deadlines) in &self.deadlines {
             let Some(member) = self.members.get(id) else { continue };
-            let if_current = |(epoch, at): (i32, Instant)| (member.current.epoch == epoch).then_some(at);
             let why = if is_due(deadlines.session) {
                 "session timeout"
-            } else if is_due(deadlines.revocation.and_then(if_current)) {
+            } else if deadlines.revocation.is_some_and(|(epoch, at)| epoch == member.current.epoch && at <= now.at) {
                 "partitions not revoked in time"
             } else if is_due(deadlines.join) {
                 "no JoinGroup in time"
@@ -34,14 +34,16 @@ impl<P: Protocol> ModernGroup<P> {
             } else {
                 continue;
             };
+
             tracing::info!(group = %self.id, member = ?id, why, "group member removed");
             expired.push(Arc::clone(id));
         }
+
         expired.sort();
         expired
     }
 
-    /// Has members removed later, after a failed append.
+    /// Makes these members expire again a little later, because their removal could not be appended.
     pub(in crate::group) fn postpone_fencing(&mut self, members: &[Arc<str>], now: CurrentTime) {
         for id in members {
             let deadlines = self.deadlines_of(id);
@@ -54,10 +56,10 @@ impl<P: Protocol> ModernGroup<P> {
 
     /// Removes passed revocation deadlines of earlier epochs. The timer would otherwise be due at once.
     pub(in crate::group) fn remove_void_deadlines(&mut self, now: CurrentTime) {
-        let members = &self.members;
         for (id, deadlines) in &mut self.deadlines {
-            let epoch = members.get(id).map(|member| member.current.epoch);
-            if deadlines.revocation.is_some_and(|(deadline_epoch, at)| at <= now.at && Some(deadline_epoch) != epoch) {
+            let Some((epoch, at)) = deadlines.revocation else { continue };
+            let is_current = self.members.get(id).is_some_and(|member| member.current.epoch == epoch);
+            if at <= now.at && !is_current {
                 deadlines.revocation = None;
             }
         }

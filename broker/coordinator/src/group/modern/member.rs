@@ -43,11 +43,11 @@ impl MemberState {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct CurrentAssignment<K> {
     pub(in crate::group) epoch: i32,
-    /// Accepted as well, in case the member did not receive the last response.
+    /// This epoch is accepted as well, in case the member did not receive the last response.
     pub(in crate::group) previous_epoch: i32,
     pub(in crate::group) state: MemberState,
     pub(in crate::group) assigned: Partitions<K>,
-    /// Owned until the member no longer reports them.
+    /// The member has to give these up. It owns them until it no longer reports them.
     pub(in crate::group) revoking: Partitions<K>,
     /// The epochs in which the member got its partitions (KIP-1251), if they are earlier than `epoch`.
     pub(in crate::group) since: AssignmentEpochs<K>,
@@ -61,7 +61,7 @@ impl<K: Clone + Ord> CurrentAssignment<K> {
         self.assigned.partitions().chain(self.revoking.partitions())
     }
 
-    /// The epoch since which the member has a partition. For those of other members it is the member's current one.
+    /// Returns the epoch since which the member has had a partition, or its current epoch if it does not have it.
     pub(in crate::group) fn epoch_of(&self, key: K, partition: i32) -> i32 {
         self.since.get(&(key, partition)).copied().unwrap_or(self.epoch)
     }

@@ -31,7 +31,7 @@ impl GroupError {
 
 impl From<ResponseError> for GroupError {
     fn from(code: ResponseError) -> Self {
-        // The coordinator has no other policy.
+        // The limit of a namespace is the only policy that the coordinator enforces.
         if code == ResponseError::PolicyViolation {
             return Self::new(
                 code,
@@ -43,7 +43,7 @@ impl From<ResponseError> for GroupError {
 }
 
 impl<P: Protocol> ModernGroup<P> {
-    /// A static member that returns takes its previous place.
+    /// Refuses a new member if the group is full. A static member that returns takes its previous place.
     pub(in crate::group) fn check_group_size(
         &self,
         member: &str,
@@ -74,35 +74,42 @@ impl<P: Protocol> ModernGroup<P> {
             check_member_epoch::<P>(member, epoch, owned)?;
             return Ok(Some(member.clone()));
         };
-        let existing = self.static_members.get(instance).cloned();
-        match existing {
-            None if joins => Ok(self.members.get(id).cloned()),
-            None => Err(GroupError::new(ResponseError::UnknownMemberId, format!("Instance id {instance} is unknown."))),
-            Some(old) if joins && old != *id => {
-                let member = self.members.get(&old);
-                let released = member.is_none_or(|member| {
-                    member.is_classic() || member.current.epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH
-                });
-                if !released {
-                    let message = format!(
-                        "Static member {id} with instance id {instance} cannot join the group because the instance id \
-                         is owned by {old} member."
-                    );
-                    return Err(GroupError::new(ResponseError::UnreleasedInstanceId, message));
-                }
-                Ok(self.replace(&old, id))
+
+        let Some(old) = self.static_members.get(instance).cloned() else {
+            return if joins { Ok(self.members.get(id).cloned()) } else { Err(unknown_instance(instance)) };
+        };
+        if old != *id {
+            if !joins {
+                return Err(fenced_instance(id, instance, &old));
             }
-            Some(old) if old != *id => Err(fenced_instance(id, instance, &old)),
-            Some(_) => {
-                let Some(member) = self.members.get(id).cloned() else { return Err(unknown_member(id, &self.id)) };
-                if joins && member.current.epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH {
-                    // A static member with its previous member id.
-                    return Ok(self.replace(id, id));
-                }
-                check_member_epoch::<P>(&member, epoch, owned)?;
-                Ok(Some(member))
-            }
+            self.check_instance_released(id, instance, &old)?;
+            return Ok(self.replace(&old, id));
         }
+
+        let Some(member) = self.members.get(id).cloned() else { return Err(unknown_member(id, &self.id)) };
+        if joins && member.current.epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH {
+            // A static member returns with its previous member id.
+            return Ok(self.replace(id, id));
+        }
+        check_member_epoch::<P>(&member, epoch, owned)?;
+        Ok(Some(member))
+    }
+
+    /// Checks that member `id` may take an instance id over from member `old`.
+    fn check_instance_released(&self, id: &str, instance: &str, old: &str) -> Result<(), GroupError> {
+        let released = self
+            .members
+            .get(old)
+            .is_none_or(|member| member.is_classic() || member.current.epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH);
+        if released {
+            return Ok(());
+        }
+
+        let message = format!(
+            "Static member {id} with instance id {instance} cannot join the group because the instance id is owned by \
+             {old} member."
+        );
+        Err(GroupError::new(ResponseError::UnreleasedInstanceId, message))
     }
 
     /// Replaces a static member's id, and keeps its target and current assignment.
@@ -112,6 +119,7 @@ impl<P: Protocol> ModernGroup<P> {
         member.current.epoch = 0;
         member.current.previous_epoch = 0;
         member.current.since.clear();
+
         self.remove(old);
         self.put(GroupRecord::MemberMetadata(Arc::clone(new), Some(member.metadata.clone())));
         self.put(GroupRecord::TargetAssignment(Arc::clone(new), Some(target)));
@@ -120,7 +128,7 @@ impl<P: Protocol> ModernGroup<P> {
         Some(member)
     }
 
-    /// The end of a heartbeat: reconciles the member's assignment, which it returns, and extends its session.
+    /// Ends a heartbeat: reconciles the member's assignment, extends its session, and returns the assignment.
     pub(in crate::group) fn keep_member(
         &mut self,
         id: &Arc<str>,
@@ -131,22 +139,25 @@ impl<P: Protocol> ModernGroup<P> {
         let records = self.pending.len();
         self.reconcile(id, owned)?;
         let has_changed = self.pending.len() > records;
+
         let member = self.members.get(id).ok_or(ResponseError::UnknownMemberId)?;
         let current = member.current.clone();
         let timeout = member.metadata.rebalance_timeout();
         let session = now.at + P::times(self, image).session_timeout;
+
         let deadlines = self.deadlines_of(id);
         deadlines.session = Some(session);
         // The member may have used the classic protocol before.
         deadlines.join = None;
         deadlines.sync = None;
         if has_changed || deadlines.revocation.is_none() {
-            deadlines.revocation = (!current.revoking.is_empty()).then_some((current.epoch, now.at + timeout));
+            deadlines.revocation =
+                if current.revoking.is_empty() { None } else { Some((current.epoch, now.at + timeout)) };
         }
         Ok(current)
     }
 
-    /// The last heartbeat of a member. A static member can leave temporarily.
+    /// Handles the last heartbeat of a member. A static member can leave temporarily.
     pub(in crate::group) fn leave_member(
         &mut self,
         id: &Arc<str>,
@@ -156,14 +167,12 @@ impl<P: Protocol> ModernGroup<P> {
     ) -> Result<(), GroupError> {
         if let Some(instance) = instance {
             match self.static_members.get(instance) {
-                None => {
-                    let message = format!("Instance id {instance} is unknown.");
-                    return Err(GroupError::new(ResponseError::UnknownMemberId, message));
-                }
+                None => return Err(unknown_instance(instance)),
                 Some(current) if current != id => return Err(fenced_instance(id, instance, current)),
                 Some(_) => {}
             }
         }
+
         let Some(member) = self.members.get(id) else { return Err(unknown_member(id, &self.id)) };
         if epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH && instance.is_some() {
             let left = CurrentAssignment {
@@ -177,6 +186,7 @@ impl<P: Protocol> ModernGroup<P> {
         } else {
             self.fence(std::slice::from_ref(id), image);
         }
+
         tracing::info!(group = %self.id, member = ?id, epoch, "group member left");
         Ok(())
     }
@@ -208,13 +218,16 @@ impl<P: Protocol> ModernGroup<P> {
         if identity.generation < 0 && self.members.is_empty() {
             return Ok(());
         }
+
         let current = &self.members.get(&identity.member).ok_or(ResponseError::UnknownMemberId)?.current;
-        let has_kept = |((topic, partition), offset): &(TopicPartition, OffsetCommitValue)| {
-            let key = self.protocol.key_of(topic, offset);
-            key.is_some_and(|key| current.epoch_of(key, *partition) <= identity.generation)
-        };
-        if identity.generation < current.epoch && offsets.iter().all(has_kept) {
-            return Ok(());
+        if identity.generation < current.epoch {
+            let has_kept_all = offsets.iter().all(|((topic, partition), offset)| {
+                let key = self.protocol.key_of(topic, offset);
+                key.is_some_and(|key| current.epoch_of(key, *partition) <= identity.generation)
+            });
+            if has_kept_all {
+                return Ok(());
+            }
         }
         self.check_epoch_of_member(&identity.member, identity.generation)
     }
@@ -249,11 +262,13 @@ fn check_member_epoch<P: Protocol>(
     owned: Option<&Partitions<P::Key>>,
 ) -> Result<(), GroupError> {
     let current = &member.current;
-    let missed_response =
-        || epoch == current.previous_epoch && owned.is_some_and(|owned| owned.is_subset(&current.assigned));
-    if epoch == current.epoch || epoch == 0 || (epoch < current.epoch && missed_response()) {
+    let missed_response = epoch < current.epoch
+        && epoch == current.previous_epoch
+        && owned.is_some_and(|owned| owned.is_subset(&current.assigned));
+    if epoch == current.epoch || epoch == 0 || missed_response {
         return Ok(());
     }
+
     let size = if epoch > current.epoch { "greater" } else { "smaller" };
     let message = format!(
         "The {} group member has a {size} member epoch ({epoch}) than the one known by the group coordinator ({}). \
@@ -267,6 +282,10 @@ fn check_member_epoch<P: Protocol>(
 pub(in crate::group) fn unknown_member(member: &str, group: &str) -> GroupError {
     let message = format!("Member {member} is not a member of group {group}.");
     GroupError::new(ResponseError::UnknownMemberId, message)
+}
+
+fn unknown_instance(instance: &str) -> GroupError {
+    GroupError::new(ResponseError::UnknownMemberId, format!("Instance id {instance} is unknown."))
 }
 
 fn fenced_instance(member: &str, instance: &str, by: &str) -> GroupError {

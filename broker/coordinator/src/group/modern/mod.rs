@@ -38,7 +38,7 @@ pub(super) use membership::unknown_member;
 
 /// The part of a group that only its protocol has.
 pub(super) trait Protocol: Debug + Default + Sized + 'static {
-    /// With a partition index, it names what is assigned.
+    /// A key and a partition index name what is assigned. In a consumer group, the key is a topic id.
     type Key: Clone + Debug + Default + Ord;
     /// What only one member can have at a time.
     type Claim: Debug + Eq + Hash;
@@ -51,22 +51,32 @@ pub(super) trait Protocol: Debug + Default + Sized + 'static {
     const RAISES_EPOCH_AFTER_REVOCATION: bool;
 
     fn group(kind: &mut GroupKind) -> Option<&mut ModernGroup<Self>>;
+
     fn encode(record: &Record<Self>, group: &str) -> EncodedRecord;
+
     /// Timeouts from the group's configs, or the broker's.
     fn times(group: &ModernGroup<Self>, image: &CatalogImage) -> GroupTimes;
+
     /// What a member has to own to get a partition.
     fn claims(member: &Self::Metadata, key: Self::Key, partition: i32) -> impl Iterator<Item = Self::Claim>;
+
     /// The standby for an active task. A member changes between the two without revoking the standby.
     fn standby_of(key: &Self::Key) -> Option<Self::Key>;
-    /// What a member is assigned that commits this offset.
+
+    /// The key that a member has to be assigned to commit this offset.
     fn key_of(&self, topic: &str, offset: &OffsetCommitValue) -> Option<Self::Key>;
+
     /// Applies a record. Returns the record that reverts it.
     fn apply(&mut self, record: Self::Record) -> Self::Record;
+
     fn tombstones(&self) -> Vec<Self::Record>;
+
     /// Approximate memory (bytes).
     fn bytes(&self) -> usize;
+
     fn on_metadata_changed(&mut self, before: Option<&Self::Metadata>, after: Option<&Self::Metadata>);
-    /// Has to increase the group epoch.
+
+    /// Called after members were removed. It has to increase the group epoch.
     fn on_members_removed(group: &mut ModernGroup<Self>, image: &CatalogImage);
 }
 
@@ -102,7 +112,7 @@ pub(super) struct ModernGroup<P: Protocol> {
     pub(super) target_assignments: BTreeMap<Arc<str>, Partitions<P::Key>>,
     /// Member ids by instance id.
     pub(super) static_members: HashMap<Arc<str>, Arc<str>>,
-    /// A member owns a partition also while it revokes it. No other member gets it before.
+    /// The member that owns each claim. It still owns a partition while it revokes it, so no other member gets that yet.
     pub(super) owners: HashMap<P::Claim, Arc<str>>,
     /// The earliest time for the next target assignment, see [`Self::set_target_assignment`]. `None` after a load.
     pub(super) next_assignment_at: Option<Instant>,
@@ -146,6 +156,7 @@ impl<P: Protocol> ModernGroup<P> {
         if self.epoch.epoch == 0 && self.members.is_empty() {
             return None;
         }
+
         self.settings = Arc::clone(settings);
         // Compaction removes records, so the owners cannot be derived from the order of the others.
         self.owners.clear();
@@ -184,12 +195,13 @@ impl<P: Protocol> ModernGroup<P> {
     pub(super) fn apply(&mut self, record: Record<P>) -> Record<P> {
         match record {
             GroupRecord::GroupEpoch(value) => {
-                GroupRecord::GroupEpoch(Some(std::mem::replace(&mut self.epoch, value.unwrap_or_default())))
+                let before = std::mem::replace(&mut self.epoch, value.unwrap_or_default());
+                GroupRecord::GroupEpoch(Some(before))
             }
-            GroupRecord::TargetAssignmentEpoch(value) => GroupRecord::TargetAssignmentEpoch(Some(std::mem::replace(
-                &mut self.target_assignment_epoch,
-                value.unwrap_or(0),
-            ))),
+            GroupRecord::TargetAssignmentEpoch(value) => {
+                let before = std::mem::replace(&mut self.target_assignment_epoch, value.unwrap_or(0));
+                GroupRecord::TargetAssignmentEpoch(Some(before))
+            }
             GroupRecord::TargetAssignment(id, value) => {
                 let before = match value {
                     Some(target) => self.target_assignments.insert(Arc::clone(&id), target),
@@ -210,7 +222,8 @@ impl<P: Protocol> ModernGroup<P> {
                     let member = group.members.entry(Arc::clone(&id)).or_default();
                     std::mem::replace(&mut member.current, current.unwrap_or_default())
                 });
-                GroupRecord::CurrentAssignment(id, Some(before).filter(|before| *before != Default::default()))
+                let before = if before == CurrentAssignment::default() { None } else { Some(before) };
+                GroupRecord::CurrentAssignment(id, before)
             }
             GroupRecord::Protocol(record) => GroupRecord::Protocol(self.protocol.apply(record)),
         }
@@ -218,25 +231,31 @@ impl<P: Protocol> ModernGroup<P> {
 
     /// Keeps the owners up to date during a change.
     fn change_member<T>(&mut self, id: &Arc<str>, change: impl FnOnce(&mut Self) -> T) -> T {
-        for claim in self.members.get(id).into_iter().flat_map(claims_of::<P>) {
-            // During a load, another member's record may already have taken it.
-            if self.owners.get(&claim) == Some(id) {
-                self.owners.remove(&claim);
-            }
-        }
+        self.release_claims(id);
         let result = change(self);
         self.take_claims(id);
         self.member_changes = self.member_changes.wrapping_add(1);
         result
     }
 
+    fn release_claims(&mut self, id: &Arc<str>) {
+        let Some(member) = self.members.get(id) else { return };
+        for claim in claims_of::<P>(member) {
+            // During a load, another member's record may already have taken it.
+            if self.owners.get(&claim) == Some(id) {
+                self.owners.remove(&claim);
+            }
+        }
+    }
+
     fn take_claims(&mut self, id: &Arc<str>) {
-        for claim in self.members.get(id).into_iter().flat_map(claims_of::<P>) {
+        let Some(member) = self.members.get(id) else { return };
+        for claim in claims_of::<P>(member) {
             self.owners.insert(claim, Arc::clone(id));
         }
     }
 
-    /// `None` removes the member. Returns the metadata before.
+    /// Sets a member's metadata and returns the previous one. `None` removes the member.
     fn set_metadata(&mut self, id: &Arc<str>, metadata: Option<P::Metadata>) -> Option<P::Metadata> {
         let before = match (metadata, self.members.get_mut(id)) {
             (None, _) => self.members.remove(id).map(|member| member.metadata),
@@ -247,12 +266,16 @@ impl<P: Protocol> ModernGroup<P> {
             }
         };
         let after = self.members.get(id).map(|member| &member.metadata);
+
         if let Some(instance) = before.as_ref().and_then(Metadata::instance)
             && self.static_members.get(instance) == Some(id)
         {
             self.static_members.remove(instance);
         }
-        self.static_members.extend(after.and_then(Metadata::instance).map(|instance| (instance.clone(), id.clone())));
+        if let Some(instance) = after.and_then(Metadata::instance) {
+            self.static_members.insert(Arc::clone(instance), Arc::clone(id));
+        }
+
         self.member_bytes += after.map_or(0, Metadata::bytes);
         self.member_bytes -= before.as_ref().map_or(0, Metadata::bytes);
         self.protocol.on_metadata_changed(before.as_ref(), after);
@@ -272,15 +295,19 @@ impl<P: Protocol> ModernGroup<P> {
 
     /// Why the current request raises the group epoch, if it does. These protocols have no field for a client's reason.
     fn pending_cause(&self) -> Option<String> {
-        self.pending_records().find(|record| matches!(record, GroupRecord::GroupEpoch(_)))?;
+        if !self.pending_records().any(|record| matches!(record, GroupRecord::GroupEpoch(_))) {
+            return None;
+        }
+
         for change in &self.pending {
             if let (GroupRecord::MemberMetadata(id, after), GroupRecord::MemberMetadata(_, before)) = change {
-                let event = match (before, after) {
-                    (None, _) => "joined",
-                    (_, None) => "left or timed out",
-                    _ => "changed its subscription",
+                let (metadata, event) = match (before, after) {
+                    (None, Some(after)) => (after, "joined"),
+                    (Some(before), None) => (before, "left or timed out"),
+                    (Some(_), Some(after)) => (after, "changed its subscription"),
+                    (None, None) => return None,
                 };
-                return Some(super::causes::describe(id, after.as_ref().or(before.as_ref())?.client(), event));
+                return Some(super::causes::describe(id, metadata.client(), event));
             }
         }
         Some("its topics have changed".to_owned())
@@ -297,6 +324,7 @@ impl<P: Protocol> ModernGroup<P> {
             self.apply(inverse);
             reverted.push(record);
         }
+
         self.hashed_image_version = None;
         for record in &reverted {
             self.remove_deadlines_of_non_member(record);
@@ -354,12 +382,14 @@ impl<P: Protocol> ModernGroup<P> {
         let items = u32::try_from(self.members.len() + partitions).unwrap_or(u32::MAX);
         let interval = ASSIGNMENT_INTERVAL_PER_ITEM.saturating_mul(items).min(MAX_ASSIGNMENT_INTERVAL);
         self.next_assignment_at = Some(if items <= MAX_IMMEDIATE_ASSIGNMENT { now.at } else { now.at + interval });
+
         for (id, target) in targets {
             if self.target_assignments.get(&id) != Some(&target) {
                 self.put(GroupRecord::TargetAssignment(id, Some(target)));
             }
         }
         self.put(GroupRecord::TargetAssignmentEpoch(Some(self.epoch.epoch)));
+
         let epoch = self.epoch.epoch;
         let members = self.members.len();
         tracing::info!(group = %self.id, epoch, members, "group target assignment updated");

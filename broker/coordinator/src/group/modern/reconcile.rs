@@ -18,16 +18,15 @@ impl<P: Protocol> ModernGroup<P> {
         if member.is_reconciled_to(self.target_assignment_epoch) {
             return Ok(());
         }
+
         let current = &member.current;
-        let still_has = |revoking: &Partitions<P::Key>| owned.is_none_or(|owned| owned.overlaps(revoking));
-        let next = match current.state {
-            MemberState::UnrevokedPartitions if still_has(&current.revoking) => return Ok(()),
+        // The epoch that the member gets if it has to revoke partitions in this step.
+        let epoch = match current.state {
+            MemberState::UnrevokedPartitions if may_still_have(owned, &current.revoking) => return Ok(()),
             MemberState::UnrevokedPartitions if P::RAISES_EPOCH_AFTER_REVOCATION => {
-                self.next_assignment(id, member, (current.epoch + 1).min(self.target_assignment_epoch), &still_has)
+                (current.epoch + 1).min(self.target_assignment_epoch)
             }
-            MemberState::Stable | MemberState::UnrevokedPartitions | MemberState::UnreleasedPartitions => {
-                self.next_assignment(id, member, current.epoch, &still_has)
-            }
+            MemberState::Stable | MemberState::UnrevokedPartitions | MemberState::UnreleasedPartitions => current.epoch,
             MemberState::Unknown if owned.is_none_or(|owned| !owned.is_empty()) => {
                 return Err(GroupError::new(
                     ResponseError::FencedMemberEpoch,
@@ -38,8 +37,10 @@ impl<P: Protocol> ModernGroup<P> {
                     ),
                 ));
             }
-            MemberState::Unknown => self.next_assignment(id, member, self.target_assignment_epoch, &still_has),
+            MemberState::Unknown => self.target_assignment_epoch,
         };
+
+        let next = self.next_assignment(id, member, epoch, owned);
         if next != *current {
             self.put(GroupRecord::CurrentAssignment(Arc::clone(id), Some(next)));
         }
@@ -51,37 +52,20 @@ impl<P: Protocol> ModernGroup<P> {
         id: &str,
         member: &Member<P::Key, P::Metadata>,
         epoch: i32,
-        still_has: &dyn Fn(&Partitions<P::Key>) -> bool,
+        owned: Option<&Partitions<P::Key>>,
     ) -> CurrentAssignment<P::Key> {
         let current = &member.current;
         let none = Partitions::default();
         let target = self.target_assignments.get(id).unwrap_or(&none);
-        let mut assigned = Partitions::default();
-        let mut revoking = Partitions::default();
-        for (topic, partition) in current.assigned.partitions() {
-            let stays = target.contains(topic.clone(), partition);
-            if stays { &mut assigned } else { &mut revoking }.insert(topic, partition);
-        }
-        // A standby that is to become active stays until then. If it were revoked, the member would close its stores.
-        for (key, partition) in target.partitions() {
-            if let Some(standby) = P::standby_of(&key)
-                && revoking.contains(standby.clone(), partition)
-            {
-                revoking.remove(standby.clone(), partition);
-                assigned.insert(standby, partition);
-            }
-        }
-        let is_free = |key: &P::Key, partition| {
-            let mut claims = P::claims(&member.metadata, key.clone(), partition);
-            claims.all(|claim| self.owners.get(&claim).is_none_or(|owner| &**owner == id))
-        };
+        let (assigned, revoking) = Self::split_by_target(&current.assigned, target);
+
         let mut next = CurrentAssignment { epoch, previous_epoch: current.epoch, assigned, ..Default::default() };
-        if !revoking.is_empty() && still_has(&revoking) {
+        if !revoking.is_empty() && may_still_have(owned, &revoking) {
             // An active task becomes a standby in the response that revokes it.
             for (key, partition) in revoking.partitions() {
                 if let Some(standby) = P::standby_of(&key)
                     && target.contains(standby.clone(), partition)
-                    && is_free(&standby, partition)
+                    && self.is_free_for(id, &member.metadata, &standby, partition)
                 {
                     next.assigned.insert(standby, partition);
                 }
@@ -89,9 +73,11 @@ impl<P: Protocol> ModernGroup<P> {
             next.state = MemberState::UnrevokedPartitions;
             next.revoking = revoking;
         } else {
+            // Nothing is left to revoke, so the member gets the partitions of its target that no other member owns.
             next.epoch = self.target_assignment_epoch;
             for (key, partition) in target.partitions() {
-                if !next.assigned.contains(key.clone(), partition) && !is_free(&key, partition) {
+                let has_already = next.assigned.contains(key.clone(), partition);
+                if !has_already && !self.is_free_for(id, &member.metadata, &key, partition) {
                     next.state = MemberState::UnreleasedPartitions;
                     continue;
                 }
@@ -101,9 +87,52 @@ impl<P: Protocol> ModernGroup<P> {
                 next.assigned.insert(key, partition);
             }
         }
-        let kept = next.owned().filter(|(key, partition)| current.assigned.contains(key.clone(), *partition));
-        let epochs = kept.map(|(key, partition)| ((key.clone(), partition), current.epoch_of(key, partition)));
-        next.since = epochs.filter(|(_, since)| *since < next.epoch).collect();
+
+        // The partitions that the member keeps also keep the epochs in which it got them.
+        next.since = next
+            .owned()
+            .filter(|(key, partition)| current.assigned.contains(key.clone(), *partition))
+            .map(|(key, partition)| ((key.clone(), partition), current.epoch_of(key, partition)))
+            .filter(|(_, since)| *since < next.epoch)
+            .collect();
         next
     }
+
+    /// Splits a member's partitions into those that it keeps and those that it has to revoke.
+    fn split_by_target(
+        current: &Partitions<P::Key>,
+        target: &Partitions<P::Key>,
+    ) -> (Partitions<P::Key>, Partitions<P::Key>) {
+        let mut assigned = Partitions::default();
+        let mut revoking = Partitions::default();
+        for (key, partition) in current.partitions() {
+            if target.contains(key.clone(), partition) {
+                assigned.insert(key, partition);
+            } else {
+                revoking.insert(key, partition);
+            }
+        }
+
+        // A standby that is to become active stays until then. If it were revoked, the member would close its stores.
+        for (key, partition) in target.partitions() {
+            if let Some(standby) = P::standby_of(&key)
+                && revoking.contains(standby.clone(), partition)
+            {
+                revoking.remove(standby.clone(), partition);
+                assigned.insert(standby, partition);
+            }
+        }
+        (assigned, revoking)
+    }
+
+    /// Whether no other member owns anything that this one needs for the partition.
+    fn is_free_for(&self, id: &str, metadata: &P::Metadata, key: &P::Key, partition: i32) -> bool {
+        P::claims(metadata, key.clone(), partition)
+            .all(|claim| self.owners.get(&claim).is_none_or(|owner| &**owner == id))
+    }
+}
+
+/// Whether a member may still have any of `partitions`: it has reported one of them, or sent no report.
+fn may_still_have<K: Clone + Ord>(owned: Option<&Partitions<K>>, partitions: &Partitions<K>) -> bool {
+    owned.is_none_or(|owned| owned.overlaps(partitions))
 }

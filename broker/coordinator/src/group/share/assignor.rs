@@ -23,12 +23,14 @@ pub(super) fn assign(members: &[MemberSpec], partitions: &BTreeMap<Uuid, i32>) -
             subscribers.entry(*topic).or_default().push(index);
         }
     }
+
     // Topics with the same subscribers are balanced together.
     let mut pools: BTreeMap<Vec<usize>, Vec<(Uuid, i32)>> = BTreeMap::new();
     for (topic, indexes) in subscribers {
         let count = partitions.get(&topic).copied().unwrap_or(0);
         pools.entry(indexes).or_default().extend((0..count).map(|partition| (topic, partition)));
     }
+
     let mut assignments = vec![Assignment::default(); members.len()];
     for (mut indexes, pool) in pools.into_iter().filter(|(_, pool)| !pool.is_empty()) {
         // The remainder goes to the first members, which have the fewest partitions of other pools.
@@ -43,17 +45,21 @@ pub(super) fn assign(members: &[MemberSpec], partitions: &BTreeMap<Uuid, i32>) -
 
 /// Returns the positions in `pool` of each member's partitions.
 fn balance(previous: &[&Assignment], pool: &[(Uuid, i32)]) -> Vec<Vec<usize>> {
+    // Each partition has `sharing` seats. Each member gets `share` seats, and `remainder` members get one more.
     let sharing = previous.len().div_ceil(pool.len());
     let seats = sharing * pool.len();
     let share = seats / previous.len();
     let remainder = seats % previous.len();
+
     let positions: HashMap<_, _> = pool.iter().copied().zip(0..).collect();
     let mut free = vec![sharing; pool.len()];
     let mut held = vec![Vec::new(); previous.len()];
 
+    // Members keep their previous partitions, first up to their share, and then one more while the remainder lasts.
     let mut keep = |member: usize, held: &mut Vec<usize>, limit: usize| {
         for position in previous[member].partitions().filter_map(|partition| positions.get(&partition).copied()) {
-            if held.len() < limit && free[position] > 0 && (sharing == 1 || !held.contains(&position)) {
+            let is_held = sharing > 1 && held.contains(&position);
+            if held.len() < limit && free[position] > 0 && !is_held {
                 free[position] -= 1;
                 held.push(position);
             }
@@ -70,12 +76,19 @@ fn balance(previous: &[&Assignment], pool: &[(Uuid, i32)]) -> Vec<Vec<usize>> {
         }
     }
 
+    fill_free_seats(&mut held, free, share);
+    held
+}
+
+/// Brings all members up to their share, and gives each seat that is left to another member.
+fn fill_free_seats(held: &mut [Vec<usize>], free: Vec<usize>, share: usize) {
     // If partitions are shared, `share` is 1, so no member gets one twice here.
     let mut open = free.into_iter().enumerate().flat_map(|(position, seats)| std::iter::repeat_n(position, seats));
-    for held in &mut held {
+    for held in &mut *held {
         let missing = share.saturating_sub(held.len());
         held.extend(open.by_ref().take(missing));
     }
+
     for position in open {
         let member = held.iter_mut().find(|held| held.len() == share && !held.contains(&position));
         debug_assert!(member.is_some(), "more members have room than share one partition");
@@ -83,7 +96,6 @@ fn balance(previous: &[&Assignment], pool: &[(Uuid, i32)]) -> Vec<Vec<usize>> {
             held.push(position);
         }
     }
-    held
 }
 
 #[cfg(test)]

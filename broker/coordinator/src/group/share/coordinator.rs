@@ -7,7 +7,7 @@ use lockgate_catalog::CatalogImage;
 use uuid::Uuid;
 
 use super::ShareGroup;
-use super::heartbeat::{LEAVE_EPOCH, ShareHeartbeatRequest};
+use super::heartbeat::{JOIN_EPOCH, LEAVE_EPOCH, ShareHeartbeatRequest};
 use super::records::ShareRecord;
 use crate::group::consumer::named;
 use crate::group::coordinator::{GroupCoordinator, GroupEntry, check_group_id};
@@ -36,21 +36,22 @@ impl Group {
 }
 
 impl GroupCoordinator {
-    /// ShareGroupHeartbeat, after [`ShareHeartbeatRequest::check`].
+    /// Handles a ShareGroupHeartbeat that has passed [`ShareHeartbeatRequest::check`].
     pub async fn share_heartbeat(
         self: &Arc<Self>,
         requester: &Requester,
         request: &ShareHeartbeatRequest,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let entry = match request.epoch {
-            _ if request.is_joining() => self.find_or_create(&request.group, Some(requester))?,
+            JOIN_EPOCH => self.find_or_create(&request.group, Some(requester))?,
             LEAVE_EPOCH => self.find_share_group(&request.group)?,
             _ => self.runtime.partitions.find(&request.group)?.ok_or_else(|| {
                 GroupError::new(ResponseError::GroupIdNotFound, format!("Share group {} not found.", request.group))
             })?,
         };
+
         let (response, durability) = self.with_group_for(Some(requester), &entry, |group, now| {
-            // Under the lock, so that no heartbeat assigns by an older image than the one before it.
+            // The image is read under the lock, so that no heartbeat assigns by an older one than the heartbeat before it.
             let image = self.catalog.image();
             let response = match request.epoch {
                 LEAVE_EPOCH => self.leave_share_group(&entry, group, request, &image, now),
@@ -58,6 +59,7 @@ impl GroupCoordinator {
             };
             response.map(|response| (response, DurabilityWait::new(group)))
         })?;
+
         durability.wait().await?;
         Ok(response)
     }
@@ -75,21 +77,25 @@ impl GroupCoordinator {
         self.change_share_group(Some(requester), entry, group, request.is_joining(), now, |share| {
             let records = share.plan_heartbeat(request, image, self.settings.share.max_size)?;
             let before = share.members.get(&request.member).map(|member| &member.current.partitions);
-            has_new_partitions = records.iter().any(
-                |record| matches!(record, ShareRecord::Current(_, Some(current)) if Some(&current.partitions) != before),
-            );
+            has_new_partitions = records.iter().any(|record| match record {
+                ShareRecord::Current(_, Some(current)) => before != Some(&current.partitions),
+                _ => false,
+            });
             Ok(records)
         })?;
+
         let config = self.settings.share.of(&entry.id, image);
         let share = group.as_share()?;
         share.checked_image_version = Some(image.version);
         share.set_deadline(&request.member, now.at + config.session_timeout);
+
         let current = &share.members.get(&request.member).ok_or(ResponseError::UnknownMemberId)?.current;
+        let sends_assignment = has_new_partitions || request.names.is_some();
         Ok(ConsumerHeartbeatResponse {
             member: Arc::clone(&request.member),
             epoch: current.epoch,
             heartbeat_interval: Some(config.heartbeat_interval),
-            assignment: (has_new_partitions || request.names.is_some()).then(|| named(&current.partitions)),
+            assignment: sends_assignment.then(|| named(&current.partitions)),
         })
     }
 
@@ -120,18 +126,25 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) {
         let GroupKind::Share(share) = &mut group.kind else { return };
-        let expired = share.members.iter().filter(|(_, member)| member.deadline.is_some_and(|at| at <= now.at));
-        let expired: Vec<_> = expired.map(|(id, _)| Arc::clone(id)).collect();
+        let expired: Vec<_> = share
+            .members
+            .iter()
+            .filter(|(_, member)| member.deadline.is_some_and(|at| at <= now.at))
+            .map(|(id, _)| Arc::clone(id))
+            .collect();
         if expired.is_empty() {
             return;
         }
+
         // If the append fails, these deadlines cause another attempt.
         for id in &expired {
             share.set_deadline(id, now.at + FENCE_RETRY);
         }
+
         let image = self.catalog.image();
-        match self.change_share_group(None, entry, group, false, now, |share| Ok(share.plan_removal(&expired, &image)))
-        {
+        let removed =
+            self.change_share_group(None, entry, group, false, now, |share| Ok(share.plan_removal(&expired, &image)));
+        match removed {
             Ok(()) => {
                 for member in &expired {
                     tracing::info!(group = %entry.id, ?member, why = "session timeout", "group member removed");
@@ -152,8 +165,10 @@ impl GroupCoordinator {
     }
 
     pub(super) fn find_share_group(&self, group: &str) -> Result<Arc<GroupEntry>, GroupError> {
-        let not_found = || GroupError::new(ResponseError::GroupIdNotFound, format!("Group {group} not found."));
-        self.runtime.partitions.find(group)?.ok_or_else(not_found)
+        self.runtime
+            .partitions
+            .find(group)?
+            .ok_or_else(|| GroupError::new(ResponseError::GroupIdNotFound, format!("Group {group} not found.")))
     }
 
     /// Appends and applies the records that `plan` returns. After an error the group is unchanged. With `may_create`,
@@ -167,19 +182,48 @@ impl GroupCoordinator {
         now: CurrentTime,
         plan: impl FnOnce(&ShareGroup) -> Result<Vec<ShareRecord>, GroupError>,
     ) -> Result<(), GroupError> {
-        let is_new = may_create && group.is_unused();
-        let (created, first_records) = is_new.then(ShareGroup::create).unzip();
+        let created = if may_create && group.is_unused() { Some(ShareGroup::create()) } else { None };
         let share: &ShareGroup = match &created {
-            Some(created) => created,
+            Some((created, _)) => created,
             None => group.as_share()?,
         };
-        let planned = plan(share)?;
-        let records = match first_records {
-            Some(first) => [first, planned].concat(),
-            None if planned.is_empty() => return Ok(()),
-            None => planned,
-        };
-        let (states, bytes) = share.growth(&records);
+
+        let mut records = plan(share)?;
+        if let Some((_, first_records)) = &created {
+            records = [first_records.as_slice(), &records].concat();
+        }
+        if records.is_empty() {
+            return Ok(());
+        }
+        let new_states = self.check_share_limits(requester, share, &records)?;
+
+        let encoded = records.iter().map(|record| record.encode(&entry.id)).collect();
+        // Responses wait with `DurabilityWait`.
+        drop(self.write_share_records(entry, group, encoded, now)?);
+
+        if let Some((created, _)) = created {
+            group.kind = GroupKind::Share(Box::new(created));
+        }
+        let share = group.as_share()?;
+        for record in records {
+            share.apply(record);
+        }
+
+        if new_states > share.states.len() / 4 {
+            // Keys that are inserted in order leave the tree's nodes half empty, and collecting fills them.
+            share.states = std::mem::take(&mut share.states).into_iter().collect();
+        }
+        Ok(())
+    }
+
+    /// Checks that the group may grow by these records. Returns the number of states that they add.
+    fn check_share_limits(
+        &self,
+        requester: Option<&Requester>,
+        share: &ShareGroup,
+        records: &[ShareRecord],
+    ) -> Result<usize, GroupError> {
+        let (states, bytes) = share.growth(records);
         if states > 0 && share.states.len() + states > MAX_OFFSETS_PER_GROUP {
             let message = format!("A share group can have at most {MAX_OFFSETS_PER_GROUP} partitions.");
             return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
@@ -188,24 +232,10 @@ impl GroupCoordinator {
             let message = "The groups of this broker have reached their memory limit; delete unused groups.";
             return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
         }
-        let encoded = records.iter().map(|record| record.encode(&entry.id)).collect();
-        // Responses wait with `DurabilityWait`.
-        drop(self.write_share_records(entry, group, encoded, now)?);
-        if let Some(created) = created {
-            group.kind = GroupKind::Share(Box::new(created));
-        }
-        let share = group.as_share()?;
-        for record in records {
-            share.apply(record);
-        }
-        if states > share.states.len() / 4 {
-            // Keys that are inserted in order leave the tree's nodes half empty, and collecting fills them.
-            share.states = std::mem::take(&mut share.states).into_iter().collect();
-        }
-        Ok(())
+        Ok(states)
     }
 
-    /// Like [`Self::change_share_group`], for states. Returns when they are as durable as the records of their topics.
+    /// Changes states with [`Self::change_share_group`]. Returns when they are as durable as the records of their topics.
     pub(super) async fn change_share_states(
         self: &Arc<Self>,
         requester: Option<&Requester>,
@@ -219,9 +249,13 @@ impl GroupCoordinator {
             changed.map(|()| DurabilityWait::new(group))
         })?;
         durability.wait().await?;
+
         let image = self.catalog.image();
-        let name = |topic| image.topic_names.get(topic).map_or("", |name| name.as_str());
-        if topics.iter().any(|topic| self.runtime.log.is_outlived_by(name(topic))) {
+        let needs_persisting = topics.iter().any(|topic| {
+            let name = image.topic_names.get(topic).map_or("", |name| name.as_str());
+            self.runtime.log.is_outlived_by(name)
+        });
+        if needs_persisting {
             self.runtime.log.persist(entry.partition).await.map_err(|error| self.append_failed(entry, &error))?;
         }
         Ok(())

@@ -23,8 +23,10 @@ impl GroupCoordinator {
         loads: &[ShareStateLoad],
     ) -> Result<Vec<Result<LoadedShareState, ResponseError>>, ResponseError> {
         let entry = self.find_share_group(group).map_err(leader_error)?;
-        // Random, so that no epoch returns after a group is recreated or a journal is lost. The variant's bit is set.
-        let state_epoch = Uuid::new_v4().as_u64_pair().1;
+        // The epoch is random, so that none returns after a group is recreated or a journal is lost. This half of a UUID
+        // has its variant bit set, so it is never 0, which stands for a state that was not loaded.
+        let (_, state_epoch) = Uuid::new_v4().as_u64_pair();
+
         let mut results = Vec::with_capacity(loads.len());
         let changed = self.change_share_states(None, &entry, false, &[], |share, _| {
             let mut records = Vec::new();
@@ -41,6 +43,7 @@ impl GroupCoordinator {
             }
             Ok(records)
         });
+
         changed.await.map_err(leader_error)?;
         Ok(results)
     }
@@ -55,6 +58,7 @@ impl GroupCoordinator {
         let mut topics: Vec<_> =
             writes.iter().filter(|write| write.snapshot.is_some()).map(|write| write.topic).collect();
         topics.dedup();
+
         let mut results = Vec::with_capacity(writes.len());
         let changed = self.change_share_states(None, &entry, false, &topics, |share, now| {
             let mut latest: HashMap<_, StoredState> = HashMap::new();
@@ -65,6 +69,7 @@ impl GroupCoordinator {
                     results.push(Err(ResponseError::FencedStateEpoch));
                     continue;
                 };
+
                 if snapshot.is_some() && sequence > stored.sequence {
                     let leader_epoch = stored.leader_epoch;
                     let changed_ms = now.wall_ms;
@@ -74,6 +79,7 @@ impl GroupCoordinator {
             }
             Ok(latest.into_iter().map(|(key, state)| ShareRecord::State(key, Some(state))).collect())
         });
+
         changed.await.map_err(leader_error)?;
         Ok(results)
     }

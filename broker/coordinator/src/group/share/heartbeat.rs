@@ -62,7 +62,10 @@ impl ShareHeartbeatRequest {
             rack: self.rack.clone().or_else(|| before.rack.clone()),
             client_id: Arc::clone(&self.client_id),
             client_host: Arc::clone(&self.client_host),
-            names: self.names.as_ref().map_or_else(|| before.names.clone(), |names| names.iter().cloned().collect()),
+            names: match &self.names {
+                Some(names) => names.iter().cloned().collect(),
+                None => before.names.clone(),
+            },
         }
     }
 }
@@ -75,7 +78,7 @@ struct Subscriber<'a> {
 }
 
 impl ShareGroup {
-    /// The records of a heartbeat of a member that stays or joins.
+    /// Plans the records for the heartbeat of a member that stays or joins.
     pub(super) fn plan_heartbeat(
         &self,
         request: &ShareHeartbeatRequest,
@@ -91,42 +94,63 @@ impl ShareGroup {
             let message = format!("The subscriptions of the share group exceed {MAX_GROUP_BYTES} bytes.");
             return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
         }
+
         let has_new_names = metadata.names != member.metadata.names;
+        let may_be_outdated =
+            has_new_names || self.checked_image_version != Some(image.version) || self.epoch.epoch > self.target_epoch;
         let mut records = Vec::new();
-        let mut epoch = self.target_epoch;
-        let mut target = None;
-        if has_new_names || self.checked_image_version != Some(image.version) || self.epoch.epoch > self.target_epoch {
-            let mut subscribers = self.subscribers(|other| other != id);
-            let position = subscribers.partition_point(|other| other.id < id);
-            subscribers.insert(position, Subscriber { id, names: &metadata.names, target: &member.target });
-            let topics = existing_topics(&subscribers, image);
-            let metadata_hash = metadata_hash(&topics);
-            epoch = self.epoch.epoch;
-            if has_new_names || metadata_hash != self.epoch.metadata_hash {
-                epoch += 1;
-                records.push(ShareRecord::GroupEpoch(Some(GroupEpoch { epoch, metadata_hash })));
-            }
-            records.extend(topics.iter().flat_map(|topic| self.missing_states(topic)));
-            if epoch > self.target_epoch {
-                let mut targets = assign(&subscribers, &topics);
-                let changed = subscribers.iter().zip(&targets).filter(|(before, after)| before.target != *after);
-                let record = |(member, target): (&Subscriber, &Assignment)| {
-                    ShareRecord::Target(Arc::clone(member.id), Some(target.clone()))
-                };
-                records.extend(changed.map(record).chain([ShareRecord::TargetEpoch(Some(epoch))]));
-                target = Some(targets.swap_remove(position));
-            }
-        }
+        let (epoch, target) = if may_be_outdated {
+            let sender = Subscriber { id, names: &metadata.names, target: &member.target };
+            self.plan_target(sender, has_new_names, image, &mut records)
+        } else {
+            (self.target_epoch, None)
+        };
+
         if epoch != member.current.epoch {
             let partitions = target.unwrap_or_else(|| member.target.clone());
             let current = MemberAssignment { epoch, previous_epoch: member.current.epoch, partitions };
             records.push(ShareRecord::Current(Arc::clone(id), Some(current)));
         }
         if metadata != member.metadata {
-            // Last: if a crash cuts the records off, the member's next heartbeat changes its subscription again.
+            // This record comes last: if a crash cuts the records off, the next heartbeat changes the subscription again.
             records.push(ShareRecord::Member(Arc::clone(id), Some(metadata)));
         }
         Ok(records)
+    }
+
+    /// Adds the records that bring the group epoch, the states and the target assignment up to date. Returns the group
+    /// epoch, and the target of the heartbeat's sender if there is a new assignment.
+    fn plan_target(
+        &self,
+        sender: Subscriber<'_>,
+        has_new_names: bool,
+        image: &CatalogImage,
+        records: &mut Vec<ShareRecord>,
+    ) -> (i32, Option<Assignment>) {
+        let mut subscribers = self.subscribers(|other| other != sender.id);
+        let position = subscribers.partition_point(|other| other.id < sender.id);
+        subscribers.insert(position, sender);
+        let topics = existing_topics(&subscribers, image);
+
+        let metadata_hash = metadata_hash(&topics);
+        let mut epoch = self.epoch.epoch;
+        if has_new_names || metadata_hash != self.epoch.metadata_hash {
+            epoch += 1;
+            records.push(ShareRecord::GroupEpoch(Some(GroupEpoch { epoch, metadata_hash })));
+        }
+        records.extend(topics.iter().flat_map(|topic| self.missing_states(topic)));
+        if epoch <= self.target_epoch {
+            return (epoch, None);
+        }
+
+        let mut targets = assign(&subscribers, &topics);
+        for (subscriber, target) in subscribers.iter().zip(&targets) {
+            if subscriber.target != target {
+                records.push(ShareRecord::Target(Arc::clone(subscriber.id), Some(target.clone())));
+            }
+        }
+        records.push(ShareRecord::TargetEpoch(Some(epoch)));
+        (epoch, Some(targets.swap_remove(position)))
     }
 
     /// Returns the member; `None` if it is new. The previous epoch is accepted: the last response may have been lost.
@@ -142,11 +166,13 @@ impl ShareGroup {
             }
             return if request.is_joining() { Ok(None) } else { Err(unknown_member(&request.member, &request.group)) };
         };
+
         let sent = request.epoch;
         let MemberAssignment { epoch, previous_epoch, .. } = &member.current;
         if [JOIN_EPOCH, *epoch, *previous_epoch].contains(&sent) {
             return Ok(Some(member));
         }
+
         let (size, previous) = if sent > *epoch {
             ("greater", String::new())
         } else {
@@ -164,28 +190,39 @@ impl ShareGroup {
         let staying = self.subscribers(|id| !leaving.contains(id));
         let epoch = self.epoch.epoch + 1;
         let metadata_hash = metadata_hash(&existing_topics(&staying, image));
+
         let mut records = vec![ShareRecord::GroupEpoch(Some(GroupEpoch { epoch, metadata_hash }))];
         for id in leaving {
-            let id = || Arc::clone(id);
-            records.extend([ShareRecord::Current(id(), None), ShareRecord::Target(id(), None)]);
-            records.push(ShareRecord::Member(id(), None));
+            records.push(ShareRecord::Current(Arc::clone(id), None));
+            records.push(ShareRecord::Target(Arc::clone(id), None));
+            records.push(ShareRecord::Member(Arc::clone(id), None));
         }
-        records.extend(staying.is_empty().then_some(ShareRecord::TargetEpoch(Some(epoch))));
+        if staying.is_empty() {
+            records.push(ShareRecord::TargetEpoch(Some(epoch)));
+        }
         records
     }
 
     fn subscribers(&self, keep: impl Fn(&Arc<str>) -> bool) -> Vec<Subscriber<'_>> {
-        let kept = self.members.iter().filter(|(id, _)| keep(id));
-        kept.map(|(id, member)| Subscriber { id, names: &member.metadata.names, target: &member.target }).collect()
+        self.members
+            .iter()
+            .filter(|(id, _)| keep(id))
+            .map(|(id, member)| Subscriber { id, names: &member.metadata.names, target: &member.target })
+            .collect()
     }
 
     /// States for the partitions of a topic that have none. As in Kafka, those of a topic that the group knows start at
     /// offset 0, so that it does not miss the first records of an added partition.
     fn missing_states(&self, topic: &Topic) -> Vec<ShareRecord> {
-        let snapshot = self.states_of(topic.id).next().map(|_| Snapshot::at(0));
+        let knows_topic = self.states_of(topic.id).next().is_some();
+        let snapshot = if knows_topic { Some(Snapshot::at(0)) } else { None };
         let state = StoredState { snapshot, ..StoredState::default() };
-        let missing = (0..topic.partitions).map(|index| (topic.id, index)).filter(|key| !self.states.contains_key(key));
-        missing.map(|key| ShareRecord::State(key, Some(state.clone()))).collect()
+
+        (0..topic.partitions)
+            .map(|index| (topic.id, index))
+            .filter(|key| !self.states.contains_key(key))
+            .map(|key| ShareRecord::State(key, Some(state.clone())))
+            .collect()
     }
 }
 
@@ -197,9 +234,13 @@ fn existing_topics<'a>(subscribers: &[Subscriber], image: &'a CatalogImage) -> V
 
 fn assign(subscribers: &[Subscriber], topics: &[&Topic]) -> Vec<Assignment> {
     let ids: BTreeMap<_, _> = topics.iter().map(|topic| (topic.name.as_str(), topic.id)).collect();
-    let members = subscribers.iter().map(|subscriber| MemberSpec {
-        topics: subscriber.names.iter().filter_map(|name| ids.get(&**name).copied()).collect(),
-        previous: subscriber.target,
-    });
-    assignor::assign(&members.collect::<Vec<_>>(), &topics.iter().map(|topic| (topic.id, topic.partitions)).collect())
+    let members: Vec<_> = subscribers
+        .iter()
+        .map(|subscriber| MemberSpec {
+            topics: subscriber.names.iter().filter_map(|name| ids.get(&**name).copied()).collect(),
+            previous: subscriber.target,
+        })
+        .collect();
+    let partitions = topics.iter().map(|topic| (topic.id, topic.partitions)).collect();
+    assignor::assign(&members, &partitions)
 }

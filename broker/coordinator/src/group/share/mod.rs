@@ -96,7 +96,7 @@ impl ShareGroup {
         if self.is_empty() { GroupState::Empty } else { GroupState::Stable }
     }
 
-    /// After compaction, a member's assignment can come before its metadata.
+    /// Applies a record. An assignment may create its member, because after compaction it can come before the metadata.
     pub(super) fn apply(&mut self, record: ShareRecord) {
         match record {
             ShareRecord::GroupEpoch(epoch) => self.epoch = epoch.unwrap_or_default(),
@@ -107,7 +107,9 @@ impl ShareGroup {
                 self.member_bytes -= before.bytes();
             }
             ShareRecord::Member(id, None) => {
-                self.member_bytes -= self.members.remove(&id).map_or(0, |member| member.metadata.bytes());
+                if let Some(member) = self.members.remove(&id) {
+                    self.member_bytes -= member.metadata.bytes();
+                }
             }
             ShareRecord::Target(id, Some(target)) => self.members.entry(id).or_default().target = target,
             ShareRecord::Current(id, Some(current)) => self.members.entry(id).or_default().current = current,
@@ -134,11 +136,13 @@ impl ShareGroup {
                     let before = self.members.get(id).map_or(0, |member| member.metadata.bytes());
                     bytes += metadata.bytes().saturating_sub(before);
                 }
-                ShareRecord::State(partition, Some(state)) => {
-                    let before = self.states.get(partition).map(StoredState::bytes);
-                    states += usize::from(before.is_none());
-                    bytes += state.bytes().saturating_sub(before.unwrap_or(0));
-                }
+                ShareRecord::State(partition, Some(state)) => match self.states.get(partition) {
+                    Some(before) => bytes += state.bytes().saturating_sub(before.bytes()),
+                    None => {
+                        states += 1;
+                        bytes += state.bytes();
+                    }
+                },
                 _ => {}
             }
         }
@@ -162,7 +166,9 @@ impl ShareGroup {
     fn set_deadline(&mut self, id: &str, at: Instant) {
         if let Some(member) = self.members.get_mut(id) {
             member.deadline = Some(at);
-            self.new_deadline = Some(self.new_deadline.map_or(at, |earlier| earlier.min(at)));
+            if self.new_deadline.is_none_or(|earliest| at < earliest) {
+                self.new_deadline = Some(at);
+            }
         }
     }
 

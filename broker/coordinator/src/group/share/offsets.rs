@@ -17,6 +17,9 @@ use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::group::{CommittedOffset, GroupError, MirroredOffset};
 use crate::runtime::Requester;
 
+/// The time of change in a state that a mirror has copied.
+const COPIED_MS: i64 = 0;
+
 /// The position of a share group in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareOffset {
@@ -29,46 +32,74 @@ pub struct ShareOffset {
 
 impl ShareGroup {
     pub(in crate::group) fn start_offset(&self, partition: PartitionKey) -> Option<i64> {
-        Some(self.states.get(&partition)?.snapshot.as_ref()?.start_offset())
+        let snapshot = self.states.get(&partition)?.snapshot.as_ref()?;
+        Some(snapshot.start_offset())
     }
 
     /// The topic of each partition with a state, and whether a mirror has copied that.
     pub(in crate::group) fn topics(&self) -> impl Iterator<Item = (Uuid, bool)> {
-        self.states.iter().map(|(key, state)| (key.0, state.changed_ms == 0))
+        self.states.iter().map(|((topic, _), state)| (*topic, state.changed_ms == COPIED_MS))
     }
 
-    /// Partitions without a state start at offset 0, as the next heartbeat will store it. So they have lag without members.
+    /// Returns the group's positions. A partition without a state starts at offset 0, which the next heartbeat will store,
+    /// so it has a lag even while the group has no members.
     fn offsets(&self, image: &CatalogImage) -> Vec<ShareOffset> {
-        let stored = self.states.iter().map(|(&key, state)| (key, state.leader_epoch, state.snapshot.clone()));
-        let added = self.added_partitions(image).map(|key| (key, 0, Some(Snapshot::at(0))));
-        let offset =
-            |((topic, partition), leader_epoch, snapshot)| ShareOffset { topic, partition, leader_epoch, snapshot };
-        let mut offsets: Vec<_> = stored.chain(added).map(offset).collect();
+        let mut offsets = Vec::with_capacity(self.states.len());
+        for (&(topic, partition), state) in &self.states {
+            offsets.push(ShareOffset {
+                topic,
+                partition,
+                leader_epoch: state.leader_epoch,
+                snapshot: state.snapshot.clone(),
+            });
+        }
+        for (topic, partition) in self.added_partitions(image) {
+            offsets.push(ShareOffset { topic, partition, leader_epoch: 0, snapshot: Some(Snapshot::at(0)) });
+        }
+
         offsets.sort_by_key(|offset| (offset.topic, offset.partition));
         offsets
     }
 
     /// The partitions of the group's topics that have no state yet.
     fn added_partitions(&self, image: &CatalogImage) -> impl Iterator<Item = PartitionKey> {
-        let next_topic = |key: &&PartitionKey| self.states.range((key.0, i32::MAX)..).next().map(|(key, _)| key);
-        let topics =
-            std::iter::successors(self.states.keys().next(), next_topic).filter_map(|key| image.topic_by_id(key.0));
-        let partitions = topics.flat_map(|topic| (0..topic.partitions).map(|index| (topic.id, index)));
-        partitions.filter(|key| !self.states.contains_key(key))
+        self.topic_ids()
+            .filter_map(|id| image.topic_by_id(id))
+            .flat_map(|topic| (0..topic.partitions).map(|index| (topic.id, index)))
+            .filter(|key| !self.states.contains_key(key))
+    }
+
+    /// The topics that have states. Each step jumps over all partitions of a topic.
+    fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
+        let first = self.states.keys().next().map(|(topic, _)| *topic);
+        std::iter::successors(first, |topic| {
+            let ((next, _), _) = self.states.range((*topic, i32::MAX)..).next()?;
+            Some(*next)
+        })
     }
 
     /// The start offsets of existing topics, for the series of lag.
     pub(in crate::group) fn committed_offsets(&self, image: &CatalogImage) -> Vec<CommittedOffset> {
-        let committed = |ShareOffset { topic: topic_id, partition, snapshot, .. }| {
-            let topic = image.topic_names.get(&topic_id)?.as_str().into();
-            Some(CommittedOffset { topic, topic_id, partition, offset: snapshot.as_ref()?.start_offset(), snapshot })
-        };
-        self.offsets(image).into_iter().filter_map(committed).collect()
+        let mut committed = Vec::new();
+        for ShareOffset { topic: topic_id, partition, snapshot, .. } in self.offsets(image) {
+            if let Some(name) = image.topic_names.get(&topic_id)
+                && let Some(snapshot) = snapshot
+            {
+                committed.push(CommittedOffset {
+                    topic: name.as_str().into(),
+                    topic_id,
+                    partition,
+                    offset: snapshot.start_offset(),
+                    snapshot: Some(snapshot),
+                });
+            }
+        }
+        committed
     }
 
-    /// Copies of a mirror have the time 0.
+    /// Whether the group has members, or a state that has changed since then. A mirror's copies do not count.
     pub(in crate::group) fn is_used_since(&self, since_ms: i64) -> bool {
-        !self.is_empty() || self.states.values().any(|state| state.changed_ms >= since_ms.max(1))
+        !self.is_empty() || self.states.values().any(|state| state.changed_ms >= since_ms.max(COPIED_MS + 1))
     }
 
     fn check_empty(&self) -> Result<(), GroupError> {
@@ -90,7 +121,25 @@ pub struct StartOffset {
 
 /// A state that no leader has loaded. A negative offset leaves the choice to `share.auto.offset.reset`.
 fn reset_state(offset: i64, changed_ms: i64) -> StoredState {
-    StoredState { snapshot: (offset >= 0).then(|| Snapshot::at(offset)), changed_ms, ..StoredState::default() }
+    let snapshot = if offset >= 0 { Some(Snapshot::at(offset)) } else { None };
+    StoredState { snapshot, changed_ms, ..StoredState::default() }
+}
+
+/// The records that set these start offsets. If a partition is named twice, its last offset counts.
+fn reset_records(offsets: &[StartOffset], now: CurrentTime) -> Vec<ShareRecord> {
+    let mut seen = BTreeSet::new();
+    let mut records = Vec::new();
+    for &StartOffset { topic, partition, offset } in offsets.iter().rev() {
+        if seen.insert((topic, partition)) {
+            records.push(ShareRecord::State((topic, partition), Some(reset_state(offset, now.wall_ms))));
+        }
+    }
+    records
+}
+
+fn is_topic_deleted(image: &CatalogImage, topic: Uuid) -> bool {
+    // In a cluster, an unknown topic need not be deleted: this broker may receive it later than its states.
+    if image.data_shards == 0 { image.stored_topic(topic).is_none() } else { image.deleted_topics.contains(&topic) }
 }
 
 impl GroupCoordinator {
@@ -99,17 +148,21 @@ impl GroupCoordinator {
         let Some(entry) = self.runtime.partitions.find(id)? else { return Ok(Vec::new()) };
         let (offsets, durability) = {
             let group = entry.lock();
+            // A deletion may still fail.
+            if group.is_dead() {
+                return Err(ResponseError::CoordinatorLoadInProgress);
+            }
             match &group.kind {
-                // A deletion may still fail.
-                _ if group.is_dead() => return Err(ResponseError::CoordinatorLoadInProgress),
                 GroupKind::Share(share) => (share.offsets(&self.catalog.image()), DurabilityWait::new(&group)),
                 GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) => return Ok(Vec::new()),
             }
         };
-        durability.wait().await.map(|()| offsets)
+
+        durability.wait().await?;
+        Ok(offsets)
     }
 
-    /// Sets start offsets, and forgets all deliveries there. An offset creates the group.
+    /// Sets start offsets, and forgets all deliveries in their partitions. Creates the group unless `offsets` is empty.
     pub async fn alter_share_offsets(
         self: &Arc<Self>,
         requester: &Requester,
@@ -120,21 +173,15 @@ impl GroupCoordinator {
         if offsets.is_empty() && self.runtime.partitions.find(id)?.is_none() {
             return Ok(());
         }
+
         let entry = self.find_or_create(id, Some(requester))?;
         let topics: Vec<_> = offsets.iter().map(|start| start.topic).collect();
-        let plan = |share: &ShareGroup, now: CurrentTime| {
+        let may_create = !offsets.is_empty();
+        self.change_share_states(Some(requester), &entry, may_create, &topics, |share, now| {
             share.check_empty()?;
-            // If a partition is named twice, its last offset counts.
-            let mut seen = BTreeSet::new();
-            let mut records = Vec::new();
-            for &StartOffset { topic, partition, offset } in offsets.iter().rev() {
-                if seen.insert((topic, partition)) {
-                    records.push(ShareRecord::State((topic, partition), Some(reset_state(offset, now.wall_ms))));
-                }
-            }
-            Ok(records)
-        };
-        self.change_share_states(Some(requester), &entry, !offsets.is_empty(), &topics, plan).await
+            Ok(reset_records(offsets, now))
+        })
+        .await
     }
 
     /// Deletes the states of topics. Returns those topics that had any. Mirrors have no requester.
@@ -146,6 +193,7 @@ impl GroupCoordinator {
     ) -> Result<BTreeSet<Uuid>, GroupError> {
         check_group_id(id)?;
         let entry = self.find_share_group(id)?;
+
         let mut deleted = BTreeSet::new();
         let changed = self.change_share_states(requester, &entry, false, topics, |share, _| {
             share.check_empty()?;
@@ -153,6 +201,7 @@ impl GroupCoordinator {
             let states = deleted.iter().flat_map(|topic| share.states_of(*topic));
             Ok(states.map(|(key, _)| ShareRecord::State(*key, None)).collect())
         });
+
         changed.await?;
         Ok(deleted)
     }
@@ -171,25 +220,29 @@ impl GroupCoordinator {
         {
             return Err(ResponseError::InvalidCommitOffsetSize);
         }
+
         let entry = self.find_or_create(id, None)?;
         let changed = self.change_share_states(None, &entry, true, &[], |share, _| {
             if share.is_used_since(mirror_created_ms) {
                 return Err(ResponseError::NonEmptyGroup.into());
             }
+
             let image = self.catalog.image();
             let mut records = Vec::new();
             for MirroredOffset { topic, partition, offset, .. } in offsets {
                 // The topic may have become writable while the offsets were on their way.
                 let origin = image.topic_by_id(topic).ok_or(ResponseError::UnknownTopicOrPartition)?.active_mirror();
-                let state = reset_state(offset, 0);
+                let state = reset_state(offset, COPIED_MS);
                 if origin.is_some() && share.states.get(&(topic, partition)) != Some(&state) {
                     records.push(ShareRecord::State((topic, partition), Some(state)));
                 }
             }
+
             let (_, growth) = share.growth(&records);
             let fits = growth == 0 || self.memory.bytes() + growth <= MAX_BYTES_FOR_MIRRORS;
             if fits { Ok(records) } else { Err(ResponseError::GroupMaxSizeReached.into()) }
         });
+
         match changed.await.map_err(|error| error.code) {
             Ok(()) => Ok(true),
             Err(ResponseError::NonEmptyGroup | ResponseError::GroupIdNotFound) => Ok(false),
@@ -208,16 +261,13 @@ impl GroupCoordinator {
         if group.is_dead() || !matches!(group.kind, GroupKind::Share(_)) {
             return;
         }
+
         let image = self.catalog.image();
-        // In a cluster, this broker may receive a topic later than its states.
-        let is_deleted = |topic: &Uuid| match image.data_shards {
-            0 => image.stored_topic(*topic).is_none(),
-            _ => image.deleted_topics.contains(topic),
-        };
         let removed = self.change_share_group(None, entry, group, false, now, |share| {
-            let deleted = share.states.keys().filter(|(topic, _)| is_deleted(topic));
+            let deleted = share.states.keys().filter(|(topic, _)| is_topic_deleted(&image, *topic));
             Ok(deleted.map(|key| ShareRecord::State(*key, None)).collect())
         });
+
         if let Err(GroupError { code, .. }) = removed {
             tracing::warn!(group = %entry.id, %code, "offsets of deleted topics cannot be removed yet");
         }

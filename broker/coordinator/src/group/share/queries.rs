@@ -33,21 +33,25 @@ impl GroupCoordinator {
         let entry = self.find_share_group(id)?;
         let mut group = entry.lock();
         let share = group.as_share()?;
-        let member = |(id, member): (&Arc<str>, &ShareMember)| ShareGroupMemberDescription {
-            id: Arc::clone(id),
-            rack: member.metadata.rack.clone(),
-            epoch: member.current.epoch,
-            client_id: Arc::clone(&member.metadata.client_id),
-            client_host: Arc::clone(&member.metadata.client_host),
-            names: member.metadata.names.iter().cloned().collect(),
-            assignment: named(&member.current.partitions),
-        };
+
         Ok(ShareGroupDescription {
             state: share.state(),
             epoch: share.epoch.epoch,
             assignment_epoch: share.target_epoch,
             assignor: assignor::NAME,
-            members: share.members.iter().map(member).collect(),
+            members: share.members.iter().map(|(id, member)| describe_member(id, member)).collect(),
         })
+    }
+}
+
+fn describe_member(id: &Arc<str>, member: &ShareMember) -> ShareGroupMemberDescription {
+    ShareGroupMemberDescription {
+        id: Arc::clone(id),
+        rack: member.metadata.rack.clone(),
+        epoch: member.current.epoch,
+        client_id: Arc::clone(&member.metadata.client_id),
+        client_host: Arc::clone(&member.metadata.client_host),
+        names: member.metadata.names.iter().cloned().collect(),
+        assignment: named(&member.current.partitions),
     }
 }

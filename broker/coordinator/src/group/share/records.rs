@@ -23,12 +23,13 @@ use crate::group::consumer::records::{
 use crate::group::modern::{Assignment, GroupEpoch};
 use crate::runtime::records::{RecordError, RecordReader, RecordWriter};
 
+// The numbers with which the keys begin.
 const MEMBER: i16 = 10;
 const GROUP: i16 = 11;
 const TARGET_EPOCH: i16 = 12;
 const TARGET: i16 = 13;
 const CURRENT: i16 = 14;
-/// Far from Kafka's keys. Its tools skip keys that they do not know.
+/// Lockgate's own key, with a number far from Kafka's. Kafka's tools skip keys that they do not know.
 const STATE: i16 = 10_000;
 /// The only state of a member, in Kafka's numbers.
 const STABLE: i8 = 0;
@@ -104,6 +105,7 @@ impl ShareRecord {
         if !matches!(number, MEMBER..=CURRENT | STATE) {
             return Ok(None);
         }
+
         let group = key.read_string()?;
         let record = match number {
             MEMBER => Self::Member(key.read_string()?, read_value(value, read_metadata)?),
@@ -113,6 +115,7 @@ impl ShareRecord {
             CURRENT => Self::Current(key.read_string()?, read_value(value, read_current)?),
             _ => Self::State((key.read_uuid()?, key.read_i32()?), read_value(value, read_state)?),
         };
+
         key.finish()?;
         Ok(Some((group, record)))
     }
@@ -142,6 +145,7 @@ fn put_state(writer: &mut RecordWriter, state: &StoredState) {
     writer.put_i64(state.sequence.cast_signed());
     writer.put_i32(state.leader_epoch);
     writer.put_i64(state.changed_ms);
+
     let mut encoded = Vec::with_capacity(state.snapshot.as_ref().map_or(0, Snapshot::encoded_len));
     if let Some(snapshot) = &state.snapshot {
         snapshot.encode(&mut encoded);
@@ -175,11 +179,17 @@ fn read_state(reader: &mut RecordReader) -> Result<StoredState, RecordError> {
         sequence: reader.read_i64()?.cast_unsigned(),
         leader_epoch: reader.read_i32()?,
         changed_ms: reader.read_i64()?,
-        snapshot: match reader.read_bytes()? {
-            none if none.is_empty() => None,
-            mut encoded => Some(Snapshot::decode(&mut encoded)?),
-        },
+        snapshot: read_snapshot(reader)?,
     })
+}
+
+/// A state without a snapshot stores empty bytes.
+fn read_snapshot(reader: &mut RecordReader) -> Result<Option<Snapshot>, RecordError> {
+    let mut encoded = reader.read_bytes()?;
+    if encoded.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(Snapshot::decode(&mut encoded)?))
 }
 
 /// The entry for `fuzz/`. The input is a key, and the value of each kind of key.

@@ -11,6 +11,8 @@ use lockgate_messages::streams::TaskOffset;
 use super::member::{Role, TaskKey, Tasks};
 
 pub(super) const NAME: &str = "sticky";
+/// The bits behind the point in [`Process::load`].
+const LOAD_FRACTION_BITS: u32 = 20;
 
 pub(super) struct MemberSpec<'a> {
     pub(super) process: &'a str,
@@ -44,10 +46,12 @@ pub(super) fn assign(members: &[MemberSpec], subtopologies: &[SubtopologySpec]) 
     if members.is_empty() {
         return assigned;
     }
+
     let mut tasks = tasks(members, subtopologies);
     let mut loads = Loads::new(members);
     assign_active(&mut tasks, &mut loads);
     assign_standbys(&mut tasks, &mut loads);
+
     for task in tasks {
         for (copy, member) in task.copies.into_iter().enumerate() {
             let role = if copy == 0 { Role::Active } else { Role::Standby };
@@ -57,7 +61,7 @@ pub(super) fn assign(members: &[MemberSpec], subtopologies: &[SubtopologySpec]) 
     assigned
 }
 
-/// Sorted by partition, so that a member with too many tasks gives up some of each subtopology.
+/// Lists all tasks, sorted by partition, so that a member with too many gives up some of each subtopology.
 fn tasks<'a>(members: &[MemberSpec], subtopologies: &'a [SubtopologySpec]) -> Vec<Task<'a>> {
     let mut previous: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let mut stored: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -72,6 +76,7 @@ fn tasks<'a>(members: &[MemberSpec], subtopologies: &'a [SubtopologySpec]) -> Ve
             previous.entry((key.subtopology, partition)).or_default().push((key.role, index));
         }
     }
+
     let mut tasks = Vec::new();
     for subtopology in subtopologies {
         for partition in 0..subtopology.tasks {
@@ -82,12 +87,20 @@ fn tasks<'a>(members: &[MemberSpec], subtopologies: &'a [SubtopologySpec]) -> Ve
             tasks.push(Task { subtopology, partition, previous, stored, copies: Vec::new() });
         }
     }
+
     tasks.sort_by_key(|task| task.partition);
     tasks
 }
 
 fn assign_active(tasks: &mut [Task], loads: &mut Loads) {
     let mut quota = Quota::new(tasks.len(), &loads.of_members);
+    assign_to_previous_members(tasks, loads, &mut quota);
+    assign_to_stored_state(tasks, loads, &mut quota);
+    assign_to_least_loaded(tasks, loads);
+}
+
+/// Leaves each task with the member that runs it, or else gives it to one that has its standby.
+fn assign_to_previous_members(tasks: &mut [Task], loads: &mut Loads, quota: &mut Quota) {
     for role in [Role::Active, Role::Standby] {
         for task in tasks.iter_mut().filter(|task| task.copies.is_empty()) {
             let candidates = task.previous.iter().filter(|(had, _)| *had == role).map(|(_, member)| *member);
@@ -98,31 +111,58 @@ fn assign_active(tasks: &mut [Task], loads: &mut Loads) {
             }
         }
     }
-    // An outdated copy must not take the place of another task's newest one.
+}
+
+/// Gives unassigned tasks to processes that have their state on disk.
+fn assign_to_stored_state(tasks: &mut [Task], loads: &mut Loads, quota: &mut Quota) {
+    // The first round considers only the newest copies, so that an outdated one does not take their place.
     for takes_outdated in [false, true] {
         for task in tasks.iter_mut().filter(|task| task.copies.is_empty()) {
-            let stored = task.stored.iter().filter(|(offset, _)| takes_outdated || *offset == task.stored[0].0);
-            let mut candidates: Vec<_> =
-                stored.map(|(offset, member)| (*offset, loads.least_loaded_beside(*member))).collect();
+            let Some(&(newest, _)) = task.stored.first() else { continue };
+            let mut candidates: Vec<_> = task
+                .stored
+                .iter()
+                .filter(|(offset, _)| takes_outdated || *offset == newest)
+                .map(|(offset, member)| (*offset, loads.least_loaded_beside(*member)))
+                .collect();
             candidates.sort_by_key(|(offset, member)| (*offset, loads.of_members[*member]));
-            if let Some((_, member)) = candidates.into_iter().find(|(_, member)| quota.take(loads.of_members[*member]))
-            {
-                loads.add(task, member);
+
+            for (_, member) in candidates {
+                if quota.take(loads.of_members[member]) {
+                    loads.add(task, member);
+                    break;
+                }
             }
         }
     }
-    // One subtopology after the other, so that each is spread. Among equal members, the processes take turns.
+}
+
+/// A member in the queue for the next task. The fields are in the order of their priority.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    load: usize,
+    /// The member's position in its process, so that among equally loaded members the processes take turns.
+    turn: usize,
+    member: usize,
+}
+
+/// Assigns the remaining tasks, one subtopology after the other, so that each subtopology is spread over the members.
+fn assign_to_least_loaded(tasks: &mut [Task], loads: &mut Loads) {
     let mut rest: Vec<_> = tasks.iter_mut().filter(|task| task.copies.is_empty()).collect();
     rest.sort_by_key(|task| &task.subtopology.id);
+
     let mut by_load = BinaryHeap::new();
     for process in &loads.processes {
-        let turns = process.members.iter().enumerate();
-        by_load.extend(turns.map(|(turn, (load, member))| Reverse((*load, turn, *member))));
+        for (turn, &(load, member)) in process.members.iter().enumerate() {
+            by_load.push(Reverse(Candidate { load, turn, member }));
+        }
     }
+
     for task in rest {
-        let Some(Reverse((load, turn, member))) = by_load.pop() else { return };
-        loads.add(task, member);
-        by_load.push(Reverse((load + 1, turn, member)));
+        let Some(Reverse(mut next)) = by_load.pop() else { return };
+        loads.add(task, next.member);
+        next.load += 1;
+        by_load.push(Reverse(next));
     }
 }
 
@@ -130,25 +170,29 @@ fn assign_standbys(tasks: &mut [Task], loads: &mut Loads) {
     let processes = loads.processes.len();
     let copies = |task: &Task| processes.min(1 + task.subtopology.standbys);
     let mut quota = Quota::new(tasks.iter().map(copies).sum(), &loads.of_members);
+
+    // Members that already have a task's state come first, unless another process would spread the copies better.
     for task in tasks.iter_mut() {
         let stored = task.stored.iter().map(|(_, member)| loads.least_loaded_beside(*member));
         let candidates: Vec<_> = task.previous.iter().map(|(_, member)| *member).chain(stored).collect();
         for member in candidates {
             let process = loads.process_of[member];
-            let is_best = |best| loads.diversity(task, process) >= loads.diversity(task, best);
             if task.copies.len() < copies(task)
                 && !loads.has_copy(task, process)
-                && loads.best_process(task).is_some_and(is_best)
+                && loads.is_most_diverse(task, process)
                 && quota.take(loads.of_members[member])
             {
                 loads.add(task, member);
             }
         }
     }
+
+    // The copies that are still missing go to the least loaded member of the best process.
     for task in tasks {
         for _ in task.copies.len()..copies(task) {
-            let least_loaded = loads.best_process(task).and_then(|process| loads.processes[process].members.first());
-            if let Some(&(_, member)) = least_loaded {
+            if let Some(process) = loads.best_process(task)
+                && let Some(&(_, member)) = loads.processes[process].members.first()
+            {
                 loads.add(task, member);
             }
         }
@@ -164,20 +208,23 @@ struct Quota {
 impl Quota {
     fn new(tasks: usize, loads: &[usize]) -> Self {
         let share = tasks / loads.len();
-        Self { share, remainder: (tasks % loads.len()).saturating_sub(loads.iter().filter(|it| **it > share).count()) }
+        let above_share = loads.iter().filter(|load| **load > share).count();
+        Self { share, remainder: (tasks % loads.len()).saturating_sub(above_share) }
     }
 
     /// Whether a member with this load gets another task.
     fn take(&mut self, load: usize) -> bool {
-        let is_extra = load == self.share && self.remainder > 0;
-        self.remainder -= usize::from(is_extra);
-        load < self.share || is_extra
+        if load == self.share && self.remainder > 0 {
+            self.remainder -= 1;
+            return true;
+        }
+        load < self.share
     }
 }
 
 #[derive(Default)]
 struct Process<'a> {
-    /// Loads and members.
+    /// Its members as (load, member), so the least loaded one comes first.
     members: BTreeSet<(usize, usize)>,
     tasks: usize,
     rack: &'a [Option<&'a str>],
@@ -186,7 +233,7 @@ struct Process<'a> {
 impl Process<'_> {
     /// Tasks for each member, as a fixed-point number.
     fn load(&self) -> u64 {
-        ((self.tasks as u64) << 20) / self.members.len() as u64
+        ((self.tasks as u64) << LOAD_FRACTION_BITS) / self.members.len() as u64
     }
 }
 
@@ -195,7 +242,7 @@ struct Loads<'a> {
     of_members: Vec<usize>,
     process_of: Vec<usize>,
     processes: Vec<Process<'a>>,
-    /// Loads and processes, by rack.
+    /// The processes of each rack as (load, process), so the least loaded one comes first.
     racks: BTreeMap<&'a [Option<&'a str>], BTreeSet<(u64, usize)>>,
 }
 
@@ -205,6 +252,7 @@ impl<'a> Loads<'a> {
         let mut processes = Vec::new();
         let mut process_of = Vec::new();
         let mut racks: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+
         for (index, member) in members.iter().enumerate() {
             let process = *indexes.entry(member.process).or_insert_with(|| {
                 racks.entry(&member.rack[..]).or_default().insert((0, processes.len()));
@@ -222,11 +270,14 @@ impl<'a> Loads<'a> {
         let load = self.of_members[member];
         let process = &mut self.processes[index];
         let rack = self.racks.entry(process.rack).or_default();
+
+        // The sets are ordered by load, so their entries are removed and inserted again.
         rack.remove(&(process.load(), index));
         process.members.remove(&(load, member));
         process.members.insert((load + 1, member));
         process.tasks += 1;
         rack.insert((process.load(), index));
+
         self.of_members[member] += 1;
         task.copies.push(member);
     }
@@ -242,15 +293,30 @@ impl<'a> Loads<'a> {
 
     /// The number of tags in which a process differs from all that have the task.
     fn diversity(&self, task: &Task, process: usize) -> usize {
-        let rack_of = |member: &usize| self.processes[self.process_of[*member]].rack;
-        let tags = self.processes[process].rack.iter().enumerate();
-        tags.filter(|(tag, value)| task.copies.iter().all(|member| rack_of(member).get(*tag) != Some(value))).count()
+        let mut different = 0;
+        for (tag, value) in self.processes[process].rack.iter().enumerate() {
+            if task.copies.iter().all(|member| self.rack_of(*member).get(tag) != Some(value)) {
+                different += 1;
+            }
+        }
+        different
+    }
+
+    fn rack_of(&self, member: usize) -> &'a [Option<&'a str>] {
+        self.processes[self.process_of[member]].rack
+    }
+
+    /// Whether a process spreads the copies of a task as well as the best process would.
+    fn is_most_diverse(&self, task: &Task, process: usize) -> bool {
+        self.best_process(task).is_some_and(|best| self.diversity(task, process) >= self.diversity(task, best))
     }
 
     /// The process for the next copy: the least loaded of the most different ones.
     fn best_process(&self, task: &Task) -> Option<usize> {
-        let free = self.racks.values().filter_map(|rack| rack.iter().find(|(_, it)| !self.has_copy(task, *it)));
-        let best = free.min_by_key(|(load, process)| (Reverse(self.diversity(task, *process)), *load));
-        best.map(|(_, process)| *process)
+        self.racks
+            .values()
+            .filter_map(|rack| rack.iter().find(|(_, process)| !self.has_copy(task, *process)))
+            .min_by_key(|(load, process)| (Reverse(self.diversity(task, *process)), *load))
+            .map(|(_, process)| *process)
     }
 }

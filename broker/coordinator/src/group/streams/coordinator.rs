@@ -12,7 +12,7 @@ use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::runtime::Requester;
 
 impl GroupCoordinator {
-    /// StreamsGroupHeartbeat.
+    /// Handles a StreamsGroupHeartbeat, and returns when its changes are durable.
     pub async fn streams_heartbeat(
         self: &Arc<Self>,
         requester: &Requester,
@@ -24,10 +24,12 @@ impl GroupCoordinator {
         } else {
             self.runtime.partitions.find(id)?.ok_or_else(|| not_found(id))?
         };
+
         let (result, durability) = self.with_group_for(Some(requester), &entry, |group, now| {
             let result = self.handle_streams_heartbeat(requester, &entry, group, heartbeat, now);
             result.map(|result| (result, DurabilityWait::new(group)))
         })?;
+
         durability.wait().await?;
         Ok(result)
     }
@@ -44,6 +46,7 @@ impl GroupCoordinator {
         let image = self.catalog.image();
         let room = self.memory.room(Some(requester));
         let may_change_kind = heartbeat.is_joining() && group.is_empty();
+
         match &mut group.kind {
             GroupKind::Streams(streams) => {
                 let result = self
@@ -59,6 +62,7 @@ impl GroupCoordinator {
                 let result = self.change_in_memory(requester, &mut streams, |streams| {
                     streams.heartbeat(heartbeat, &image, room, now)
                 })?;
+
                 records.extend(streams.encoded_pending_records());
                 self.append_change(entry, group, records, now)?;
                 streams.clear_pending();
@@ -87,7 +91,9 @@ impl GroupCoordinator {
         group: &mut Group,
         now: CurrentTime,
     ) -> Result<(), ResponseError> {
-        if let (GroupKind::Streams(streams), true) = (&group.kind, group.is_empty()) {
+        if group.is_empty()
+            && let GroupKind::Streams(streams) = &group.kind
+        {
             let records = streams.encoded_tombstones();
             self.append_change(entry, group, records, now)?;
             group.become_empty_classic_group(now);
@@ -99,8 +105,11 @@ impl GroupCoordinator {
         check_group_id(id)?;
         let entry = self.runtime.partitions.find(id)?.ok_or_else(|| not_found(id))?;
         let group = entry.lock();
+        if group.is_dead() {
+            return Err(not_found(id));
+        }
+
         match &group.kind {
-            _ if group.is_dead() => Err(not_found(id)),
             GroupKind::Streams(streams) => Ok(streams.describe()),
             GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Share(_) => Err(not_a_streams_group(id)),
         }

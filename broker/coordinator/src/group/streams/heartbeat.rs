@@ -1,6 +1,7 @@
 //! StreamsGroupHeartbeat, with which members join, report their tasks, receive new ones and leave.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::StrBytes;
@@ -53,6 +54,7 @@ impl<'a> StreamsHeartbeat<'a> {
     ) -> Result<Self, GroupError> {
         let invalid = |message| GroupError::new(ResponseError::InvalidRequest, message);
         check(request).map_err(invalid)?;
+
         let text = |text: &StrBytes| Arc::from(text.as_str());
         let reported = MemberMetadata {
             instance: request.instance_id.as_ref().map(text),
@@ -63,15 +65,29 @@ impl<'a> StreamsHeartbeat<'a> {
             topology_epoch: request.topology.as_ref().map_or(0, |topology| topology.epoch),
             process: text(request.process_id.as_ref().unwrap_or(&request.member_id)),
             endpoint: request.user_endpoint.as_ref().map(|endpoint| (text(&endpoint.host), endpoint.port)),
-            tags: request.client_tags.iter().flatten().map(|tag| (text(&tag.key), text(&tag.value))).collect(),
+            tags: request
+                .client_tags
+                .as_deref()
+                .unwrap_or_default()
+                .iter()
+                .map(|tag| (text(&tag.key), text(&tag.value)))
+                .collect(),
         };
-        let lengths = [request.group_id.len(), request.member_id.len()].into_iter();
-        if lengths.chain(reported.texts().map(|text| text.len())).any(|length| length > MAX_NAME_BYTES) {
+        if request.group_id.len() > MAX_NAME_BYTES
+            || request.member_id.len() > MAX_NAME_BYTES
+            || reported.texts().any(|text| text.len() > MAX_NAME_BYTES)
+        {
             return Err(invalid("A name is too long."));
         }
-        let topology = request.topology.as_ref().map(StoredTopology::new).transpose()?.map(Arc::new);
-        let owned = request.active_tasks.as_ref().zip(request.standby_tasks.as_ref());
-        let owned = owned.map(|(active, standby)| Tasks::from_ids(active, standby));
+
+        let topology = match &request.topology {
+            Some(topology) => Some(Arc::new(StoredTopology::new(topology)?)),
+            None => None,
+        };
+        let owned = match (&request.active_tasks, &request.standby_tasks) {
+            (Some(active), Some(standby)) => Some(Tasks::from_ids(active, standby)),
+            _ => None,
+        };
         Ok(Self { request, version, reported, topology, owned })
     }
 
@@ -79,11 +95,15 @@ impl<'a> StreamsHeartbeat<'a> {
         self.request.member_epoch == 0
     }
 
-    /// The member's metadata after this heartbeat. One that joins says everything.
+    /// The member's metadata after this heartbeat. Values that it omits stay as they were, unless the member joins.
     fn updated_metadata(&self, before: Option<&MemberMetadata>) -> MemberMetadata {
         let request = self.request;
         let mut metadata = self.reported.clone();
-        let Some(before) = before.filter(|_| !self.is_joining()).cloned() else { return metadata };
+        let before = match before {
+            Some(before) if !self.is_joining() => before.clone(),
+            _ => return metadata,
+        };
+
         metadata.instance = before.instance;
         metadata.topology_epoch = before.topology_epoch;
         metadata.rack = metadata.rack.or(before.rack);
@@ -101,12 +121,14 @@ impl<'a> StreamsHeartbeat<'a> {
     }
 }
 
-/// Order and messages are Kafka's.
+/// Returns the first fault of a request. The order of the checks and their messages are Kafka's.
 fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), &'static str> {
     let is_empty = |text: &Option<StrBytes>| text.as_ref().is_some_and(|text| text.is_empty());
     let epoch = request.member_epoch;
     let tasks = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     let [no_active, no_standby, no_warmup] = tasks.map(|tasks| tasks.as_ref().is_some_and(Vec::is_empty));
+    let is_partly_null = tasks.iter().any(|list| list.is_some() != request.active_tasks.is_some());
+
     let faults = [
         (request.member_id.is_empty(), "MemberId can't be empty."),
         (request.group_id.is_empty(), "GroupId can't be empty."),
@@ -119,18 +141,20 @@ fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), &'static str> {
         (epoch == 0 && request.topology.is_none(), "Topology must be non-null when (re-)joining."),
         (epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH && request.instance_id.is_none(), "InstanceId can't be null."),
         (epoch < LEAVE_GROUP_STATIC_MEMBER_EPOCH, "MemberEpoch is invalid."),
-        (
-            tasks.iter().any(|it| it.is_some() != tasks[0].is_some()),
-            "If one task-type is non-null, all must be non-null.",
-        ),
+        (is_partly_null, "If one task-type is non-null, all must be non-null."),
         (epoch != 0 && request.topology.is_some(), "Topology can only be provided when (re-)joining."),
         (request.warmup_tasks.is_some() && !no_warmup, "WarmupTasks are not supported."),
     ];
-    faults.into_iter().find(|(is_found, _)| *is_found).map_or(Ok(()), |(_, message)| Err(message))
+    for (is_found, message) in faults {
+        if is_found {
+            return Err(message);
+        }
+    }
+    Ok(())
 }
 
 impl StreamsGroup {
-    /// The caller rolls back after an error.
+    /// Handles a heartbeat. The caller rolls back after an error.
     pub(super) fn heartbeat(
         &mut self,
         heartbeat: &StreamsHeartbeat,
@@ -149,12 +173,14 @@ impl StreamsGroup {
             }
             _ => self.stay(&id, heartbeat, image, room, now)?,
         };
+
         if request.shutdown_application && !self.is_empty() {
             self.protocol.shutdown_by.get_or_insert(id);
         }
         Ok(result)
     }
 
+    /// Handles the heartbeat of a member that stays or joins.
     fn stay(
         &mut self,
         id: &Arc<str>,
@@ -168,11 +194,13 @@ impl StreamsGroup {
         let owned = owned.as_ref();
         let config = StreamsConfig::of(&self.id, image);
         let instance = heartbeat.reported.instance.as_ref();
+
         self.check_group_size(id, instance)?;
         if self.epoch.epoch == 0 {
             self.put(StreamsRecord::GroupEpoch(Some(GroupEpoch { epoch: FIRST_EPOCH, metadata_hash: 0 })));
             self.put(StreamsRecord::TargetAssignmentEpoch(Some(FIRST_EPOCH)));
         }
+
         let before = self.find_or_replace_member(id, instance, request.member_epoch, owned)?;
         if let Some(topology) = &heartbeat.topology {
             self.set_topology(topology)?;
@@ -180,61 +208,110 @@ impl StreamsGroup {
         if self.is_empty() {
             self.protocol.delayed_until = Some(now.at + config.initial_rebalance_delay);
         }
-        let metadata = heartbeat.updated_metadata(before.as_ref().map(|member| &member.metadata));
-        let has_changed = before.as_ref().is_none_or(|before| before.metadata != metadata);
-        // A static member that returns from another address causes no rebalance.
-        let keeps_tasks =
-            instance.is_some() && before.as_ref().is_some_and(|before| before.metadata.is_assigned_like(&metadata));
-        if has_changed {
-            self.put(StreamsRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
-            if self.bytes() - self.protocol.task_offset_bytes() > MAX_GROUP_BYTES {
-                return Err(ResponseError::GroupMaxSizeReached.into());
-            }
-        }
+        let needs_rebalance = self.store_metadata(id, heartbeat, before.as_ref().map(|member| &member.metadata))?;
         self.note_task_offsets(id, heartbeat, room);
-        self.update_epoch(has_changed && !keeps_tasks, image);
-        let delay = self.protocol.delayed_until.filter(|until| now.at < *until).map(|until| until - now.at);
+
+        self.update_epoch(needs_rebalance, image);
+        let delay = match self.protocol.delayed_until {
+            Some(until) if now.at < until => Some(until - now.at),
+            _ => None,
+        };
         if delay.is_none() && self.next_assignment_at.is_none_or(|at| at <= now.at) {
             self.update_target_assignment(&config, now);
         }
         let current = self.keep_member(id, owned, image, now)?;
-        // The member may have missed the last response.
+
+        // The tasks are also sent if the member reports another epoch or other tasks: it may have missed a response.
         let sends_tasks = request.member_epoch != current.epoch
             || before.is_none_or(|before| before.current.assigned != current.assigned)
             || heartbeat.owned.as_ref().is_some_and(|owned| *owned != current.assigned);
-        let interval = config.times.heartbeat_interval;
+        let mut response = self.response_without_tasks(id, heartbeat, current.epoch, &config, delay);
+        if sends_tasks {
+            response.active_tasks = Some(current.assigned.ids(Role::Active));
+            response.standby_tasks = Some(current.assigned.ids(Role::Standby));
+            response.warmup_tasks = Some(Vec::new());
+        }
+
+        let missing_topics = match &self.protocol.topics {
+            Some(topics) => topics.missing.clone(),
+            None => Vec::new(),
+        };
+        Ok(StreamsHeartbeatResult { response, missing_topics })
+    }
+
+    /// Stores the member's metadata if it has changed. Returns whether the change needs a new assignment.
+    fn store_metadata(
+        &mut self,
+        id: &Arc<str>,
+        heartbeat: &StreamsHeartbeat,
+        before: Option<&MemberMetadata>,
+    ) -> Result<bool, GroupError> {
+        let metadata = heartbeat.updated_metadata(before);
+        if before == Some(&metadata) {
+            return Ok(false);
+        }
+
+        // A static member that returns from another address causes no rebalance.
+        let is_static = heartbeat.reported.instance.is_some();
+        let keeps_tasks = is_static && before.is_some_and(|before| before.is_assigned_like(&metadata));
+
+        self.put(StreamsRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
+        if self.bytes() - self.protocol.task_offset_bytes() > MAX_GROUP_BYTES {
+            return Err(ResponseError::GroupMaxSizeReached.into());
+        }
+        Ok(!keeps_tasks)
+    }
+
+    /// `delay` is the time that is left of the initial rebalance delay.
+    fn response_without_tasks(
+        &self,
+        id: &Arc<str>,
+        heartbeat: &StreamsHeartbeat,
+        member_epoch: i32,
+        config: &StreamsConfig,
+        delay: Option<Duration>,
+    ) -> StreamsGroupHeartbeatResponse {
+        let request = heartbeat.request;
+        let interval = match delay {
+            Some(delay) => delay.max(MIN_HEARTBEAT_INTERVAL).min(config.times.heartbeat_interval),
+            None => config.times.heartbeat_interval,
+        };
         let endpoint_epoch = self.endpoint_epoch();
-        let response = StreamsGroupHeartbeatResponse {
+        let has_new_endpoints = endpoint_epoch != request.endpoint_information_epoch;
+
+        StreamsGroupHeartbeatResponse {
             member_id: request.member_id.clone(),
-            member_epoch: current.epoch,
-            heartbeat_interval_ms: duration_to_ms(
-                delay.map_or(interval, |it| it.max(MIN_HEARTBEAT_INTERVAL).min(interval)),
-            ),
+            member_epoch,
+            heartbeat_interval_ms: duration_to_ms(interval),
             task_offset_interval_ms: duration_to_ms(config.task_offset_interval),
             acceptable_recovery_lag: config.acceptable_recovery_lag,
-            status: Some(self.statuses(id, heartbeat, &config, delay.is_some())),
-            active_tasks: sends_tasks.then(|| current.assigned.ids(Role::Active)),
-            standby_tasks: sends_tasks.then(|| current.assigned.ids(Role::Standby)),
-            warmup_tasks: sends_tasks.then(Vec::new),
+            status: Some(self.statuses(id, heartbeat, config, delay.is_some())),
+            active_tasks: None,
+            standby_tasks: None,
+            warmup_tasks: None,
             endpoint_information_epoch: endpoint_epoch,
-            partitions_by_user_endpoint: (endpoint_epoch != request.endpoint_information_epoch)
-                .then(|| self.partitions_by_endpoint()),
+            partitions_by_user_endpoint: has_new_endpoints.then(|| self.partitions_by_endpoint()),
             ..Default::default()
-        };
-        let missing_topics = self.protocol.topics.iter().flat_map(|topics| topics.missing.clone()).collect();
-        Ok(StreamsHeartbeatResult { response, missing_topics })
+        }
     }
 
     /// A standby counts as the active task that it has become, because the member may have missed that response.
     fn with_promotions(&self, id: &str, reported: &Tasks) -> Tasks {
         let Some(current) = self.members.get(id).map(|member| &member.current) else { return reported.clone() };
-        let tasks = reported.partitions().map(|(key, partition)| {
+
+        let mut tasks = Tasks::default();
+        for (key, partition) in reported.partitions() {
+            if current.assigned.contains(key.clone(), partition) {
+                tasks.insert(key, partition);
+                continue;
+            }
+
             let active = TaskKey { role: Role::Active, ..key.clone() };
-            let is_promoted = !current.assigned.contains(key.clone(), partition)
-                && [&current.assigned, &current.revoking].iter().any(|tasks| tasks.contains(active.clone(), partition));
-            (if is_promoted { active } else { key }, partition)
-        });
-        tasks.collect()
+            let is_promoted = current.assigned.contains(active.clone(), partition)
+                || current.revoking.contains(active.clone(), partition);
+            tasks.insert(if is_promoted { active } else { key }, partition);
+        }
+        tasks
     }
 
     fn note_task_offsets(&mut self, id: &Arc<str>, heartbeat: &StreamsHeartbeat, room: MemoryRoom<'_>) {
@@ -277,8 +354,11 @@ impl StreamsGroup {
         if self.epoch.epoch <= self.target_assignment_epoch {
             return;
         }
+
         let mut subtopologies = Vec::new();
-        if let (Some(topology), Some(topics), true) = (&self.protocol.topology, &self.protocol.topics, self.is_ready())
+        if self.is_ready()
+            && let Some(topology) = &self.protocol.topology
+            && let Some(topics) = &self.protocol.topics
         {
             subtopologies.extend(topology.subtopologies().map(|subtopology| SubtopologySpec {
                 id: subtopology.subtopology_id.as_str().into(),
@@ -286,6 +366,7 @@ impl StreamsGroup {
                 standbys: if subtopology.state_changelog_topics.is_empty() { 0 } else { config.standby_replicas },
             }));
         }
+
         let none = Tasks::default();
         let members = self.members.iter().map(|(id, member)| MemberSpec {
             process: &member.metadata.process,
@@ -293,6 +374,7 @@ impl StreamsGroup {
             previous: self.target_assignments.get(id).unwrap_or(&none),
             offsets: self.protocol.task_offsets.of(id),
         });
+
         let assigned = assignor::assign(&Vec::from_iter(members), &subtopologies);
         let tasks = assigned.iter().map(Tasks::len).sum();
         self.set_target_assignment(Vec::from_iter(self.members.keys().cloned().zip(assigned)), tasks, now);
@@ -305,24 +387,34 @@ impl StreamsGroup {
         config: &StreamsConfig,
         is_delayed: bool,
     ) -> Vec<Status> {
-        let delayed = is_delayed.then(|| {
-            StreamsStatus::AssignmentDelayed
-                .with("Assignment delayed due to the configured initial rebalance delay.".into())
-        });
-        let problem = self.protocol.topics.as_ref().and_then(|topics| topics.problem.clone());
-        let shutdown_by = self.protocol.shutdown_by.as_ref().or(heartbeat.request.shutdown_application.then_some(id));
-        let shutdown = shutdown_by.map(|member| {
-            StreamsStatus::ShutdownApplication.with(format!(
+        let mut statuses = Vec::new();
+        if is_delayed {
+            let detail = "Assignment delayed due to the configured initial rebalance delay.";
+            statuses.push(StreamsStatus::AssignmentDelayed.with(detail.into()));
+        }
+        if let Some(topics) = &self.protocol.topics
+            && let Some(problem) = &topics.problem
+        {
+            statuses.push(problem.clone());
+        }
+
+        if self.protocol.shutdown_by.is_some() || heartbeat.request.shutdown_application {
+            let member = self.protocol.shutdown_by.as_ref().unwrap_or(id);
+            statuses.push(StreamsStatus::ShutdownApplication.with(format!(
                 "Streams group member {member} encountered a fatal error and requested a shutdown for the entire \
                  application."
-            ))
-        });
-        let lacks = |tag: &&str| self.members.get(id).is_some_and(|member| !member.metadata.tags.contains_key(*tag));
-        let missing: Vec<_> = config.rack_tags().filter(lacks).collect();
-        let tags = (heartbeat.version >= MISSING_TAGS && !missing.is_empty()).then(|| {
-            let detail = format!("Missing client tags for rack-aware standby assignment: {}.", missing.join(", "));
-            StreamsStatus::MissingClientTags.with(detail)
-        });
-        [delayed, problem, shutdown, tags].into_iter().flatten().collect()
+            )));
+        }
+
+        if heartbeat.version >= MISSING_TAGS
+            && let Some(member) = self.members.get(id)
+        {
+            let missing: Vec<_> = config.rack_tags().filter(|tag| !member.metadata.tags.contains_key(*tag)).collect();
+            if !missing.is_empty() {
+                let detail = format!("Missing client tags for rack-aware standby assignment: {}.", missing.join(", "));
+                statuses.push(StreamsStatus::MissingClientTags.with(detail));
+            }
+        }
+        statuses
     }
 }

@@ -11,7 +11,7 @@ use crate::group::limits::TOPOLOGY_ITEM_BYTES;
 use crate::group::member::duration_from_ms;
 use crate::group::modern::{Metadata, Partitions};
 
-/// There are no warm-up tasks, as in Kafka.
+/// What a member does with its copy of a task. As in Kafka, there are no warm-up tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::group) enum Role {
     #[default]
@@ -20,7 +20,7 @@ pub(in crate::group) enum Role {
     Standby,
 }
 
-/// With a partition index, it names a copy of a task.
+/// Together with a partition index, this names one copy of a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::group) struct TaskKey {
     pub(super) role: Role,
@@ -42,15 +42,18 @@ impl Tasks {
     }
 
     pub(super) fn ids(&self, role: Role) -> Vec<TaskIds> {
-        let ids = self.topics().filter(|(key, _)| key.role == role).map(|(key, partitions)| TaskIds {
-            subtopology_id: wire(&key.subtopology),
-            partitions: partitions.iter().copied().collect(),
-            ..Default::default()
-        });
-        ids.collect()
+        self.topics()
+            .filter(|(key, _)| key.role == role)
+            .map(|(key, partitions)| TaskIds {
+                subtopology_id: wire(&key.subtopology),
+                partitions: partitions.iter().copied().collect(),
+                ..Default::default()
+            })
+            .collect()
     }
 }
 
+/// Copies a text into the string type of Kafka's messages.
 pub(super) fn wire(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
@@ -79,10 +82,13 @@ impl MemberMetadata {
             && self.topology_epoch == other.topology_epoch
     }
 
+    /// All strings of the metadata, for checking and counting their lengths.
     pub(super) fn texts(&self) -> impl Iterator<Item = &Arc<str>> {
-        let always = [&self.client_id, &self.client_host, &self.process].into_iter();
-        let optional = self.instance.iter().chain(&self.rack).chain(self.endpoint.iter().map(|(host, _)| host));
-        always.chain(optional).chain(self.tags.iter().flat_map(|(key, value)| [key, value]))
+        let required = [&self.client_id, &self.client_host, &self.process];
+        let host = self.endpoint.as_ref().map(|(host, _)| host);
+        let optional = [self.instance.as_ref(), self.rack.as_ref(), host].into_iter().flatten();
+        let tags = self.tags.iter().flat_map(|(key, value)| [key, value]);
+        required.into_iter().chain(optional).chain(tags)
     }
 }
 

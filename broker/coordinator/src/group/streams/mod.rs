@@ -13,6 +13,7 @@ mod tests;
 mod topics;
 mod topology;
 
+use std::collections::hash_map;
 use std::sync::Arc;
 
 use lockgate_catalog::CatalogImage;
@@ -36,11 +37,11 @@ use topology::StoredTopology;
 
 pub(super) type StreamsGroup = ModernGroup<StreamsProtocol>;
 
-/// Only the topology is stored.
+/// The state that only streams groups have. Of this, only the topology is stored.
 #[derive(Debug, Default)]
 pub(super) struct StreamsProtocol {
     topology: Option<Arc<StoredTopology>>,
-    /// `None` from a change of the topology to the next heartbeat.
+    /// The topology's topics with their partitions. `None` between a change of the topology and the next heartbeat.
     topics: Option<ConfiguredTopics>,
     /// The end of the initial rebalance delay.
     delayed_until: Option<Instant>,
@@ -60,10 +61,11 @@ impl StreamsProtocol {
     }
 }
 
-/// A task has one active copy, and a process one copy of any role: its threads share their state folder.
+/// The right to a copy of a task. The group may have only one active copy. A process may have only one copy of any
+/// role, because its threads share their state folder.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct TaskClaim {
-    /// `None` for the active copy.
+    /// The process whose copy this is, or `None` for the group's active copy.
     process: Option<Arc<str>>,
     subtopology: Arc<str>,
     partition: i32,
@@ -93,12 +95,17 @@ impl Protocol for StreamsProtocol {
     }
 
     fn claims(member: &MemberMetadata, key: TaskKey, partition: i32) -> impl Iterator<Item = TaskClaim> {
-        let scopes = [Some(Arc::clone(&member.process))].into_iter().chain((key.role == Role::Active).then_some(None));
-        scopes.map(move |process| TaskClaim { process, subtopology: Arc::clone(&key.subtopology), partition })
+        let claim = |process| TaskClaim { process, subtopology: Arc::clone(&key.subtopology), partition };
+        let in_process = claim(Some(Arc::clone(&member.process)));
+        let in_group = if key.role == Role::Active { Some(claim(None)) } else { None };
+        std::iter::once(in_process).chain(in_group)
     }
 
     fn standby_of(key: &TaskKey) -> Option<TaskKey> {
-        (key.role == Role::Active).then(|| TaskKey { role: Role::Standby, ..key.clone() })
+        match key.role {
+            Role::Active => Some(TaskKey { role: Role::Standby, ..key.clone() }),
+            Role::Standby => None,
+        }
     }
 
     fn key_of(&self, topic: &str, _: &OffsetCommitValue) -> Option<TaskKey> {
@@ -120,8 +127,12 @@ impl Protocol for StreamsProtocol {
     }
 
     fn on_metadata_changed(&mut self, before: Option<&MemberMetadata>, after: Option<&MemberMetadata>) {
-        let count = |member: Option<&MemberMetadata>| usize::from(member.is_some_and(|it| it.endpoint.is_some()));
-        self.endpoints = self.endpoints + count(after) - count(before);
+        if after.is_some_and(|member| member.endpoint.is_some()) {
+            self.endpoints += 1;
+        }
+        if before.is_some_and(|member| member.endpoint.is_some()) {
+            self.endpoints -= 1;
+        }
     }
 
     fn on_members_removed(group: &mut StreamsGroup, image: &CatalogImage) {
@@ -144,9 +155,10 @@ impl StreamsGroup {
                     && let Some(topology) = &self.protocol.topology
                     && let Some(subtopology) = topology.subtopology(&task.subtopology)
                 {
-                    inputs.extend(
-                        subtopology.inputs().map(|topic| ((topic.to_string().into(), partition), owner.clone())),
-                    );
+                    for topic in subtopology.inputs() {
+                        let input = (topic.to_string().into(), partition);
+                        inputs.push((input, owner.clone()));
+                    }
                 }
             }
         }
@@ -164,14 +176,13 @@ impl StreamsGroup {
     fn update_epoch(&mut self, bump: bool, image: &CatalogImage) {
         let mut hash = self.epoch.metadata_hash;
         let is_current = self.hashed_image_version == Some(image.version) && self.protocol.topics.is_some();
-        if let Some(topology) = self.protocol.topology.as_ref().filter(|_| !is_current) {
+        if !is_current && let Some(topology) = &self.protocol.topology {
             let names = topology.subtopologies().flat_map(|subtopology| subtopology.topics());
             let topics: Vec<_> = names.filter_map(|name| image.topic(name).map(Arc::as_ref)).collect();
-            let config = StreamsConfig::of(&self.id, image);
-            let add = |hash: i64, byte: u8| hash.wrapping_mul(31).wrapping_add(byte.into());
-            hash = metadata_hash(&topics) ^ config.rack_tags.bytes().fold(config.standby_replicas as i64, add);
+            hash = metadata_hash(&topics) ^ assignor_config_hash(&StreamsConfig::of(&self.id, image));
             self.protocol.topics = Some(ConfiguredTopics::new(topology, image));
         }
+
         self.set_metadata_hash(bump, hash, image);
     }
 
@@ -185,8 +196,11 @@ impl StreamsGroup {
 
     /// The topics that members read.
     pub(super) fn subscribed_topics(&self) -> impl Iterator<Item = Arc<str>> {
-        let topology = self.protocol.topology.iter().filter(|_| !self.is_empty());
-        topology.flat_map(|topology| topology.readers.keys().cloned())
+        let topics = match &self.protocol.topology {
+            Some(topology) if !self.is_empty() => topology.readers.keys(),
+            _ => hash_map::Keys::default(),
+        };
+        topics.cloned()
     }
 
     /// Drops the offsets of members that have left or were replaced.
@@ -195,4 +209,13 @@ impl StreamsGroup {
             offsets.retain(|member| self.members.contains_key(member));
         }
     }
+}
+
+/// A polynomial hash of the configs that the assignor uses. It is part of the stored metadata hash.
+fn assignor_config_hash(config: &StreamsConfig) -> i64 {
+    let mut hash = config.standby_replicas as i64;
+    for byte in config.rack_tags.bytes() {
+        hash = hash.wrapping_mul(31).wrapping_add(byte.into());
+    }
+    hash
 }

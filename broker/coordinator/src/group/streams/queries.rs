@@ -8,17 +8,22 @@ use lockgate_messages::streams::{
     Subtopology, TaskAssignment, TopicInfo, TopicPartitions,
 };
 
-use super::member::{Role, Tasks, wire};
+use super::member::{MemberMetadata, Role, TaskKey, Tasks, wire};
 use super::{StreamsGroup, assignor};
+use crate::group::modern::Member;
 
 impl StreamsGroup {
-    /// Changes when [`Self::partitions_by_endpoint`] may have changed. 0 without endpoints.
+    /// A positive number that changes whenever [`Self::partitions_by_endpoint`] may have changed, or 0 without endpoints.
     pub(super) fn endpoint_epoch(&self) -> i32 {
+        if self.protocol.endpoints == 0 {
+            return 0;
+        }
         let changes = self.protocol.first_endpoint_epoch.wrapping_add(self.member_changes);
-        if self.protocol.endpoints == 0 { 0 } else { (changes % i32::MAX as u32) as i32 + 1 }
+        (changes % i32::MAX as u32) as i32 + 1
     }
 
-    /// One entry for all threads of an instance: clients keep only the last one of an endpoint.
+    /// Returns the partitions behind each endpoint. All threads of an instance share one entry, because clients keep only
+    /// the last entry for an endpoint.
     pub(super) fn partitions_by_endpoint(&self) -> Vec<EndpointToPartitions> {
         let mut tasks: BTreeMap<_, Tasks> = BTreeMap::new();
         for member in self.members.values() {
@@ -26,69 +31,82 @@ impl StreamsGroup {
                 tasks.entry(endpoint).or_default().extend(member.current.assigned.partitions());
             }
         }
-        let entries = tasks.into_iter().map(|(address, tasks)| EndpointToPartitions {
-            user_endpoint: endpoint(address),
-            active_partitions: self.input_partitions(&tasks, Role::Active),
-            standby_partitions: self.input_partitions(&tasks, Role::Standby),
-            ..Default::default()
-        });
-        entries.collect()
+
+        tasks
+            .into_iter()
+            .map(|(address, tasks)| EndpointToPartitions {
+                user_endpoint: endpoint(address),
+                active_partitions: self.input_partitions(&tasks, Role::Active),
+                standby_partitions: self.input_partitions(&tasks, Role::Standby),
+                ..Default::default()
+            })
+            .collect()
     }
 
     fn input_partitions(&self, tasks: &Tasks, role: Role) -> Vec<TopicPartitions> {
         let (Some(topology), Some(topics)) = (&self.protocol.topology, &self.protocol.topics) else {
             return Vec::new();
         };
+
         let mut inputs = Vec::new();
         for (key, partitions) in tasks.topics().filter(|(key, _)| key.role == role) {
-            for topic in topology.subtopology(&key.subtopology).into_iter().flat_map(Subtopology::inputs) {
-                let partitions = partitions.range(..topics.partitions_of(topic).unwrap_or(0)).copied().collect();
+            let Some(subtopology) = topology.subtopology(&key.subtopology) else { continue };
+            for topic in subtopology.inputs() {
+                // A topic may have fewer partitions than its subtopology has tasks.
+                let count = topics.partitions_of(topic).unwrap_or(0);
+                let partitions = partitions.range(..count).copied().collect();
                 inputs.push(TopicPartitions { topic: topic.clone(), partitions, ..Default::default() });
             }
         }
+
         inputs.retain(|input| !input.partitions.is_empty());
         inputs
     }
 
     pub(super) fn describe(&self) -> DescribedGroup {
-        let members = self.members.iter().map(|(id, member)| {
-            let metadata = &member.metadata;
-            let tag = |(key, value): (&Arc<str>, &Arc<str>)| KeyValue {
-                key: wire(key),
-                value: wire(value),
-                ..Default::default()
-            };
-            DescribedMember {
-                member_id: wire(id),
-                member_epoch: member.current.epoch,
-                instance_id: metadata.instance.as_deref().map(wire),
-                rack_id: metadata.rack.as_deref().map(wire),
-                client_id: wire(&metadata.client_id),
-                client_host: wire(&metadata.client_host),
-                topology_epoch: metadata.topology_epoch,
-                process_id: wire(&metadata.process),
-                user_endpoint: metadata.endpoint.as_ref().map(endpoint),
-                client_tags: metadata.tags.iter().map(tag).collect(),
-                task_offsets: self.protocol.task_offsets.of(id).to_vec(),
-                task_end_offsets: self.protocol.task_end_offsets.of(id).to_vec(),
-                assignment: assignment(&member.current.assigned),
-                target_assignment: self.target_assignments.get(id).map(assignment).unwrap_or_default(),
-                ..Default::default()
-            }
-        });
         let topology = self.protocol.topology.as_ref().map(|topology| DescribedTopology {
             epoch: topology.epoch(),
-            subtopologies: Some(topology.subtopologies().map(|it| self.describe_subtopology(it)).collect()),
+            subtopologies: Some(
+                topology.subtopologies().map(|subtopology| self.describe_subtopology(subtopology)).collect(),
+            ),
             ..Default::default()
         });
+
         DescribedGroup {
             group_id: wire(&self.id).into(),
             group_state: self.streams_state().name().into(),
             group_epoch: self.epoch.epoch,
             assignment_epoch: self.target_assignment_epoch,
             topology,
-            members: members.collect(),
+            members: self.members.iter().map(|(id, member)| self.describe_member(id, member)).collect(),
             assignor_name: Some(assignor::NAME.into()),
+            ..Default::default()
+        }
+    }
+
+    fn describe_member(&self, id: &str, member: &Member<TaskKey, MemberMetadata>) -> DescribedMember {
+        let metadata = &member.metadata;
+        let client_tags = metadata
+            .tags
+            .iter()
+            .map(|(key, value)| KeyValue { key: wire(key), value: wire(value), ..Default::default() })
+            .collect();
+
+        DescribedMember {
+            member_id: wire(id),
+            member_epoch: member.current.epoch,
+            instance_id: metadata.instance.as_deref().map(wire),
+            rack_id: metadata.rack.as_deref().map(wire),
+            client_id: wire(&metadata.client_id),
+            client_host: wire(&metadata.client_host),
+            topology_epoch: metadata.topology_epoch,
+            process_id: wire(&metadata.process),
+            user_endpoint: metadata.endpoint.as_ref().map(endpoint),
+            client_tags,
+            task_offsets: self.protocol.task_offsets.of(id).to_vec(),
+            task_end_offsets: self.protocol.task_end_offsets.of(id).to_vec(),
+            assignment: assignment(&member.current.assigned),
+            target_assignment: self.target_assignments.get(id).map(assignment).unwrap_or_default(),
             ..Default::default()
         }
     }
@@ -98,6 +116,7 @@ impl StreamsGroup {
             let partitions = self.protocol.topics.as_ref().and_then(|topics| topics.partitions_of(&topic.name));
             TopicInfo { partitions: partitions.unwrap_or(topic.partitions), ..topic.clone() }
         };
+
         DescribedSubtopology {
             subtopology_id: subtopology.subtopology_id.clone(),
             source_topics: subtopology.source_topics.clone(),

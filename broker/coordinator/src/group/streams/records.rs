@@ -23,33 +23,34 @@ use crate::group::modern::{AssignmentEpochs, CurrentAssignment, GroupRecord};
 use crate::group::share::records::{put_group_epoch, read_group_epoch};
 use crate::runtime::records::{RecordError, RecordReader, RecordWriter};
 
+// The numbers with which the keys begin.
 const GROUP: i16 = 17;
 const MEMBER: i16 = 19;
 const TARGET_EPOCH: i16 = 20;
 const TARGET: i16 = 21;
 const CURRENT: i16 = 22;
 const TOPOLOGY: i16 = 23;
+
 const VALUE_VERSION: [u8; 2] = [0, 0];
 
 pub(in crate::group) type StreamsRecord = GroupRecord<TaskKey, MemberMetadata, Option<Arc<StoredTopology>>>;
 
 impl StreamsRecord {
     pub(in crate::group) fn encode(&self, group: &str) -> EncodedRecord {
-        let (number, member, value) = match self {
-            Self::GroupEpoch(epoch) => (GROUP, None, encode_value(epoch, put_group_epoch)),
-            Self::MemberMetadata(id, metadata) => (MEMBER, Some(id), encode_value(metadata, put_metadata)),
+        match self {
+            Self::GroupEpoch(epoch) => (encode_key(GROUP, group, None), encode_value(epoch, put_group_epoch)),
+            Self::MemberMetadata(id, metadata) => {
+                (encode_key(MEMBER, group, Some(id)), encode_value(metadata, put_metadata))
+            }
             Self::TargetAssignmentEpoch(epoch) => {
-                (TARGET_EPOCH, None, encode_value(epoch, |to, epoch| to.put_i32(*epoch)))
+                (encode_key(TARGET_EPOCH, group, None), encode_value(epoch, |writer, epoch| writer.put_i32(*epoch)))
             }
-            Self::TargetAssignment(id, tasks) => {
-                (TARGET, Some(id), encode_value(tasks, |to, tasks| put_tasks(to, tasks, None)))
+            Self::TargetAssignment(id, tasks) => (encode_key(TARGET, group, Some(id)), encode_value(tasks, put_target)),
+            Self::CurrentAssignment(id, current) => {
+                (encode_key(CURRENT, group, Some(id)), encode_value(current, put_current))
             }
-            Self::CurrentAssignment(id, current) => (CURRENT, Some(id), encode_value(current, put_current)),
-            Self::Protocol(topology) => {
-                (TOPOLOGY, None, topology.as_ref().map(|it| [&VALUE_VERSION[..], &it.encoded].concat().into()))
-            }
-        };
-        (encode_key(number, group, member.map(AsRef::as_ref)), value)
+            Self::Protocol(topology) => (encode_key(TOPOLOGY, group, None), topology.as_deref().map(encode_topology)),
+        }
     }
 
     /// Returns the group and its record; `None` if this is not a streams group's.
@@ -62,6 +63,7 @@ impl StreamsRecord {
         if !matches!(number, GROUP | MEMBER..=TOPOLOGY) {
             return Ok(None);
         }
+
         let group = key.read_string()?;
         let record = match number {
             GROUP => Self::GroupEpoch(read_value(value, read_group_epoch)?),
@@ -74,22 +76,20 @@ impl StreamsRecord {
             ),
             _ => Self::Protocol(value.map(|value| decode_topology(value)).transpose()?),
         };
+
         key.finish()?;
         Ok(Some((group, record)))
     }
 }
 
-/// A copy, so that the topology does not keep its batch in memory.
+fn encode_topology(topology: &StoredTopology) -> Bytes {
+    [&VALUE_VERSION[..], &topology.encoded].concat().into()
+}
+
+/// Decodes a copy of the bytes, so that the topology does not keep its whole batch in memory.
 fn decode_topology(value: &[u8]) -> Result<Arc<StoredTopology>, RecordError> {
     let encoded = value.strip_prefix(&VALUE_VERSION).ok_or(RecordError::InvalidTopology)?;
     StoredTopology::decode(Bytes::copy_from_slice(encoded)).map(Arc::new)
-}
-
-/// Reads a structure: its fields, then its tagged fields.
-fn tagged<T>(
-    read: impl Fn(&mut RecordReader) -> Result<T, RecordError>,
-) -> impl Fn(&mut RecordReader) -> Result<T, RecordError> {
-    move |reader| read(reader).and_then(|value| reader.skip_tagged_fields().map(|()| value))
 }
 
 fn put_metadata(value: &mut RecordWriter, metadata: &MemberMetadata) {
@@ -100,12 +100,15 @@ fn put_metadata(value: &mut RecordWriter, metadata: &MemberMetadata) {
     value.put_i32(metadata.rebalance_timeout_ms);
     value.put_i32(metadata.topology_epoch);
     value.put_string(&metadata.process);
+
+    // The endpoint is a nullable structure: its first byte is -1 if it is absent.
     value.put_i8(if metadata.endpoint.is_some() { 1 } else { -1 });
     if let Some((host, port)) = &metadata.endpoint {
         value.put_string(host);
         value.put_i16(port.cast_signed());
         value.put_tagged_fields(&[]);
     }
+
     value.put_array_len(metadata.tags.len());
     for (key, text) in &metadata.tags {
         value.put_string(key);
@@ -115,8 +118,6 @@ fn put_metadata(value: &mut RecordWriter, metadata: &MemberMetadata) {
 }
 
 fn read_metadata(reader: &mut RecordReader) -> Result<MemberMetadata, RecordError> {
-    let read_endpoint = tagged(|reader| Ok((reader.read_string()?, reader.read_i16()?.cast_unsigned())));
-    let read_tag = tagged(|reader| Ok((reader.read_string()?, reader.read_string()?)));
     Ok(MemberMetadata {
         instance: reader.read_nullable_string()?,
         rack: reader.read_nullable_string()?,
@@ -125,12 +126,29 @@ fn read_metadata(reader: &mut RecordReader) -> Result<MemberMetadata, RecordErro
         rebalance_timeout_ms: reader.read_i32()?,
         topology_epoch: reader.read_i32()?,
         process: reader.read_string()?,
-        endpoint: (reader.read_i8()? >= 0).then(|| read_endpoint(reader)).transpose()?,
+        endpoint: read_endpoint(reader)?,
         tags: reader.read_array(read_tag)?.into_iter().collect(),
     })
 }
 
-/// Three lists: active, standby and warm-up tasks.
+fn read_endpoint(reader: &mut RecordReader) -> Result<Option<(Arc<str>, u16)>, RecordError> {
+    if reader.read_i8()? < 0 {
+        return Ok(None);
+    }
+    let host = reader.read_string()?;
+    let port = reader.read_i16()?.cast_unsigned();
+    reader.skip_tagged_fields()?;
+    Ok(Some((host, port)))
+}
+
+fn read_tag(reader: &mut RecordReader) -> Result<(Arc<str>, Arc<str>), RecordError> {
+    let key = reader.read_string()?;
+    let value = reader.read_string()?;
+    reader.skip_tagged_fields()?;
+    Ok((key, value))
+}
+
+/// Writes three lists: the active tasks, the standbys, and the warm-up tasks, of which there are none.
 fn put_tasks(value: &mut RecordWriter, tasks: &Tasks, current: Option<&CurrentAssignment<TaskKey>>) {
     for role in [Role::Active, Role::Standby] {
         let subtopologies: Vec<_> = tasks.topics().filter(|(key, _)| key.role == role).collect();
@@ -152,6 +170,10 @@ fn read_tasks(reader: &mut RecordReader, since: &mut AssignmentEpochs<TaskKey>) 
         tasks.extend(of_role.partitions());
     }
     Ok(tasks)
+}
+
+fn put_target(value: &mut RecordWriter, tasks: &Tasks) {
+    put_tasks(value, tasks, None);
 }
 
 fn read_target(reader: &mut RecordReader) -> Result<Tasks, RecordError> {

@@ -25,12 +25,16 @@ impl TaskOffsets {
     /// Replaces a member's offsets. They are only a hint, so they are dropped if there is no room for them.
     pub(super) fn set(&mut self, member: &Arc<str>, offsets: &[TaskOffset], room: MemoryRoom<'_>) {
         let before = self.bytes;
-        self.bytes -= bytes_of(&self.by_member.remove(member).unwrap_or_default());
+        if let Some(previous) = self.by_member.remove(member) {
+            self.bytes -= bytes_of(&previous);
+        }
+
         let after = self.bytes + bytes_of(offsets);
         if after > MAX_GROUP_BYTES || !room.fits(after.saturating_sub(before)) {
             return;
         }
-        // A clone would keep the request in memory.
+
+        // The ids are copied, because a clone would keep the whole request in memory.
         let copies = offsets.iter().map(|task| TaskOffset {
             subtopology_id: wire(&task.subtopology_id),
             partition: task.partition,

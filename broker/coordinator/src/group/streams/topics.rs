@@ -8,7 +8,7 @@ use lockgate_messages::streams::{CopartitionGroup, Status, Subtopology, TopicInf
 
 use super::topology::{StoredTopology, internal_topics};
 
-/// Topics that a status names.
+/// A status names at most this many topics, and counts the others.
 const NAMED_TOPICS: usize = 3;
 
 /// What a heartbeat response tells a member, with Kafka's numbers.
@@ -38,6 +38,7 @@ pub(super) struct ConfiguredTopics {
     pub(super) problem: Option<Status>,
 }
 
+/// Numbers of partitions by topic name.
 type Counts<'a> = HashMap<&'a str, i32>;
 
 impl ConfiguredTopics {
@@ -46,11 +47,14 @@ impl ConfiguredTopics {
         Self::derive(topology, &existing).unwrap_or_else(|problem| Self { problem: Some(problem), ..Self::default() })
     }
 
+    /// `existing` returns the number of partitions of a topic that exists.
     fn derive(topology: &StoredTopology, existing: &dyn Fn(&str) -> Option<i32>) -> Result<Self, Status> {
-        let sources = || topology.subtopologies().flat_map(|it| &it.source_topics).map(|name| name.as_str());
+        let sources =
+            || topology.subtopologies().flat_map(|subtopology| &subtopology.source_topics).map(|name| name.as_str());
         if let Some(missing) = summary(sources().filter(|name| existing(name).is_none())) {
             return Err(StreamsStatus::MissingSourceTopics.with(format!("Source topics {missing} are missing.")));
         }
+
         let mut counts = repartition_counts(topology.subtopologies(), |name| existing(name).unwrap_or(0));
         counts.extend(sources().filter_map(|name| Some((name, existing(name)?))));
         for subtopology in topology.subtopologies() {
@@ -58,24 +62,8 @@ impl ConfiguredTopics {
                 copartition(subtopology, group, &mut counts, existing)?;
             }
         }
-        let mut missing = BTreeMap::new();
-        for subtopology in topology.subtopologies() {
-            let tasks = subtopology.inputs().filter_map(|name| counts.get(name.as_str())).max().map_or(0, |max| *max);
-            for topic in internal_topics(subtopology) {
-                // A changelog has a partition for each task, unless it is a source topic.
-                let name = &topic.name;
-                let partitions = *counts.entry(&topic.name).or_insert(tasks);
-                match existing(name) {
-                    None => drop(missing.insert(name.as_str(), TopicInfo { partitions, ..topic.clone() })),
-                    Some(found) if found == partitions => {}
-                    Some(found) => {
-                        return Err(incorrect(format!(
-                            "Existing topic {name} has different number of partitions: expected {partitions}, found {found}"
-                        )));
-                    }
-                }
-            }
-        }
+        let missing = missing_internal_topics(topology, &mut counts, existing)?;
+
         let problem = summary(missing.keys().copied())
             .map(|names| StreamsStatus::MissingInternalTopics.with(format!("Internal topics are missing: {names}")));
         let partitions = counts.into_iter().map(|(name, count)| (name.to_owned(), count)).collect();
@@ -91,16 +79,48 @@ impl ConfiguredTopics {
     }
 }
 
-/// A repartition topic without a number of its own gets that of the largest input of the subtopologies that write it.
-/// One to which no source topic leads is omitted.
+/// Returns the internal topics that have to be created, and adds the changelogs to `counts`. Fails if an internal topic
+/// exists with another number of partitions.
+fn missing_internal_topics<'a>(
+    topology: &'a StoredTopology,
+    counts: &mut Counts<'a>,
+    existing: &dyn Fn(&str) -> Option<i32>,
+) -> Result<BTreeMap<&'a str, TopicInfo>, Status> {
+    let mut missing = BTreeMap::new();
+    for subtopology in topology.subtopologies() {
+        let tasks = subtopology.inputs().filter_map(|name| counts.get(name.as_str())).max().map_or(0, |max| *max);
+        for topic in internal_topics(subtopology) {
+            // A changelog has a partition for each task, unless it is a source topic.
+            let name = &topic.name;
+            let partitions = *counts.entry(&topic.name).or_insert(tasks);
+
+            let Some(found) = existing(name) else {
+                missing.insert(name.as_str(), TopicInfo { partitions, ..topic.clone() });
+                continue;
+            };
+            if found != partitions {
+                return Err(incorrect(format!(
+                    "Existing topic {name} has different number of partitions: expected {partitions}, found {found}"
+                )));
+            }
+        }
+    }
+    Ok(missing)
+}
+
+/// Returns the partition counts of the repartition topics. A topic without a count of its own gets that of the largest
+/// input of the subtopologies that write it. It is omitted if no source topic leads to it.
 pub(super) fn repartition_counts<'a>(
     subtopologies: std::slice::Iter<'a, Subtopology>,
     of_source: impl Fn(&str) -> i32,
 ) -> Counts<'a> {
     let subtopologies = subtopologies.as_slice();
     let mut counts = Counts::new();
+    // The subtopology that reads each topic whose count is still open.
     let mut readers = HashMap::new();
+    // The inputs with a known count, as (count, subtopology).
     let mut inputs = BinaryHeap::new();
+
     for (index, subtopology) in subtopologies.iter().enumerate() {
         inputs.extend(subtopology.source_topics.iter().map(|name| (of_source(name), index)));
         for topic in &subtopology.repartition_source_topics {
@@ -112,12 +132,14 @@ pub(super) fn repartition_counts<'a>(
             }
         }
     }
+
     // The largest number comes first, so the first one that reaches a topic is final, also in a loop.
     let mut is_done = vec![false; subtopologies.len()];
     while let Some((count, index)) = inputs.pop() {
-        if std::mem::replace(&mut is_done[index], true) {
+        if is_done[index] {
             continue;
         }
+        is_done[index] = true;
         for sink in &subtopologies[index].repartition_sink_topics {
             if let Some(reader) = readers.remove(sink.as_str()) {
                 counts.insert(sink, count);
@@ -135,20 +157,35 @@ fn copartition<'a>(
     counts: &mut Counts<'a>,
     existing: &dyn Fn(&str) -> Option<i32>,
 ) -> Result<(), Status> {
-    let sources = group.source_topics.iter().filter_map(|at| subtopology.source_topics.get(*at as usize));
-    let repartition = group.repartition_source_topics.iter();
-    let repartition = repartition.filter_map(|at| subtopology.repartition_source_topics.get(*at as usize));
-    let (flexible, fixed): (Vec<_>, Vec<_>) = repartition.partition(|topic| topic.partitions == 0);
-    let fixed = sources.chain(fixed.into_iter().map(|topic| &topic.name));
-    let fixed: BTreeMap<_, _> = fixed.filter_map(|name| Some((name.as_str(), *counts.get(name.as_str())?))).collect();
+    let mut fixed_names: Vec<_> = group
+        .source_topics
+        .iter()
+        .filter_map(|at| subtopology.source_topics.get(*at as usize))
+        .map(|name| name.as_str())
+        .collect();
+    let mut flexible = Vec::new();
+    for at in &group.repartition_source_topics {
+        match subtopology.repartition_source_topics.get(*at as usize) {
+            Some(topic) if topic.partitions == 0 => flexible.push(topic.name.as_str()),
+            Some(topic) => fixed_names.push(topic.name.as_str()),
+            None => {}
+        }
+    }
+
+    let fixed: BTreeMap<_, _> = fixed_names.into_iter().filter_map(|name| Some((name, *counts.get(name)?))).collect();
     if fixed.values().min() != fixed.values().max() {
         let topics: Vec<_> = fixed.iter().map(|(name, count)| format!("{name}={count}")).collect();
         let topics = topics.join(", ");
         return Err(incorrect(format!("Following topics do not have the same number of partitions: [{{{topics}}}]")));
     }
-    let current = |topic: &&TopicInfo| existing(&topic.name).or_else(|| counts.get(topic.name.as_str()).copied());
-    if let Some(count) = fixed.into_values().next().or_else(|| flexible.iter().filter_map(current).max()) {
-        counts.extend(flexible.into_iter().map(|topic| (topic.name.as_str(), count)));
+
+    // If no topic has a fixed count, the largest of the flexible ones decides.
+    let count = match fixed.values().next() {
+        Some(count) => Some(*count),
+        None => flexible.iter().filter_map(|name| existing(name).or_else(|| counts.get(name).copied())).max(),
+    };
+    if let Some(count) = count {
+        counts.extend(flexible.into_iter().map(|name| (name, count)));
     }
     Ok(())
 }
@@ -157,12 +194,16 @@ fn incorrect(detail: String) -> Status {
     StreamsStatus::IncorrectlyPartitionedTopics.with(detail)
 }
 
-/// `None` without names.
+/// Lists topics for a status, sorted and without duplicates. Returns `None` if there are none.
 fn summary<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
     let names = Vec::from_iter(BTreeSet::from_iter(names));
-    match names.split_at_checked(NAMED_TOPICS) {
-        _ if names.is_empty() => None,
-        None | Some((_, [])) => Some(names.join(", ")),
-        Some((named, rest)) => Some(format!("{} and {} additional topics", named.join(", "), rest.len())),
+    if names.is_empty() {
+        return None;
     }
+    if names.len() <= NAMED_TOPICS {
+        return Some(names.join(", "));
+    }
+
+    let (named, rest) = names.split_at(NAMED_TOPICS);
+    Some(format!("{} and {} additional topics", named.join(", "), rest.len()))
 }

@@ -30,9 +30,11 @@ pub(in crate::group) struct StoredTopology {
 }
 
 impl StoredTopology {
-    /// Checks a member's topology. The copy has no order that may differ between members, and keeps no request in memory.
+    /// Checks a member's topology and copies it, so that the request does not stay in memory. Lists whose order may differ
+    /// between members are sorted, so that equal topologies have equal bytes.
     pub(super) fn new(topology: &Topology) -> Result<Self, GroupError> {
         check(topology)?;
+
         let mut sorted = topology.clone();
         sorted.subtopologies.sort_by(|a, b| a.subtopology_id.cmp(&b.subtopology_id));
         for subtopology in &mut sorted.subtopologies {
@@ -44,6 +46,7 @@ impl StoredTopology {
                 topic.topic_configs.sort_by(|a, b| a.key.cmp(&b.key));
             }
         }
+
         let mut encoded = Vec::new();
         sorted.encode(&mut encoded, VERSION).map_err(|error| invalid(error.to_string()))?;
         let stored = Self::decode(encoded.into()).map_err(|error| invalid(error.to_string()))?;
@@ -55,8 +58,11 @@ impl StoredTopology {
 
     pub(super) fn decode(encoded: Bytes) -> Result<Self, RecordError> {
         let mut rest = encoded.clone();
-        let topology = Topology::decode(&mut rest, VERSION).ok().filter(|_| rest.is_empty());
-        let topology = topology.ok_or(RecordError::InvalidTopology)?;
+        let topology = Topology::decode(&mut rest, VERSION).map_err(|_| RecordError::InvalidTopology)?;
+        if !rest.is_empty() {
+            return Err(RecordError::InvalidTopology);
+        }
+
         let mut readers = HashMap::new();
         let mut items = 0;
         for subtopology in &topology.subtopologies {
@@ -65,6 +71,7 @@ impl StoredTopology {
             let configs: usize = internal_topics(subtopology).map(|topic| topic.topic_configs.len()).sum();
             items += 1 + subtopology.topics().count() + subtopology.copartition_groups.len() + configs;
         }
+
         Ok(Self { topology, readers, bytes: encoded.len() + items * TOPOLOGY_ITEM_BYTES, encoded })
     }
 
@@ -78,7 +85,8 @@ impl StoredTopology {
 
     pub(super) fn subtopology(&self, id: &str) -> Option<&Subtopology> {
         let all = &self.topology.subtopologies;
-        all.get(all.binary_search_by(|subtopology| subtopology.subtopology_id.as_str().cmp(id)).ok()?)
+        let index = all.binary_search_by(|subtopology| subtopology.subtopology_id.as_str().cmp(id)).ok()?;
+        all.get(index)
     }
 }
 
@@ -101,11 +109,16 @@ fn check(topology: &Topology) -> Result<(), GroupError> {
         if !ids.insert(id) {
             return Err(invalid(format!("Subtopology id {id} is not unique.")));
         }
+
         check_subtopology(subtopology)?;
-        if let Some(topic) = subtopology.inputs().find(|topic| !inputs.insert(topic.as_str())) {
-            return Err(invalid(format!("Topic {topic} is a source topic more than once.")));
+        for topic in subtopology.inputs() {
+            if !inputs.insert(topic.as_str()) {
+                return Err(invalid(format!("Topic {topic} is a source topic more than once.")));
+            }
         }
     }
+
+    // Any count will do for the source topics: this only finds out which repartition topics they lead to.
     let counts = repartition_counts(topology.subtopologies.iter(), |_| 1);
     let mut repartition = topology.subtopologies.iter().flat_map(|subtopology| &subtopology.repartition_source_topics);
     match repartition.find(|topic| !counts.contains_key(topic.name.as_str())) {
@@ -123,6 +136,7 @@ fn check_subtopology(subtopology: &Subtopology) -> Result<(), GroupError> {
         let message = "Regular expressions for source topics are not supported. Use group.protocol=classic.";
         return Err(GroupError::new(ResponseError::InvalidRequest, message));
     }
+
     for name in subtopology.topics() {
         if CoordinatorKind::from_topic(name).is_some() {
             return Err(invalid(format!(
@@ -135,24 +149,36 @@ fn check_subtopology(subtopology: &Subtopology) -> Result<(), GroupError> {
     if subtopology.inputs().next().is_none() {
         return Err(invalid(format!("No source topics found for subtopology {id}.")));
     }
-    if let Some(TopicInfo { name, partitions, .. }) =
-        subtopology.state_changelog_topics.iter().find(|it| it.partitions != 0)
-    {
-        return Err(invalid(format!(
-            "Changelog topic {name} must have an undefined partition count, but it is set to {partitions}."
-        )));
+
+    check_partition_counts(subtopology)?;
+    check_copartition_groups(subtopology)
+}
+
+fn check_partition_counts(subtopology: &Subtopology) -> Result<(), GroupError> {
+    for TopicInfo { name, partitions, .. } in &subtopology.state_changelog_topics {
+        if *partitions != 0 {
+            return Err(invalid(format!(
+                "Changelog topic {name} must have an undefined partition count, but it is set to {partitions}."
+            )));
+        }
     }
-    if let Some(TopicInfo { name, partitions, .. }) =
-        subtopology.repartition_source_topics.iter().find(|it| it.partitions < 0)
-    {
-        return Err(invalid(format!("Repartition topic {name} cannot have {partitions} partitions.")));
+    for TopicInfo { name, partitions, .. } in &subtopology.repartition_source_topics {
+        if *partitions < 0 {
+            return Err(invalid(format!("Repartition topic {name} cannot have {partitions} partitions.")));
+        }
     }
+    Ok(())
+}
+
+fn check_copartition_groups(subtopology: &Subtopology) -> Result<(), GroupError> {
+    let id = &subtopology.subtopology_id;
     let within = |indexes: &[i16], len: usize| indexes.iter().all(|at| usize::try_from(*at).is_ok_and(|at| at < len));
     let are_valid = subtopology.copartition_groups.iter().all(|group| {
         within(&group.source_topics, subtopology.source_topics.len())
             && within(&group.repartition_source_topics, subtopology.repartition_source_topics.len())
             && group.source_topic_regex.is_empty()
     });
+
     if are_valid {
         Ok(())
     } else {

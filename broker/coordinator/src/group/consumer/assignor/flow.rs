@@ -83,13 +83,15 @@ impl Network {
         }
     }
 
-    /// Bellman-Ford with a queue, because reverse edges have negative costs.
+    /// Returns the edges of the cheapest path with room, from the sink back to the source. This is Bellman-Ford with a
+    /// queue, because reverse edges have negative costs.
     fn cheapest_path(&self) -> Option<Vec<usize>> {
         let nodes = self.outgoing.len();
         let mut costs = vec![None; nodes];
         let mut reached_by = vec![0; nodes];
         let mut is_queued = vec![false; nodes];
         costs[SOURCE] = Some(Cost::default());
+
         let mut queue = VecDeque::from([SOURCE]);
         while let Some(node) = queue.pop_front() {
             is_queued[node] = false;
@@ -99,14 +101,26 @@ impl Network {
                 if room > 0 && costs[to].is_none_or(|known| so_far + cost < known) {
                     costs[to] = Some(so_far + cost);
                     reached_by[to] = edge;
-                    if to != SINK && !std::mem::replace(&mut is_queued[to], true) {
+                    if to != SINK && !is_queued[to] {
+                        is_queued[to] = true;
                         queue.push_back(to);
                     }
                 }
             }
         }
-        let previous = |edge: &usize| Some(self.edges[edge ^ 1].to).filter(|node| *node != SOURCE);
-        let path = std::iter::successors(Some(reached_by[SINK]), |edge| previous(edge).map(|node| reached_by[node]));
-        costs[SINK].map(|_| path.collect())
+
+        let reaches_sink = costs[SINK].is_some();
+        if !reaches_sink {
+            return None;
+        }
+
+        let mut path = Vec::new();
+        let mut node = SINK;
+        while node != SOURCE {
+            let edge = reached_by[node];
+            path.push(edge);
+            node = self.edges[edge ^ 1].to;
+        }
+        Some(path)
     }
 }

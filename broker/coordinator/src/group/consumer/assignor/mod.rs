@@ -26,8 +26,11 @@ pub(super) fn assign(assignor: Assignor, spec: &GroupSpec) -> BTreeMap<Arc<str>,
         Assignor::Uniform if spec.is_homogeneous() => uniform_homogeneous::assign(spec),
         Assignor::Uniform => uniform_heterogeneous::assign(spec),
     };
+    if spec.zones.is_empty() {
+        return plain;
+    }
+
     let by_zone = match assignor {
-        _ if spec.zones.is_empty() => None,
         Assignor::Range => zones::range(spec),
         Assignor::Uniform => zones::uniform(spec, &plain),
     };
@@ -51,7 +54,7 @@ pub(super) struct GroupSpec {
 pub(super) struct MemberSpec {
     pub(super) instance: Option<Arc<str>>,
     pub(super) zone: Option<Zone>,
-    /// Existing topics only.
+    /// The subscribed topics that exist.
     pub(super) topics: BTreeSet<Uuid>,
     /// The current target assignment.
     pub(super) owned: Assignment,
@@ -61,8 +64,8 @@ impl GroupSpec {
     /// Whether all members subscribe to the same topics.
     fn is_homogeneous(&self) -> bool {
         let mut members = self.members.values();
-        let first = members.next();
-        first.is_none_or(|first| members.all(|member| member.topics == first.topics))
+        let Some(first) = members.next() else { return true };
+        members.all(|member| member.topics == first.topics)
     }
 
     fn partitions(&self, topic: Uuid) -> i32 {
@@ -70,15 +73,22 @@ impl GroupSpec {
     }
 
     fn zone(&self, topic: Uuid, partition: i32) -> Option<Zone> {
-        *self.zones.get(&topic)?.get(usize::try_from(partition).ok()?)?
+        let zones = self.zones.get(&topic)?;
+        let index = usize::try_from(partition).ok()?;
+        *zones.get(index)?
     }
 
     /// The number of partitions that are in the zone of their member.
     pub(super) fn local_partitions(&self, assigned: &BTreeMap<Arc<str>, Assignment>) -> usize {
-        let of_member = |(id, assignment): (&Arc<str>, &Assignment)| {
-            let zone = self.members.get(id)?.zone?;
-            Some(assignment.partitions().filter(|(topic, index)| self.zone(*topic, *index) == Some(zone)).count())
-        };
-        assigned.iter().filter_map(of_member).sum()
+        let mut local = 0;
+        for (id, assignment) in assigned {
+            if let Some(member) = self.members.get(id)
+                && member.zone.is_some()
+            {
+                local +=
+                    assignment.partitions().filter(|(topic, index)| self.zone(*topic, *index) == member.zone).count();
+            }
+        }
+        local
     }
 }

@@ -36,6 +36,7 @@ pub(super) fn place(members: &[Member], units: &[Unit], audiences: &[Vec<usize>]
     let classes = Grouping::by(members.iter().map(|member| (member.subscription, member.zone)));
     let kinds = Grouping::by(units.iter().map(|unit| (unit.audience, &unit.zones)));
     let mut placement = Placement { members, units, classes, kinds, owned: BTreeMap::new() };
+
     placement.count_owned(audiences)?;
     let amounts = placement.amounts();
     placement.distribute(amounts)
@@ -64,6 +65,20 @@ impl Grouping {
     }
 }
 
+/// A unit whose current owner still subscribes to it.
+struct OwnedUnit {
+    unit: usize,
+    owner: usize,
+    link: Link,
+}
+
+/// How the members of a class share its units.
+struct Quota {
+    per_member: usize,
+    /// How many members still get one unit more.
+    extras: usize,
+}
+
 struct Placement<'a> {
     members: &'a [Member],
     units: &'a [Unit],
@@ -74,11 +89,13 @@ struct Placement<'a> {
 }
 
 impl Placement<'_> {
+    /// Finds all links and counts the owned units of each. Returns `None` if there are too many links.
     fn count_owned(&mut self, audiences: &[Vec<usize>]) -> Option<()> {
         let mut classes_of: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for (class, members) in self.classes.items.iter().enumerate() {
             classes_of.entry(self.members[members[0]].subscription).or_default().push(class);
         }
+
         for (kind, units) in self.kinds.items.iter().enumerate() {
             let subscriptions = &audiences[self.units[units[0]].audience];
             let classes = subscriptions.iter().filter_map(|subscription| classes_of.get(subscription)).flatten();
@@ -87,8 +104,9 @@ impl Placement<'_> {
                 return None;
             }
         }
+
         for unit in 0..self.units.len() {
-            if let Some((_, link)) = self.owner_of(unit) {
+            if let Some(OwnedUnit { link, .. }) = self.owner_of(unit) {
                 self.owned.entry(link).and_modify(|count| *count += 1);
             }
         }
@@ -96,10 +114,10 @@ impl Placement<'_> {
     }
 
     /// The member that has a unit, if it still subscribes to it.
-    fn owner_of(&self, unit: usize) -> Option<(usize, Link)> {
+    fn owner_of(&self, unit: usize) -> Option<OwnedUnit> {
         let owner = self.units[unit].owner?;
         let link = (self.kinds.group_of[unit], self.classes.group_of[owner]);
-        self.owned.contains_key(&link).then_some((owner, link))
+        self.owned.contains_key(&link).then_some(OwnedUnit { unit, owner, link })
     }
 
     /// How many units of each kind go to each class.
@@ -111,6 +129,7 @@ impl Placement<'_> {
             network.add_edge(SOURCE, node, units.len(), Cost::default());
             kind_nodes.push(node);
         }
+
         let mut class_nodes = Vec::new();
         for members in &self.classes.items {
             let node = network.add_node();
@@ -123,6 +142,8 @@ impl Placement<'_> {
             }
             class_nodes.push(node);
         }
+
+        // Each link has one edge for the units that stay with the class, and a more expensive one for those that move to it.
         let mut edges = Vec::with_capacity(self.owned.len());
         for (&(kind, class), &owned) in &self.owned {
             let units = &self.kinds.items[kind];
@@ -131,8 +152,11 @@ impl Placement<'_> {
             let cost = |moves| Cost { imbalance: 0, remote_partitions: remote as i64, moves };
             let from = kind_nodes[kind];
             let to = class_nodes[class];
-            edges.push([network.add_edge(from, to, owned, cost(0)), network.add_edge(from, to, units.len(), cost(1))]);
+            let kept = network.add_edge(from, to, owned, cost(0));
+            let moved = network.add_edge(from, to, units.len(), cost(1));
+            edges.push([kept, moved]);
         }
+
         network.fill();
         let amounts = edges.into_iter().map(|[kept, moved]| network.flow(kept) + network.flow(moved));
         self.owned.keys().copied().zip(amounts).collect()
@@ -140,39 +164,30 @@ impl Placement<'_> {
 
     /// Chooses the units and members for the amounts. `None` if they do not include all units.
     fn distribute(&self, mut amounts: BTreeMap<Link, usize>) -> Option<Vec<usize>> {
-        let mut totals = vec![0; self.classes.items.len()];
-        for ((_, class), amount) in &amounts {
-            totals[*class] += amount;
-        }
-        let quota = |(total, members): (&usize, &Vec<usize>)| (total / members.len(), total % members.len());
-        // `extras`: how many members of a class still get one unit more than its quota.
-        let (quotas, mut extras): (Vec<_>, Vec<_>) = totals.iter().zip(&self.classes.items).map(quota).unzip();
+        let mut quotas = self.quotas(&amounts);
         let mut placed = vec![None; self.units.len()];
         let mut sizes = vec![0; self.members.len()];
 
-        for (unit, owner, link) in self.owned_units(&amounts) {
-            let class = link.1;
-            let takes_extra = sizes[owner] == quotas[class] && extras[class] > 0;
+        // Owners keep their units as far as the amounts and their quotas allow.
+        for OwnedUnit { unit, owner, link } in self.owned_units(&amounts) {
+            let (_, class) = link;
+            let quota = &mut quotas[class];
+            let takes_extra = sizes[owner] == quota.per_member && quota.extras > 0;
             let amount = amounts.entry(link).or_default();
-            if *amount > 0 && (sizes[owner] < quotas[class] || takes_extra) {
+            if *amount > 0 && (sizes[owner] < quota.per_member || takes_extra) {
                 *amount -= 1;
-                extras[class] -= usize::from(takes_extra);
+                if takes_extra {
+                    quota.extras -= 1;
+                }
                 sizes[owner] += 1;
                 placed[unit] = Some(owner);
             }
         }
 
-        // Each class lists a member once for every unit that the member lacks.
+        // The other units go to the members that are below their quotas.
         let mut vacancies = Vec::new();
-        for (class, members) in self.classes.items.iter().enumerate() {
-            let mut of_class = Vec::new();
-            for &member in members {
-                let takes_extra = sizes[member] <= quotas[class] && extras[class] > 0;
-                extras[class] -= usize::from(takes_extra);
-                let lacking = (quotas[class] + usize::from(takes_extra)).saturating_sub(sizes[member]);
-                of_class.extend(std::iter::repeat_n(member, lacking));
-            }
-            vacancies.push(of_class.into_iter());
+        for (members, quota) in self.classes.items.iter().zip(quotas) {
+            vacancies.push(list_vacancies(members, quota, &sizes).into_iter());
         }
         let mut units_of: Vec<_> = self.kinds.items.iter().map(|units| units.iter()).collect();
         for ((kind, class), amount) in amounts {
@@ -184,16 +199,47 @@ impl Placement<'_> {
         placed.into_iter().collect()
     }
 
+    /// Returns the quota of each class.
+    fn quotas(&self, amounts: &BTreeMap<Link, usize>) -> Vec<Quota> {
+        let mut totals = vec![0; self.classes.items.len()];
+        for ((_, class), amount) in amounts {
+            totals[*class] += amount;
+        }
+
+        totals
+            .iter()
+            .zip(&self.classes.items)
+            .map(|(total, members)| Quota { per_member: total / members.len(), extras: total % members.len() })
+            .collect()
+    }
+
     /// Units with their owners, in the order in which they may stay: first the kinds of which a class keeps all, and
     /// the members that have few, since those have no other unit to keep instead.
-    fn owned_units(&self, amounts: &BTreeMap<Link, usize>) -> Vec<(usize, usize, Link)> {
-        let with_owner = |unit| self.owner_of(unit).map(|(owner, link)| (unit, owner, link));
-        let mut owned: Vec<_> = (0..self.units.len()).filter_map(with_owner).collect();
+    fn owned_units(&self, amounts: &BTreeMap<Link, usize>) -> Vec<OwnedUnit> {
+        let mut owned: Vec<_> = (0..self.units.len()).filter_map(|unit| self.owner_of(unit)).collect();
         let mut counts = vec![0; self.members.len()];
-        for (_, owner, _) in &owned {
-            counts[*owner] += 1;
+        for unit in &owned {
+            counts[unit.owner] += 1;
         }
-        owned.sort_by_cached_key(|(_, owner, link)| (amounts[link] < self.owned[link], counts[*owner]));
+
+        owned.sort_by_cached_key(|unit| {
+            let class_loses_some = amounts[&unit.link] < self.owned[&unit.link];
+            (class_loses_some, counts[unit.owner])
+        });
         owned
     }
+}
+
+/// Lists each member of a class once for every unit that it lacks.
+fn list_vacancies(members: &[usize], mut quota: Quota, sizes: &[usize]) -> Vec<usize> {
+    let mut vacancies = Vec::new();
+    for &member in members {
+        let mut wanted = quota.per_member;
+        if sizes[member] <= quota.per_member && quota.extras > 0 {
+            quota.extras -= 1;
+            wanted += 1;
+        }
+        vacancies.extend(std::iter::repeat_n(member, wanted.saturating_sub(sizes[member])));
+    }
+    vacancies
 }

@@ -24,6 +24,7 @@ impl UnassignedRange {
             quota += 1;
             self.extra -= 1;
         }
+
         let start = self.next;
         self.next = (start + quota).min(self.partitions);
         start..self.next
@@ -35,11 +36,14 @@ pub(super) fn assign(spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
     for topic in spec.members.values().flat_map(|member| &member.topics) {
         *subscribers.entry(*topic).or_default() += 1;
     }
-    let ranges = |(topic, members): (Uuid, i32)| {
+
+    let mut topics = BTreeMap::new();
+    for (topic, members) in subscribers {
         let partitions = spec.partitions(topic);
-        (topic, UnassignedRange { partitions, quota: partitions / members, extra: partitions % members, next: 0 })
-    };
-    let mut topics: BTreeMap<Uuid, UnassignedRange> = subscribers.into_iter().map(ranges).collect();
+        let range = UnassignedRange { partitions, quota: partitions / members, extra: partitions % members, next: 0 };
+        topics.insert(topic, range);
+    }
+
     let mut assigned = BTreeMap::new();
     for (id, member) in sorted_members(spec) {
         let mut assignment = Assignment::default();
@@ -52,7 +56,8 @@ pub(super) fn assign(spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
     assigned
 }
 
-/// Static members by instance id, then the others by member id, so that a restarted static member gets the same ranges.
+/// Sorts static members first, by instance id, and then the others by member id. So a restarted static member gets the
+/// same ranges.
 fn sorted_members(spec: &GroupSpec) -> Vec<(&Arc<str>, &MemberSpec)> {
     let mut members: Vec<_> = spec.members.iter().collect();
     members.sort_by_key(|(id, member)| (member.instance.is_none(), member.instance.as_ref().unwrap_or(id)));

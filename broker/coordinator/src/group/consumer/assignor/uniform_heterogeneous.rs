@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::GroupSpec;
 use crate::group::modern::Assignment;
 
-/// Rounds over all topics, as in Kafka.
+/// Balancing ends after this many rounds over all topics, as in Kafka.
 const MAX_ROUNDS: usize = 16;
 
 pub(super) fn assign(spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
@@ -41,8 +41,13 @@ impl<'a> UniformAssignmentBuilder<'a> {
                 subscribers.entry(*topic).or_default().push(number);
             }
         }
-        let unassigned = |topic: &Uuid| vec![None; usize::try_from(spec.partitions(*topic)).unwrap_or(0)];
-        let owners = subscribers.keys().map(|topic| (*topic, unassigned(topic))).collect();
+
+        let mut owners = BTreeMap::new();
+        for topic in subscribers.keys() {
+            let partitions = usize::try_from(spec.partitions(*topic)).unwrap_or(0);
+            owners.insert(*topic, vec![None; partitions]);
+        }
+
         let count = spec.members.len();
         Self { spec, subscribers, assigned: vec![Assignment::default(); count], sizes: vec![0; count], owners }
     }
@@ -69,8 +74,12 @@ impl<'a> UniformAssignmentBuilder<'a> {
     fn assign_free(&mut self) {
         for topic in self.sorted_topics() {
             let mut loads = SubscriberLoads::new(&self.subscribers[&topic], &self.sizes);
-            let free = |(partition, owner): (usize, &Option<usize>)| owner.is_none().then_some(partition as i32);
-            let free: Vec<i32> = self.owners[&topic].iter().enumerate().filter_map(free).collect();
+            let free: Vec<i32> = self.owners[&topic]
+                .iter()
+                .enumerate()
+                .filter(|(_, owner)| owner.is_none())
+                .map(|(partition, _)| partition as i32)
+                .collect();
             for partition in free {
                 let member = loads.next_least(&self.sizes);
                 self.assign_partition(topic, partition, member);
@@ -78,7 +87,7 @@ impl<'a> UniformAssignmentBuilder<'a> {
         }
     }
 
-    /// Topics with many partitions for few members first.
+    /// Returns the topics, beginning with those that have the most partitions per subscriber.
     fn sorted_topics(&self) -> Vec<Uuid> {
         let mut topics: Vec<Uuid> = self.subscribers.keys().copied().collect();
         topics.sort_by(|one, other| {
@@ -94,10 +103,11 @@ impl<'a> UniformAssignmentBuilder<'a> {
     fn balance(&mut self) {
         let mut topics = self.sorted_topics();
         topics.retain(|topic| self.subscribers[topic].len() >= 2);
+
         let mut last_moved = None;
         for _ in 0..MAX_ROUNDS {
             for (index, topic) in topics.iter().enumerate() {
-                // A full round without a move.
+                // A full round has passed without a move.
                 if last_moved == Some(index) {
                     return;
                 }
@@ -114,10 +124,12 @@ impl<'a> UniformAssignmentBuilder<'a> {
         if loads.imbalance(&self.sizes) <= 1 {
             return false;
         }
+
         let mut owned: BTreeMap<usize, Vec<i32>> = BTreeMap::new();
         for (partition, owner) in self.owners[&topic].iter().enumerate() {
             owned.entry(owner.unwrap_or(usize::MAX)).or_default().push(partition as i32);
         }
+
         let mut moved = false;
         while !loads.is_balanced() {
             let Some(partition) = loads.take_from_most(&self.sizes, &mut owned) else { break };
@@ -136,11 +148,16 @@ impl<'a> UniformAssignmentBuilder<'a> {
 /// loaded ones to the left. Before a range grows, each member in it has given or received a partition.
 struct SubscriberLoads {
     members: Vec<usize>,
+    /// The least loaded members are those before this index.
     least_end: usize,
+    /// The load that each of them has before it receives a partition.
     least_count: i64,
+    /// Index of the next member to give to.
     next_least: usize,
+    /// The most loaded members are those in `most_start..most_end`.
     most_start: usize,
     most_end: usize,
+    /// The load that each of them has before it gives a partition away.
     most_count: i64,
     /// Index after the next member to take from.
     next_most: usize,
@@ -155,6 +172,7 @@ impl SubscriberLoads {
         let load = |at: usize| sizes[members[at]] as i64;
         let least_count = load(0) - 1;
         let most_count = load(count - 1) + 1;
+
         Self {
             members,
             least_end: 0,
@@ -176,6 +194,7 @@ impl SubscriberLoads {
         self.most_count - self.least_count <= 1
     }
 
+    /// Returns the next member that should receive a partition.
     fn next_least(&mut self, sizes: &[usize]) -> usize {
         if self.next_least >= self.least_end {
             self.least_count += 1;
@@ -185,11 +204,13 @@ impl SubscriberLoads {
             }
             self.next_least = 0;
         }
+
         let member = self.members[self.next_least];
         self.next_least += 1;
         member
     }
 
+    /// Returns the next member that should give a partition away.
     fn next_most(&mut self, sizes: &[usize]) -> Option<usize> {
         if self.next_most <= self.most_start {
             if self.most_end <= self.most_start && self.most_start > 0 {
@@ -203,6 +224,7 @@ impl SubscriberLoads {
             }
             self.next_most = self.most_end;
         }
+
         self.next_most = self.next_most.checked_sub(1)?;
         Some(self.members[self.next_most])
     }

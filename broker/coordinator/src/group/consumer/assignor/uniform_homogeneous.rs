@@ -1,6 +1,6 @@
 //! The uniform assignor for groups whose members all subscribe to the same topics.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -15,12 +15,15 @@ pub(super) fn assign(spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
     let every = topics.iter().flat_map(|topic| (0..spec.partitions(*topic)).map(|partition| (*topic, partition)));
     let total = every.clone().count();
     let mut unassigned: Vec<_> = every.filter(|partition| !taken.contains(partition)).collect();
+
     let quota = total / spec.members.len();
+    let with_extra = members_with_extra_partition(spec, topics, quota, total % spec.members.len());
+
+    // Members keep their partitions up to their quotas, and give up the others.
     let mut assigned = BTreeMap::new();
     let mut unfilled = Vec::new();
-    let members_with_extra_partition = members_with_extra_partition(spec, quota, total % spec.members.len());
     for (id, member) in &spec.members {
-        let mut quota = quota + usize::from(members_with_extra_partition.contains(id));
+        let mut quota = if with_extra.contains(id) { quota + 1 } else { quota };
         let mut kept = Assignment::default();
         for (topic, partition) in member.owned.partitions().filter(|(topic, _)| topics.contains(topic)) {
             if quota > 0 {
@@ -35,6 +38,8 @@ pub(super) fn assign(spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
             unfilled.push((id, quota));
         }
     }
+
+    // The unassigned partitions fill the remaining quotas.
     let mut unassigned = unassigned.into_iter();
     for (id, quota) in unfilled {
         if let Some(assignment) = assigned.get_mut(id) {
@@ -46,10 +51,15 @@ pub(super) fn assign(spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
 
 /// The members that get one partition more than the others. Those that have one more now come first, so that it does
 /// not move.
-fn members_with_extra_partition(spec: &GroupSpec, quota: usize, count: usize) -> HashSet<&Arc<str>> {
-    let topics = spec.members.values().next().map(|first| &first.topics);
-    let subscribed = |topic: &Uuid| topics.is_some_and(|topics| topics.contains(topic));
-    let has_more = |owned: &Assignment| owned.partitions().filter(|(topic, _)| subscribed(topic)).count() > quota;
-    let (first, others): (Vec<_>, Vec<_>) = spec.members.iter().partition(|(_, member)| has_more(&member.owned));
+fn members_with_extra_partition<'a>(
+    spec: &'a GroupSpec,
+    topics: &BTreeSet<Uuid>,
+    quota: usize,
+    count: usize,
+) -> HashSet<&'a Arc<str>> {
+    let (first, others): (Vec<_>, Vec<_>) = spec.members.iter().partition(|(_, member)| {
+        let owned = member.owned.partitions().filter(|(topic, _)| topics.contains(topic)).count();
+        owned > quota
+    });
     first.into_iter().chain(others).take(count).map(|(id, _)| id).collect()
 }

@@ -17,8 +17,9 @@ pub(super) fn uniform(
     balanced: &BTreeMap<Arc<str>, Assignment>,
 ) -> Option<BTreeMap<Arc<str>, Assignment>> {
     let group = NumberedGroup::new(spec);
-    let member = |(number, assignment): (usize, &Assignment)| group.member(number, assignment.len());
-    let members: Vec<_> = balanced.values().enumerate().map(member).collect();
+    let members: Vec<_> =
+        balanced.values().enumerate().map(|(number, assignment)| group.member(number, assignment.len())).collect();
+
     let mut partitions = Vec::new();
     let mut units = Vec::new();
     for &(topic, audience) in &group.topics {
@@ -27,8 +28,10 @@ pub(super) fn uniform(
             units.push(group.unit(audience, &[topic], index));
         }
     }
+
+    let placed = place(&members, &units, &group.audiences)?;
     let mut assigned = vec![Assignment::default(); members.len()];
-    for ((topic, index), member) in partitions.into_iter().zip(place(&members, &units, &group.audiences)?) {
+    for ((topic, index), member) in partitions.into_iter().zip(placed) {
         assigned[member].insert(topic, index);
     }
     Some(spec.members.keys().cloned().zip(assigned).collect())
@@ -42,21 +45,25 @@ pub(super) fn range(spec: &GroupSpec) -> Option<BTreeMap<Arc<str>, Assignment>> 
     for &(topic, audience) in &group.topics {
         sets.entry((audience, spec.partitions(topic))).or_default().push(topic);
     }
+
     let mut assigned = vec![Assignment::default(); group.members.len()];
     for ((audience, count), topics) in sets {
-        let of_subscription = |subscription: &usize| group.subscriptions.items[*subscription].iter().copied();
-        let mut subscribers: Vec<usize> = group.audiences[audience].iter().flat_map(of_subscription).collect();
-        subscribers.sort_unstable();
-        let unit = |index| {
-            let unit = group.unit(0, &topics, index);
-            Unit { owner: unit.owner.and_then(|owner| subscribers.binary_search(&owner).ok()), ..unit }
-        };
-        let units: Vec<_> = (0..count).map(unit).collect();
+        // Within one set, a member is known by its position among the subscribers.
+        let subscribers = group.subscribers(audience);
+        let mut units = Vec::new();
+        for index in 0..count {
+            let mut unit = group.unit(0, &topics, index);
+            unit.owner = unit.owner.and_then(|owner| subscribers.binary_search(&owner).ok());
+            units.push(unit);
+        }
+
+        // Their other topics do not matter here, so all have subscription 0, which is the only audience.
         let share = units.len() / subscribers.len();
-        // Their other topics do not matter here.
-        let member = |number: &usize| Member { subscription: 0, ..group.member(*number, share) };
-        let members: Vec<_> = subscribers.iter().map(member).collect();
-        for (index, member) in (0..).zip(place(&members, &units, &[vec![0]])?) {
+        let members: Vec<_> =
+            subscribers.iter().map(|number| Member { subscription: 0, ..group.member(*number, share) }).collect();
+        let placed = place(&members, &units, &[vec![0]])?;
+
+        for (index, member) in (0..).zip(placed) {
             assigned[subscribers[member]].extend(topics.iter().map(|topic| (*topic, index)));
         }
     }
@@ -80,16 +87,20 @@ impl<'a> NumberedGroup<'a> {
     fn new(spec: &'a GroupSpec) -> Self {
         let members: Vec<_> = spec.members.values().collect();
         let subscriptions = Grouping::by(members.iter().map(|member| &member.topics));
+
         let mut by_topic: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
         for (subscription, numbers) in subscriptions.items.iter().enumerate() {
             for topic in &members[numbers[0]].topics {
                 by_topic.entry(*topic).or_default().push(subscription);
             }
         }
+
+        // Topics that are in the same subscriptions share an audience.
         let (ids, of_topics): (Vec<_>, Vec<_>) = by_topic.into_iter().unzip();
         let equal = Grouping::by(of_topics.iter());
         let audiences = equal.items.iter().map(|topics| of_topics[topics[0]].clone()).collect();
         let topics = ids.into_iter().zip(equal.group_of).collect();
+
         let mut owners = HashMap::new();
         for (number, member) in members.iter().enumerate() {
             owners.extend(member.owned.partitions().map(|partition| (partition, number)));
@@ -97,11 +108,21 @@ impl<'a> NumberedGroup<'a> {
         Self { spec, members, subscriptions, audiences, topics, owners }
     }
 
+    /// Returns the numbers of an audience's members, in ascending order.
+    fn subscribers(&self, audience: usize) -> Vec<usize> {
+        let mut subscribers = Vec::new();
+        for subscription in &self.audiences[audience] {
+            subscribers.extend_from_slice(&self.subscriptions.items[*subscription]);
+        }
+        subscribers.sort_unstable();
+        subscribers
+    }
+
     fn member(&self, number: usize, share: usize) -> Member {
         Member { subscription: self.subscriptions.group_of[number], zone: self.members[number].zone, share }
     }
 
-    /// The partitions of these topics with one index.
+    /// Makes one unit of the partitions that have this index in these topics.
     fn unit(&self, audience: usize, topics: &[Uuid], index: i32) -> Unit {
         let mut zones: Vec<_> = topics.iter().filter_map(|topic| self.spec.zone(*topic, index)).collect();
         zones.sort_unstable();
