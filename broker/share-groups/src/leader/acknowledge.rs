@@ -28,6 +28,7 @@ type Changed = Option<(Arc<LivePartition>, Confirmation)>;
 #[derive(Default)]
 pub struct Applied(Vec<(PartitionId, Result<Changed, ShareError>)>);
 
+/// Applies the acknowledgements of a request to the live states.
 pub fn acknowledge(
     broker: &dyn Broker,
     access: &Access,
@@ -36,12 +37,16 @@ pub fn acknowledge(
     acknowledgements: Acknowledgements<'_>,
     may_renew: bool,
 ) -> Applied {
+    // A request without any acknowledgements gets results only for the partitions with an error.
     let has_any = acknowledgements.values().any(|batches| !batches.is_empty());
-    let results = acknowledgements.into_iter().filter_map(|(id, batches)| {
+    let mut results = Vec::new();
+    for (id, batches) in acknowledgements {
         let result = apply_to_partition(broker, access, leases, session, id, &batches, may_renew);
-        (has_any || result.is_err()).then_some((id, result))
-    });
-    Applied(results.collect())
+        if has_any || result.is_err() {
+            results.push((id, result));
+        }
+    }
+    Applied(results)
 }
 
 fn apply_to_partition(
@@ -60,6 +65,7 @@ fn apply_to_partition(
     if !may_renew && batches.iter().any(|batch| batch.types.contains(&(AcknowledgeType::Renew as i8))) {
         return Err(ShareError::new(ResponseError::InvalidRequest, "renewing locks needs version 2 and IsRenewAck"));
     }
+
     // Without a state no member holds records here. Kafka answers the same for partitions that were never fetched.
     let no_state = || match broker.partition(topic, id.index) {
         Ok(_) => ShareError::new(ResponseError::UnknownTopicOrPartition, "no records of the partition are acquired"),
@@ -67,15 +73,15 @@ fn apply_to_partition(
     };
     let live = session.group.partition(id).ok_or_else(no_state)?;
     live.log.check(broker, leases)?;
+
     let now = Instant::now().into_std();
     let result = live.change(|state, config| state.acknowledge(session.holder(), batches, config, now));
-    result.ok_or_else(no_state)?.map_err(|error| {
-        if error.is_invalid_request() {
-            ShareError::new(ResponseError::InvalidRequest, error)
-        } else {
-            ShareError::new(ResponseError::InvalidRecordState, error)
-        }
-    })?;
+    if let Err(error) = result.ok_or_else(no_state)? {
+        let code =
+            if error.is_invalid_request() { ResponseError::InvalidRequest } else { ResponseError::InvalidRecordState };
+        return Err(ShareError::new(code, error));
+    }
+
     // A confirmation is needed even without a change: the request may repeat one that was not confirmed.
     let confirmation = live.confirmation().ok_or(ResponseError::NotLeaderOrFollower)?;
     Ok(Some((live, confirmation)))
@@ -86,6 +92,7 @@ impl Applied {
         let mut outcomes = Outcomes::default();
         let deadline = Instant::now() + SHARE_STATE_TIMEOUT;
         let mut writes = Vec::new();
+
         for (id, applied) in self.0 {
             let outcome = outcomes.of(id);
             match applied {
@@ -93,7 +100,8 @@ impl Applied {
                     let is_stored = timeout_at(deadline, confirmation.wait()).await;
                     writes.push(StateWrite { id, live, is_stored });
                 }
-                other => outcome.acknowledge_error = other.err(),
+                Ok(None) => outcome.acknowledge_error = None,
+                Err(error) => outcome.acknowledge_error = Some(error),
             }
         }
         Written { outcomes, writes }
@@ -134,6 +142,7 @@ fn confirm(
 ) -> Result<(), ShareError> {
     // This is checked after the write: another broker may have loaded the state before it.
     live.log.check(broker, leases)?;
+
     match is_stored {
         Ok(true) => Ok(()),
         Ok(false) => Err(ShareError::new(

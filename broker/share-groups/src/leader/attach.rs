@@ -25,7 +25,7 @@ use crate::state::Snapshot;
 /// Partitions that are attached or have an error. The others wait for the coordinator: clients do not expect its errors.
 pub(super) type Attached = Vec<(PartitionId, Result<(), ShareError>)>;
 
-/// Adds to `results` as it goes, so that it can be cancelled.
+/// Attaches the session's unattached partitions. It adds to `results` as it goes, so that it can be cancelled.
 pub(super) async fn attach(
     broker: &Arc<dyn Broker>,
     access: &Access,
@@ -38,7 +38,7 @@ pub(super) async fn attach(
     attach_once(broker, access, leases, session, outdated, results).await;
 }
 
-/// Returns the partitions whose live state was outdated.
+/// Makes one attempt to attach these partitions. Returns those whose live state was outdated.
 async fn attach_once(
     broker: &Arc<dyn Broker>,
     access: &Access,
@@ -47,25 +47,18 @@ async fn attach_once(
     ids: Vec<PartitionId>,
     results: &mut Attached,
 ) -> Vec<PartitionId> {
-    let mut partitions = Vec::new();
-    for id in ids {
-        let subscribed = readable_topic(access, id)
-            .and_then(|topic| Ok(session.group.subscribe(broker, leases, topic, id.index, &session.queue)?));
-        let subscription = subscribed.map_err(|error| results.push((id, Err(error)))).ok();
-        if let Some(slot) = session.state.lock().slots.get_mut(&id) {
-            partitions.extend(subscription.as_ref().map(|subscription| subscription.live.clone()));
-            slot.subscription = subscription;
-        }
-    }
+    let partitions = subscribe(broker, access, leases, session, ids, results);
     for partition in &partitions {
         partition.request_check();
     }
+
     if partitions.iter().any(|live| live.needs_load()) {
         let _loading = session.group.loading.lock().await;
         let missing: Vec<_> = partitions.iter().filter(|live| live.needs_load()).collect();
         let loads = missing.chunks(SHARE_LOAD_PARTITIONS).map(|chunk| load(broker.as_ref(), leases, session, chunk));
         results.extend(join_all(loads).await.into_iter().flatten());
     }
+
     let mut outdated = Vec::new();
     for live in partitions {
         // A first start offset has to be durable before a delivery: after a failover, `latest` would be a later one.
@@ -81,11 +74,43 @@ async fn attach_once(
             outdated.push(live.id());
         }
     }
+
     let mut state = session.state.lock();
     if state.unattached.is_empty() {
         state.unattached.shrink_to_fit();
     }
     outdated
+}
+
+/// Subscribes the session to the live states of these partitions, and returns them. Errors go to `results`.
+fn subscribe(
+    broker: &Arc<dyn Broker>,
+    access: &Access,
+    leases: &ConfirmedLeases,
+    session: &ShareSession,
+    ids: Vec<PartitionId>,
+    results: &mut Attached,
+) -> Vec<Arc<LivePartition>> {
+    let mut partitions = Vec::new();
+    for id in ids {
+        let subscribed = readable_topic(access, id)
+            .and_then(|topic| Ok(session.group.subscribe(broker, leases, topic, id.index, &session.queue)?));
+        let subscription = match subscribed {
+            Ok(subscription) => Some(subscription),
+            Err(error) => {
+                results.push((id, Err(error)));
+                None
+            }
+        };
+
+        if let Some(slot) = session.state.lock().slots.get_mut(&id) {
+            if let Some(subscription) = &subscription {
+                partitions.push(subscription.live.clone());
+            }
+            slot.subscription = subscription;
+        }
+    }
+    partitions
 }
 
 /// Loads the states of these partitions from the coordinator. Returns the partitions that have failed, with their errors.
@@ -102,12 +127,13 @@ async fn load(
     });
     let loaded = load_states(broker, leases, session.group.name.clone(), loads.collect()).await;
     let loaded = loaded.unwrap_or_else(|error| vec![Err(error); partitions.len()]);
+
     let mut errors = Vec::new();
     for (live, loaded) in partitions.iter().zip(loaded) {
         let result = match loaded {
             Ok(loaded) => install(broker, leases, live, loaded).await.map_err(ShareError::from),
             Err(ResponseError::FencedLeaderEpoch) => Err(ResponseError::NotLeaderOrFollower.into()),
-            // Kafka's code for a partition that was never assigned.
+            // Kafka answers with this code for a partition that was never assigned.
             Err(error) if is_refusal(error) => Err(ShareError::new(
                 ResponseError::UnknownServerError,
                 "the share group has no state for this partition; subscribe to its topic first",
@@ -117,11 +143,14 @@ async fn load(
                 Ok(())
             }
         };
-        errors.extend(result.err().map(|error| (live.id(), Err(error))));
+        if let Err(error) = result {
+            errors.push((live.id(), Err(error)));
+        }
     }
     errors
 }
 
+/// Makes a loaded state live. Without a stored snapshot, the group's offset reset decides where it starts.
 async fn install(
     broker: &dyn Broker,
     leases: &ConfirmedLeases,
@@ -133,7 +162,8 @@ async fn install(
         Some(snapshot) => snapshot,
         None => Snapshot::at(first_offset(broker, &live.log.partition, live.group.rules().offset_reset).await?),
     };
-    // The bounds of a closed partition are 0.
+
+    // The check comes after the bounds are read, because those of a closed partition are 0.
     let readable = live.log.partition.bounds().readable();
     live.log.check(broker, leases)?;
     live.load(&snapshot, readable, loaded.state_epoch, is_stored);
@@ -147,8 +177,12 @@ async fn first_offset(broker: &dyn Broker, partition: &Partition, reset: OffsetR
         OffsetReset::Earliest => bounds.log_start,
         OffsetReset::Latest => bounds.high_watermark,
         OffsetReset::ByDuration(age) => {
-            let since_ms = broker.parts().clock.now_ms().saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX));
-            partition.offset_for_time(since_ms.max(0)).await?.map_or(bounds.high_watermark, |found| found.offset)
+            let age_ms = age.as_millis().try_into().unwrap_or(i64::MAX);
+            let since_ms = broker.parts().clock.now_ms().saturating_sub(age_ms).max(0);
+            match partition.offset_for_time(since_ms).await? {
+                Some(found) => found.offset,
+                None => bounds.high_watermark,
+            }
         }
     })
 }

@@ -28,20 +28,27 @@ pub struct BrokerParts<'a> {
 
 pub trait Broker: Send + Sync + 'static {
     fn leader(&self) -> &ShareLeader;
+
     fn parts(&self) -> BrokerParts<'_>;
+
     /// A partition that this broker leads. What is read from it counts only if `check_lease` passes afterwards.
     fn partition(&self, topic: &Topic, index: i32) -> Result<Arc<Partition>, LogError>;
+
     fn check_lease(&self, topic: &Topic, index: i32, leases: &ConfirmedLeases) -> Result<(), LogError>;
+
     fn ask_coordinator<'a>(
         &'a self,
         group: &'a str,
         request: SharePeerRequest,
         leases: &'a ConfirmedLeases,
     ) -> BoxFuture<'a, Result<SharePeerResponse, ResponseError>>;
+
     /// Whether the group's dead letters may have copies of this topic's records.
     fn may_copy(&self, group: &str, source_topic: &str) -> bool;
-    /// A dead letter topic and its largest batch. Creates the topic if the settings say so.
+
+    /// Returns a dead letter topic, and the size of the largest batch that it takes. Creates the topic if the settings say so.
     fn dead_letter_target(self: Arc<Self>, name: &str) -> BoxFuture<'_, Result<(Arc<Topic>, usize), TopicRefusal>>;
+
     /// Stores dead letters with the partition's leader.
     fn append<'a>(&'a self, target: &'a Topic, index: i32, batch: Bytes) -> BoxFuture<'a, Result<(), ResponseError>>;
 }

@@ -69,8 +69,10 @@ pub(super) async fn load_states(
     if !broker.parts().catalog.image().has_format(Feature::ShareGroups) {
         return Err(ResponseError::GroupIdNotFound);
     }
+
     let count = loads.len();
-    match broker.ask_coordinator(&group, SharePeerRequest::Load { group: group.clone(), loads }, leases).await? {
+    let request = SharePeerRequest::Load { group: group.clone(), loads };
+    match broker.ask_coordinator(&group, request, leases).await? {
         SharePeerResponse::Loaded(results) if results.len() == count => Ok(results),
         _ => Err(ResponseError::CoordinatorNotAvailable),
     }
@@ -82,10 +84,8 @@ pub(super) async fn write_states(
     writes: Vec<ShareStateWrite>,
 ) -> Result<Vec<Result<(), ResponseError>>, ResponseError> {
     let count = writes.len();
-    match broker
-        .ask_coordinator(&group, SharePeerRequest::Write { group: group.clone(), writes }, &ConfirmedLeases::NONE)
-        .await?
-    {
+    let request = SharePeerRequest::Write { group: group.clone(), writes };
+    match broker.ask_coordinator(&group, request, &ConfirmedLeases::NONE).await? {
         SharePeerResponse::Written(results) if results.len() == count => Ok(results),
         _ => Err(ResponseError::CoordinatorNotAvailable),
     }

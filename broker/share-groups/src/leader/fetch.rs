@@ -1,5 +1,5 @@
-//! Acquires records for a ShareFetch, and waits for them as long as the client
-//! allows. As in Fetch, responses refer to records in files, and no read waits for a bucket.
+//! Acquires records for a ShareFetch, and waits for them as long as the client allows. As in Fetch, responses refer to
+//! records in files, and no read waits for a bucket.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -59,9 +59,11 @@ pub struct ShareFetch<'a> {
 
 impl Drop for ShareFetch<'_> {
     fn drop(&mut self) {
-        let woken_for = self.session.queue.unpark().into_iter().chain(self.woken_for);
-        let passed_on: Vec<_> = woken_for.chain(self.deferred.iter().copied()).collect();
+        // This fetch may have been the only one that was woken for these partitions, so it wakes the next one for each.
+        let woken_for = [self.session.queue.unpark(), self.woken_for];
+        let passed_on: Vec<_> = woken_for.into_iter().flatten().chain(self.deferred.iter().copied()).collect();
         self.session.queue.restore(self.deferred.drain(..).chain(self.ready.drain(..)).collect(), &self.served);
+
         for live in passed_on.into_iter().filter_map(|id| self.session.group.partition(id)) {
             live.wake_next();
         }
@@ -79,10 +81,11 @@ impl<'a> ShareFetch<'a> {
         outcomes: &'a mut Outcomes,
     ) -> Self {
         let mut state = session.state.lock();
-        // Topics, ACLs or the group's configs may have changed.
-        let is_outdated =
-            std::mem::replace(&mut state.catalog_version, access.image().version) != access.image().version;
+        // After a change of the catalog all partitions are visited: topics, ACLs or the group's configs may have changed.
+        let is_outdated = state.catalog_version != access.image().version;
+        state.catalog_version = access.image().version;
         let ready = if is_outdated { state.slots.keys().copied().collect() } else { VecDeque::new() };
+
         Self {
             broker,
             is_throttled,
@@ -116,11 +119,14 @@ impl<'a> ShareFetch<'a> {
             {
                 return;
             }
+
             let is_loading = self.visit_ready().await;
             let deadline = if is_loading { self.limits.load_deadline } else { self.limits.deadline };
-            if !self.served.is_empty() || self.has_new_errors || !self.should_attach && Instant::now() >= deadline {
+            let has_response = !self.served.is_empty() || self.has_new_errors;
+            if has_response || (!self.should_attach && Instant::now() >= deadline) {
                 return;
             }
+
             if self.should_attach || !queue.park() {
                 tokio::task::yield_now().await;
                 continue;
@@ -142,7 +148,8 @@ impl<'a> ShareFetch<'a> {
         for (id, result) in results {
             self.report(id, result);
         }
-        // The client's next request tries again.
+
+        // If partitions are left, this fetch ends soon, so that the client's next request tries again.
         if !self.session.state.lock().unattached.is_empty() {
             self.limits.deadline = self.limits.deadline.min(Instant::now() + SHARE_STATE_RETRY_PAUSE);
         }
@@ -152,19 +159,30 @@ impl<'a> ShareFetch<'a> {
     fn report(&mut self, id: PartitionId, result: Result<(), ShareError>) {
         let mut state = self.session.state.lock();
         let Some(slot) = state.slots.get_mut(&id) else { return };
-        slot.was_attached |= result.is_ok();
-        // Kafka's sessions remember the names of deleted topics.
-        let is_deleted =
-            slot.was_attached && result.as_ref().is_err_and(|error| error.code == ResponseError::UnknownTopicId);
-        let result = if is_deleted { Err(ResponseError::UnknownTopicOrPartition.into()) } else { result };
-        let had_error = std::mem::replace(&mut slot.has_error, result.is_err());
-        self.has_new_errors |= !had_error && result.is_err();
-        if had_error || result.is_err() {
-            self.outcomes.of(id).error = result.err();
+        let had_error = slot.has_error;
+        slot.has_error = result.is_err();
+
+        match result {
+            Ok(()) => {
+                slot.was_attached = true;
+                if had_error {
+                    self.outcomes.of(id).error = None;
+                }
+            }
+            Err(mut error) => {
+                // Kafka's sessions remember the names of deleted topics, and so answer with the error for a name.
+                if slot.was_attached && error.code == ResponseError::UnknownTopicId {
+                    error = ResponseError::UnknownTopicOrPartition.into();
+                }
+                if !had_error {
+                    self.has_new_errors = true;
+                }
+                self.outcomes.of(id).error = Some(error);
+            }
         }
     }
 
-    /// Has the partition attached again, which also finds its error, if it has one.
+    /// Marks the partition to be attached again. That also finds its error, if it has one.
     fn detach(&mut self, id: PartitionId) {
         let mut state = self.session.state.lock();
         if state.slots.contains_key(&id) {
@@ -172,18 +190,23 @@ impl<'a> ShareFetch<'a> {
         }
     }
 
-    /// Returns whether partitions wait for the bucket.
+    /// Acquires records from the ready partitions until the response is full. Returns whether any wait for the bucket.
     async fn visit_ready(&mut self) -> bool {
         let rules = self.session.group.refresh_rules(self.broker.as_ref());
         let mut ready = self.session.queue.take();
         ready.extend(self.deferred.drain(..).chain(self.ready.drain(..)));
         self.ready.extend(ready);
+
         if self.limits.min_bytes > 1 && Instant::now() < self.limits.deadline && !self.has_min_bytes(&rules).await {
             self.deferred.extend(self.ready.drain(..));
             return false;
         }
+
         // A partition stays in the list during its visit, in case the request is cancelled.
-        while let Some(&id) = self.ready.front().filter(|_| self.limits.max_records > 0 && self.limits.max_bytes > 0) {
+        while self.limits.max_records > 0
+            && self.limits.max_bytes > 0
+            && let Some(&id) = self.ready.front()
+        {
             if let Some(live) = self.session.attached(id)
                 && let Err(error) = self.visit(&live, &rules).await
             {
@@ -192,6 +215,7 @@ impl<'a> ShareFetch<'a> {
             }
             self.ready.pop_front();
         }
+
         let cold = std::mem::take(&mut self.cold);
         let logs = std::mem::take(&mut self.cold_logs);
         start_loads(&cold, self.limits.max_bytes, |cold, bytes| {
@@ -212,6 +236,7 @@ impl<'a> ShareFetch<'a> {
                 Supply::Nothing if live.log.check(self.broker.as_ref(), self.leases).is_ok() => continue,
                 Supply::Nothing | Supply::Closed => return true,
             };
+
             let read = live.log.partition.fetch_buffered(from, missing, true, rules.isolation, &queue.notify).await;
             let Ok((read, None)) = read else { return true };
             missing = missing.saturating_sub(read.slice.len());
@@ -227,6 +252,7 @@ impl<'a> ShareFetch<'a> {
         let queue = &self.session.queue;
         let log = &live.log;
         readable_topic(self.access, id)?;
+
         // A read brings nothing if another member was faster, or if it has only markers and aborted records.
         for attempt in 0..SHARE_READS_PER_VISIT {
             let mut offsets = match live.supply(queue, self.limits.max_records as u64, rules) {
@@ -238,6 +264,8 @@ impl<'a> ShareFetch<'a> {
                     return Ok(());
                 }
             };
+
+            // Each attempt doubles the least number of offsets to read, to get past long runs without records.
             offsets.end = offsets.end.max(offsets.start.saturating_add(1 << attempt));
             let from = offsets.start;
             let is_first = self.served.is_empty();
@@ -252,10 +280,12 @@ impl<'a> ShareFetch<'a> {
                 Err(LogError::OffsetOutOfRange { .. }) => continue,
                 read => read?,
             };
+
             let has_records = self.acquire(live, from, &list);
             if !has_records && list.next_offset > from {
                 continue;
             }
+
             if let Some(read) = list.cold {
                 self.cold.push(ColdPartition {
                     at: self.cold_logs.len(),
@@ -272,33 +302,42 @@ impl<'a> ShareFetch<'a> {
             }
             return Ok(());
         }
+
         queue.push(id);
         Ok(())
     }
 
     /// Returns whether the member got records.
     fn acquire(&mut self, live: &Arc<LivePartition>, from: i64, list: &BatchList) -> bool {
-        let batches = list.batches.iter().map(|batch| Batch {
-            base_offset: batch.first,
-            last_offset: batch.last,
-            deliverable: batch.is_for_consumers,
-        });
-        let batches: Vec<_> = batches.collect();
+        let batches: Vec<_> = list
+            .batches
+            .iter()
+            .map(|batch| Batch {
+                base_offset: batch.first,
+                last_offset: batch.last,
+                deliverable: batch.is_for_consumers,
+            })
+            .collect();
         let read = LogRead { offsets: from..list.next_offset, batches: &batches };
         let FetchLimits { mode, max_records, batch_size, .. } = self.limits;
         let request = AcquireRequest { member: self.session.holder(), mode, max_records, batch_size };
+
         let now = Instant::now().into_std();
         let acquired = live.change(|state, config| state.acquire(&request, &read, config, now)).unwrap_or_default();
-        let Some((first, last)) = acquired.first().zip(acquired.last()) else { return false };
+        let (Some(first), Some(last)) = (acquired.first(), acquired.last()) else { return false };
+
         let records = list.slice(first.first_offset, last.last_offset);
         let count: i64 = acquired.iter().map(|range| range.last_offset - range.first_offset + 1).sum();
         self.limits.max_records = max_records.saturating_sub(count.try_into().unwrap_or(i32::MAX));
         self.limits.max_bytes = self.limits.max_bytes.saturating_sub(records.len());
+
         // A session's first records come from one partition. Kafka answers when it has loaded the first, and librdkafka's
         // tests rely on that.
-        if !std::mem::replace(&mut self.session.state.lock().has_delivered, true) {
+        let had_delivered = std::mem::replace(&mut self.session.state.lock().has_delivered, true);
+        if !had_delivered {
             self.limits.max_records = 0;
         }
+
         live.log.partition.count_sent(records.len());
         self.broker.parts().metrics.count_fetched(live.log.topic.name.as_str(), records.len() as u64);
         let outcome = self.outcomes.of(live.id());

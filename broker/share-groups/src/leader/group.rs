@@ -35,6 +35,7 @@ impl GroupRules {
     fn of(broker: &dyn Broker, group: &str) -> Self {
         let image = broker.parts().catalog.image();
         let config = broker.parts().settings.of(group, &image);
+
         Self {
             delivery: DeliveryConfig {
                 lock_duration: config.record_lock_duration,
@@ -82,24 +83,32 @@ struct Agenda {
 }
 
 impl LiveGroup {
+    fn new(broker: &dyn Broker, name: &str) -> Self {
+        Self {
+            name: name.into(),
+            metrics: broker.parts().metrics.clone(),
+            loading: Default::default(),
+            notify: Notify::new(),
+            sessions: AtomicUsize::new(0),
+            partitions: Mutex::default(),
+            rules: Mutex::new(GroupRules::of(broker, name)),
+            agenda: Mutex::default(),
+        }
+    }
+
     /// Adds a session, until [`Self::leave`]. The first one starts the group's task.
     pub(super) fn join(broker: &Arc<dyn Broker>, name: &str) -> Arc<Self> {
         let mut groups = broker.leader().groups.lock();
-        let group = groups.get(name).cloned().unwrap_or_else(|| {
-            let group = Arc::new(Self {
-                name: name.into(),
-                metrics: broker.parts().metrics.clone(),
-                loading: Default::default(),
-                notify: Notify::new(),
-                sessions: AtomicUsize::new(0),
-                partitions: Mutex::default(),
-                rules: Mutex::new(GroupRules::of(broker.as_ref(), name)),
-                agenda: Mutex::default(),
-            });
-            groups.insert(group.name.clone(), group.clone());
-            tokio::spawn(essential("share group", GroupTask::new(broker.clone(), group.clone()).run()));
-            group
-        });
+        let group = match groups.get(name) {
+            Some(group) => group.clone(),
+            None => {
+                let group = Arc::new(Self::new(broker.as_ref(), name));
+                groups.insert(group.name.clone(), group.clone());
+                tokio::spawn(essential("share group", GroupTask::new(broker.clone(), group.clone()).run()));
+                group
+            }
+        };
+
         group.sessions.fetch_add(1, Ordering::AcqRel);
         group
     }
@@ -115,6 +124,8 @@ impl LiveGroup {
         if has_sessions() {
             return false;
         }
+
+        // The sessions are checked again under the lock, where none can join.
         let mut groups = broker.leader().groups.lock();
         let is_unused =
             !has_sessions() && (broker.parts().stopping.is_cancelled() || self.partitions.lock().is_empty());
@@ -162,10 +173,12 @@ impl LiveGroup {
         let mut partitions = self.partitions.lock();
         if let Some(live) = partitions.get(&id) {
             if live.log.check_open().is_ok() && !live.is_closed() {
-                return live.log.check(broker.as_ref(), leases).map(|()| live.subscribe(queue));
+                live.log.check(broker.as_ref(), leases)?;
+                return Ok(live.subscribe(queue));
             }
             live.close();
         }
+
         let live = WatchedLog::add_reader(broker, leases, topic, index, |log| LivePartition::new(self.clone(), log))?;
         partitions.insert(id, live.clone());
         Ok(live.subscribe(queue))
@@ -185,6 +198,8 @@ impl LiveGroup {
         for live in partitions.values() {
             live.close();
         }
+
+        // The partitions are dropped after the agenda's lock is released.
         let due = std::mem::take(&mut self.agenda.lock().due);
         drop(due);
     }

@@ -5,7 +5,6 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use crate::state::Snapshot;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -20,21 +19,28 @@ use crate::limits::{
     SHARE_EXPIRY_INTERVAL, SHARE_STATE_CHECK_INTERVAL, SHARE_STATE_RETRY_PAUSE, SHARE_STATE_TIMEOUT, SHARE_WRITE_BYTES,
     SHARE_WRITES_IN_FLIGHT,
 };
+use crate::state::Snapshot;
 
 /// Roughly what a partition adds to a write besides its snapshot (bytes).
 const WRITE_OVERHEAD_BYTES: usize = 100;
 
-/// The partitions of a write with their sequence numbers, and the coordinator's answer.
-type FinishedWrite = (Vec<(Arc<LivePartition>, u64)>, Result<Vec<Result<(), ResponseError>>, ResponseError>);
+struct FinishedWrite {
+    /// The partitions of the write, each with its sequence number.
+    partitions: Vec<(Arc<LivePartition>, u64)>,
+    /// The coordinator's answer: a result for each partition, or one error for all.
+    results: Result<Vec<Result<(), ResponseError>>, ResponseError>,
+}
 
 pub(super) struct GroupTask {
     broker: Arc<dyn Broker>,
     group: Arc<LiveGroup>,
     writes: FuturesUnordered<BoxFuture<'static, FinishedWrite>>,
+    /// After a failed write, no other starts before this time.
     paused_until: Option<Instant>,
     /// Since when writes fail, or when that was last logged.
     failing_since: Option<Instant>,
     next_check: Instant,
+    /// The next search for ended locks and delays does not run before this time.
     earliest_expiry: Instant,
 }
 
@@ -65,12 +71,18 @@ impl GroupTask {
         let mut stopped = pin!(stopping.cancelled());
         let mut is_stopping = false;
         let mut timer = pin!(sleep_until(self.next_check));
+
         loop {
-            while self.paused_until.is_none() && self.writes.len() < SHARE_WRITES_IN_FLIGHT && self.start_write() {}
+            while self.paused_until.is_none() && self.writes.len() < SHARE_WRITES_IN_FLIGHT {
+                if !self.start_write() {
+                    break;
+                }
+            }
             if self.writes.is_empty() && group.remove_if_unused(self.broker.as_ref()) {
                 return;
             }
-            let next = self.next_expiry().into_iter().chain(self.paused_until).fold(self.next_check, Instant::min);
+
+            let next = self.next_wakeup();
             if next != timer.deadline() {
                 timer.as_mut().reset(next);
             }
@@ -83,6 +95,17 @@ impl GroupTask {
         }
     }
 
+    fn next_wakeup(&self) -> Instant {
+        let mut next = self.next_check;
+        if let Some(expiry) = self.next_expiry() {
+            next = next.min(expiry);
+        }
+        if let Some(until) = self.paused_until {
+            next = next.min(until);
+        }
+        next
+    }
+
     fn next_expiry(&self) -> Option<Instant> {
         self.group.timeout().map(|at| at.max(self.earliest_expiry))
     }
@@ -90,11 +113,13 @@ impl GroupTask {
     fn run_timers(&mut self) {
         let now = Instant::now();
         self.paused_until.take_if(|until| *until <= now);
+
         if self.next_expiry().is_some_and(|at| at <= now) {
             self.earliest_expiry = now + SHARE_EXPIRY_INTERVAL;
             self.group.refresh_rules(self.broker.as_ref());
             self.group.expire(now);
         }
+
         if self.next_check <= now {
             self.next_check = now + SHARE_STATE_CHECK_INTERVAL;
             for partition in &self.group.partitions() {
@@ -123,16 +148,25 @@ impl GroupTask {
         if writes.is_empty() {
             return false;
         }
+
         let broker = self.broker.clone();
         let group = self.group.name.clone();
-        self.writes.push(async move { (partitions, write_states(broker.as_ref(), group, writes).await) }.boxed());
+        let write = async move {
+            let results = write_states(broker.as_ref(), group, writes).await;
+            FinishedWrite { partitions, results }
+        };
+        self.writes.push(write.boxed());
         true
     }
 
-    fn finish_write(&mut self, (partitions, results): FinishedWrite) {
+    fn finish_write(&mut self, FinishedWrite { partitions, results }: FinishedWrite) {
         let mut failure = None;
         for (at, (live, sequence)) in partitions.into_iter().enumerate() {
-            match results.as_ref().map_or_else(|error| Err(*error), |results| results[at]) {
+            let result = match &results {
+                Ok(results) => results[at],
+                Err(error) => Err(*error),
+            };
+            match result {
                 Ok(()) => live.finish_write(sequence, true),
                 Err(error) if is_refusal(error) => {
                     let group = &*self.group.name;
@@ -147,13 +181,16 @@ impl GroupTask {
                 }
             }
         }
+
         let Some(error) = failure else {
             self.failing_since = None;
             return;
         };
+
         let now = Instant::now();
         self.paused_until = Some(now + SHARE_STATE_RETRY_PAUSE);
-        if now - *self.failing_since.get_or_insert(now) >= SHARE_STATE_TIMEOUT {
+        let failing_since = *self.failing_since.get_or_insert(now);
+        if now - failing_since >= SHARE_STATE_TIMEOUT {
             self.failing_since = Some(now);
             tracing::warn!(group = &*self.group.name, %error, "delivery state not stored, retrying");
         }

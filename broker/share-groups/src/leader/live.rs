@@ -44,12 +44,17 @@ enum Phase {
 struct Loaded {
     state: SharePartition,
     state_epoch: u64,
-    /// The sequence numbers of the last change, the last change or check, the last write that began, and the last that succeeded.
+    /// The sequence number of the last change.
     changed: u64,
+    /// The sequence number of the last change or check.
     wanted: u64,
+    /// The sequence number of the last write that began.
     sent: u64,
+    /// The sequence number of the last write that succeeded.
     confirmed: u64,
+    /// Each waiter is told when its sequence number is confirmed.
     waiters: Vec<(u64, oneshot::Sender<()>)>,
+    /// The task that is writing dead letters, if there is one.
     dead_letters: Option<AbortOnDropHandle<()>>,
 }
 
@@ -103,9 +108,16 @@ impl Inner {
     }
 
     fn add_waiter(&mut self, queue: &Arc<ReadyQueue>) {
-        if let Some(subscriber) = self.position(queue).map(|at| self.subscribers.remove(at)) {
+        if let Some(at) = self.position(queue) {
+            let subscriber = self.subscribers.remove(at);
             self.subscribers.push(Subscriber { is_waiting: true, ..subscriber });
         }
+    }
+
+    /// Whether the group's task has a state or dead letters to write.
+    fn has_work(&self) -> bool {
+        let Phase::Loaded(loaded) = &self.phase else { return false };
+        loaded.wanted > loaded.sent || loaded.has_new_dead_letters()
     }
 
     fn is_unused(&self) -> bool {
@@ -128,12 +140,14 @@ impl Loaded {
     }
 
     fn confirmation(&mut self) -> Confirmation {
-        Confirmation((self.wanted > self.confirmed).then(|| {
-            let (sender, receiver) = oneshot::channel();
-            self.waiters.retain(|(_, waiter)| !waiter.is_closed());
-            self.waiters.push((self.wanted, sender));
-            receiver
-        }))
+        if self.wanted <= self.confirmed {
+            return Confirmation(None);
+        }
+
+        let (sender, receiver) = oneshot::channel();
+        self.waiters.retain(|(_, waiter)| !waiter.is_closed());
+        self.waiters.push((self.wanted, sender));
+        Confirmation(Some(receiver))
     }
 
     fn has_new_dead_letters(&self) -> bool {
@@ -167,7 +181,8 @@ impl LivePartition {
     /// Sets the loaded state. `is_stored` is false for the first state of a partition, which the coordinator does not have yet.
     pub(super) fn load(self: &Arc<Self>, snapshot: &Snapshot, log: Range<Offset>, state_epoch: u64, is_stored: bool) {
         let state = SharePartition::new(snapshot, log, Instant::now().into_std());
-        let changed = u64::from(!is_stored);
+        // A state that is not stored counts as the first change.
+        let changed = if is_stored { 0 } else { 1 };
         let mut loaded = Loaded {
             state,
             state_epoch,
@@ -178,6 +193,7 @@ impl LivePartition {
             waiters: Vec::new(),
             dead_letters: None,
         };
+
         let rules = self.group.rules();
         let mut inner = self.inner.lock();
         if matches!(inner.phase, Phase::NotLoaded) {
@@ -217,9 +233,11 @@ impl LivePartition {
         let rules = self.group.rules();
         let mut inner = self.inner.lock();
         let Phase::Loaded(loaded) = &mut inner.phase else { return None };
+
         let result = change(&mut loaded.state, &rules.delivery);
         self.count(&mut loaded.state, &rules.delivery);
         loaded.note_change();
+
         if let Some(timeout) = loaded.state.next_timeout(&rules.delivery) {
             self.group.note_timeout(timeout.into());
         }
@@ -232,26 +250,22 @@ impl LivePartition {
     pub(super) fn supply(self: &Arc<Self>, queue: &Arc<ReadyQueue>, max_records: u64, rules: &GroupRules) -> Supply {
         let mut inner = self.inner.lock();
         let Phase::Loaded(loaded) = &mut inner.phase else { return Supply::Closed };
+
         // The bounds are read under the lock, so that records which arrive later find the waiter.
         let bounds = self.log.partition.bounds();
         loaded.state.advance_log_start(bounds.log_start);
         loaded.note_change();
-        let state = &loaded.state;
-        let config = &rules.delivery;
-        let wanted = state.acquirable(bounds.visible_end(rules.isolation), config).min(max_records);
-        let offsets = state.next_offset(config).filter(|_| wanted > 0).map(|from| {
-            // Released records may be far apart.
-            let mut len = wanted as Offset;
-            while state.acquirable(from.saturating_add(len), config) < wanted {
-                len = len.saturating_mul(2);
+
+        let readable_end = bounds.visible_end(rules.isolation);
+        let supply = match offsets_to_read(&loaded.state, readable_end, max_records, &rules.delivery) {
+            Some(offsets) => Supply::Records(offsets),
+            None => {
+                inner.add_waiter(queue);
+                Supply::Nothing
             }
-            from..from.saturating_add(len)
-        });
-        if offsets.is_none() {
-            inner.add_waiter(queue);
-        }
+        };
         self.schedule_if_due(&mut inner);
-        offsets.map_or(Supply::Nothing, Supply::Records)
+        supply
     }
 
     /// Makes the next change wake a session, although there are records for it already.
@@ -267,15 +281,18 @@ impl LivePartition {
 
     fn wake_first(&self, inner: &mut Inner, rules: &GroupRules) {
         let Phase::Loaded(loaded) = &inner.phase else { return };
-        let end = || self.log.partition.bounds().visible_end(rules.isolation);
-        if !inner.subscribers.iter().any(|subscriber| subscriber.is_waiting)
-            || loaded.state.acquirable(end(), &rules.delivery) == 0
-        {
+        if !inner.subscribers.iter().any(|subscriber| subscriber.is_waiting) {
             return;
         }
+        let readable_end = self.log.partition.bounds().visible_end(rules.isolation);
+        if loaded.state.acquirable(readable_end, &rules.delivery) == 0 {
+            return;
+        }
+
         for subscriber in inner.subscribers.iter_mut().filter(|subscriber| subscriber.is_waiting) {
             subscriber.is_waiting = false;
-            if subscriber.queue.push(self.id()) {
+            let has_woken_fetch = subscriber.queue.push(self.id());
+            if has_woken_fetch {
                 return;
             }
         }
@@ -291,9 +308,11 @@ impl LivePartition {
     /// Drops the state. Acknowledgements that wait are not confirmed.
     pub(super) fn close(self: &Arc<Self>) {
         let mut inner = self.inner.lock();
-        if matches!(std::mem::replace(&mut inner.phase, Phase::Closed), Phase::Closed) {
+        if matches!(inner.phase, Phase::Closed) {
             return;
         }
+
+        inner.phase = Phase::Closed;
         self.schedule_if_due(&mut inner);
         drop(inner);
         self.wake_all();
@@ -309,8 +328,7 @@ impl LivePartition {
     }
 
     fn schedule_if_due(self: &Arc<Self>, inner: &mut Inner) {
-        let has_work = |loaded: &Loaded| loaded.wanted > loaded.sent || loaded.has_new_dead_letters();
-        if !inner.is_due && (matches!(&inner.phase, Phase::Loaded(loaded) if has_work(loaded)) || inner.is_unused()) {
+        if !inner.is_due && (inner.has_work() || inner.is_unused()) {
             inner.is_due = true;
             self.group.schedule(self.clone());
         }
@@ -321,27 +339,31 @@ impl LivePartition {
         let mut inner = self.inner.lock();
         inner.is_due = false;
         let Phase::Loaded(loaded) = &mut inner.phase else { return None };
+
         if loaded.has_new_dead_letters() {
-            loaded.dead_letters = Some(AbortOnDropHandle::new(tokio::spawn(essential(
-                "dead letters",
-                self.clone().archive(broker.clone()),
-            ))));
+            let task = tokio::spawn(essential("dead letters", self.clone().archive(broker.clone())));
+            loaded.dead_letters = Some(AbortOnDropHandle::new(task));
         }
-        (loaded.wanted > loaded.sent).then(|| {
-            loaded.sent = loaded.wanted;
-            ShareStateWrite {
-                topic: self.id().topic,
-                partition: self.id().index,
-                state_epoch: loaded.state_epoch,
-                sequence: loaded.sent,
-                snapshot: (loaded.changed > loaded.confirmed).then(|| loaded.state.snapshot()),
-            }
+        if loaded.wanted <= loaded.sent {
+            return None;
+        }
+
+        loaded.sent = loaded.wanted;
+        // Without a change, the write only checks the state epoch.
+        let snapshot = if loaded.changed > loaded.confirmed { Some(loaded.state.snapshot()) } else { None };
+        Some(ShareStateWrite {
+            topic: self.id().topic,
+            partition: self.id().index,
+            state_epoch: loaded.state_epoch,
+            sequence: loaded.sent,
+            snapshot,
         })
     }
 
     pub(super) fn finish_write(self: &Arc<Self>, sequence: u64, is_stored: bool) {
         let mut inner = self.inner.lock();
         let Phase::Loaded(loaded) = &mut inner.phase else { return };
+
         if is_stored {
             loaded.confirmed = loaded.confirmed.max(sequence);
             loaded.sent = loaded.sent.max(sequence);
@@ -350,8 +372,10 @@ impl LivePartition {
             }
             loaded.waiters.shrink_to_fit();
         } else if sequence == loaded.sent {
+            // The latest write has failed, so the state has to be sent again.
             loaded.sent = loaded.confirmed;
         }
+
         self.schedule_if_due(&mut inner);
     }
 
@@ -361,6 +385,7 @@ impl LivePartition {
         self.inspect(|state| due.extend(state.dead_letters()));
         let unwritten =
             super::dead_letters::write(&broker, &self.group.name, &self.log.topic, &self.log.partition, &due).await;
+
         self.group.refresh_rules(broker.as_ref());
         self.change(|state, _| {
             for range in unwritten {
@@ -370,10 +395,32 @@ impl LivePartition {
                 state.archive(range.offsets);
             }
         });
+
         let mut inner = self.inner.lock();
         if let Phase::Loaded(loaded) = &mut inner.phase {
             loaded.dead_letters = None;
             self.schedule_if_due(&mut inner);
         }
     }
+}
+
+/// Returns offsets that contain up to `max_records` acquirable records, or `None` if there are no such records.
+fn offsets_to_read(
+    state: &SharePartition,
+    readable_end: Offset,
+    max_records: u64,
+    config: &DeliveryConfig,
+) -> Option<Range<Offset>> {
+    let wanted = state.acquirable(readable_end, config).min(max_records);
+    if wanted == 0 {
+        return None;
+    }
+    let from = state.next_offset(config)?;
+
+    // Released records may be far apart, so the range is doubled until it has enough.
+    let mut len = wanted as Offset;
+    while state.acquirable(from.saturating_add(len), config) < wanted {
+        len = len.saturating_mul(2);
+    }
+    Some(from..from.saturating_add(len))
 }

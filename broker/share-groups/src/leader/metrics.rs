@@ -35,6 +35,7 @@ impl LivePartition {
         let counts =
             ShareCounts { accepted, rejected, redelivered, exhausted, lock_timeouts, discarded, dead_letters: 0 };
         self.group.metrics.count_share(group, topic, counts);
+
         if discarded > 0 && may_warn(group, format!("discarded from {topic}")) {
             let reason = if config.dead_letters {
                 "the topic is the group's own dead letter topic, or retention has not waited for the letters"

@@ -1,6 +1,7 @@
 //! The partitions of a session that may have records. A fetch visits only these, so idle partitions cost it nothing.
 //!
-//! A partition with records wakes one parked fetch. That one wakes the next if it leaves any, or ends without a visit.
+//! A partition with records wakes one parked fetch. That fetch wakes the next one if it leaves records behind, or if it
+//! ends without visiting the partition.
 
 use std::sync::Arc;
 

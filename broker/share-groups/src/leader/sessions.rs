@@ -38,10 +38,16 @@ impl SessionKey {
         let invalid = |field, limit, unit| {
             ShareError::new(ResponseError::InvalidRequest, format!("the {field} must have 1 to {limit} {unit}"))
         };
-        let group = group.filter(|group| (1..=MAX_NAME_BYTES).contains(&group.len()));
-        let group = group.ok_or_else(|| invalid("group id", MAX_NAME_BYTES, "bytes"))?;
-        let member = member.filter(|member| (1..=MAX_SHARE_MEMBER_ID_CHARS).contains(&member.chars().count()));
-        let member = member.ok_or_else(|| invalid("member id", MAX_SHARE_MEMBER_ID_CHARS, "characters"))?;
+        let group = group.unwrap_or_default();
+        if !(1..=MAX_NAME_BYTES).contains(&group.len()) {
+            return Err(invalid("group id", MAX_NAME_BYTES, "bytes"));
+        }
+        let member = member.unwrap_or_default();
+        if !(1..=MAX_SHARE_MEMBER_ID_CHARS).contains(&member.chars().count()) {
+            return Err(invalid("member id", MAX_SHARE_MEMBER_ID_CHARS, "characters"));
+        }
+
+        // The length keeps the text unambiguous, because a member id may contain spaces.
         let holder = format!("{} {member} {}", member.len(), principal.as_str());
         Ok(Self { group: group.into(), holder: holder.into(), principal: principal.shared() })
     }
@@ -63,6 +69,7 @@ impl SessionTable {
         Some(session)
     }
 
+    /// Adds and removes partitions of a session. Returns those that are new in it.
     fn update(&mut self, session: &ShareSession, change: &SessionChange) -> Result<Vec<PartitionId>, ShareError> {
         let mut state = session.state.lock();
         let added: IndexSet<_> = change.added.iter().copied().filter(|id| !state.slots.contains_key(id)).collect();
@@ -72,15 +79,17 @@ impl SessionTable {
                 format!("the broker's share sessions would have more than {SHARE_SESSION_PARTITIONS} partitions");
             return Err(ShareError::new(ResponseError::ShareSessionLimitReached, message));
         }
+
         state.slots.extend(added.iter().map(|id| (*id, Slot::default())));
         state.unattached.extend(&added);
         for id in &change.forgotten {
             state.slots.remove(id);
             state.unattached.swap_remove(id);
         }
+
         let count = state.slots.len() as u64;
-        if let Some([_, partitions]) = &mut state.holdings {
-            partitions.set(count);
+        if let Some(holdings) = &mut state.holdings {
+            holdings.partitions.set(count);
         }
         Ok(added.into_iter().filter(|id| state.slots.contains_key(id)).collect())
     }
@@ -104,14 +113,19 @@ pub struct ShareSession {
 #[derive(Default)]
 pub(super) struct SessionState {
     next_epoch: i32,
-    /// What counts the session itself, and its partitions, against the limits.
-    holdings: Option<[Holding; 2]>,
+    holdings: Option<SessionHoldings>,
     pub(super) has_delivered: bool,
     /// The version of the catalog with which all partitions were last visited.
     pub(super) catalog_version: u64,
     pub(super) slots: HashMap<PartitionId, Slot>,
     /// Partitions that are new or have had an error. They deliver once their state is loaded or checked.
     pub(super) unattached: IndexSet<PartitionId>,
+}
+
+/// Counts a session and its partitions against the broker's limits, until it is dropped.
+struct SessionHoldings {
+    _session: Holding,
+    partitions: Holding,
 }
 
 #[derive(Default)]
@@ -140,7 +154,10 @@ impl ShareSession {
 
     pub(super) fn attached(&self, id: PartitionId) -> Option<Arc<LivePartition>> {
         let state = self.state.lock();
-        let subscription = state.slots.get(&id)?.subscription.as_ref().filter(|_| !state.unattached.contains(&id))?;
+        if state.unattached.contains(&id) {
+            return None;
+        }
+        let subscription = state.slots.get(&id)?.subscription.as_ref()?;
         Some(subscription.live.clone())
     }
 
@@ -149,6 +166,7 @@ impl ShareSession {
         if broker.parts().stopping.is_cancelled() {
             return;
         }
+
         self.group.refresh_rules(broker);
         let now = Instant::now().into_std();
         for live in self.group.partitions() {
@@ -180,7 +198,11 @@ impl ShareLeader {
             let message = format!("the broker has {limit} share sessions; raise share_groups.max_sessions");
             return Err(ShareError::new(ResponseError::ShareSessionLimitReached, message));
         }
-        let holdings = Some([table.held_sessions.take(principal, 1), table.held_partitions.take(principal, 0)]);
+
+        let holdings = Some(SessionHoldings {
+            _session: table.held_sessions.take(principal, 1),
+            partitions: table.held_partitions.take(principal, 0),
+        });
         let session = Arc::new(ShareSession {
             group: LiveGroup::join(broker, &key.group),
             key: key.clone(),
@@ -188,6 +210,7 @@ impl ShareLeader {
             queue: Arc::default(),
             state: Mutex::new(SessionState { next_epoch: 1, holdings, ..SessionState::default() }),
         });
+
         let added = table.update(&session, change)?;
         table.sessions.insert(key, session.clone());
         Ok((session, added))
@@ -201,8 +224,14 @@ impl ShareLeader {
 
     /// Ends the sessions of a connection that has ended.
     pub fn close_sessions(&self, broker: &dyn Broker, connection: ConnectionId) {
-        let is_ended = |session: &&Arc<ShareSession>| session.connection == connection;
-        let ended: Vec<_> = self.sessions.lock().sessions.values().filter(is_ended).cloned().collect();
+        let ended: Vec<_> = self
+            .sessions
+            .lock()
+            .sessions
+            .values()
+            .filter(|session| session.connection == connection)
+            .cloned()
+            .collect();
         for session in &ended {
             session.close(broker);
         }
@@ -223,6 +252,7 @@ impl ShareLeader {
         if session.state.lock().next_epoch != epoch {
             return Err(ResponseError::InvalidShareSessionEpoch.into());
         }
+
         let added = table.update(&session, change)?;
         session.state.lock().next_epoch = epoch.checked_add(1).unwrap_or(1);
         Ok((session, added))

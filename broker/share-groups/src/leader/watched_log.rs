@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use lockgate_catalog::Topic;
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::tasks::essential;
-use lockgate_log::store::DurableEnd;
+use lockgate_log::store::{DurableEnd, Offset};
 use lockgate_log::{LogError, Partition};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -38,15 +38,18 @@ impl WatchedLog {
         let leader_epoch = partition.leader_epoch();
         let new = Self { topic: topic.clone(), partition, leader_epoch, readers: Mutex::default() };
         new.check(broker.as_ref(), leases)?;
+
         let mut logs = broker.leader().logs.lock();
-        let is_same =
-            |log: &&Arc<Self>| Arc::ptr_eq(&log.partition, &new.partition) && log.leader_epoch == leader_epoch;
-        let log = logs.get(&new.partition.id()).filter(is_same).cloned().unwrap_or_else(|| {
-            let log = Arc::new(new);
-            logs.insert(log.partition.id(), log.clone());
-            tokio::spawn(essential("share partition", log.clone().run(broker.clone(), changes)));
-            log
-        });
+        let log = match logs.get(&new.partition.id()) {
+            Some(log) if Arc::ptr_eq(&log.partition, &new.partition) && log.leader_epoch == leader_epoch => log.clone(),
+            _ => {
+                let log = Arc::new(new);
+                logs.insert(log.partition.id(), log.clone());
+                tokio::spawn(essential("share partition", log.clone().run(broker.clone(), changes)));
+                log
+            }
+        };
+
         let live = create(log.clone());
         log.readers.lock().push(Arc::downgrade(&live));
         Ok(live)
@@ -59,6 +62,7 @@ impl WatchedLog {
     }
 
     pub(super) fn check_open(&self) -> Result<(), LogError> {
+        // An epoch of -1 matches any, so this only fails if the partition is not open.
         self.partition.check_epoch(-1)?;
         if self.partition.leader_epoch() == self.leader_epoch { Ok(()) } else { Err(LogError::NotLeader) }
     }
@@ -67,6 +71,7 @@ impl WatchedLog {
         let mut checks = interval_at(Instant::now() + SHARE_LOG_CHECK_INTERVAL, SHARE_LOG_CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut log_start = self.partition.bounds().log_start;
+
         while self.check_open().is_ok() {
             tokio::select! {
                 changed = changes.changed() => {
@@ -79,19 +84,29 @@ impl WatchedLog {
                     if self.unregister_if(broker.as_ref(), |readers| readers.is_empty()) {
                         return;
                     }
-                    // The states are kept: if the lease is renewed, members still hold their records.
-                    if self.check(broker.as_ref(), &ConfirmedLeases::NONE).is_err() {
-                        self.for_each_reader(|live| live.wake_all());
-                    }
-                    let now = self.partition.bounds().log_start;
-                    if std::mem::replace(&mut log_start, now) != now {
-                        self.for_each_reader(|live| _ = live.change(|state, _| state.advance_log_start(now)));
-                    }
+                    self.check_lease_and_log_start(broker.as_ref(), &mut log_start);
                 }
             }
         }
+
         self.unregister_if(broker.as_ref(), |_| true);
         self.for_each_reader(|live| live.close());
+    }
+
+    /// Tells the readers if the lease is lost, or if the log start has moved away from `known_start`.
+    fn check_lease_and_log_start(&self, broker: &dyn Broker, known_start: &mut Offset) {
+        // The states are kept: if the lease is renewed, members still hold their records.
+        if self.check(broker, &ConfirmedLeases::NONE).is_err() {
+            self.for_each_reader(|live| live.wake_all());
+        }
+
+        let log_start = self.partition.bounds().log_start;
+        if log_start != *known_start {
+            *known_start = log_start;
+            self.for_each_reader(|live| {
+                live.change(|state, _| state.advance_log_start(log_start));
+            });
+        }
     }
 
     /// Removes the log from the table of logs if `applies` holds for its readers, and returns whether it holds.
@@ -101,6 +116,7 @@ impl WatchedLog {
         let mut logs = broker.leader().logs.lock();
         let mut readers = self.readers.lock();
         readers.retain(|live| live.strong_count() > 0);
+
         let applies = applies(&readers);
         if applies && logs.get(&id).is_some_and(|log| Arc::ptr_eq(log, self)) {
             logs.remove(&id);

@@ -82,6 +82,7 @@ impl SharePartition {
         if !config.renewal && changes.iter().any(|(_, kind)| *kind == AcknowledgeType::Renew) {
             return Err(AcknowledgeError::RenewalDisabled);
         }
+
         self.window.change(&changes, |span, kind| match kind {
             AcknowledgeType::Gap => span.delivery = Delivery::FINISHED,
             AcknowledgeType::Accept => {
@@ -100,6 +101,8 @@ impl SharePartition {
                 }
             }
         });
+
+        // Locks are not stored, so a renewal does not change the snapshot.
         self.is_changed |= changes.iter().any(|(_, kind)| *kind != AcknowledgeType::Renew);
         Ok(())
     }
@@ -113,6 +116,7 @@ impl SharePartition {
         if last >= self.window.end() {
             return Err(AcknowledgeError::NotDelivered(last));
         }
+
         let mut spans = self.window.spans_from(first).iter().take_while(|span| span.offsets.start <= last);
         match spans.find(|span| !span.delivery.is_held_by(member)) {
             Some(span) => Err(AcknowledgeError::NotHeld(span.offsets.start.max(first))),
@@ -138,11 +142,13 @@ fn check_form(acknowledgements: &[Acknowledgement<'_>]) -> Result<(), Acknowledg
     Ok(())
 }
 
-/// The neighboring offsets with the same type, of an acknowledgement that has been checked.
+/// Splits an acknowledgement that has been checked into runs of neighboring offsets with the same type.
 fn runs(acknowledgement: &Acknowledgement<'_>) -> impl Iterator<Item = (Range<i64>, AcknowledgeType)> {
     let Acknowledgement { first_offset: mut start, last_offset, types } = *acknowledgement;
     types.chunk_by(|a, b| a == b).filter_map(move |run| {
         let end = if types.len() == 1 { last_offset + 1 } else { start + run.len() as i64 };
-        Some((std::mem::replace(&mut start, end)..end, AcknowledgeType::from_id(run[0])?))
+        let offsets = start..end;
+        start = end;
+        Some((offsets, AcknowledgeType::from_id(run[0])?))
     })
 }

@@ -54,9 +54,11 @@ pub struct AcquiredRange {
 impl SharePartition {
     /// The offset from which to read the log, or `None` while the limit of locks is reached. It may be beyond the log's end.
     pub fn next_offset(&self, config: &DeliveryConfig) -> Option<i64> {
-        let available = self.window.spans().iter().find(|span| span.delivery.state == State::Available);
+        if let Some(available) = self.window.spans().iter().find(|span| span.delivery.state == State::Available) {
+            return Some(available.offsets.start);
+        }
         let end = self.window.end();
-        available.map(|span| span.offsets.start).or((end < lock_limit(self.window.start(), config)).then_some(end))
+        if end < lock_limit(self.window.start(), config) { Some(end) } else { None }
     }
 
     /// How many offsets below `readable_end` could be acquired, without those that only complete a batch.
@@ -95,8 +97,11 @@ impl SharePartition {
                 }
                 Step::Deliver { earlier, first } => {
                     let count = earlier.saturating_add(1);
-                    self.counters.get_or_insert_default().redelivered +=
-                        if earlier > 0 { len(&offsets) as u64 } else { 0 };
+                    let counters = self.counters.get_or_insert_default();
+                    if earlier > 0 {
+                        counters.redelivered += len(&offsets) as u64;
+                    }
+
                     let first_offset = offsets.start;
                     let last_offset = offsets.end - 1;
                     acquired.push(AcquiredRange { first_offset, last_offset, delivery_count: count });
@@ -112,6 +117,7 @@ impl SharePartition {
             };
             changes.push((offsets, delivery));
         }
+
         self.window.change(&changes, |span, delivery| span.delivery = delivery.clone());
         acquired
     }
@@ -122,20 +128,27 @@ fn lock_limit(start_offset: i64, config: &DeliveryConfig) -> i64 {
     start_offset.saturating_add(config.max_record_locks.into())
 }
 
-/// How many records a delivery may have that follows repeated failures; `None` before. As in Kafka, from half the delivery
-/// limit on each delivery has half the size of the one before, and the last has one record.
+/// Limits the size of a delivery after repeated failures. Returns `None` if the records have not failed often enough.
+///
+/// As in Kafka, from half the delivery limit on, each delivery is half as large as the one before. The last has one record.
 fn piece_size(delivery: &Delivery, config: &DeliveryConfig) -> Option<i64> {
     let count = i32::from(delivery.count);
     let limit = i32::from(config.delivery_limit);
     let threshold = ((limit + 1) / 2).max(2);
-    let first = delivery.first.as_ref().filter(|_| count >= threshold)?;
+    if count < threshold {
+        return None;
+    }
+
+    let first = delivery.first.as_ref()?;
     let halved = len(&first.offsets).checked_shr((count - threshold + 1) as u32).unwrap_or(0);
     Some(if count + 1 >= limit { 1 } else { halved.max(1) })
 }
 
 #[derive(PartialEq, Eq)]
 enum Step {
+    /// Finishes offsets that have nothing to deliver.
     Skip,
+    /// Delivers records that have had `earlier` deliveries before.
     Deliver { earlier: i16, first: Option<FirstDelivery> },
 }
 
@@ -146,16 +159,19 @@ struct Selection<'a> {
     /// The start offset after the steps so far.
     start: i64,
     steps: Vec<(Range<i64>, Step)>,
+    /// The number of records that the steps so far deliver.
     taken: i64,
     /// The size limit, if this is a delivery after repeated failures.
     piece: Option<i64>,
 }
 
 impl Selection<'_> {
+    /// Walks through the batches of a read and the gaps between them. Breaks when nothing more can be taken.
     fn select(&mut self, window: &Window, read: &LogRead<'_>) -> ControlFlow<()> {
         if read.offsets.start > window.end() {
             return ControlFlow::Break(());
         }
+
         let mut next = read.offsets.start;
         for batch in read.batches {
             let offsets = batch.base_offset.max(next)..batch.last_offset.saturating_add(1).min(read.offsets.end);
@@ -174,6 +190,7 @@ impl Selection<'_> {
         if offsets.is_empty() {
             return ControlFlow::Continue(());
         }
+
         let taken_before = self.taken;
         let new = Span { offsets: window.end()..i64::MAX, delivery: Delivery::NEW };
         let spans = window.spans_from(offsets.start).iter().chain([&new]);
@@ -216,18 +233,7 @@ impl Selection<'_> {
             }
         }
 
-        let overshoot = |room: i64, is_begun: bool| match self.request.mode {
-            AcquireMode::BatchOptimized if room > 0 || is_begun => room + MAX_BATCH_OVERSHOOT,
-            _ => room,
-        };
-        let mut room = overshoot(i64::from(self.request.max_records) - self.taken, in_batch);
-        if is_new {
-            room = room.min(overshoot(lock_limit(self.start, self.config) - part.start, false));
-        }
-        if let Some(piece) = self.piece {
-            room = room.min(piece - self.taken);
-        }
-        let count = room.min(len(&part));
+        let count = self.room_at(part.start, is_new, in_batch).min(len(&part));
         if count > 0 {
             self.taken += count;
             self.push(part.start..part.start + count, step);
@@ -235,6 +241,28 @@ impl Selection<'_> {
         if count == len(&part) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
 
+    /// How many more records the limits allow from `offset` on. `is_new` says that they were never delivered.
+    fn room_at(&self, offset: i64, is_new: bool, in_batch: bool) -> i64 {
+        let mut room = self.with_overshoot(i64::from(self.request.max_records) - self.taken, in_batch);
+        if is_new {
+            let free_locks = lock_limit(self.start, self.config) - offset;
+            room = room.min(self.with_overshoot(free_locks, false));
+        }
+        if let Some(piece) = self.piece {
+            room = room.min(piece - self.taken);
+        }
+        room
+    }
+
+    /// With `BatchOptimized`, a limit may be exceeded to finish a batch that is begun, or for which any room is left.
+    fn with_overshoot(&self, room: i64, is_begun: bool) -> i64 {
+        match self.request.mode {
+            AcquireMode::BatchOptimized if room > 0 || is_begun => room + MAX_BATCH_OVERSHOOT,
+            _ => room,
+        }
+    }
+
+    /// Adds a step, or extends the last one if it is the same and directly before.
     fn push(&mut self, offsets: Range<i64>, step: Step) {
         let is_sized =
             self.request.mode == AcquireMode::BatchOptimized && matches!(step, Step::Deliver { earlier: 0, .. });

@@ -72,22 +72,14 @@ impl SharePartition {
     /// States of offsets beyond the log's end are dropped, because other records will get these offsets. A start offset beyond
     /// it is kept, as in Kafka: delivery begins when the log reaches it.
     pub fn new(snapshot: &Snapshot, log: Range<i64>, now: Instant) -> Self {
-        let spans = snapshot.ranges().iter().take_while(|range| range.offsets.start < log.end).map(|range| {
-            let offsets = range.offsets.start..range.offsets.end.min(log.end);
-            let count = range.delivery_count;
-            let first = Some(FirstDelivery { offsets: offsets.clone(), at: now });
-            let delivery = match range.state {
-                StoredState::Finished => Delivery::FINISHED,
-                StoredState::Available if count == 0 => Delivery::NEW,
-                StoredState::Available => Delivery { state: State::Available, count, first },
-                StoredState::AwaitingDeadLetter(cause) => {
-                    Delivery { state: State::AwaitingDeadLetter(cause), count, first }
-                }
-            };
-            Span { offsets, delivery }
-        });
+        let spans = snapshot
+            .ranges()
+            .iter()
+            .take_while(|range| range.offsets.start < log.end)
+            .map(|range| restore_span(range, log.end, now));
         let is_cut = snapshot.ranges().last().is_some_and(|range| range.offsets.end > log.end);
         let window = Window::new(snapshot.start_offset(), spans);
+
         let mut partition = Self { window, is_changed: is_cut, counters: None };
         partition.advance_log_start(log.start);
         partition
@@ -121,6 +113,7 @@ impl SharePartition {
         if log_start <= self.window.start() {
             return;
         }
+
         self.window.extend_to(log_start);
         self.window.change(&[(i64::MIN..log_start, ())], |span, ()| {
             if matches!(span.delivery.state, State::AwaitingDeadLetter(_)) {
@@ -142,23 +135,28 @@ impl SharePartition {
 
     /// Releases the records whose locks have timed out, and makes those available whose delays have ended.
     pub fn expire(&mut self, config: &DeliveryConfig, now: Instant) {
-        let timed_out = |delivery: &Delivery| matches!(delivery.state, State::Acquired { until, .. } if until <= now);
-        let expired = self.release_if(config, now, timed_out);
+        let expired = self.release_if(config, now, |delivery| delivery.has_timed_out(now));
         self.counters.get_or_insert_default().lock_timeouts += expired;
+
         let due = self.offsets_where(|delivery| delay_end(delivery, config).is_some_and(|end| end <= now));
         if !due.is_empty() {
             self.window.change(&due, |span, ()| span.delivery.state = State::Available);
         }
     }
 
-    /// Releases the records of a member whose session has ended, and returns their number. The delivery counts.
+    /// Releases the records of a member whose session has ended, and returns their number. This counts as a failed delivery.
     pub fn release_member(&mut self, member: &str, config: &DeliveryConfig, now: Instant) -> u64 {
         self.release_if(config, now, |delivery| delivery.is_held_by(member))
     }
 
+    /// Returns the offsets of the matching spans, as changes for [`Window::change`] that need no value.
     fn offsets_where(&self, applies: impl Fn(&Delivery) -> bool) -> Vec<(Range<i64>, ())> {
-        let spans = self.window.spans().iter().filter(|span| applies(&span.delivery));
-        spans.map(|span| (span.offsets.clone(), ())).collect()
+        self.window
+            .spans()
+            .iter()
+            .filter(|span| applies(&span.delivery))
+            .map(|span| (span.offsets.clone(), ()))
+            .collect()
     }
 
     fn release_if(&mut self, config: &DeliveryConfig, now: Instant, applies: impl Fn(&Delivery) -> bool) -> u64 {
@@ -217,8 +215,10 @@ impl SharePartition {
                 State::AwaitingDeadLetter(_) => gauges.awaiting_dead_letter += len(offsets) as u64,
                 State::Available | State::Finished => {}
             }
-            if let Some(first) = &delivery.first {
-                gauges.oldest_open = Some(gauges.oldest_open.map_or(first.at, |oldest| oldest.min(first.at)));
+            if let Some(first) = &delivery.first
+                && gauges.oldest_open.is_none_or(|oldest| first.at < oldest)
+            {
+                gauges.oldest_open = Some(first.at);
             }
         }
         gauges
@@ -227,6 +227,21 @@ impl SharePartition {
     pub fn take_counters(&mut self) -> Counters {
         self.counters.take().map(|counters| *counters).unwrap_or_default()
     }
+}
+
+/// Turns a stored range into a span that ends at `log_end` at the latest.
+fn restore_span(range: &StoredRange, log_end: i64, now: Instant) -> Span {
+    let offsets = range.offsets.start..range.offsets.end.min(log_end);
+    let count = range.delivery_count;
+    let first = Some(FirstDelivery { offsets: offsets.clone(), at: now });
+
+    let delivery = match range.state {
+        StoredState::Finished => Delivery::FINISHED,
+        StoredState::Available if count == 0 => Delivery::NEW,
+        StoredState::Available => Delivery { state: State::Available, count, first },
+        StoredState::AwaitingDeadLetter(cause) => Delivery { state: State::AwaitingDeadLetter(cause), count, first },
+    };
+    Span { offsets, delivery }
 }
 
 fn delay_end(delivery: &Delivery, config: &DeliveryConfig) -> Option<Instant> {

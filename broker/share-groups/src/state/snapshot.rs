@@ -91,12 +91,13 @@ impl Snapshot {
         let mut ranges: Vec<StoredRange> = Vec::new();
         for range in all {
             match ranges.last_mut() {
-                Some(last) if (last.state, last.delivery_count) == (range.state, range.delivery_count) => {
+                Some(last) if last.state == range.state && last.delivery_count == range.delivery_count => {
                     last.offsets.end = range.offsets.end;
                 }
                 _ => ranges.push(range),
             }
         }
+
         ranges.pop_if(|last| last.state == StoredState::Available && last.delivery_count == 0);
         Self { start_offset, ranges: ranges.into() }
     }
@@ -150,19 +151,24 @@ impl Snapshot {
         if version != VERSION {
             return Err(SnapshotError::Version(version));
         }
+
         let start_offset = bytes.try_get_i64()?;
         let count = bytes.try_get_u32()? as usize;
         if count > bytes.remaining() / RANGE_LEN {
             return Err(SnapshotError::Truncated);
         }
+
         let mut ranges = Vec::with_capacity(count);
         let mut start = start_offset;
         for _ in 0..count {
             let len = bytes.try_get_i64()?;
             let state = bytes.try_get_u8()?;
             let delivery_count = bytes.try_get_i16()?;
-            let end = start.checked_add(len).filter(|_| start >= 0 && len > 0 && delivery_count >= 0);
-            let end = end.ok_or(SnapshotError::Range(start))?;
+            if start < 0 || len <= 0 || delivery_count < 0 {
+                return Err(SnapshotError::Range(start));
+            }
+
+            let end = start.checked_add(len).ok_or(SnapshotError::Range(start))?;
             ranges.push(StoredRange { offsets: start..end, state: StoredState::from_id(state)?, delivery_count });
             start = end;
         }

@@ -42,6 +42,10 @@ impl Delivery {
     pub(crate) const NEW: Self = Self { state: State::Available, count: 0, first: None };
     pub(crate) const FINISHED: Self = Self { state: State::Finished, count: 0, first: None };
 
+    pub(crate) fn has_timed_out(&self, now: Instant) -> bool {
+        matches!(self.state, State::Acquired { until, .. } if until <= now)
+    }
+
     pub(crate) fn is_held_by(&self, holder: &str) -> bool {
         matches!(&self.state, State::Acquired { member, .. } if **member == *holder)
     }
@@ -51,6 +55,18 @@ impl Delivery {
 pub(crate) struct Span {
     pub offsets: Range<i64>,
     pub delivery: Delivery,
+}
+
+impl Span {
+    /// Cuts the span at `offset` and returns the part from there on, or `None` if the span does not reach that far.
+    fn split_off(&mut self, offset: i64) -> Option<Self> {
+        if offset >= self.offsets.end {
+            return None;
+        }
+        let after = Self { offsets: offset..self.offsets.end, delivery: self.delivery.clone() };
+        self.offsets.end = offset;
+        Some(after)
+    }
 }
 
 pub(crate) fn len(offsets: &Range<i64>) -> i64 {
@@ -91,6 +107,7 @@ impl Window {
         &self.spans[self.spans.partition_point(|span| span.offsets.end <= offset)..]
     }
 
+    /// Adds a span at the end. A finished span at the start moves the start instead, and an equal neighbor is extended.
     fn push(&mut self, span: Span) {
         assert!(span.offsets.start == self.end() && !span.offsets.is_empty(), "spans follow each other without gaps");
         match self.spans.last_mut() {
@@ -111,26 +128,29 @@ impl Window {
     /// they cover outside the window is ignored. It takes one pass, since a request can have a change for each offset.
     pub(crate) fn change<T>(&mut self, changes: &[(Range<i64>, T)], mut apply: impl FnMut(&mut Span, &T)) {
         let mut changes = changes.iter().peekable();
+        // The spans are built again. A change in the middle of a span adds two more.
         let capacity = self.spans.len() + 2;
-        for mut rest in std::mem::replace(&mut self.spans, Vec::with_capacity(capacity)) {
-            loop {
-                while changes.next_if(|(offsets, _)| offsets.end <= rest.offsets.start).is_some() {}
+        let old_spans = std::mem::replace(&mut self.spans, Vec::with_capacity(capacity));
+
+        for span in old_spans {
+            let mut rest = Some(span);
+            while let Some(mut part) = rest {
+                // Changes that end before this part are done. The part ends where the next change ends or begins.
+                while changes.next_if(|(offsets, _)| offsets.end <= part.offsets.start).is_some() {}
                 let (end, change) = match changes.peek() {
-                    Some((offsets, change)) if offsets.start <= rest.offsets.start => (offsets.end, Some(change)),
+                    Some((offsets, change)) if offsets.start <= part.offsets.start => (offsets.end, Some(change)),
                     Some((offsets, _)) => (offsets.start, None),
-                    None => (rest.offsets.end, None),
+                    None => (part.offsets.end, None),
                 };
-                let after = (end < rest.offsets.end)
-                    .then(|| Span { offsets: end..rest.offsets.end, delivery: rest.delivery.clone() });
-                rest.offsets.end = rest.offsets.end.min(end);
+
+                rest = part.split_off(end);
                 if let Some(change) = change {
-                    apply(&mut rest, change);
+                    apply(&mut part, change);
                 }
-                self.push(rest);
-                let Some(after) = after else { break };
-                rest = after;
+                self.push(part);
             }
         }
+
         if self.spans.is_empty() {
             // An idle partition keeps no allocation.
             self.spans = Vec::new();

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use lockgate_log::header::{HEADER_LEN, RecordBatches};
+use lockgate_log::header::{BatchHeader, HEADER_LEN, RecordBatches};
 use lockgate_log::owned_record::{OwnedRecord, read_small_records};
 use lockgate_log::records::{self, NewRecord, RecordView};
 
@@ -32,26 +32,33 @@ pub(super) fn build(settings: &BatchSettings, mut due: VecDeque<DeadLetterRange>
     let mut originals = originals(source).peekable();
     let mut body = Vec::new();
     let mut count = 0;
-    while let Some(range) = due.front_mut().filter(|range| range.offsets.start < end) {
+    while let Some(range) = due.front_mut()
+        && range.offsets.start < end
+    {
         let offset = range.offsets.start;
+        // The source also has records that get no letter, which are skipped.
         while originals.next_if(|(at, _)| *at < offset).is_some() {}
         let original = originals.next_if(|(at, _)| *at == offset);
+
         let mut record = letter(settings, range, original.as_ref().map(|(_, record)| record.view()));
         if HEADER_LEN + record.as_bytes().len() > settings.max_bytes {
             record = letter(settings, range, None);
         }
+
         let before = body.len();
         records::encode(&mut body, &RecordView { offset_delta: count, ..record.view() });
         if count > 0 && HEADER_LEN + body.len() > settings.max_bytes {
             body.truncate(before);
             break;
         }
+
         count += 1;
         range.offsets.start += 1;
         if range.offsets.is_empty() {
             due.pop_front();
         }
     }
+
     let (mut header, _) = records::build_batch(&[NewRecord { key: None, value: None, timestamp: settings.timestamp }]);
     header.count = count;
     header.last_offset_delta = count - 1;
@@ -61,15 +68,20 @@ pub(super) fn build(settings: &BatchSettings, mut due: VecDeque<DeadLetterRange>
 
 /// The readable records that may fit into a letter, with their offsets, decompressed one by one.
 fn originals(source: &[u8]) -> impl Iterator<Item = (i64, OwnedRecord)> {
-    let batches = RecordBatches::new(source).map_while(Result::ok).filter(|(header, _)| !header.attributes.control());
-    batches.flat_map(|(header, batch)| {
-        let records = read_small_records(&header, batch, DEAD_LETTER_BATCH_BYTES);
-        let records = records.into_iter().flatten().map_while(Result::ok);
-        records.map(move |record| {
-            let offset = header.offset(record.view().offset_delta);
-            (offset, record)
-        })
-    })
+    RecordBatches::new(source)
+        .map_while(Result::ok)
+        .filter(|(header, _)| !header.attributes.control())
+        .filter_map(|(header, batch)| originals_in_batch(header, batch))
+        .flatten()
+}
+
+/// Returns `None` if the batch cannot be read at all.
+fn originals_in_batch(header: BatchHeader, batch: &[u8]) -> Option<impl Iterator<Item = (i64, OwnedRecord)>> {
+    let records = read_small_records(&header, batch, DEAD_LETTER_BATCH_BYTES).ok()?;
+    Some(records.map_while(Result::ok).map(move |record| {
+        let offset = header.offset(record.view().offset_delta);
+        (offset, record)
+    }))
 }
 
 /// The letter for the first offset of `range`.
@@ -81,6 +93,7 @@ fn letter(settings: &BatchSettings, range: &DeadLetterRange, original: Option<Re
     let partition = settings.partition.to_string();
     let offset = range.offsets.start.to_string();
     let deliveries = range.delivery_count.to_string();
+
     let headers = [
         ("__dlq.errors.topic", settings.topic.as_str()),
         ("__dlq.errors.partition", partition.as_str()),

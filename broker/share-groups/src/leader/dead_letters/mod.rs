@@ -54,20 +54,28 @@ pub(super) async fn write(
     let mut backoff = DeadLetterBackoff::default();
     while !writer.due.is_empty() {
         if !writer.is_state_stored(backoff.failures > 0).await {
-            // A return would archive the records.
+            // The live state is closed, which drops this future. A return would archive the records.
             return std::future::pending().await;
         }
+
         let mut catalog_changes = broker.parts().catalog.watch();
         let config = broker.parts().settings.of(group, &broker.parts().catalog.image());
+        let Some(config) = config.dead_letters else { break };
         // A group that reads its own dead letter topic would get letters about letters without end.
-        let Some(config) = config.dead_letters.filter(|config| config.topic != topic.name.as_str()) else { break };
+        if config.topic == topic.name.as_str() {
+            break;
+        }
+
         let Err(error) = writer.write_batch(&config).await else {
             backoff.failures = 0;
             writer.halvings = 0;
             continue;
         };
+
         // The topic's codec can make a batch larger.
-        writer.halvings += u32::from(matches!(error, WriteError::Append(ResponseError::MessageTooLarge)));
+        if matches!(error, WriteError::Append(ResponseError::MessageTooLarge)) {
+            writer.halvings += 1;
+        }
         let pause = backoff.next_delay();
         if backoff.failures > DEAD_LETTER_QUIET_FAILURES && may_warn(group, error.to_string()) {
             let topic = topic.name.as_str();
@@ -75,6 +83,7 @@ pub(super) async fn write(
             let dead_letter_topic = &config.topic;
             tracing::warn!(group, topic, partition, dead_letter_topic, %error, "dead letters not stored");
         }
+
         // A corrected config ends the pause, but a busy catalog must not cause a stream of attempts.
         let changed = async { tokio::join!(tokio::time::sleep(DeadLetterBackoff::FIRST), catalog_changes.changed()) };
         _ = tokio::time::timeout(pause, changed).await;
@@ -125,6 +134,7 @@ impl Writer<'_> {
         let broker = self.broker;
         let (target, allowed) = broker.clone().dead_letter_target(&config.topic).await?;
         let _permit = WRITES.acquire().await;
+
         let source = self.topic.name.as_str();
         let index = self.partition.id().index;
         let settings = BatchSettings {
@@ -139,14 +149,19 @@ impl Writer<'_> {
         } else {
             (Bytes::new(), i64::MAX)
         };
+
         let due = self.due.clone();
         let built = tokio::task::spawn_blocking(move || batch::build(&settings, due, &records, end)).await;
         let Letters { batch, count, rest } = built.map_err(|_| ResponseError::UnknownServerError)?;
+
         let sent = tokio::time::timeout(DEAD_LETTER_TIMEOUT, broker.append(&target, index % target.partitions, batch));
-        sent.await.unwrap_or(Err(ResponseError::RequestTimedOut)).map_err(|code| match code {
-            ResponseError::InvalidRecord => WriteError::Invalid,
-            code => WriteError::Append(code),
-        })?;
+        match sent.await {
+            Ok(Ok(())) => {}
+            Ok(Err(ResponseError::InvalidRecord)) => return Err(WriteError::Invalid),
+            Ok(Err(code)) => return Err(WriteError::Append(code)),
+            Err(_) => return Err(WriteError::Append(ResponseError::RequestTimedOut)),
+        }
+
         self.due = rest;
         broker.parts().metrics.count_share(
             self.group,
