@@ -49,6 +49,7 @@ pub fn copy<'a>(
         let point = from.read(id).await?;
         let backup = PointStore::for_backup(to).await?;
         let deleted = backup.copy_from(from, &point, options, transfers).await?;
+
         let point = backup.status(&point);
         if options.notify_cluster {
             from.write_last_copy(&point).await?;
@@ -69,46 +70,60 @@ pub fn restore<'a>(
     Box::pin(async move {
         let point = from.choose(id).await?;
         let target = RestoreTarget::new(to, &point);
+
+        // If an earlier run has restored this point already, its outcome is reported again.
         if let Some(RestoreOutcome { point, check, disable_retention }) = target.check().await? {
             if options.disable_retention && !disable_retention {
                 return Err(target.not_empty("this point, restored without --disable-retention").into());
             }
             return Ok(RestoreReport { point, check: Some(check), repeated: true, ..RestoreReport::default() });
         }
+
         if !options.dry_run {
             target.begin().await?;
         }
         let mut restore = Restore::open(from, &target).await?;
-        let unusable = |error: &dyn std::error::Error| BackupError::Catalog(error.to_string());
+
         // The catalog is changed in memory, so that a dry run can report the changes.
         let logs = LogManager::new(restore.store.clone(), restore.clock.clone());
-        let opened = logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), false).await;
-        opened.map_err(|error| unusable(&error))?;
+        logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), false).await.map_err(unusable)?;
         let log = Box::new(PartitionCatalogLog::new(logs.clone(), restore.clock.clone()));
-        let catalog = Catalog::load(log).await.map_err(|error| unusable(&error))?;
+        let catalog = Catalog::load(log).await.map_err(unusable)?;
         let changed = catalog.change(|image| Ok::<_, Infallible>(changes(image, &point, options, now_ms))).await;
-        let mut report = changed.map_err(|ChangeError::Catalog(error)| unusable(&error))?;
+        let mut report = changed.map_err(|ChangeError::Catalog(error)| unusable(error))?;
+
         let ends = restore.partition_ends().await?;
         report.topic_ends = topic_ends(&catalog.image(), &ends);
         report.bytes_to_read = restore.load_checksums(transfers).await?;
         if options.dry_run {
             return Ok(RestoreReport { point: restore.status().await?, ..report });
         }
+
         restore.write(&target, RESTORE_EPOCH_MARGIN + seconds_since(&point, now_ms), transfers).await?;
         let status = restore.status().await?;
+
         // Each object was verified, so only the damaged prefixes are read again.
         let mut check = DamageReport { shards: point.manifests.len(), ..DamageReport::default() };
         if !status.missing_shards.is_empty() {
             let task = DamageTask { repair: true, checksums: true };
-            check = damage::run_on_shards(to, task, restore.damaged_scope(), &|_| Box::pin(ready(Ok(())))).await?;
+            check = damage::run_on_shards(to, task, restore.damaged_scope(), &skip_audit).await?;
         }
         if let Some(found) = &restore.catalog_damage {
             check.damaged.insert(0, damage::describe(to, found, &catalog.image()));
         }
+
         let outcome = RestoreOutcome { point: status, check, disable_retention: options.disable_retention };
         target.finish(&outcome).await?;
         Ok(RestoreReport { point: outcome.point, check: Some(outcome.check), copied: transfers.copied(), ..report })
     })
+}
+
+fn unusable(error: impl std::error::Error) -> BackupError {
+    BackupError::Catalog(error.to_string())
+}
+
+fn skip_audit(_resource: String) -> BoxFuture<'static, std::io::Result<()>> {
+    Box::pin(ready(Ok(())))
 }
 
 fn topic_ends(image: &CatalogImage, ends: &BTreeMap<PartitionId, PartitionEnd>) -> Vec<RestoredTopic> {
@@ -142,22 +157,26 @@ fn changes(
     let ids = SchemaIds { max_id: image.schema_ids.max_id.saturating_add(skipped), ..image.schema_ids };
     let restored = Restored { point: point.id.clone(), at_ms: now_ms, producer_ids_below: image.next_producer_id };
     let mut records = vec![CatalogRecord::Restored(restored), ids.record()];
+
     let mut report = RestoreReport {
         users: image.users.keys().cloned().collect(),
         acls: image.acls.iter().map(ToString::to_string).collect(),
         authorities: point.trust_files.get("public/ca.pem").map(|pem| describe_authorities(pem)).unwrap_or_default(),
         ..RestoreReport::default()
     };
+
     // Mirrors are paused, because the original cluster may still run them.
     for mirror in image.mirrors.values().filter(|mirror| mirror.is_running()) {
         records.extend(mirror.cancel_records(image, MirrorState::Paused));
         report.paused_mirrors.push(mirror.name.clone());
     }
+
     // Pausing can change topics. A topic's record replaces all of it, so the next ones have to start from that state.
     let mut paused = image.clone();
     for record in &records {
         paused.apply(record);
     }
+
     for topic in paused.topics.values().filter(|topic| CoordinatorKind::from_topic(topic.name.as_str()).is_none()) {
         report.topics += 1;
         if options.disable_retention && topic.name.as_str() != SCHEMAS_TOPIC {
@@ -174,12 +193,13 @@ fn changes(
 
 /// Describes each certificate of a PEM bundle in one line, and skips what cannot be parsed.
 fn describe_authorities(bundle: &str) -> Vec<String> {
-    let describe = |pem: Pem| {
-        let certificate = pem.parse_x509().ok()?;
-        let subject = certificate.subject();
-        let serial = certificate.raw_serial_as_string();
-        let end = certificate.validity().not_after;
-        Some(format!("{subject}, serial number {serial}, valid until {end}"))
-    };
-    Pem::iter_from_buffer(bundle.as_bytes()).filter_map(|pem| describe(pem.ok()?)).collect()
+    Pem::iter_from_buffer(bundle.as_bytes()).filter_map(|pem| describe_authority(&pem.ok()?)).collect()
+}
+
+fn describe_authority(pem: &Pem) -> Option<String> {
+    let certificate = pem.parse_x509().ok()?;
+    let subject = certificate.subject();
+    let serial = certificate.raw_serial_as_string();
+    let end = certificate.validity().not_after;
+    Some(format!("{subject}, serial number {serial}, valid until {end}"))
 }

@@ -35,8 +35,12 @@ impl PointTopic {
         let reader = PointReader::open(from, point).await?;
         let catalog = read_catalog(&reader).await?;
 
-        let deleted = catalog.retained.values().filter(|retained| retained.topic.name.as_str() == name);
-        let deleted = deleted.max_by_key(|retained| retained.deletion.deleted_ms).map(|retained| &retained.topic);
+        let deleted = catalog
+            .retained
+            .values()
+            .filter(|retained| retained.topic.name.as_str() == name)
+            .max_by_key(|retained| retained.deletion.deleted_ms)
+            .map(|retained| &retained.topic);
         let Some(topic) = catalog.topic(name).or(deleted).cloned() else { return Ok(None) };
 
         let transaction_log = catalog.topic(CoordinatorKind::Transaction.topic().name).cloned();
@@ -68,8 +72,10 @@ impl PointTopic {
         self.reader.partition(topic.partition_id(index), shard)
     }
 
+    /// Reads the transaction log, and returns the producers whose last record in it prepares a commit.
     async fn read_committing(&self) -> Result<Vec<i64>, StoreError> {
         let Some(log) = &self.transaction_log else { return Ok(Vec::new()) };
+
         let mut by_transactional_id = BTreeMap::new();
         for index in 0..log.partitions {
             let partition = self.stored(log, index)?;

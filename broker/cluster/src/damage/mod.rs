@@ -14,6 +14,9 @@ use object_store::ObjectStoreExt;
 
 pub(crate) use self::report::describe;
 
+/// How many of a shard's damaged objects an audit entry names.
+const AUDITED_OBJECTS: usize = 10;
+
 #[derive(Debug, thiserror::Error)]
 pub enum DamageError {
     #[error(
@@ -72,6 +75,7 @@ pub(crate) fn run_on_shards<'a>(
 ) -> BoxFuture<'a, Result<DamageReport, DamageError>> {
     Box::pin(async move {
         let (shards, found, catalog) = find(bucket, task.checksums, scope).await?;
+
         let mut damaged = Vec::new();
         // The catalog comes last, because brokers accept no logins without it.
         for report in found.iter().rev() {
@@ -80,19 +84,19 @@ pub(crate) fn run_on_shards<'a>(
                 damaged.push(described);
                 continue;
             }
-            let repairing = async {
-                let audited = audit(audit_resource(&described)).await;
-                audited.map_err(|error| {
-                    StoreError::Rejected(format!("the audit entry was not written: {error}").into())
-                })?;
-                repair_shard(bucket, report, task.checksums, &catalog).await
+
+            let repaired = match audit(audit_resource(&described)).await {
+                Ok(()) => repair_shard(bucket, report, task.checksums, &catalog).await,
+                Err(error) => Err(StoreError::Rejected(format!("the audit entry was not written: {error}").into())),
             };
-            let repaired = repairing.await;
-            damaged.extend(
-                repaired.unwrap_or_else(|error| Some(DamagedShard { error: Some(reason(&error)), ..described })),
-            );
+            match repaired {
+                Ok(Some(shard)) => damaged.push(shard),
+                Ok(None) => {}
+                Err(error) => damaged.push(DamagedShard { error: Some(reason(&error)), ..described }),
+            }
         }
         damaged.reverse();
+
         // Headers that were rebuilt can name loans that other shards have given up.
         if task.repair
             && found.iter().any(|report| report.lacks_writes)
@@ -100,34 +104,30 @@ pub(crate) fn run_on_shards<'a>(
         {
             let error = Some("it lacks records that a repaired shard needs; repeat the command".to_owned());
             let (_, left, catalog) = find(bucket, false, Scope::default()).await?;
-            damaged.extend(
-                left.iter().map(|report| DamagedShard { error: error.clone(), ..describe(bucket, report, &catalog) }),
-            );
+            for report in &left {
+                damaged.push(DamagedShard { error: error.clone(), ..describe(bucket, report, &catalog) });
+            }
         }
+
         Ok(DamageReport { shards, damaged, ..DamageReport::default() })
     })
 }
 
-/// The number of shards, the damaged ones, and the catalog if there are any.
+/// Returns the number of shards, the damaged ones, and the catalog. The catalog is read only if there is damage.
 async fn find(
     bucket: &Bucket,
     checksums: bool,
     scope: Scope,
 ) -> Result<(usize, Vec<ShardReport>, CatalogImage), DamageError> {
     let mut reports = check_scope(bucket, checksums, scope).await?;
-    let mut catalog = CatalogImage::default();
     let shards = reports.len();
     if shards == 0 {
         return Err(DamageError::NoShards(bucket.object_url("shards/")));
     }
-    if reports.iter().any(ShardReport::is_damaged) {
-        let records = read_catalog_batches(bucket).await?.into_iter().flat_map(read_records).flatten();
-        let records = records.filter_map(|record| serde_json::from_slice(&record.value?).ok());
-        // A snapshot repeats what came before it, and may be incomplete.
-        for record in records.filter(|record| *record != CatalogRecord::SnapshotStart) {
-            catalog.apply(&record);
-        }
-    }
+
+    let has_damage = reports.iter().any(ShardReport::is_damaged);
+    let catalog = if has_damage { read_catalog(bucket).await? } else { CatalogImage::default() };
+
     for report in &mut reports {
         // Shards delete their parts of a topic one after the other.
         report.lost.retain(|lost| !catalog.deleted_topics.contains(&lost.id.topic));
@@ -135,6 +135,20 @@ async fn find(
     }
     reports.retain(ShardReport::is_damaged);
     Ok((shards, reports, catalog))
+}
+
+/// Builds the catalog from those of its records that can still be read.
+async fn read_catalog(bucket: &Bucket) -> Result<CatalogImage, DamageError> {
+    let mut catalog = CatalogImage::default();
+    for record in read_catalog_batches(bucket).await?.into_iter().flat_map(read_records).flatten() {
+        let Some(value) = record.value else { continue };
+        let Ok(record) = serde_json::from_slice::<CatalogRecord>(&value) else { continue };
+        // A snapshot repeats what came before it, and may be incomplete.
+        if record != CatalogRecord::SnapshotStart {
+            catalog.apply(&record);
+        }
+    }
+    Ok(catalog)
 }
 
 async fn repair_shard(
@@ -147,6 +161,7 @@ async fn repair_shard(
     let path = bucket.path(&format!("{}/report.json", repaired.set_aside));
     let mut shard = DamagedShard { set_aside: Some(repaired.set_aside), ..describe(bucket, &repaired.report, catalog) };
     shard.error = (!repaired.is_complete).then(|| "a check after the repair still finds damage".to_owned());
+
     if let Err(error) = bucket.store.put(&path, serde_json::json!(shard).to_string().into()).await {
         shard.consequences.push(format!("Keep this report: it could not be written to {path} ({error})."));
     }
@@ -154,6 +169,6 @@ async fn repair_shard(
 }
 
 fn audit_resource(shard: &DamagedShard) -> String {
-    let names: Vec<_> = shard.objects.iter().take(10).map(|object| object.name.as_str()).collect();
+    let names: Vec<_> = shard.objects.iter().take(AUDITED_OBJECTS).map(|object| object.name.as_str()).collect();
     format!("Shard:{} with {} damaged objects: {}", shard.shard, shard.objects.len(), names.join(", "))
 }

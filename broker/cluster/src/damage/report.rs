@@ -2,6 +2,7 @@
 
 use lockgate_bucket::Bucket;
 use lockgate_catalog::{CATALOG_PARTITION, CatalogImage};
+use lockgate_cluster_state::CATALOG_SHARD;
 use lockgate_common::extensions::{DamagedShard, UnreadableRecords};
 use lockgate_log::store::PartitionId;
 use lockgate_store_bucket::{PartitionOffsets, ShardReport};
@@ -32,19 +33,37 @@ const STATE_TOPICS: [(&str, &str); 4] = [
 ];
 
 fn topic_name(catalog: &CatalogImage, id: PartitionId) -> String {
+    if id == CATALOG_PARTITION {
+        return CATALOG.to_owned();
+    }
     match catalog.stored_topic(id.topic) {
-        _ if id == CATALOG_PARTITION => CATALOG.to_owned(),
         Some(topic) => topic.name.to_string(),
         None => id.topic.to_string(),
     }
 }
 
 pub(crate) fn describe(bucket: &Bucket, report: &ShardReport, catalog: &CatalogImage) -> DamagedShard {
-    let objects = report.objects.iter().map(|(path, fault)| fault.of_object(bucket, path));
+    let objects = report.objects.iter().map(|(path, fault)| fault.of_object(bucket, path)).collect();
     let records = unreadable_records(report, catalog);
-    let mut consequences = Vec::from_iter(report.lacks_writes.then(|| LOST_WRITES.to_owned()));
-    let affected = STATE_TOPICS.iter().filter(|(topic, _)| records.iter().any(|lost| lost.topic == *topic));
-    consequences.extend(affected.map(|(_, text)| (*text).to_owned()));
+    let consequences = consequences(report, &records);
+    DamagedShard { shard: report.shard, objects, records, consequences, ..DamagedShard::default() }
+}
+
+fn consequences(report: &ShardReport, records: &[UnreadableRecords]) -> Vec<String> {
+    if report.shard == CATALOG_SHARD && report.lacks_writes && report.ends.is_empty() {
+        return vec![LOST_CATALOG.to_owned()];
+    }
+
+    let mut consequences = Vec::new();
+    if report.lacks_writes {
+        consequences.push(LOST_WRITES.to_owned());
+    }
+    for (topic, text) in STATE_TOPICS {
+        if records.iter().any(|lost| lost.topic == topic) {
+            consequences.push(text.to_owned());
+        }
+    }
+
     if !report.unnamed.is_empty() {
         let offsets: i64 = report.unnamed.iter().map(|one| one.offsets.end - one.offsets.start).sum();
         let partitions = report.unnamed.len();
@@ -52,10 +71,7 @@ pub(crate) fn describe(bucket: &Bucket, report: &ShardReport, catalog: &CatalogI
             "The topics of {partitions} partitions with {offsets} offsets are no longer known. Their records are kept, but not served."
         ));
     }
-    if report.shard == 0 && report.lacks_writes && report.ends.is_empty() {
-        consequences = vec![LOST_CATALOG.to_owned()];
-    }
-    DamagedShard { shard: report.shard, objects: objects.collect(), records, consequences, ..DamagedShard::default() }
+    consequences
 }
 
 fn unreadable_records(report: &ShardReport, catalog: &CatalogImage) -> Vec<UnreadableRecords> {
@@ -65,26 +81,42 @@ fn unreadable_records(report: &ShardReport, catalog: &CatalogImage) -> Vec<Unrea
         let state = state.to_owned();
         records.push(UnreadableRecords { topic, partition: id.index, first_offset, last_offset, state });
     };
+
     for (ranges, state) in [(&report.lost, "lost"), (&report.offline, "offline")] {
         for PartitionOffsets { id, offsets } in ranges.iter().filter(|one| !one.id.topic.is_nil()) {
-            add(*id, offsets.start, (!offsets.is_empty()).then(|| offsets.end - 1), state);
+            let last_offset = if offsets.is_empty() { None } else { Some(offsets.end - 1) };
+            add(*id, offsets.start, last_offset, state);
         }
     }
+
     if report.lacks_writes {
-        let ids = catalog.partitions_of_shard(report.shard).into_iter().map(|(id, _)| id);
-        for id in ids.chain((report.shard == 0).then_some(CATALOG_PARTITION)) {
+        let mut ids: Vec<_> = catalog.partitions_of_shard(report.shard).into_iter().map(|(id, _)| id).collect();
+        if report.shard == CATALOG_SHARD {
+            ids.push(CATALOG_PARTITION);
+        }
+        for id in ids {
             match report.ends.get(&id) {
                 Some(end) => add(id, *end, None, "possibly lost"),
                 None => add(id, 0, None, "lost"),
             }
         }
     }
+
+    merge_adjacent(&mut records);
+    records
+}
+
+/// Sorts the ranges, and joins those of one partition and state that follow each other without a gap.
+fn merge_adjacent(records: &mut Vec<UnreadableRecords>) {
     records.sort();
     records.dedup_by(|next, kept| {
-        let follows = (&next.topic, next.partition, &next.state) == (&kept.topic, kept.partition, &kept.state)
+        let follows = next.topic == kept.topic
+            && next.partition == kept.partition
+            && next.state == kept.state
             && kept.last_offset == Some(next.first_offset - 1);
-        kept.last_offset = if follows { next.last_offset } else { kept.last_offset };
+        if follows {
+            kept.last_offset = next.last_offset;
+        }
         follows
     });
-    records
 }

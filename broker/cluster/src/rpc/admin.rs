@@ -15,39 +15,46 @@ use tonic::{Code, Response, Status};
 
 use super::PeerError;
 use super::mesh::PeerMesh;
-use super::transactions::Client;
 use super::wire::{self, JOURNAL_PROTOCOL, PROTOCOL, WireFormat, proto};
 use crate::limits::RESTORE_POINT_TIMEOUT;
 
 impl PeerMesh {
-    /// The cluster's status (JSON); `None` if the broker is not the controller.
+    /// Returns the cluster's status as JSON, or `None` if the broker is not the controller.
     pub async fn describe_status(&self, to: &Address) -> Result<Option<Bytes>, PeerError> {
         let request = proto::DescribeStatusRequest { version: PROTOCOL };
-        let ask = |mut client: Client, request| async move { client.describe_status(request).await };
-        Ok(self.ask(to, request, ask).await?.status)
+        let response =
+            self.ask(to, request, |mut client, request| async move { client.describe_status(request).await }).await?;
+        Ok(response.status)
     }
 
     /// Asks a broker for the damage that it has noticed. The list is empty if its release lacks this request.
     pub async fn describe_damage(&self, to: &Address, saves_memory: bool) -> Result<Vec<NoticedDamage>, PeerError> {
         let request = proto::DescribeDamageRequest { version: PROTOCOL, saves_memory };
-        let ask = |mut client: Client, request| async move { if_implemented(client.describe_damage(request).await) };
-        let Some(response) = self.ask(to, request, ask).await? else { return Ok(Vec::new()) };
+        let response =
+            self.ask(to, request, |mut client, request| async move {
+                if_implemented(client.describe_damage(request).await)
+            })
+            .await?;
+        let Some(response) = response else { return Ok(Vec::new()) };
         serde_json::from_slice(&response.damage).map_err(|error| PeerError::broken(to, error))
     }
 
     /// Has another broker do a step of a restore point. Request and response are JSON.
     pub async fn exchange_restore_point(&self, to: &Address, request: &impl Serialize) -> Result<Bytes, PeerError> {
         let request = proto::RestorePointMessage { body: serde_json::json!(request).to_string().into() };
-        let ask = |mut client: Client, request| async move { client.exchange_restore_point(request).await };
-        Ok(self.ask_within(RESTORE_POINT_TIMEOUT, to, request, ask).await?.body)
+        let response = self
+            .ask_within(RESTORE_POINT_TIMEOUT, to, request, |mut client, request| async move {
+                client.exchange_restore_point(request).await
+            })
+            .await?;
+        Ok(response.body)
     }
 
     /// Drains another broker, or lets it accept shards again. The inner error is the reason for a refusal.
     pub async fn drain(&self, to: &Address, drain: bool) -> Result<Result<(), String>, PeerError> {
         let request = proto::DrainRequest { version: PROTOCOL, drain };
-        let ask = |mut client: Client, request| async move { client.drain(request).await };
-        let refusal = self.ask(to, request, ask).await?.refusal;
-        Ok(if refusal.is_empty() { Ok(()) } else { Err(refusal) })
+        let response = self.ask(to, request, |mut client, request| async move { client.drain(request).await }).await?;
+        Ok(if response.refusal.is_empty() { Ok(()) } else { Err(response.refusal) })
     }
 
     /// Tells another broker that the processes at `lost` are lost, except the `running` one.
@@ -62,26 +69,35 @@ impl PeerMesh {
             address: lost.to_string(),
             running: running.map(|running| Bytes::copy_from_slice(running.0.as_bytes())),
         };
-        let ask = |mut client: Client, request| async move { if_implemented(client.forget_members(request).await) };
-        // An earlier release would count the running process as lost, too.
-        if self.ask(to, request, ask).await?.is_some() || running.is_some() {
+        let response = self
+            .ask(to, request, |mut client, request| async move { if_implemented(client.forget_members(request).await) })
+            .await?;
+        if response.is_some() {
+            return Ok(());
+        }
+
+        // An earlier release has only the older request, which would count the running process as lost, too.
+        if running.is_some() {
             return Ok(());
         }
         let request = proto::ForgetBrokerRequest { version: JOURNAL_PROTOCOL, address: lost.to_string() };
-        let ask = |mut client: Client, request| async move { client.forget_broker(request).await };
-        self.ask(to, request, ask).await.map(drop)
+        self.ask(to, request, |mut client, request| async move { client.forget_broker(request).await }).await?;
+        Ok(())
     }
 
-    /// Reports on a journal member, and returns for how long it is waited for. Without a report, returns all members that
-    /// are. `None` if the broker is of a release without this request.
+    /// Reports on a journal member, and returns for how long it is awaited. Without a report, it returns all awaited
+    /// members. The result is `None` if the broker's release lacks this request.
     pub async fn await_members(
         &self,
         to: &Address,
         report: Option<&MemberReport>,
     ) -> Result<Option<Vec<AwaitedMember>>, PeerError> {
         let request = proto::AwaitMembersRequest { version: JOURNAL_PROTOCOL, report: report.map(WireFormat::encode) };
-        let ask = |mut client: Client, request| async move { if_implemented(client.await_members(request).await) };
-        let Some(response) = self.ask(to, request, ask).await? else { return Ok(None) };
+        let response = self
+            .ask(to, request, |mut client, request| async move { if_implemented(client.await_members(request).await) })
+            .await?;
+        let Some(response) = response else { return Ok(None) };
+
         let members: Result<_, _> = response.members.into_iter().map(AwaitedMember::decode).collect();
         members.map(Some).map_err(|error| PeerError::broken(to, error))
     }
@@ -94,8 +110,9 @@ impl PeerMesh {
         usages: &[QuotaUsage],
     ) -> Result<Vec<QuotaShare>, PeerError> {
         let request = wire::usages_request(itself, usages);
-        let ask = |mut client: Client, request| async move { client.share_quotas(request).await };
-        Ok(wire::quota_parts(self.ask(to, request, ask).await?))
+        let response =
+            self.ask(to, request, |mut client, request| async move { client.share_quotas(request).await }).await?;
+        Ok(wire::quota_parts(response))
     }
 
     /// Forwards a client's request. Returns the body of the response, or the reason for a refusal.
@@ -105,8 +122,8 @@ impl PeerMesh {
         relayed: &RelayedRequest,
     ) -> Result<Result<Bytes, String>, PeerError> {
         let request = relayed.encode();
-        let ask = |mut client: Client, request| async move { client.answer_client(request).await };
-        let response = self.ask(to, request, ask).await?;
+        let response =
+            self.ask(to, request, |mut client, request| async move { client.answer_client(request).await }).await?;
         Ok(if response.refusal.is_empty() { Ok(response.body) } else { Err(response.refusal) })
     }
 
@@ -116,11 +133,13 @@ impl PeerMesh {
         to: &Address,
         request: &SchemaLogRequest,
     ) -> Result<Result<SchemaLogResponse, String>, PeerError> {
-        let ask = |mut client: Client, request| async move { client.exchange_schemas(request).await };
-        Ok(self.ask(to, request.encode(), ask).await?.into())
+        let response = self
+            .ask(to, request.encode(), |mut client, request| async move { client.exchange_schemas(request).await })
+            .await?;
+        Ok(response.into())
     }
 
-    /// Log start and high watermark of those partitions that the other broker leads.
+    /// Returns the log start offset and the high watermark of those partitions that the other broker leads.
     pub async fn high_watermarks(
         &self,
         to: &Address,
@@ -128,8 +147,9 @@ impl PeerMesh {
     ) -> Result<Vec<(PartitionId, Range<Offset>)>, PeerError> {
         partitions.sort_unstable();
         let request = wire::watermarks_request(&partitions);
-        let ask = |mut client: Client, request| async move { client.high_watermarks(request).await };
-        Ok(wire::watermarks(&partitions, self.ask(to, request, ask).await?))
+        let response =
+            self.ask(to, request, |mut client, request| async move { client.high_watermarks(request).await }).await?;
+        Ok(wire::watermarks(&partitions, response))
     }
 }
 

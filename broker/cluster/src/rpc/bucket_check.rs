@@ -27,6 +27,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit for deleting the probe. A stopping broker does not wait long, because a leftover probe is deleted later.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How many processes of other brokers are remembered. Every restart of a broker adds one.
+const REMEMBERED_PROCESSES: usize = 4 * limits::PEER_BROKERS;
 
 #[derive(Debug, Error)]
 pub(super) enum BucketCheckError {
@@ -105,15 +107,19 @@ impl BucketCheck {
         if found && was_found {
             return Ok(());
         }
+
         // A probe may have been deleted. Journals count as lost on another bucket, so the result has to be certain.
         if !was_found && !self.has_probe(self.own).await? {
             self.write_probe().await?;
         }
+        // Both ends wait for each other here, so that neither looks before the other has written its probe.
         swap(stream, true).await?;
         let (found, was_found) = self.compare(stream, peer).await?;
         if found && was_found {
             return Ok(());
         }
+
+        // Only the copy has probes of the other bucket's brokers.
         if found {
             self.is_on_copy.store(true, Ordering::Release);
         }
@@ -177,7 +183,7 @@ async fn swap(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), flag: bool) ->
 /// Adds a broker, and returns whether it is new. A full set is emptied first, because most of its processes have ended.
 fn remember(brokers: &Mutex<HashSet<Incarnation>>, broker: Incarnation) -> bool {
     let mut brokers = brokers.lock();
-    if brokers.len() >= 4 * limits::PEER_BROKERS {
+    if brokers.len() >= REMEMBERED_PROCESSES {
         brokers.clear();
     }
     brokers.insert(broker)

@@ -54,6 +54,7 @@ impl PeerConnector {
     async fn connect_watched(&self, address: &Address, closed: Arc<Notify>) -> Result<PeerConnection, PeerError> {
         let PeerSocket { stream, trusted } = self.open(address, None).await?;
         let running = checked_peer(stream.get_ref().1);
+
         // This only writes to the socket's empty buffer, so it needs no time limit.
         let handshake = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
@@ -69,6 +70,7 @@ impl PeerConnector {
             Ok(started) => started,
             Err(error) => return Err(PeerError::Unreachable { address, reason: format!("HTTP/2: {error}"), running }),
         };
+
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
             if let Some(Some(Err(error))) = stop.run_until_cancelled(trusted.run_until_cancelled(connection)).await {
@@ -103,12 +105,14 @@ impl PeerConnector {
     ) -> Result<PeerSocket, DialError> {
         let stream = TcpStream::connect(&**address).await.map_err(DialError::Tcp)?;
         stream.set_nodelay(true).map_err(DialError::Tcp)?;
+
         let name = ServerName::try_from(NAME).expect("a valid name");
         let ConnectionTls { config, trusted } = self.tls.client();
         let mut protocols = config.alpn_protocols.clone();
         protocols.extend(protocol.map(<[u8]>::to_vec));
         let mut stream =
             TlsConnector::from(config).with_alpn(protocols).connect(name, stream).await.map_err(DialError::Tls)?;
+
         *running = checked_peer(stream.get_ref().1);
         match *running {
             Some(peer) => self.tls.bucket_check.exchange(&mut stream, peer, address).await?,
@@ -220,9 +224,12 @@ impl PeerLink {
 
     pub(super) async fn connection(&self) -> Result<PeerConnection, PeerError> {
         let mut current = self.current.lock().await;
-        if let Some(connection) = current.as_ref().filter(|connection| !connection.sender.is_closed()) {
+        if let Some(connection) = current.as_ref()
+            && !connection.sender.is_closed()
+        {
             return Ok(connection.clone());
         }
+
         *current = None;
         let connection = self.connector.connect_watched(&self.address, self.closed.clone()).await?;
         Ok(current.insert(connection).clone())

@@ -5,41 +5,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::stream::{self, BoxStream};
-use futures_util::{Stream, StreamExt, TryStreamExt};
-use lockgate_catalog::CatalogError;
-use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
 use lockgate_cluster_state::{Address, Message};
 use lockgate_common::limits;
 use lockgate_common::tasks::essential;
 use parking_lot::Mutex;
-use prost::Message as _;
-use rand::Rng;
 use tokio::runtime::Handle;
 use tokio::sync::broadcast;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::{Code, Status};
 
-use super::connection::{PeerConnection, PeerConnector, PeerLink, was_not_sent};
+use super::connection::{PeerConnection, PeerConnector, PeerLink};
 use super::journal::JournalLink;
+use super::outage::PeerOutage;
 use super::queue::MessageQueue;
 use super::refusals::report_refusals;
 use super::tls::PeerTls;
-use super::wire::{self, PROTOCOL, UpdateAssembler, proto};
-use super::{ASK_TIMEOUT, MARKER_TIMEOUT, PeerError};
+use super::{ASK_TIMEOUT, MARKER_TIMEOUT, PeerError, wire};
 
-/// First and longest pause between attempts to reach a broker. Well below the failover time of 6 s, so that a broker
-/// that returns is reached in time.
-type Backoff = lockgate_common::Backoff<50, 500>;
-
-/// An outage of this length gets a warning. Messages to a failed broker end sooner, so the cause is a closed port or a
-/// wrong address.
-const LASTING_OUTAGE: Duration = Duration::from_secs(20);
-const OUTAGE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// After this time without an attempt, the next failure begins a new outage.
-const OUTAGE_GAP: Duration = Duration::from_secs(5);
 /// For this time after a slow delivery, the next ones may take longer: new handshakes would starve a broker with little CPU.
 const SLOW_DELIVERY_TIME: Duration = Duration::from_secs(30);
 
@@ -97,7 +81,7 @@ pub(super) struct RemoteBroker {
     is_sending: AtomicBool,
     last_delivery: Mutex<Option<Result<(), Arc<str>>>>,
     messages: PeerLink,
-    proposals: PeerLink,
+    pub(super) proposals: PeerLink,
     pub(super) requests: PeerLink,
     pub(super) journal_frames: tokio::sync::Mutex<Option<JournalLink>>,
     /// The connection for journals if the broker has release 0.3.0 or an earlier one.
@@ -108,8 +92,8 @@ pub(super) struct RemoteBroker {
 }
 
 impl PeerMesh {
-    /// `own_address`: this broker's address for the others. Has to be called in a Tokio runtime, which runs the
-    /// connections until `stop`.
+    /// Creates the mesh of the broker that the others reach at `own_address`. It has to be called in a Tokio runtime,
+    /// which runs the connections until `stop`.
     pub fn new(own_address: Address, tls: Arc<PeerTls>, stop: CancellationToken) -> Self {
         Self::with_timeouts(own_address, tls, stop, PeerTimeouts::default())
     }
@@ -156,67 +140,11 @@ impl PeerMesh {
         self.connect(address).await.map(drop)
     }
 
-    /// Proposes a catalog change to the controller, and returns the new version.
-    pub async fn propose(&self, to: &Address, proposal: CatalogProposal) -> Result<u64, ProposeError> {
-        let deadline = Instant::now() + self.shared.timeouts.propose;
-        let Some(peer) = self.shared.with_peer(to, Arc::clone) else {
-            return Err(ProposeError::NoController("broker limit reached".to_owned()));
-        };
-        let request = proto::ProposeRequest::from(proposal);
-        let bytes = request.encoded_len();
-        let most = limits::PEER_REQUEST_BYTES;
-        if bytes > most {
-            let reason = format!("the change is too large: {bytes} bytes, the limit is {most}; split it");
-            return Err(ProposeError::NoController(reason));
-        }
-        let mut again = true;
-        loop {
-            let connected = timeout_at(deadline, peer.proposals.connection()).await;
-            let connected = connected.map_err(|_| ProposeError::NoController(late(to)))?;
-            let connection = connected.map_err(|error| ProposeError::NoController(error.to_string()))?;
-            let mut client = connection.client();
-            let Ok(answered) = timeout_at(deadline, client.propose(request.clone())).await else {
-                return Err(unknown(late(to)));
-            };
-            match answered {
-                Ok(response) => return wire::outcome(response.into_inner()),
-                // The reused connection may have been closed before the request. A new one is tried once.
-                Err(status) if was_not_sent(&status) => {
-                    peer.proposals.forget(&connection).await;
-                    if !std::mem::take(&mut again) {
-                        let reason = format!("broker {to} closes connections: {}", status.message());
-                        return Err(ProposeError::NoController(reason));
-                    }
-                }
-                Err(status) if refused(&status) => return Err(ProposeError::NoController(status.message().to_owned())),
-                Err(status) => {
-                    peer.proposals.forget(&connection).await;
-                    return Err(unknown(format!("broker {to} did not answer: {}", status.message())));
-                }
-            }
-        }
+    pub(super) fn connector(&self) -> &Arc<PeerConnector> {
+        &self.shared.connector
     }
 
-    /// Streams the controller's catalog updates after version `from`. Ends after the first error, and when the broker
-    /// is no longer the controller.
-    pub fn watch_catalog(&self, to: &Address, from: u64) -> BoxStream<'static, Result<CatalogUpdate, PeerError>> {
-        let connector = self.shared.connector.clone();
-        let address = to.clone();
-        let stop = connector.stop.clone().cancelled_owned();
-        let opened = async move {
-            let connection = connector.connect(&address).await?;
-            let request = proto::WatchCatalogRequest { version: PROTOCOL, catalog_version: from };
-            let mut client = connection.client();
-            let parts = match timeout(connector.timeout, client.watch_catalog(request)).await {
-                Ok(answered) => answered.map_err(|status| failed(&address, &status))?.into_inner(),
-                Err(_) => return Err(PeerError::Broken { reason: late(&address), address }),
-            };
-            Ok(joined(address, connection, parts))
-        };
-        stream::once(opened).try_flatten().take_until(stop).boxed()
-    }
-
-    /// A new connection.
+    /// Opens a new connection, which no other request shares.
     pub(super) async fn connect(&self, address: &Address) -> Result<PeerConnection, PeerError> {
         self.shared.connector.connect(address).await
     }
@@ -267,6 +195,7 @@ impl Shared {
         if peers.len() >= limits::PEER_BROKERS {
             return None;
         }
+
         let link = || PeerLink::new(address.clone(), self.connector.clone());
         let peer = Arc::new(RemoteBroker {
             queue: MessageQueue::default(),
@@ -282,6 +211,7 @@ impl Shared {
         });
         peers.insert(address.clone(), peer.clone());
         let acted = act(&peer);
+
         let shared = self.clone();
         let stop = self.connector.stop.clone();
         let work = async move {
@@ -322,6 +252,7 @@ impl Shared {
                 }
                 continue;
             }
+
             peer.is_sending.store(true, Ordering::Release);
             let began = Instant::now();
             let limit = if began < slow_until { self.timeouts.tell + self.timeouts.ask } else { self.timeouts.tell };
@@ -330,10 +261,14 @@ impl Shared {
                 slow_until = Instant::now() + SLOW_DELIVERY_TIME;
             }
             peer.is_sending.store(false, Ordering::Release);
-            *peer.last_delivery.lock() = Some(delivered.as_ref().map(drop).map_err(|reason| reason.as_str().into()));
+
             match delivered {
-                Ok(()) => outage.ended(&peer.messages.address),
+                Ok(()) => {
+                    *peer.last_delivery.lock() = Some(Ok(()));
+                    outage.ended(&peer.messages.address);
+                }
                 Err(reason) => {
+                    *peer.last_delivery.lock() = Some(Err(reason.as_str().into()));
                     tokio::time::sleep(outage.next_pause(&peer.messages.address, &reason)).await;
                     peer.queue.drop_expired();
                 }
@@ -353,6 +288,7 @@ impl Shared {
             tracing::error!(%to, "peer message dropped: too large");
             return Ok(());
         };
+
         let mut client = connection.client();
         let reason = match timeout(limit, client.tell(request)).await {
             Ok(Ok(_)) => return Ok(()),
@@ -368,41 +304,9 @@ impl Shared {
     }
 }
 
-/// Logs an outage of a broker, and increases the pause between attempts.
-#[derive(Default)]
-struct PeerOutage {
-    backoff: Backoff,
-    /// The last failure, and when the next warning is due.
-    failing: Option<(Instant, Instant)>,
-}
-
-impl PeerOutage {
-    fn next_pause(&mut self, to: &Address, reason: &str) -> Duration {
-        if self.backoff.failures == 0 {
-            tracing::info!(%to, reason, "broker unreachable, retrying");
-        }
-        let pause = self.backoff.next_delay();
-        let now = Instant::now();
-        let continued = self.failing.filter(|(last, _)| now - *last < OUTAGE_GAP);
-        let mut warn_at = continued.map_or(now + LASTING_OUTAGE, |(_, warn_at)| warn_at);
-        if now >= warn_at {
-            tracing::warn!(%to, reason, "broker stays unreachable: check the firewalls and its `cluster.advertised`");
-            warn_at = now + OUTAGE_WARNING_INTERVAL;
-        }
-        self.failing = Some((now, warn_at));
-        rand::rng().random_range(pause / 2..=pause)
-    }
-
-    fn ended(&mut self, to: &Address) {
-        self.failing = None;
-        if std::mem::take(&mut self.backoff).failures > 0 {
-            tracing::info!(%to, "broker reachable again");
-        }
-    }
-}
-
 /// Whether the other broker has refused the request, and so has not carried it out.
-fn refused(status: &Status) -> bool {
+pub(super) fn refused(status: &Status) -> bool {
+    // A status with a source comes from this side's transport, not from the other broker.
     let is_refusal = std::error::Error::source(status).is_none();
     let refusals = [
         Code::InvalidArgument,
@@ -422,33 +326,4 @@ pub(super) fn failed(address: &Address, status: &Status) -> PeerError {
 
 pub(super) fn late(to: &Address) -> String {
     format!("broker {to} did not answer in time")
-}
-
-fn unknown(reason: String) -> ProposeError {
-    ProposeError::Unknown(CatalogError::Log(reason.into()))
-}
-
-/// Assembles updates from their parts. The stream keeps the connection open.
-fn joined(
-    address: Address,
-    connection: PeerConnection,
-    parts: tonic::Streaming<proto::CatalogPart>,
-) -> impl Stream<Item = Result<CatalogUpdate, PeerError>> {
-    stream::try_unfold((address, connection, parts, UpdateAssembler::default()), |mut state| async move {
-        let (address, _, parts, assembler) = &mut state;
-        loop {
-            match parts.message().await.map_err(|status| failed(address, &status))? {
-                Some(part) => {
-                    if let Some(update) = assembler.add(part).map_err(|status| failed(address, &status))? {
-                        return Ok(Some((update, state)));
-                    }
-                }
-                None if assembler.is_incomplete() => {
-                    let reason = "the stream ended in the middle of an update".to_owned();
-                    return Err(PeerError::Broken { address: address.clone(), reason });
-                }
-                None => return Ok(None),
-            }
-        }
-    })
 }

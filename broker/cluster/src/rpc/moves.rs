@@ -79,6 +79,7 @@ impl PeerMesh {
             }
         };
         let response = self.ask_over(|peer| &peer.requests, limits::MOVE_STEP_TIMEOUT, to, call).await?;
+
         let answer = StepResults::decode(response).map_err(|malformed| PeerError::broken(to, malformed))?;
         if answer.results.len() != batch.moves.len() {
             return Err(PeerError::broken(to, "the response does not have one result for each move"));

@@ -29,6 +29,7 @@ pub(super) async fn report_refusals(link: &PeerLink, reports: &broadcast::Sender
         if !is_refused(&link.address).await {
             continue;
         }
+
         sleep(CONFIRM_PAUSE).await;
         for _ in 0..REPORTS {
             if !is_refused(&link.address).await {

@@ -5,7 +5,6 @@ use lockgate_cluster_state::Address;
 use lockgate_share_groups::leader::{SharePeerRequest, SharePeerResponse};
 
 use super::mesh::PeerMesh;
-use super::transactions::Client;
 use super::wire::WireFormat;
 
 impl PeerMesh {
@@ -16,14 +15,18 @@ impl PeerMesh {
         to: &Address,
         request: &SharePeerRequest,
     ) -> Result<SharePeerResponse, ResponseError> {
-        let call = |mut client: Client, request| async move { client.exchange_share(request).await };
         let no_answer = |error: &dyn std::fmt::Display| {
             tracing::debug!(address = %to, %error, "share request not answered");
             ResponseError::BrokerNotAvailable
         };
+
         // Like a transaction marker, the request waits for an append to become durable.
-        let response = self.ask_within(self.timeouts().mark, to, request.encode(), call).await;
-        let response = response.map_err(|error| no_answer(&error))?;
+        let response = self
+            .ask_within(self.timeouts().mark, to, request.encode(), |mut client, request| async move {
+                client.exchange_share(request).await
+            })
+            .await
+            .map_err(|error| no_answer(&error))?;
         <Result<SharePeerResponse, ResponseError>>::decode(response).map_err(|malformed| no_answer(&malformed))?
     }
 }

@@ -122,18 +122,21 @@ impl PeerTls {
     /// not valid yet. Returns whether it did. After a failure the current certificate stays in use. Must not run
     /// concurrently.
     pub async fn reload_if_stale(&self) -> Result<bool, PeerTlsError> {
-        // The current authority can still sign certificates.
+        // A failure is not fatal, because the current authority can still sign certificates.
         if let Err(error) = self.trust.refresh_authority().await {
             tracing::warn!(%error, "certificate authority refresh failed");
         }
+
         let authorities = self.trust.trusted_authorities().await?;
         let current = self.current.load();
         let same = current.authorities == authorities && current.signer == self.trust.authority_certificate();
         if same && current.use_ms.contains(&self.clock.now_ms()) {
             return Ok(false);
         }
+
         let mut next = build(&self.trust, self.bucket_check.own, &self.clock, authorities)?;
-        if current.authorities.iter().all(|authority| next.authorities.contains(authority)) {
+        let none_was_removed = current.authorities.iter().all(|authority| next.authorities.contains(authority));
+        if none_was_removed {
             next.trusted = current.trusted.clone();
             self.current.store(Arc::new(next));
         } else {
@@ -163,6 +166,7 @@ impl PeerTls {
             } else {
                 Some(self.renew().map(|()| true))
             };
+
             match reloaded {
                 Some(Ok(false)) | None => {}
                 Some(Ok(true)) => tracing::info!("peer certificate renewed"),
@@ -176,8 +180,10 @@ impl PeerTls {
 
 /// The process at the other end of a connection, if it takes part in a [`BucketCheck`].
 pub(super) fn checked_peer(connection: &CommonState) -> Option<Incarnation> {
-    let certificate = connection.peer_certificates()?.first()?;
-    incarnation_of(certificate).filter(|_| matches!(connection.alpn_protocol(), Some(CHECKED_HTTP2 | JOURNAL_FRAMES)))
+    if !matches!(connection.alpn_protocol(), Some(CHECKED_HTTP2 | JOURNAL_FRAMES)) {
+        return None;
+    }
+    incarnation_of(connection.peer_certificates()?.first()?)
 }
 
 fn build(
@@ -189,6 +195,7 @@ fn build(
     // Brokers trust the authority itself, so they need none of its issuers.
     let IssuedCertificate { certificate, key, use_ms, signer, .. } = trust.issue_broker_certificate(incarnation.0)?;
     let expires_at_ms = certificate_expiry_ms(&certificate);
+
     let mut roots = RootCertStore::empty();
     for authority in &authorities {
         roots.add(authority.clone())?;

@@ -60,11 +60,11 @@ pub(super) fn incarnation_of(certificate: &CertificateDer<'_>) -> Option<Incarna
 /// Returns the certificate's URI if that is its only name, and otherwise `None`.
 fn only_uri<'a>(certificate: &'a CertificateDer<'_>) -> Result<Option<&'a str>, Error> {
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
-    let names = parsed.subject_alternative_name().ok().flatten().map(|names| &names.value.general_names);
-    Ok(match names.map_or(&[][..], Vec::as_slice) {
-        [GeneralName::URI(uri)] => Some(*uri),
-        _ => None,
-    })
+    let Ok(Some(names)) = parsed.subject_alternative_name() else { return Ok(None) };
+    match names.value.general_names.as_slice() {
+        [GeneralName::URI(uri)] => Ok(Some(*uri)),
+        _ => Ok(None),
+    }
 }
 
 /// The certificate is from the cluster's authority, but not for a broker.

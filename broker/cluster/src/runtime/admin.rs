@@ -50,11 +50,13 @@ impl ClusterAdmin {
         let image = self.cluster.catalog.image();
         let mut described = self.handle.describe(image.shard_loads.clone()).await?;
         let view = self.handle.view();
+
         let awaited = self.journal_reader.waits.keep_time(None);
         for shard in &mut described.shards {
             let members = awaited.iter().filter(|awaited| awaited.report.shard == shard.shard);
             shard.waits_for = members.map(AwaitedMember::describe).collect();
         }
+
         let status = ClusterStatus {
             cluster_id: self.trust.cluster_id().to_owned(),
             controller: view.controller_id,
@@ -92,33 +94,38 @@ impl ClusterAdmin {
         if drain && !has_other_taker(&status.borrow()) {
             return Err("cannot drain: no other broker accepts shards".to_owned());
         }
+
         tracing::info!(drain, "drain state changed by an administrator");
         self.handle.send_event(if drain { Event::Drain } else { Event::Resume });
-        let heard = |status: &DriverStatus| {
+
+        let visible = status.wait_for(|status| {
             let itself = status.id.and_then(|id| status.view.brokers.get(&id));
             itself.is_some_and(|broker| broker.draining == drain)
-        };
+        });
         // Without a controller the change takes effect later, so a timeout is not an error.
-        let _ = tokio::time::timeout(DRAIN_VISIBLE_TIMEOUT, status.wait_for(heard)).await;
+        let _ = tokio::time::timeout(DRAIN_VISIBLE_TIMEOUT, visible).await;
         Ok(())
     }
 
     /// Tells all registered brokers, because any of them may open a shard that waits for the lost one.
     async fn declare_lost(&self, address: Address) -> Result<(), ControlError> {
         let view = self.handle.view();
-        let refused = |reason| ControlError { code: ResponseError::PolicyViolation, reason };
         let running = view.brokers.values().find(|broker| broker.address == address).map(|broker| broker.incarnation);
         if let Some(running) = running {
             let awaited =
                 self.journal_reader.waits.ask(None).await.map_err(|error| no_controller(error.to_string()))?;
-            let mut members = awaited.iter().map(|awaited| &awaited.report.member);
-            if !members.any(|member| member.address == address && member.incarnation != running) {
+            let awaits_earlier_process = awaited
+                .iter()
+                .map(|awaited| &awaited.report.member)
+                .any(|member| member.address == address && member.incarnation != running);
+            if !awaits_earlier_process {
                 return Err(refused(format!(
                     "the broker at {address} is registered, so it is not lost, and no shard waits for an earlier process at \
                      this address; see `lockgate cluster status`"
                 )));
             }
         }
+
         let own = self.handle.status().borrow().id;
         for (id, broker) in &view.brokers {
             if Some(*id) == own {
@@ -137,10 +144,10 @@ impl ClusterAdmin {
             let status = status.borrow();
             (status.id, status.view.brokers.get(&broker).map(|broker| broker.address.clone()))
         };
-        let refused = |reason| ControlError { code: ResponseError::PolicyViolation, reason };
         if own == Some(broker) {
             return self.set_draining(drain).await.map_err(refused);
         }
+
         let Some(address) = address else {
             let reason = format!("no broker {broker} is registered; `lockgate cluster status` shows those that are");
             return Err(ControlError { code: ResponseError::BrokerIdNotRegistered, reason });
@@ -155,6 +162,10 @@ impl ClusterAdmin {
 
 fn has_other_taker(status: &DriverStatus) -> bool {
     status.view.brokers.iter().any(|(id, broker)| Some(*id) != status.id && !broker.draining)
+}
+
+fn refused(reason: String) -> ControlError {
+    ControlError { code: ResponseError::PolicyViolation, reason }
 }
 
 pub(super) fn no_controller(reason: String) -> ControlError {
@@ -202,8 +213,7 @@ impl ClusterControl for ClusterAdmin {
         // This broker's clock would date the step, and decide whether the others have had the time for the previous one.
         if !matches!(rotation, Rotation::Password(_)) && !self.handle.status().borrow().clock_trusted {
             let reason = "this broker has a wrong clock; correct it, or name another broker with --bootstrap-servers";
-            return ready(Err(ControlError { code: ResponseError::PolicyViolation, reason: reason.to_owned() }))
-                .boxed();
+            return ready(Err(refused(reason.to_owned()))).boxed();
         }
         rotate_secret(&self.trust, &self.cluster.catalog, rotation).boxed()
     }

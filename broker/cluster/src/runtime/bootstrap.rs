@@ -131,6 +131,7 @@ impl ClusterBootstrap {
         let journal_reader =
             PeerJournalReader::new(mesh.clone(), journal_keeper.clone(), self.incarnation, &config.cluster);
         let environment = bucket_environment(config, self.cluster_clock.clone(), journal_reader.clone());
+
         let driver_config = DriverConfig {
             identity: self.identity(config, &advertised),
             timing: timing(config),
@@ -144,14 +145,11 @@ impl ClusterBootstrap {
         };
         let StartedDriver { handle, notices, task } = driver::start(driver_config, stop);
         let driver = tokio::spawn(essential("driver", task));
-        tokio::spawn(essential(
-            "suspicions",
-            disconnect.clone().run_until_cancelled_owned(handle.clone().suspect(mesh.refusals())),
-        ));
-        tokio::spawn(essential(
-            "journal waits",
-            journal_reader.waits.clone().follow(handle.status(), disconnect.clone()),
-        ));
+        let suspicions = handle.clone().suspect(mesh.refusals());
+        tokio::spawn(essential("suspicions", disconnect.clone().run_until_cancelled_owned(suspicions)));
+        let journal_waits = journal_reader.waits.clone().follow(handle.status(), disconnect.clone());
+        tokio::spawn(essential("journal waits", journal_waits));
+
         let catalog =
             Catalog::for_cluster(Arc::new(ControllerProposals { handle: handle.clone(), mesh: mesh.clone() }));
         let store = bucket_store(catalog.clone());
@@ -165,6 +163,7 @@ impl ClusterBootstrap {
             logs: logs.clone(),
             peers: Some(Arc::new(PeerClient(mesh.clone()))),
         };
+
         let restore_points = Arc::new(RestorePoints {
             bucket: self.bucket.clone(),
             cluster: cluster.clone(),
@@ -184,6 +183,7 @@ impl ClusterBootstrap {
             jobs: Default::default(),
         });
         tokio::spawn(essential("damage", disconnect.clone().run_until_cancelled_owned(damage.clone().follow_view())));
+
         let admin = Arc::new(ClusterAdmin {
             damage,
             restore_points,
@@ -201,6 +201,7 @@ impl ClusterBootstrap {
             journal_reader: journal_reader.clone(),
             stopping: AtomicBool::new(false),
         });
+
         JoinedCluster {
             membership,
             handle,
@@ -247,7 +248,10 @@ impl ClusterBootstrap {
 
 /// `host:port` of the internal listener for other brokers.
 fn advertised_address(configured: Option<&str>, bound: SocketAddr) -> Address {
-    configured.map_or_else(|| bound.to_string().into(), Into::into)
+    match configured {
+        Some(address) => address.into(),
+        None => bound.to_string().into(),
+    }
 }
 
 /// Fails if another broker answers at this one's address. This broker would take it for its own earlier process, and
@@ -256,12 +260,14 @@ async fn check_address_is_free(listener: &TcpListener, address: &Address, tls: A
     let disconnect = CancellationToken::new();
     let _disconnect = disconnect.clone().drop_guard();
     let mesh = PeerMesh::new(address.clone(), tls, disconnect);
+
     // With a correct address the connection arrives here, and is closed so that it need not time out.
     let close_connections = async { while listener.accept().await.is_ok() {} };
     let is_taken = tokio::select! {
         reached = mesh.reach(address) => matches!(reached, Ok(()) | Err(PeerError::OtherBucket { .. })),
         () = close_connections => false,
     };
+
     anyhow::ensure!(
         !is_taken,
         "another broker answers at {address}, which this broker advertises; set `cluster.advertised` to this broker's own address"
@@ -289,13 +295,23 @@ fn features(config: &Config) -> BrokerFeatures {
 
 /// The features that settings or requests need, without those that this broker holds back.
 pub(super) fn wanted_features(config: &Config, image: &CatalogImage) -> FeatureSet {
-    let is_needed = |feature: &Feature| match feature {
+    Feature::ALL
+        .iter()
+        .copied()
+        .filter(|feature| is_needed(*feature, config, image) && !is_held(*feature, config, image))
+        .collect()
+}
+
+fn is_needed(feature: Feature, config: &Config, image: &CatalogImage) -> bool {
+    match feature {
         Feature::Journal => allows_journals(config),
         Feature::SubjectAcls => config.schema_registry.enabled,
-        _ => feature.activation() == Activation::Delayed || image.requested_features.contains(feature),
-    };
-    let is_held = |feature| config.hold_features && image.broker_settings.awaits_finalization(feature);
-    Feature::ALL.iter().copied().filter(|feature| is_needed(feature) && !is_held(*feature)).collect()
+        _ => feature.activation() == Activation::Delayed || image.requested_features.contains(&feature),
+    }
+}
+
+fn is_held(feature: Feature, config: &Config, image: &CatalogImage) -> bool {
+    config.hold_features && image.broker_settings.awaits_finalization(feature)
 }
 
 fn bucket_environment(
@@ -350,12 +366,16 @@ impl Clock for RecordClock {
 /// In a development build, end-to-end tests shorten the times of failure detection with `LOCKGATE_TEST_TIME_SCALE`, and
 /// the time for a rollback with `LOCKGATE_TEST_ROLLBACK_MS`.
 pub(super) fn timing(config: &Config) -> ClusterTiming {
-    let variable = |name| cfg!(debug_assertions).then(|| std::env::var(name).ok()).flatten();
     let mut timing = ClusterTiming { suspect_after_ms: config.cluster.suspect_after_ms, ..ClusterTiming::default() };
-    if let Some(rollback_ms) = variable("LOCKGATE_TEST_ROLLBACK_MS") {
+    if !cfg!(debug_assertions) {
+        return timing;
+    }
+
+    if let Ok(rollback_ms) = std::env::var("LOCKGATE_TEST_ROLLBACK_MS") {
         timing.rollback_ms = rollback_ms.parse().expect("LOCKGATE_TEST_ROLLBACK_MS must be a number");
     }
-    let Some(scale) = variable("LOCKGATE_TEST_TIME_SCALE") else { return timing };
+
+    let Ok(scale) = std::env::var("LOCKGATE_TEST_TIME_SCALE") else { return timing };
     let timing = timing.scaled(scale.parse().expect("LOCKGATE_TEST_TIME_SCALE must be a number"));
     timing.expect("LOCKGATE_TEST_TIME_SCALE must keep the timing safe")
 }

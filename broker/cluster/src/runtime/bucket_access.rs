@@ -26,7 +26,8 @@ use crate::rpc::{BucketCheck, HeldFiles, PeerTls};
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Interval of the log message about failed attempts.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
-/// It lacks the store's error, because `/readyz` needs no login. The Ansible role recognizes its first words.
+/// What `/readyz` shows during the attempts. It omits the store's error, because `/readyz` needs no login. The Ansible
+/// role recognizes its first words.
 const REFUSED: &str = "the broker cannot use its bucket, and tries again; its log has the reason. Its journal files may \
     have records that the bucket lacks, so do not reboot or replace its machine or pod";
 

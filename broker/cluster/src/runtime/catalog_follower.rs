@@ -27,7 +27,7 @@ pub(super) struct CatalogFollower {
 }
 
 /// Address of the controller, if it is known and another broker.
-fn other_controller(status: &DriverStatus) -> Option<Address> {
+pub(super) fn other_controller(status: &DriverStatus) -> Option<Address> {
     match status.controller_epoch {
         Some(_) => None,
         None => status.controller.as_ref().map(|controller| controller.address.clone()),
@@ -72,6 +72,7 @@ impl CatalogFollower {
                 .await
                 .map(|status| other_controller(&status));
             let Ok(Some(address)) = found else { return };
+
             let controller_changed = {
                 let mut status = status.clone();
                 let address = address.clone();
@@ -95,10 +96,14 @@ impl CatalogFollower {
         while let Some(update) = updates.next().await {
             let applied = match update {
                 Ok(update) => self.catalog.apply(update),
-                Err(error) => return tracing::debug!(%error, "catalog stream ended"),
+                Err(error) => {
+                    tracing::debug!(%error, "catalog stream ended");
+                    return;
+                }
             };
             if let Err(error) = applied {
-                return tracing::warn!(%error, "catalog update not applied: the whole catalog is read again");
+                tracing::warn!(%error, "catalog update not applied: the whole catalog is read again");
+                return;
             }
         }
     }

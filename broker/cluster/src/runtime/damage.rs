@@ -44,11 +44,17 @@ pub(super) struct DamageService {
     pub(super) mesh: Arc<PeerMesh>,
     pub(super) store: Arc<BucketStore>,
     pub(super) environment: ShardEnvironment,
-    /// The checks and repairs by id, each with the time of its client's last request.
-    pub(super) jobs: Mutex<BTreeMap<u64, (Job, Instant)>>,
+    /// The checks and repairs by id.
+    pub(super) jobs: Mutex<BTreeMap<u64, PolledJob>>,
 }
 
 type Job = Shared<BoxFuture<'static, Result<DamageReport, ControlError>>>;
+
+pub(super) struct PolledJob {
+    job: Job,
+    /// When the client last asked for the result.
+    polled_at: Instant,
+}
 
 impl DamageService {
     /// Forgets why shards were offline as soon as any broker serves them, and watches the bucket. Ends with the driver.
@@ -102,7 +108,7 @@ impl DamageService {
         }
     }
 
-    /// Says so if the whole cluster is lost.
+    /// Returns a message for the operator if the whole cluster is lost.
     pub(super) fn loss(&self) -> Option<&'static str> {
         if self.environment.offline.is_emptied.load(Ordering::Relaxed) {
             return Some(EMPTIED);
@@ -123,6 +129,7 @@ impl DamageService {
         let mut add = |shard, kind: &str, count, detail| {
             noticed.push(NoticedDamage { shard, kind: kind.to_owned(), count, detail })
         };
+
         let loss = self.loss();
         if let Some(loss) = loss {
             add(CATALOG_SHARD, NoticedDamage::MISSING_OBJECTS, 1, loss.to_owned());
@@ -130,6 +137,7 @@ impl DamageService {
         for (shard, reason) in self.offline_shards() {
             add(shard, NoticedDamage::OFFLINE, 1, reason.to_string());
         }
+
         for shard in self.store.shards() {
             let missing = shard.missing_objects();
             let unreadable = shard.unreadable();
@@ -167,9 +175,14 @@ impl DamageService {
         let asked =
             join_all(others.map(|(_, other)| timeout(limit, self.mesh.describe_damage(&other.address, saves_memory))));
         let (mut noticed, answers) = tokio::join!(self.answer(saves_memory), asked);
-        noticed.extend(answers.into_iter().flatten().flatten().flatten());
+
+        for answer in answers {
+            if let Ok(Ok(damage)) = answer {
+                noticed.extend(damage);
+            }
+        }
         noticed.sort();
-        noticed.dedup_by(|next, kept| (next.shard, &next.kind) == (kept.shard, &kept.kind));
+        noticed.dedup_by(|next, kept| next.shard == kept.shard && next.kind == kept.kind);
         noticed
     }
 
@@ -183,27 +196,42 @@ impl DamageService {
         {
             return Ok(DamageProgress::OtherBucket);
         }
-        let job = {
-            let mut jobs = self.jobs.lock();
-            let running = jobs.values().filter(|(job, _)| job.clone().now_or_never().is_none()).count();
-            let job = match (jobs.get(&request.id), request.start) {
-                (Some((job, _)), _) => job.clone(),
-                (None, Some(task)) if running < MAX_RUNNING_JOBS => self.start(request.id, task, audit),
-                (None, Some(_)) => {
-                    return Err(failed(format_args!(
-                        "this broker already runs {running} checks or repairs; try again later"
-                    )));
-                }
-                (None, None) => {
-                    return Err(failed(
-                        "outcome unknown: the connection to the broker was lost; run `lockgate cluster check`",
-                    ));
-                }
-            };
-            jobs.insert(request.id, (job.clone(), Instant::now()));
-            job
+
+        let job = self.find_or_start(request.id, request.start, audit)?;
+        match timeout(POLL_TIME, job).await {
+            Ok(done) => done.map(DamageProgress::Done),
+            Err(_) => Ok(DamageProgress::Running),
+        }
+    }
+
+    /// Returns the job with this id, and notes that its client still waits. An unknown job is started if there is a task.
+    fn find_or_start(
+        self: &Arc<Self>,
+        id: u64,
+        task: Option<DamageTask>,
+        audit: RepairAudit,
+    ) -> Result<Job, ControlError> {
+        let mut jobs = self.jobs.lock();
+        let running = jobs.values().filter(|polled| polled.job.clone().now_or_never().is_none()).count();
+        if let Some(polled) = jobs.get_mut(&id) {
+            polled.polled_at = Instant::now();
+            return Ok(polled.job.clone());
+        }
+
+        let Some(task) = task else {
+            return Err(failed("outcome unknown: the connection to the broker was lost; run `lockgate cluster check`"));
         };
-        timeout(POLL_TIME, job).await.map_or(Ok(DamageProgress::Running), |done| done.map(DamageProgress::Done))
+        if running >= MAX_RUNNING_JOBS {
+            return Err(failed(format_args!("this broker already runs {running} checks or repairs; try again later")));
+        }
+
+        let job = self.start(id, task, audit);
+        jobs.insert(id, PolledJob { job: job.clone(), polled_at: Instant::now() });
+        Ok(job)
+    }
+
+    fn is_abandoned(&self, id: u64) -> bool {
+        self.jobs.lock()[&id].polled_at.elapsed() >= ABANDONED_AFTER
     }
 
     fn start(self: &Arc<Self>, id: u64, task: DamageTask, audit: RepairAudit) -> Job {
@@ -218,16 +246,18 @@ impl DamageService {
             };
             damage::run(&this.bucket, task, &audit).await.map_err(failed)
         });
+
         let this = self.clone();
         let running = work.abort_handle();
         tokio::spawn(async move {
             // A repair goes on without its client, because its shard is offline until the end.
-            while this.jobs.lock()[&id].1.elapsed() < ABANDONED_AFTER || (task.repair && !running.is_finished()) {
+            while !this.is_abandoned(id) || (task.repair && !running.is_finished()) {
                 tokio::time::sleep(POLL_TIME).await;
             }
             running.abort();
             this.jobs.lock().remove(&id);
         });
+
         work.map(|ended| ended.map_err(failed)?).boxed().shared()
     }
 }

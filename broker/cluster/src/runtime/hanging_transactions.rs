@@ -60,6 +60,7 @@ impl HangingTransactionCheck {
             if !membership.is_active(Feature::Journal) && !membership.is_active(Feature::DataObjects) {
                 continue;
             }
+
             let current = self.open_transactions();
             // Only transactions that have not changed since the last round are checked.
             earlier.retain(|key, open| current.get(key).is_some_and(|now| now.producer == open.producer));
@@ -96,14 +97,20 @@ impl HangingTransactionCheck {
     async fn check(&self, transactions: &[OpenTransaction]) {
         let producer_ids = transactions.iter().map(|open| open.producer.producer_id).collect();
         let Some(known) = self.ask_coordinators(producer_ids).await else { return };
-        let ends = transactions.iter().filter_map(|open| {
+
+        let mut ends = Vec::new();
+        for open in transactions {
             let state = known.iter().find(|state| state.producer_ids().any(|id| id == open.producer.producer_id));
-            match state.map(|state| state.action_for(open.topic.name.as_str(), open.index, &open.producer)) {
-                Some(OpenTransactionAction::Wait) => None,
-                Some(OpenTransactionAction::Commit) => Some(self.end(open, true)),
-                Some(OpenTransactionAction::Abort) | None => Some(self.end(open, false)),
+            let action = match state {
+                Some(state) => state.action_for(open.topic.name.as_str(), open.index, &open.producer),
+                None => OpenTransactionAction::Abort,
+            };
+            match action {
+                OpenTransactionAction::Wait => {}
+                OpenTransactionAction::Commit => ends.push(self.end(open, true)),
+                OpenTransactionAction::Abort => ends.push(self.end(open, false)),
             }
-        });
+        }
         join_all(ends).await;
     }
 
@@ -112,10 +119,12 @@ impl HangingTransactionCheck {
         let cluster = &self.services.cluster;
         let partitions = cluster.catalog.image().topic(CoordinatorKind::Transaction.topic().name)?.partitions;
         let view = cluster.membership.view()?;
+
         let peers = view.brokers.iter().filter(|(id, _)| **id != cluster.membership.id());
         let mut answers =
             join_all(peers.map(|(_, peer)| self.mesh.find_transactions(&peer.address, producer_ids.clone()))).await;
         answers.push(self.services.find_transactions(producer_ids).await);
+
         let searched: BTreeSet<i32> = answers.iter().flat_map(|answer| answer.searched.iter().copied()).collect();
         // A transaction that nobody knows is aborted, so no partition of the coordinators may be left out.
         if !(0..partitions).all(|index| searched.contains(&index)) {
@@ -131,6 +140,7 @@ impl HangingTransactionCheck {
         if !is_unchanged || leased.is_err() {
             return;
         }
+
         let ActiveProducer { producer_id, producer_epoch, coordinator_epoch, transaction_start, .. } = open.producer;
         let marker = EndMarker { producer_id, producer_epoch, coordinator_epoch, commit, attempt: 0, decided_ms: None };
         let topic = open.topic.name.as_str();

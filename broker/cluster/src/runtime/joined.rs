@@ -97,11 +97,13 @@ impl JoinedCluster {
         let observer = self.observer();
         let bucket_check = self.tls.bucket_check.clone();
         let quotas = Arc::new(self.shared_quotas(services));
+
         let settings = self.settings_exchange(services);
         let shard_server = Arc::new(self.shard_server(services, settings.file_defaults.subscribe()));
         let owners = ShardOwners { membership: self.membership.clone(), mesh: self.mesh.clone() };
         self.store.set_remote_shards(Arc::new(owners.clone()));
         let mover = self.mover(services, OwnerSteps { owners, own: shard_server.clone() });
+
         let request_handler = Arc::new(BrokerRequestHandler {
             handle: self.handle.clone(),
             services: services.clone(),
@@ -129,25 +131,23 @@ impl JoinedCluster {
             replicated,
             refused,
         };
+
         let hanging_transactions = HangingTransactionCheck { services: services.clone(), mesh: self.mesh.clone() };
+        let restore_points = self.admin.restore_points.clone().run();
+        let peer_listener = rpc::serve(self.listener, self.tls.clone(), request_handler, stop.clone());
         let tasks = vec![
             tokio::spawn(essential("hanging transactions", hanging_transactions.run(stop.clone()))),
-            tokio::spawn(essential(
-                "restore points",
-                stop.clone().run_until_cancelled_owned(self.admin.restore_points.clone().run()).map(drop),
-            )),
+            tokio::spawn(essential("restore points", stop.clone().run_until_cancelled_owned(restore_points).map(drop))),
             tokio::spawn(essential("settings", stop.clone().run_until_cancelled_owned(settings.run()).map(drop))),
             tokio::spawn(essential("shared quotas", quotas.run(stop.clone()))),
             tokio::spawn(essential("balancer", self.admin.balancing.clone().run(stop.clone()))),
             tokio::spawn(essential("shards", shards.run(self.notices, stop.clone()))),
             tokio::spawn(essential("catalog follower", follower.run(stop.clone()))),
-            tokio::spawn(essential(
-                "peer listener",
-                rpc::serve(self.listener, self.tls.clone(), request_handler, stop.clone()),
-            )),
+            tokio::spawn(essential("peer listener", peer_listener)),
             tokio::spawn(essential("peer certificates", self.tls.watch(stop.clone()))),
             tokio::spawn(essential("bucket check", bucket_check.clone().refresh(stop.clone()))),
         ];
+
         ClusterRuntime {
             handle: self.handle,
             catalog: self.catalog,

@@ -55,6 +55,7 @@ impl JournalReader for PeerJournalReader {
                 );
                 StoreError::Corrupt(reason.into())
             })?;
+
             // This broker's own memory needs no request.
             row.members.sort_by_key(|member| member.incarnation != self.own);
             self.search(shard, epoch, &row, last).await
@@ -90,6 +91,7 @@ impl PeerJournalReader {
         for member in search.unanswered().iter().cloned() {
             answers.push(async move { (member.incarnation, self.await_answer(&member, request).await) });
         }
+
         while let Some((member, answer)) = answers.next().await {
             match search.answered(member, answer?) {
                 SearchStep::Found(writes) => return Ok(writes),
@@ -97,6 +99,7 @@ impl PeerJournalReader {
                 SearchStep::Lost => break,
             }
         }
+
         self.lost.fetch_add(1, Ordering::Relaxed);
         tracing::error!(
             shard,
@@ -115,6 +118,7 @@ impl PeerJournalReader {
         let TailRequest { shard, epoch, owner, .. } = request;
         let report = |state| MemberReport { shard, owner, member: member.clone(), state, limit_ms: self.limit_ms };
         let mut next_reminder = Instant::now();
+
         let answer = loop {
             let error = match self.ask(member, request).await {
                 Ok(writes) => break Ok(TailAnswer::Writes(writes)),
@@ -130,9 +134,13 @@ impl PeerJournalReader {
                 TailError::Interrupted(_) => MemberState::Running,
                 TailError::Unreachable(_) => MemberState::Silent,
             };
+
             // If the controller cannot say how long the member has been silent, the wait goes on.
             let awaited = self.waits.ask(Some(report(state))).await.ok().and_then(|mut members| members.pop());
-            if let Some(AwaitedMember { silent_ms, .. }) = awaited.as_ref().filter(|awaited| awaited.is_overdue()) {
+            if let Some(awaited) = &awaited
+                && awaited.is_overdue()
+            {
+                let silent_ms = awaited.silent_ms;
                 let member = &*member.address;
                 tracing::warn!(
                     shard,
@@ -143,12 +151,14 @@ impl PeerJournalReader {
                 );
                 return Ok(TailAnswer::Lost);
             }
+
             if Instant::now() >= next_reminder {
                 next_reminder = Instant::now() + REMINDER_INTERVAL;
                 self.remind(request, member, awaited.as_ref(), &error);
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         };
+
         // The wait is reported as over, so that a later opening does not count this silence. This opening does not wait
         // for the report.
         let waits = self.waits.clone();
@@ -164,27 +174,38 @@ impl PeerJournalReader {
         if local.is_ok() || member.incarnation == self.own {
             return local;
         }
+
         let read = self.mesh.read_writes(member, request).await;
-        if self.keeper.has_folder() && matches!(read, Err(TailError::Lost | TailError::Unreachable(_))) {
-            let view = self.waits.view();
-            let mut answers = FuturesUnordered::new();
-            for broker in view.brokers.values() {
-                if broker.incarnation != self.own && broker.address != member.address {
-                    let moved = JournalMember { incarnation: member.incarnation, address: broker.address.clone() };
-                    answers.push(async move { self.mesh.read_writes(&moved, request).await });
-                }
-            }
-            while let Some(answer) = answers.next().await {
-                if answer.is_ok() {
-                    return answer;
-                }
-            }
+        if self.keeper.has_folder()
+            && matches!(read, Err(TailError::Lost | TailError::Unreachable(_)))
+            && let Some(writes) = self.ask_other_brokers(member, request).await
+        {
+            return Ok(writes);
         }
 
         match read {
             Err(TailError::Unreachable(error)) => Err(self.explain_unreachable(member, request.shard, error).await),
             read => read,
         }
+    }
+
+    /// Looks for the member's journal folder at the addresses of all other brokers.
+    async fn ask_other_brokers(&self, member: &JournalMember, request: TailRequest) -> Option<Vec<(Sequence, Bytes)>> {
+        let view = self.waits.view();
+        let mut answers = FuturesUnordered::new();
+        for broker in view.brokers.values() {
+            if broker.incarnation != self.own && broker.address != member.address {
+                let moved = JournalMember { incarnation: member.incarnation, address: broker.address.clone() };
+                answers.push(async move { self.mesh.read_writes(&moved, request).await });
+            }
+        }
+
+        while let Some(answer) = answers.next().await {
+            if let Ok(writes) = answer {
+                return Some(writes);
+            }
+        }
+        None
     }
 
     /// Tells a silent member from a restarted one that cannot use the bucket. That one may have the writes in its journal
@@ -208,12 +229,15 @@ impl PeerJournalReader {
 
     /// Logs what a shard waits for, since when, and what ends the wait.
     fn remind(&self, request: TailRequest, member: &JournalMember, awaited: Option<&AwaitedMember>, error: &TailError) {
-        let until = match awaited.and_then(AwaitedMember::lost_in_ms) {
-            _ if matches!(error, TailError::Lost) => format!("`lockgate broker forget {}`", member.address),
-            _ if matches!(error, TailError::Interrupted(_)) => format!("it answers. {}", JournalMemberStatus::WAY_OUT),
-            Some(left_ms) => format!("it answers, or {} s have passed", left_ms.div_ceil(1_000)),
-            None => format!("it answers, or `lockgate broker forget {}`", member.address),
+        let until = match error {
+            TailError::Lost => format!("`lockgate broker forget {}`", member.address),
+            TailError::Interrupted(_) => format!("it answers. {}", JournalMemberStatus::WAY_OUT),
+            _ => match awaited.and_then(AwaitedMember::lost_in_ms) {
+                Some(left_ms) => format!("it answers, or {} s have passed", left_ms.div_ceil(1_000)),
+                None => format!("it answers, or `lockgate broker forget {}`", member.address),
+            },
         };
+
         tracing::warn!(
             shard = request.shard,
             epoch = request.epoch,

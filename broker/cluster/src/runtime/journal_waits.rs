@@ -80,8 +80,11 @@ impl MemberWaits {
     /// lowest id that knows the request measures the waits.
     pub(super) async fn ask(&self, report: Option<MemberReport>) -> Result<Vec<AwaitedMember>, PeerError> {
         let view = self.view();
-        let controller = view.controller_id.and_then(|id| view.brokers.get(&id));
-        let brokers: Vec<_> = controller.into_iter().chain(view.brokers.values()).collect();
+        let mut brokers: Vec<_> = view.brokers.values().collect();
+        if let Some(controller) = view.controller_id.and_then(|id| view.brokers.get(&id)) {
+            brokers.insert(0, controller);
+        }
+
         for broker in brokers {
             if broker.incarnation == self.own {
                 break;

@@ -90,6 +90,7 @@ impl ClusterRuntime {
             let _ = self.catalog.watch().wait_for(|_| self.catalog.image().data_shards > 0).await;
             Ok(())
         };
+
         let remind = async {
             loop {
                 tokio::time::sleep(REMINDER_INTERVAL).await;
@@ -99,6 +100,7 @@ impl ClusterRuntime {
                 tracing::info!(id = status.id, controller, "waiting for registration in the cluster");
             }
         };
+
         tokio::select! {
             ready = ready => ready,
             () = remind => Ok(()),
@@ -113,6 +115,7 @@ impl ClusterRuntime {
         if status.view.is_active(Feature::BucketCheck) {
             return Ok(());
         }
+
         let others = status.view.brokers.iter().filter(|(id, _)| Some(**id) != status.id);
         let mut checks: FuturesUnordered<_> = others.map(|(_, broker)| self.mesh.reach(&broker.address)).collect();
         while let Some(checked) = checks.next().await {
@@ -145,11 +148,13 @@ impl ClusterRuntime {
         self.admin.stopping.store(true, Ordering::Release);
         // Writes that are obsolete can be recognized only while their owner runs, and it may be stopping, too.
         self.shards_that_need_this_member();
+
         self.handle.send_event(Event::Drain);
         let mut status = self.handle.status();
         if tokio::time::timeout(time_limit, status.wait_for(|status| status.drained)).await.is_err() {
             tracing::warn!("drain timed out: other brokers take the remaining shards over after this one has stopped");
         }
+
         self.observer.journal_keeper.close();
         loop {
             let shards = self.shards_that_need_this_member();
@@ -157,10 +162,11 @@ impl ClusterRuntime {
                 return;
             }
             if began.elapsed() >= time_limit {
-                return tracing::warn!(
+                tracing::warn!(
                     ?shards,
                     "drain timed out: this broker keeps journal writes that the bucket may lack; start it again without a reboot"
                 );
+                return;
             }
             tokio::time::sleep(JOURNAL_CHECK_INTERVAL).await;
         }
@@ -168,7 +174,8 @@ impl ClusterRuntime {
 
     fn shards_that_need_this_member(&self) -> Vec<ShardId> {
         let view = self.handle.view();
-        self.observer.journal_keeper.needed_by(self.handle.has_catalog_lease().then_some(&*view), Instant::now())
+        let current_view = if self.handle.has_catalog_lease() { Some(&*view) } else { None };
+        self.observer.journal_keeper.needed_by(current_view, Instant::now())
     }
 
     /// Leaves the cluster and ends all tasks. The bucket has `time_limit` to store what only a journal has.

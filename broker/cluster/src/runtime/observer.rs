@@ -45,6 +45,7 @@ impl ClusterObserver {
         let held_features = self.cluster.held_features().len();
         let status = self.handle.status();
         let status = status.borrow();
+
         let shards = self.store.shards();
         let shards = shards.iter().map(|shard| ObservedShard {
             shard: shard.number(),
@@ -54,6 +55,7 @@ impl ClusterObserver {
             journal_copies: describe_copies(&status.view, shard.number(), shard.journal_copies()),
         });
         let differences = settings::differences(&self.cluster.catalog.image(), &status.view);
+
         ObservedCluster {
             brokers: status.view.brokers.len(),
             is_controller: status.controller_epoch.is_some(),
@@ -96,9 +98,10 @@ impl ClusterObserver {
             return Some(loss.to_owned());
         }
 
-        let stops_catalog = |kind: &str| [NoticedDamage::OFFLINE, NoticedDamage::UNREADABLE].contains(&kind);
-        let found =
-            self.damage.noticed().into_iter().find(|one| one.shard == CATALOG_SHARD && stops_catalog(&one.kind))?;
+        let found = self.damage.noticed().into_iter().find(|damage| {
+            damage.shard == CATALOG_SHARD
+                && matches!(damage.kind.as_str(), NoticedDamage::OFFLINE | NoticedDamage::UNREADABLE)
+        })?;
         Some(format!("the catalog's shard is damaged: {}", found.detail))
     }
 

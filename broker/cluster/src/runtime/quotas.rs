@@ -10,6 +10,7 @@ use lockgate_common::clock::Clock;
 use lockgate_common::ticks::sleep_about;
 use tokio_util::sync::CancellationToken;
 
+use super::catalog_follower::other_controller;
 use crate::rpc::PeerMesh;
 use crate::runtime::driver::DriverHandle;
 
@@ -38,20 +39,15 @@ impl SharedQuotas {
 
     /// Reports the usage to the controller. Without a response, the broker keeps its last parts, and later uses equal parts.
     async fn report(&self, usages: Vec<QuotaUsage>) {
-        let controller = {
-            let status = self.handle.status();
-            let status = status.borrow();
-            status
-                .controller
-                .as_ref()
-                .filter(|_| status.controller_epoch.is_none())
-                .map(|controller| controller.address.clone())
-        };
+        let controller = other_controller(&self.handle.status().borrow());
         let parts = match controller {
             None => self.deal(self.incarnation, &usages),
             Some(address) => match self.mesh.share_quotas(&address, self.incarnation, &usages).await {
                 Ok(parts) => parts,
-                Err(error) => return tracing::debug!(%error, "quota shares not received from the controller"),
+                Err(error) => {
+                    tracing::debug!(%error, "quota shares not received from the controller");
+                    return;
+                }
             },
         };
         self.quotas.apply_shares(&parts);

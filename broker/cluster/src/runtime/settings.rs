@@ -11,7 +11,7 @@ use lockgate_catalog::broker_settings::{BrokerSettings, SettingsReport};
 use lockgate_catalog::topic_config::remembered::{self, DefaultsSection};
 use lockgate_catalog::topic_config::{self, TopicDefaults};
 use lockgate_catalog::{Catalog, CatalogImage, CatalogRecord, Topic};
-use lockgate_cluster_state::{Address, BrokerView, Feature, View};
+use lockgate_cluster_state::{Address, Feature, View};
 use lockgate_common::extensions::SettingValue;
 use lockgate_common::ticks::sleep_about;
 use lockgate_config::{Config, cluster_wide_settings};
@@ -48,6 +48,7 @@ impl SettingsExchange {
         let mut absent_since = HashMap::new();
         let mut first_reported = None;
         let mut defaults_log = DefaultsLog::default();
+
         loop {
             let image = self.catalog.image();
             let view = self.handle.status().borrow().view.clone();
@@ -65,6 +66,7 @@ impl SettingsExchange {
                     self.remove_absent(settings, &view, &mut absent_since).await;
                 }
             }
+
             drop(image);
             _ = timeout_at(sleep_about(CHECK_INTERVAL).deadline(), versions.changed()).await;
         }
@@ -72,11 +74,13 @@ impl SettingsExchange {
 
     /// Passes the topic defaults of all brokers on to the shards, from the moment at which they are complete.
     fn publish_defaults(&self, settings: &BrokerSettings, view: &View, waited: Duration) {
-        let has_reported = |broker: &BrokerView| settings.report_of(&broker.address, broker.incarnation.0).is_some();
-        let is_complete = waited >= REPORT_TIMEOUT || view.brokers.values().all(has_reported);
+        let all_have_reported =
+            view.brokers.values().all(|broker| settings.report_of(&broker.address, broker.incarnation.0).is_some());
+        let is_complete = all_have_reported || waited >= REPORT_TIMEOUT;
         if !is_complete && self.file_defaults.borrow().is_none() {
             return;
         }
+
         let sections = BTreeSet::from_iter(settings.topic_defaults());
         if self.file_defaults.borrow().as_ref() == Some(&sections) {
             return;
@@ -99,16 +103,22 @@ impl SettingsExchange {
             absent.insert(report.incarnation, since.unwrap_or_else(Instant::now));
         }
         *absent_since = absent;
+
         let has_expired = |since: &Instant| since.elapsed() >= self.max_absence;
         if !absent_since.values().any(has_expired) {
             return;
         }
-        let removals = |image: &CatalogImage| {
-            let reports = image.broker_settings.reports.iter();
-            let expired = reports.filter(|(_, report)| absent_since.get(&report.incarnation).is_some_and(has_expired));
-            expired.map(|(address, _)| CatalogRecord::settings_of(address, None)).collect()
-        };
-        self.store(removals).await;
+
+        self.store(|image| {
+            image
+                .broker_settings
+                .reports
+                .iter()
+                .filter(|(_, report)| absent_since.get(&report.incarnation).is_some_and(has_expired))
+                .map(|(address, _)| CatalogRecord::settings_of(address, None))
+                .collect()
+        })
+        .await;
     }
 
     /// Changes reports, and updates the remembered defaults in the same step.
@@ -155,7 +165,7 @@ pub(super) fn differences(image: &CatalogImage, view: &View) -> Vec<SettingValue
 pub(super) fn agreed_log_config(topic: &Topic, own: &TopicDefaults, all: &FileDefaults) -> LogConfig {
     let mut config = topic.log_config(own);
     let Some(all) = all else { return keep_everything(config) };
-    let longer = |one: i64, other: i64| if one < 0 || other < 0 { -1 } else { one.max(other) };
+
     for file in all {
         let other = topic_config::log_config(&topic.configs, &TopicDefaults { file, ..*own }, false);
         if other.cleanup != config.cleanup {
@@ -169,7 +179,13 @@ pub(super) fn agreed_log_config(topic: &Topic, own: &TopicDefaults, all: &FileDe
     config
 }
 
-/// The policy itself stays, because it also decides on DeleteRecords and on records without keys.
+/// Returns the longer of two retentions. A negative one is unlimited.
+fn longer(one: i64, other: i64) -> i64 {
+    if one < 0 || other < 0 { -1 } else { one.max(other) }
+}
+
+/// Turns retention and compaction off. The cleanup policy stays, because it also decides on DeleteRecords and on
+/// records without keys.
 fn keep_everything(config: LogConfig) -> LogConfig {
     LogConfig { retention_ms: -1, retention_bytes: -1, min_compaction_lag_ms: i64::MAX, ..config }
 }

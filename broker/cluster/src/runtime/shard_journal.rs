@@ -113,25 +113,9 @@ impl OwnedJournal {
         loop {
             let view = status.borrow_and_update().view.clone();
             if view.is_active(Feature::Journal) {
-                let mut state = self.state.lock();
-                state.backing_off.retain(|(_, since)| since.elapsed() < MEMBER_RETRY_DELAY);
-                let backing_off = state.backing_off.iter().map(|(member, _)| *member);
-                let excluded: Vec<_> = std::iter::once(self.settings.own).chain(backing_off).collect();
-                // An empty view has no candidates, so a journal that is not needed loses its members.
-                let candidates = if state.is_needed { &*view } else { &View::default() };
-                let next = state.owner.next_members(candidates, self.number, &excluded);
-                if !state.closed
-                    && state.proposed.is_none()
-                    && let Some(members) = next
-                    && let Some(shard) = self.shard.upgrade()
-                {
-                    let row = JournalRow { epoch: self.epoch, members: members.clone() };
-                    let row = if members.is_empty() { None } else { Some(Bytes::from(row.encode())) };
-                    state.proposed = Some(members);
-                    // A failed shard has no use for members.
-                    let _ = shard.name_journal_members(row);
-                }
+                self.propose_members(&view);
             }
+
             tokio::select! {
                 () = stop.cancelled() => break,
                 changed = status.changed() => if changed.is_err() { break },
@@ -147,6 +131,28 @@ impl OwnedJournal {
         state.failed.clear();
     }
 
+    /// Has the shard write a row that names other members, if the view calls for them and no such row is under way.
+    fn propose_members(&self, view: &View) {
+        let mut state = self.state.lock();
+        state.backing_off.retain(|(_, since)| since.elapsed() < MEMBER_RETRY_DELAY);
+        let backing_off = state.backing_off.iter().map(|(member, _)| *member);
+        let excluded: Vec<_> = std::iter::once(self.settings.own).chain(backing_off).collect();
+
+        // An empty view has no candidates, so a journal that is not needed loses its members.
+        let candidates = if state.is_needed { view } else { &View::default() };
+        let Some(members) = state.owner.next_members(candidates, self.number, &excluded) else { return };
+        if state.closed || state.proposed.is_some() {
+            return;
+        }
+        let Some(shard) = self.shard.upgrade() else { return };
+
+        let row = JournalRow { epoch: self.epoch, members: members.clone() };
+        let row = if members.is_empty() { None } else { Some(Bytes::from(row.encode())) };
+        state.proposed = Some(members);
+        // A failed shard has no use for members.
+        let _ = shard.name_journal_members(row);
+    }
+
     /// Requests flushes while the members do not acknowledge. Ends when one has failed.
     async fn watch_members(&self) {
         loop {
@@ -154,6 +160,7 @@ impl OwnedJournal {
                 self.waiting.notified().await;
             }
             sleep_about(TICK).await;
+
             let Some((sequence, since)) = self.state.lock().unacknowledged else { continue };
             if since.elapsed() >= MEMBER_ACK_WAIT
                 && let Some(shard) = self.shard.upgrade()
@@ -172,6 +179,7 @@ impl OwnedJournal {
         if state.is_deferring() {
             return false;
         }
+
         let lagging = state.owner.lagging(sequence);
         for (member, joined) in &lagging {
             if let Some(follower) = state.followers.iter().find(|follower| follower.member == *member) {
@@ -199,6 +207,7 @@ impl OwnedJournal {
         let journal = self.clone();
         let on_held = move |held| journal.held(membership.member, joined, held);
         let reason = self.settings.mesh.keep_writes(&member, membership, parts, on_held).await;
+
         let mut state = self.state.lock();
         if !state.closed && state.is_following(member.incarnation, joined) {
             tracing::info!(shard, epoch, member = &*member.address, reason, "journal member failed");
@@ -213,7 +222,9 @@ impl OwnedJournal {
             let mut state = self.state.lock();
             state.owner.held(member, joined, held);
             for follower in &mut state.followers {
-                follower.has_answered |= follower.member == member && follower.joined == joined;
+                if follower.member == member && follower.joined == joined {
+                    follower.has_answered = true;
+                }
             }
             state.acknowledged()
         };
@@ -282,9 +293,9 @@ impl JournalState {
 
     /// Lets the members that the durable row does not name forget all writes: no new owner will ask them.
     fn dismiss_replaced(&mut self) {
-        for follower in
-            self.followers.extract_if(.., |follower| !self.owner.is_follower(follower.member, follower.joined))
-        {
+        let replaced =
+            self.followers.extract_if(.., |follower| !self.owner.is_follower(follower.member, follower.joined));
+        for follower in replaced {
             let _ = follower.parts.send(JournalPart { durable: self.last, writes: Vec::new() });
         }
     }
@@ -293,7 +304,7 @@ impl JournalState {
     fn acknowledged(&mut self) -> Sequence {
         let acknowledged = self.owner.acknowledged();
         if self.unacknowledged.is_some_and(|(sequence, _)| sequence <= acknowledged) {
-            self.unacknowledged = (acknowledged < self.last).then(|| (self.last, Instant::now()));
+            self.unacknowledged = if acknowledged < self.last { Some((self.last, Instant::now())) } else { None };
         }
         acknowledged
     }
@@ -308,14 +319,14 @@ impl JournalState {
     }
 
     fn is_following(&self, member: Incarnation, joined: Sequence) -> bool {
-        self.followers.iter().any(|follower| (follower.member, follower.joined) == (member, joined))
+        self.followers.iter().any(|follower| follower.member == member && follower.joined == joined)
     }
 
     fn fail(&mut self, member: Incarnation, joined: Sequence) {
         self.owner.failed(member, joined);
         self.backing_off.push((member, Instant::now()));
-        for follower in self.followers.extract_if(.., |follower| follower.member == member && follower.joined == joined)
-        {
+        let failed = self.followers.extract_if(.., |follower| follower.member == member && follower.joined == joined);
+        for follower in failed {
             self.failed.push(FailedFollower { last: self.last, parts: follower.parts });
         }
     }
@@ -342,6 +353,7 @@ impl ShardJournal for OwnedJournal {
         if state.closed {
             return;
         }
+
         if !state.followers.is_empty() {
             match write {
                 Some(write) if state.is_deferring() => state.deferred.push((sequence, write)),
@@ -357,6 +369,7 @@ impl ShardJournal for OwnedJournal {
                 self.waiting.notify_one();
             }
         }
+
         // This write is the row that names the proposed members. New ones get all writes after it.
         if names_members
             && let Some(members) = state.proposed.take()
@@ -383,13 +396,16 @@ impl ShardJournal for OwnedJournal {
             if sequence <= state.owner.durable_sequence() {
                 return;
             }
+
             let was_changing = !state.owner.may_change();
             state.owner.durable(sequence);
             state.dismiss_failed();
             if state.closed {
                 // A member that is stopping waits for this.
-                return state.send(&[]);
+                state.send(&[]);
+                return;
             }
+
             state.dismiss_replaced();
             let deferred = if state.is_deferring() { Vec::new() } else { std::mem::take(&mut state.deferred) };
             if !deferred.is_empty() {
@@ -398,6 +414,7 @@ impl ShardJournal for OwnedJournal {
             }
             // Members forget what the bucket has, also without new writes.
             state.send(&deferred);
+
             if was_changing && state.owner.may_change() {
                 self.changed.notify_one();
             }
@@ -416,8 +433,11 @@ impl ShardJournal for OwnedJournal {
         if state.closed || !state.is_needed {
             return 0;
         }
+
         let durable = state.owner.durable_sequence();
-        1 + state.followers.iter().filter(|follower| follower.has_answered && follower.joined <= durable).count() as u32
+        let members = state.followers.iter().filter(|follower| follower.has_answered && follower.joined <= durable);
+        // The owner has a copy too.
+        1 + members.count() as u32
     }
 
     fn close(&self) {

@@ -49,6 +49,7 @@ impl ShardManager {
         while let Some(Some(notice)) = stop.run_until_cancelled(notices.recv()).await {
             self.handle_notice(notice, &mut tasks);
         }
+
         for (_, ShardTask { stop, task, .. }) in tasks {
             stop.cancel();
             let _ = task.await;
@@ -68,20 +69,14 @@ impl ShardManager {
             }
             DriverNotice::ShardLost { shard, epoch } => {
                 // The task stays in the map, so that the task of the next epoch can wait for its end.
-                if let Some(task) = tasks.get(&shard).filter(|task| task.epoch == epoch) {
+                if let Some(task) = tasks.get(&shard)
+                    && task.epoch == epoch
+                {
                     tracing::info!(shard, epoch, "shard released");
                     task.stop.cancel();
                 }
             }
-            DriverNotice::StatusChanged => {
-                let status = self.handle.status();
-                let status = status.borrow();
-                if status.view.is_active(Feature::BucketCheck) {
-                    self.bucket_check.require();
-                }
-                self.journal_keeper.forget_replaced_owners(&status.view);
-                self.metrics.brokers_lost.inc_by(self.membership.update(status.id, status.view.clone()));
-            }
+            DriverNotice::StatusChanged => self.apply_status(),
             DriverNotice::CatalogReplicated { version } => {
                 self.replicated.send_modify(|replicated| *replicated = version.max(*replicated));
             }
@@ -94,11 +89,25 @@ impl ShardManager {
         }
     }
 
+    /// Passes the driver's newest view on to the parts of the broker that depend on it.
+    fn apply_status(&self) {
+        let status = self.handle.status();
+        let status = status.borrow();
+        if status.view.is_active(Feature::BucketCheck) {
+            self.bucket_check.require();
+        }
+        self.journal_keeper.forget_replaced_owners(&status.view);
+
+        let lost_brokers = self.membership.update(status.id, status.view.clone());
+        self.metrics.brokers_lost.inc_by(lost_brokers);
+    }
+
     fn start_task(&self, shard: Arc<Shard>, previous: Option<JoinHandle<()>>) -> ShardTask {
         let epoch = shard.epoch() as Epoch;
         let stop = CancellationToken::new();
         tracing::info!(shard = shard.number(), epoch, "shard acquired");
         self.metrics.shards_taken.inc();
+
         let server = self.shard_server.clone();
         let leader = self.catalog_leader.clone();
         let stopped = stop.clone();
@@ -106,6 +115,7 @@ impl ShardManager {
             if let Some(previous) = previous {
                 let _ = previous.await;
             }
+
             let serving = async {
                 match shard.number() {
                     CATALOG_SHARD => leader.run(shard.clone(), server.config.cluster.create, stopped).await,

@@ -5,10 +5,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use lockgate_catalog::Catalog;
+use lockgate_catalog::{Catalog, CatalogImage};
 use lockgate_cluster_state::journal::MemberState;
 use lockgate_cluster_state::view::Membership;
-use lockgate_cluster_state::{Feature, OPENING_REQUESTS};
+use lockgate_cluster_state::{Feature, OPENING_REQUESTS, ShardId};
 use lockgate_common::extensions::{JournalMemberStatus, NoticedDamage};
 use lockgate_log::LogManager;
 use lockgate_trust::ClusterTrust;
@@ -49,8 +49,10 @@ impl StartupCheck {
                 tokio::time::sleep(MEMBER_CHECK_INTERVAL).await;
                 continue;
             }
+
             if since.elapsed() >= self.timeout() {
-                return tracing::warn!(missing, "startup checks timed out");
+                tracing::warn!(missing, "startup checks timed out");
+                return;
             }
             report(missing.to_owned());
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -63,8 +65,8 @@ impl StartupCheck {
         if has_journals { TIMEOUT + Duration::from_millis(OPENING_REQUESTS * self.handle.bucket_ms()) } else { TIMEOUT }
     }
 
-    /// Says so if a shard waits, or may wait, for a running journal member. No timeout ends this wait: a rollout would go on
-    /// to that member, and lose its records.
+    /// Returns a message if a shard waits, or may wait, for a running journal member. No timeout ends this wait: a rollout
+    /// would go on to that member, and lose its records.
     async fn awaited_running_member(&self) -> Option<String> {
         let mut members = match self.admin.journal_reader.waits.ask(None).await {
             Ok(members) => members,
@@ -74,10 +76,13 @@ impl StartupCheck {
         if members.is_empty() {
             return None;
         }
+
         // The members of a damaged shard are not asked any more, so their last state stays.
         let damage = self.admin.damage.ask_all(false).await;
-        let is_damaged = |shard| damage.iter().any(|one| one.shard == shard && one.kind == NoticedDamage::OFFLINE);
-        let report = &members.iter().find(|awaited| !is_damaged(awaited.report.shard))?.report;
+        let report = members
+            .iter()
+            .map(|awaited| &awaited.report)
+            .find(|report| !damage.iter().any(|one| one.shard == report.shard && one.kind == NoticedDamage::OFFLINE))?;
         let way_out = JournalMemberStatus::WAY_OUT;
         Some(format!("shard {} waits for the journal member {}. {way_out}", report.shard, report.member.address))
     }
@@ -87,26 +92,13 @@ impl StartupCheck {
         if id < 0 || !self.membership.ids().contains(&id) {
             return Some("the cluster does not show this broker yet");
         }
+
         let image = self.catalog.image();
-        let mut own = Vec::new();
-        {
-            let status = self.handle.status();
-            let status = status.borrow();
-            for shard in 1..=image.data_shards {
-                match status.view.shards.get(&shard) {
-                    None => return Some("not every shard is served yet"),
-                    Some(served) if Some(served.owner) == status.id => own.push(shard),
-                    Some(_) => {}
-                }
-            }
-        }
-        let is_closed = |shard: &u32| {
-            let mut ids = image.partitions_of_shard(*shard).into_iter().map(|(id, _)| id);
-            ids.any(|id| self.logs.get(id).is_err() && !image.moves.running.contains_key(&id))
-        };
-        if own.iter().any(is_closed) {
+        let Some(own) = self.own_shards(&image) else { return Some("not every shard is served yet") };
+        if own.iter().any(|shard| self.has_closed_partition(&image, *shard)) {
             return Some("partitions are being opened");
         }
+
         let published = match self.trust.published_bootstrap().await {
             Ok(published) => published,
             Err(error) => {
@@ -116,5 +108,27 @@ impl StartupCheck {
         };
         let is_missing = self.addresses.iter().any(|address| !published.contains(address));
         is_missing.then_some("the broker's address is not published yet")
+    }
+
+    /// Returns this broker's data shards, or `None` while any data shard has no owner.
+    fn own_shards(&self, image: &CatalogImage) -> Option<Vec<ShardId>> {
+        let status = self.handle.status();
+        let status = status.borrow();
+        let mut own = Vec::new();
+        for shard in 1..=image.data_shards {
+            let served = status.view.shards.get(&shard)?;
+            if Some(served.owner) == status.id {
+                own.push(shard);
+            }
+        }
+        Some(own)
+    }
+
+    /// Whether the shard has a partition that is neither open nor moving.
+    fn has_closed_partition(&self, image: &CatalogImage, shard: ShardId) -> bool {
+        image
+            .partitions_of_shard(shard)
+            .into_iter()
+            .any(|(id, _)| self.logs.get(id).is_err() && !image.moves.running.contains_key(&id))
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
+use lockgate_cluster_state::Address;
 use lockgate_common::limits::PEER_WATERMARKS;
 use lockgate_coordinator::group::limits::MAX_GROUP_SERIES;
 use lockgate_log::store::{Offset, PartitionId};
@@ -28,10 +29,13 @@ impl RemoteWatermarks {
     }
 }
 
-async fn query_leaders(services: &Services, mesh: &PeerMesh) -> HashMap<PartitionId, Range<Offset>> {
+/// Groups the partitions that this broker's groups read by the address of their leader, if that is another broker.
+fn partitions_by_leader(services: &Services) -> HashMap<Address, Vec<PartitionId>> {
+    let membership = &services.cluster.membership;
     let image = services.cluster.catalog.image();
-    let mut by_leader: HashMap<_, Vec<_>> = HashMap::new();
     let (groups, _) = services.groups.series(&image, MAX_GROUP_SERIES);
+
+    let mut by_leader: HashMap<_, Vec<_>> = HashMap::new();
     let mut seen = HashSet::new();
     for offset in groups.into_iter().flat_map(|group| group.offsets.into_iter().chain(group.uncommitted)) {
         let id = PartitionId { topic: offset.topic_id, index: offset.partition };
@@ -40,17 +44,19 @@ async fn query_leaders(services: &Services, mesh: &PeerMesh) -> HashMap<Partitio
         }
 
         let shard = image.topic(&offset.topic).and_then(|topic| topic.shard(offset.partition));
-        let leader = services
-            .cluster
-            .membership
-            .leader_of(shard, None)
-            .filter(|leader| leader.id != services.cluster.membership.id());
-        if let Some(address) = leader.and_then(|leader| services.cluster.membership.address(leader.id)) {
+        if let Some(leader) = membership.leader_of(shard, None)
+            && leader.id != membership.id()
+            && let Some(address) = membership.address(leader.id)
+        {
             by_leader.entry(address).or_default().push(id);
         }
     }
+    by_leader
+}
+
+async fn query_leaders(services: &Services, mesh: &PeerMesh) -> HashMap<PartitionId, Range<Offset>> {
     let mut found = HashMap::new();
-    for (address, mut partitions) in by_leader {
+    for (address, mut partitions) in partitions_by_leader(services) {
         partitions.sort_unstable();
         for partitions in partitions.chunks(PEER_WATERMARKS) {
             match mesh.high_watermarks(&address, partitions.to_vec()).await {

@@ -43,13 +43,21 @@ pub enum JournalFolderError {
     NoStamp(#[from] object_store::Error),
 }
 
+/// A membership of this process, with its files.
+struct OwnMembership {
+    membership: JournalMembership,
+    /// This is `None` after a write has failed.
+    files: Option<TailFiles>,
+}
+
 /// The locked journal folder of this broker.
 pub struct JournalFolder {
     path: PathBuf,
     lock: File,
+    /// Names the boot, the cluster and the bucket. Files with another origin are discarded.
     origin: Bytes,
-    /// This process's newest membership in each shard, and its files. It has none after a failure.
-    own: BTreeMap<ShardId, (JournalMembership, Option<TailFiles>)>,
+    /// This process's newest membership in each shard.
+    own: BTreeMap<ShardId, OwnMembership>,
     pub(super) inherited: InheritedTails<Bytes>,
     /// Shards with inherited writes that have had no owner since this process started.
     pub(super) unrecovered: BTreeSet<ShardId>,
@@ -69,6 +77,7 @@ impl JournalFolder {
         let path = parent.join(PRIVATE_FOLDER);
         let unusable = |error| JournalFolderError::Unusable(path.clone(), error);
         let lock = create_and_lock(&path)?;
+
         let mut inherited = InheritedTails::default();
         let mut unrecovered = BTreeSet::new();
         let mut failures = 0;
@@ -89,33 +98,38 @@ impl JournalFolder {
                 }
             }
         }
+
         Ok(Self { path, lock, origin, own: BTreeMap::new(), inherited, unrecovered, failures })
     }
 
     /// Starts the files of a membership, instead of this process's earlier ones for the shard.
     pub(super) fn join(&mut self, membership: JournalMembership) -> io::Result<()> {
         let JournalMembership { member, shard, epoch, joined } = membership;
-        if self.own.get(&shard).is_some_and(|(known, _)| *known == membership) {
+        if self.own.get(&shard).is_some_and(|own| own.membership == membership) {
             return Ok(());
         }
+
         self.create_again().inspect_err(|error| self.fail(membership, error))?;
         let folder = self.folder_of(shard, member);
         delete(&folder);
+
         let header =
             TailHeader { shard, epoch, member, durable: joined, start: 0, end: 0, origin: self.origin.clone() };
         let files = TailFiles::create(folder, header).inspect_err(|error| self.fail(membership, error))?;
-        self.own.insert(shard, (membership, Some(files)));
+        self.own.insert(shard, OwnMembership { membership, files: Some(files) });
         Ok(())
     }
 
     /// Creates the folder again if the one at its path is no longer the locked one.
     fn create_again(&mut self) -> io::Result<()> {
         let locked = self.lock.metadata()?;
-        if fs::symlink_metadata(&self.path)
-            .is_ok_and(|found| (found.dev(), found.ino()) == (locked.dev(), locked.ino()))
+        if let Ok(found) = fs::symlink_metadata(&self.path)
+            && found.dev() == locked.dev()
+            && found.ino() == locked.ino()
         {
             return Ok(());
         }
+
         self.lock = create_and_lock(&self.path).map_err(|error| match error {
             JournalFolderError::Unusable(_, cause) => cause,
             error => io::Error::other(error),
@@ -126,9 +140,8 @@ impl JournalFolder {
 
     /// Forgets the writes up to `durable`, and keeps these. Returns the last write in the files.
     pub(super) fn keep(&mut self, shard: ShardId, durable: Sequence, writes: &[JournalWrite]) -> io::Result<Sequence> {
-        let Some(&mut (membership, Some(ref mut files))) = self.own.get_mut(&shard) else {
-            return Err(io::Error::other("an earlier write has failed"));
-        };
+        let (membership, files) = self.writable_files(shard)?;
+
         let kept = files.keep(durable, writes).inspect_err(|error| self.fail(membership, error));
         for member in self.inherited.forget_replaced(shard, membership.joined, durable) {
             delete(&self.folder_of(shard, member));
@@ -138,18 +151,28 @@ impl JournalFolder {
 
     /// Frees the space of the writes that the bucket has. Fails if the files cannot take further writes.
     pub(super) fn shrink(&mut self, shard: ShardId) -> io::Result<()> {
-        let Some(&mut (membership, Some(ref mut files))) = self.own.get_mut(&shard) else {
-            return Err(io::Error::other("an earlier write has failed"));
-        };
+        let (membership, files) = self.writable_files(shard)?;
         files.shrink().inspect_err(|error| self.fail(membership, error))
+    }
+
+    fn writable_files(&mut self, shard: ShardId) -> io::Result<(JournalMembership, &mut TailFiles)> {
+        match self.own.get_mut(&shard) {
+            Some(OwnMembership { membership, files: Some(files) }) => Ok((*membership, files)),
+            _ => Err(io::Error::other("an earlier write has failed")),
+        }
     }
 
     /// The owner `epoch` serves the shard, so the files for earlier ones are not needed any more.
     pub(super) fn forget_before(&mut self, shard: ShardId, epoch: Epoch) {
         self.unrecovered.remove(&shard);
+
         let mut members = self.inherited.forget_before(shard, epoch);
-        let replaced = self.own.extract_if(shard..=shard, |_, (membership, _)| membership.epoch < epoch);
-        members.extend(replaced.map(|(_, (membership, _))| membership.member));
+        if let Some(own) = self.own.get(&shard)
+            && own.membership.epoch < epoch
+        {
+            members.push(own.membership.member);
+            self.own.remove(&shard);
+        }
         for member in members {
             delete(&self.folder_of(shard, member));
         }
@@ -159,7 +182,7 @@ impl JournalFolder {
     fn fail(&mut self, membership: JournalMembership, error: &io::Error) {
         tracing::warn!(shard = membership.shard, folder = %self.path.display(), %error, "journal folder failed");
         self.failures += 1;
-        self.own.insert(membership.shard, (membership, None));
+        self.own.insert(membership.shard, OwnMembership { membership, files: None });
     }
 
     fn folder_of(&self, shard: ShardId, member: Incarnation) -> PathBuf {
@@ -191,6 +214,7 @@ fn create_and_lock(path: &Path) -> Result<File, JournalFolderError> {
     if !found.is_dir() || found.uid() != rustix::process::geteuid().as_raw() {
         return Err(JournalFolderError::NotPrivate(path.to_owned()));
     }
+
     let lock = File::open(path).map_err(unusable)?;
     lock.try_lock().map_err(|error| match error {
         TryLockError::WouldBlock => JournalFolderError::Locked(path.to_owned()),
@@ -219,6 +243,7 @@ async fn bucket_identity(bucket: &Bucket) -> object_store::Result<String> {
         }
         found => found?,
     };
+
     let written_ms = stamp.last_modified.timestamp_millis();
     Ok(format!("{} {written_ms} {}", bucket.object_url(STAMP), stamp.e_tag.unwrap_or_default()))
 }

@@ -27,7 +27,7 @@ use super::{CLOSED, JournalKeeper, OwnerStream, SHRINK_INTERVAL};
 use crate::rpc::wire::proto::{KeepWritesRequest, MemberFrame, OwnerFrame};
 use crate::rpc::{PING_INTERVAL, PING_TIMEOUT};
 
-/// The content of a TLS record.
+/// The least room for one read: the content of a full TLS record.
 const MIN_READ_BYTES: usize = 16 << 10;
 
 /// A membership that the owner adds to its connection.
@@ -49,11 +49,13 @@ pub(super) async fn run_owner(socket: impl AsyncRead + AsyncWrite, new_streams: 
     let (reader, writer) = tokio::io::split(socket);
     let listeners = Listeners::default();
     let member_unpacks = AtomicBool::new(false);
+
     let ended = tokio::select! {
         biased;
         ended = send_requests(writer, new_streams, &listeners, &member_unpacks) => ended,
         ended = receive_answers(reader, &listeners, &member_unpacks) => ended,
     };
+
     if let Err(error) = ended {
         for listener in listeners.into_inner().into_values() {
             _ = listener.ended.send(format!("the connection broke: {error}"));
@@ -67,10 +69,12 @@ async fn send_requests(
     listeners: &Listeners,
     member_unpacks: &AtomicBool,
 ) -> io::Result<()> {
+    // An empty frame is a ping.
     let pings = stream::repeat(()).then(|()| sleep_about(PING_INTERVAL)).map(|()| OwnerFrame::default());
     let mut frames = SelectAll::from_iter([pings.boxed()]);
     let mut id = 0;
     let mut output = Vec::new();
+
     loop {
         tokio::select! {
             biased;
@@ -78,6 +82,8 @@ async fn send_requests(
                 let Some(NewStream { requests, listener }) = new else { return Ok(()) };
                 id += 1;
                 listeners.lock().insert(id, listener);
+
+                // A frame without a request ends the stream.
                 let requests = requests.map(Some).chain(stream::iter([None]));
                 frames.push(requests.map(move |request| owner_frame(id, request, member_unpacks)).boxed());
             }
@@ -126,6 +132,7 @@ async fn receive_answers(
     let mut timer = pin!(sleep(PING_TIMEOUT));
     loop {
         in_time(timer.as_mut(), input.read(&mut socket)).await?;
+
         let mut listeners = listeners.lock();
         while let Some(MemberFrame { id, held, ended, unpacks }) = input.next()? {
             if unpacks {
@@ -158,6 +165,7 @@ pub(in crate::rpc) async fn run_member(
             input.read(&mut socket).await
         };
         in_time(timer.as_mut(), exchange).await?;
+
         while let Some(OwnerFrame { id, mut request, is_packed }) = input.next()? {
             if is_packed && let Some(request) = &mut request {
                 unpack(request)?;
@@ -166,6 +174,7 @@ pub(in crate::rpc) async fn run_member(
                 member.end(id, &refusal);
             }
         }
+
         // Pings lead here, so the owner of an idle shard learns of a failed folder too.
         if shrunk.elapsed() >= SHRINK_INTERVAL {
             shrunk = Instant::now();
@@ -181,7 +190,7 @@ struct Member {
 }
 
 impl Member {
-    /// A ping is answered like the end of a stream.
+    /// Answers one frame. A frame without a request ends its stream, and a ping is answered in the same way.
     fn answer(&mut self, id: u64, request: Option<KeepWritesRequest>) -> Result<(), Status> {
         let request = request.ok_or_else(|| Status::cancelled(CLOSED))?;
         if let Some(stream) = self.streams.get(&id) {
@@ -194,8 +203,12 @@ impl Member {
     }
 
     fn shrink(&mut self) {
-        let failed: Vec<_> =
-            self.streams.iter().filter_map(|(id, stream)| Some((*id, stream.shrink().err()?))).collect();
+        let mut failed = Vec::new();
+        for (id, stream) in &self.streams {
+            if let Err(refusal) = stream.shrink() {
+                failed.push((*id, refusal));
+            }
+        }
         for (id, refusal) in failed {
             self.end(id, &refusal);
         }

@@ -43,10 +43,16 @@ pub struct JournalKeeper {
     tails: Mutex<JournalTails<Bytes>>,
     /// The journal folder, if one is configured. Its lock is taken after that of `tails`.
     folder: Option<Mutex<JournalFolder>>,
-    /// The newest membership in each shard, and when its stream has ended.
-    memberships: Mutex<BTreeMap<ShardId, (JournalMembership, Option<Instant>)>>,
+    /// The newest membership in each shard.
+    memberships: Mutex<BTreeMap<ShardId, NewestMembership>>,
     /// The broker is about to stop.
     closed: AtomicBool,
+}
+
+struct NewestMembership {
+    membership: JournalMembership,
+    /// When the owner's stream ended, or `None` while it is open.
+    ended: Option<Instant>,
 }
 
 /// The stream of writes from an owner. Its end is noted when it is dropped.
@@ -72,8 +78,8 @@ impl OwnerStream {
     }
 
     fn shrink(&self) -> Result<(), Status> {
-        let shrunk = self.keeper.with_folder(|folder| folder.shrink(self.membership.shard));
-        shrunk.unwrap_or(Ok(())).map_err(|error| folder_failure(&error))
+        let Some(folder) = &self.keeper.folder else { return Ok(()) };
+        folder.lock().shrink(self.membership.shard).map_err(|error| folder_failure(&error))
     }
 }
 
@@ -81,10 +87,10 @@ impl Drop for OwnerStream {
     fn drop(&mut self) {
         _ = self.shrink();
         let mut memberships = self.keeper.memberships.lock();
-        if let Some((newest, ended)) = memberships.get_mut(&self.membership.shard)
-            && *newest == self.membership
+        if let Some(newest) = memberships.get_mut(&self.membership.shard)
+            && newest.membership == self.membership
         {
-            *ended = Some(Instant::now());
+            newest.ended = Some(Instant::now());
         }
     }
 }
@@ -158,16 +164,18 @@ impl JournalKeeper {
         self.closed.store(true, Ordering::Release);
     }
 
-    /// The shards of which this broker keeps writes that the bucket may lack. `view`: only if it is current.
+    /// Returns the shards of which this broker keeps writes that the bucket may lack. Pass a view only if it is current.
     ///
     /// A member that has lost its connection, or whose owner is of an earlier release, does not learn that the bucket has its last writes.
     pub fn needed_by(&self, view: Option<&View>, now: Instant) -> Vec<ShardId> {
         let mut memberships = self.memberships.lock();
-        memberships.retain(|shard, (membership, ended)| {
+        memberships.retain(|shard, NewestMembership { membership, ended }| {
             let served = view.and_then(|view| view.shards.get(shard));
             let has_same_owner = served.is_some_and(|served| served.epoch == membership.epoch);
-            !(has_same_owner && ended.is_some_and(|ended| now >= ended + OWNER_FLUSH_TIME))
+            let had_time_to_flush = ended.is_some_and(|ended| now >= ended + OWNER_FLUSH_TIME);
+            !(has_same_owner && had_time_to_flush)
         });
+
         let tails = self.tails.lock();
         let mut shards = self.with_folder(|folder| folder.unrecovered.clone()).unwrap_or_default();
         shards.extend(memberships.keys().filter(|shard| tails.has_writes(**shard)));
@@ -190,6 +198,7 @@ impl JournalKeeper {
             let inherited = self.with_folder(|folder| folder.inherited.read(shard, member, owner, after));
             return inherited.flatten().ok_or(TailError::Lost);
         }
+
         let mut tails = self.tails.lock();
         tails.seal(shard, epoch).map_err(|_| TailError::NewerOwner)?;
         tails.read(shard, owner, after).map_err(|refusal| {
@@ -209,12 +218,17 @@ impl JournalKeeper {
         if membership.member != self.own {
             return Err(Status::not_found("the broker was restarted"));
         }
+
         let mut memberships = self.memberships.lock();
         let mut tails = self.tails.lock();
         tails.join(membership.shard, membership.epoch, membership.joined).map_err(refusal)?;
-        self.with_folder(|folder| folder.join(membership)).transpose().map_err(|error| folder_failure(&error))?;
-        memberships.insert(membership.shard, (membership, None));
-        drop((tails, memberships));
+        if let Some(folder) = &self.folder {
+            folder.lock().join(membership).map_err(|error| folder_failure(&error))?;
+        }
+        memberships.insert(membership.shard, NewestMembership { membership, ended: None });
+        drop(tails);
+        drop(memberships);
+
         Ok(OwnerStream { keeper: self, membership })
     }
 
@@ -223,12 +237,14 @@ impl JournalKeeper {
         let JournalMembership { shard, epoch, joined, .. } = *membership;
         let mut tails = self.tails.lock();
         let mut held = tails.trim(shard, epoch, joined, request.durable).map_err(refusal)?;
+
         let writes = if self.closed.load(Ordering::Acquire) { &[] } else { &request.writes[..] };
         for proto::JournalWrite { sequence, write } in writes {
             held = tails.append(shard, epoch, joined, request.durable, (*sequence, write.clone())).map_err(refusal)?;
         }
-        let stored = self.with_folder(|folder| folder.keep(shard, request.durable, writes));
-        stored.unwrap_or(Ok(held)).map_err(|error| folder_failure(&error))
+
+        let Some(folder) = &self.folder else { return Ok(held) };
+        folder.lock().keep(shard, request.durable, writes).map_err(|error| folder_failure(&error))
     }
 
     /// Answers an owner of release 0.3.0 or an earlier one, for as long as it sends writes.
@@ -239,6 +255,7 @@ impl JournalKeeper {
         let owner = self.accept(requests.message().await?.unwrap_or_default())?;
         let mut shrinks = interval_at(Instant::now() + SHRINK_INTERVAL, SHRINK_INTERVAL);
         shrinks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         let answers = stream::try_unfold((owner, requests, shrinks), |(owner, mut requests, mut shrinks)| async move {
             let Some(request) = owner.next_request(&mut requests, &mut shrinks).await? else { return Ok(None) };
             let held = owner.keeper.keep(&owner.membership, request)?;
@@ -253,11 +270,13 @@ impl JournalKeeper {
     ) -> Result<BoxStream<'static, Result<proto::ReadWritesResponse, Status>>, Status> {
         wire::check_version(request.version)?;
         let member = wire::incarnation("incarnation", &request.incarnation).map_err(wire::refusal)?;
+
         let proto::ReadWritesRequest { shard, epoch, owner, after, .. } = request;
         let writes = self.read(member, TailRequest { shard, epoch, owner, after }).map_err(|error| match error {
             TailError::NewerOwner => Status::aborted(error.to_string()),
             _ => Status::not_found(error.to_string()),
         })?;
+
         let responses = writes.into_iter().map(|(sequence, write)| {
             Ok(proto::ReadWritesResponse { write: Some(proto::JournalWrite { sequence, write }) })
         });

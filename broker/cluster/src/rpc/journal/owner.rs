@@ -20,7 +20,7 @@ use crate::rpc::wire::{JOURNAL_PROTOCOL, JournalMembership, WireFormat, proto};
 pub(in crate::rpc) type JournalLink = mpsc::UnboundedSender<NewStream>;
 
 impl RemoteBroker {
-    /// Returns `None` if the broker's release has no frames.
+    /// Returns the connection for journals, and opens it if needed. It is `None` if the broker's release has no frames.
     async fn journal_link(&self) -> Result<Option<JournalLink>, PeerError> {
         let mut current = self.journal_frames.lock().await;
         if current.as_ref().is_none_or(JournalLink::is_closed) {
@@ -29,11 +29,11 @@ impl RemoteBroker {
             if stream.get_ref().1.alpn_protocol() != Some(JOURNAL_FRAMES) {
                 return Ok(None);
             }
+
             let (link, new_streams) = mpsc::unbounded_channel();
             let running = trusted.run_until_cancelled_owned(run_owner(stream, new_streams));
-            connector
-                .tasks
-                .spawn(essential("journal connection", connector.stop.clone().run_until_cancelled_owned(running)));
+            let running = connector.stop.clone().run_until_cancelled_owned(running);
+            connector.tasks.spawn(essential("journal connection", running));
             *current = Some(link);
         }
         Ok(current.clone())
@@ -50,12 +50,14 @@ impl PeerMesh {
         on_held: impl Fn(Sequence) + Send + 'static,
     ) -> String {
         let Some(peer) = self.peer(&to.address) else { return "broker limit reached".to_owned() };
+
         let first = proto::KeepWritesRequest { membership: Some(membership.encode()), ..Default::default() };
         let rest = parts.map(|JournalPart { durable, writes }| {
             let writes = writes.into_iter().map(|(sequence, write)| proto::JournalWrite { sequence, write });
             proto::KeepWritesRequest { membership: None, durable, writes: writes.collect() }
         });
         let requests = stream::iter([first]).chain(rest);
+
         match peer.journal_link().await {
             Ok(Some(link)) => {
                 let (ended, reason) = oneshot::channel();
@@ -86,6 +88,7 @@ impl PeerMesh {
         if answered.is_err() {
             link.forget(&connection).await;
         }
+
         let mut answers = answered?.into_inner();
         while let Some(answer) = answers.message().await.map_err(|status| failed(address, &status))? {
             on_held(answer.held);
@@ -107,6 +110,7 @@ impl PeerMesh {
             Code::NotFound => TailError::Lost,
             _ => TailError::Interrupted(failed(&from.address, status)),
         };
+
         let connection = self.connect(&from.address).await.map_err(|error| match error {
             // Another process has the address, or this is a copy of the bucket that the member works for.
             PeerError::OtherBucket { .. } => TailError::Lost,
@@ -116,11 +120,16 @@ impl PeerMesh {
             }
             error => TailError::Unreachable(error),
         })?;
+
         let read = async {
             let response = connection.client().read_writes(request).await.map_err(|status| tail_error(&status))?;
-            let writes = response.into_inner().map_ok(|part| part.write.unwrap_or_default());
-            let writes = writes.map_ok(|write| (write.sequence, write.write));
-            writes.try_collect().await.map_err(|status| tail_error(&status))
+            response
+                .into_inner()
+                .map_ok(|part| part.write.unwrap_or_default())
+                .map_ok(|write| (write.sequence, write.write))
+                .try_collect()
+                .await
+                .map_err(|status| tail_error(&status))
         };
         match timeout(self.timeouts().ask, read).await {
             Ok(read) => read,

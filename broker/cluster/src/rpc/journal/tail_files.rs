@@ -65,6 +65,7 @@ impl TailFiles {
         if durable > self.header.durable {
             self.trim(durable)?;
         }
+
         let before = self.last();
         for JournalWrite { sequence, write } in writes {
             if *sequence == self.last() + 1 {
@@ -75,6 +76,7 @@ impl TailFiles {
                 self.ends.push_back(self.header.end);
             }
         }
+
         if self.last() > before {
             self.stream.flush()?;
             self.write_header()?;
@@ -87,18 +89,22 @@ impl TailFiles {
     }
 
     fn trim(&mut self, durable: Sequence) -> io::Result<()> {
-        // Writes to a deleted file succeed.
+        // Writes to a deleted file succeed, so only the link count shows that it is gone.
         if self.header_file.metadata()?.nlink() == 0 {
             return Err(io::Error::new(io::ErrorKind::NotFound, "the files were deleted"));
         }
+
         let count = (durable.min(self.last()) - self.header.durable) as usize;
-        self.header.start = self.ends.drain(..count).next_back().unwrap_or(self.header.start);
+        if let Some(end) = self.ends.drain(..count).next_back() {
+            self.header.start = end;
+        }
         self.header.durable = durable;
         self.write_header()
     }
 
     /// Deletes the segments that wait for reuse, and checks that the folder can take new ones.
     pub(super) fn shrink(&mut self) -> io::Result<()> {
+        // Without kept writes, the stream skips to the next segment, so that the current one can be deleted too.
         if self.ends.is_empty() && self.stream.get_mut().current.take().is_some() {
             let next = self.header.end.next_multiple_of(SEGMENT_BYTES);
             self.header.start = next;
@@ -106,9 +112,12 @@ impl TailFiles {
             self.stream.get_mut().position = next;
             self.write_header()?;
         }
+
         let Segments { folder, oldest, first_needed, .. } = self.stream.get_mut();
-        let mut spare = std::mem::replace(oldest, *first_needed)..*first_needed;
-        spare.try_for_each(|number| fs::remove_file(segment(folder, number)))?;
+        let first_spare = std::mem::replace(oldest, *first_needed);
+        for number in first_spare..*first_needed {
+            fs::remove_file(segment(folder, number))?;
+        }
         check_space(&folder.join(HEADER))
     }
 
@@ -140,6 +149,7 @@ impl Write for Segments {
             Some(file) if offset > 0 => file,
             _ => self.open_next()?,
         };
+
         let len = bytes.len().min((SEGMENT_BYTES - offset) as usize);
         self.current.insert(file).write_all_at(&bytes[..len], offset)?;
         self.position += len as u64;
@@ -154,7 +164,8 @@ impl Write for Segments {
 /// Fails if the path is gone, or if its file system has only the reserve left.
 fn check_space(path: &Path) -> io::Result<()> {
     let space = rustix::fs::statvfs(path)?;
-    let [free, size] = [space.f_bavail, space.f_blocks].map(|blocks| blocks.saturating_mul(space.f_frsize));
+    let free = space.f_bavail.saturating_mul(space.f_frsize);
+    let size = space.f_blocks.saturating_mul(space.f_frsize);
     if free < MAX_RESERVE_BYTES.min(size / 4) {
         let reason = format!("only {} of {} MiB are free; enlarge the file system", free >> 20, size >> 20);
         return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
@@ -176,6 +187,7 @@ pub(super) fn read(folder: &Path, origin: &[u8]) -> Result<(TailHeader, Inherite
     if header.origin != origin {
         return Err(UnusableFiles::OtherOrigin(header.origin));
     }
+
     let mut records = Vec::new();
     let mut position = header.start;
     while position < header.end {
@@ -186,6 +198,7 @@ pub(super) fn read(folder: &Path, origin: &[u8]) -> Result<(TailHeader, Inherite
         File::open(segment(folder, position / SEGMENT_BYTES))?.read_exact_at(&mut records[filled..], offset)?;
         position += len;
     }
+
     let tail = header.decode_records(records.into()).ok_or(UnusableFiles::Damaged)?;
     Ok((header, tail))
 }

@@ -27,12 +27,15 @@ impl WireFormat for TrafficReport {
     }
 
     fn decode(report: Self::Proto) -> Result<Self, MalformedMessage> {
-        let partition = |proto::PartitionTraffic { topic, index, writes, bytes_in, bytes_out }| {
-            Ok((PartitionId { topic: uuid("topic", &topic)?, index }, PartitionTraffic { writes, bytes_in, bytes_out }))
-        };
-        let partitions = list("partitions", report.partitions, REPORTED_PARTITIONS, partition)?;
+        let partitions = list("partitions", report.partitions, REPORTED_PARTITIONS, decode_traffic)?;
         Ok(Self { elapsed: Duration::from_millis(report.elapsed_ms), partitions })
     }
+}
+
+fn decode_traffic(traffic: proto::PartitionTraffic) -> Result<(PartitionId, PartitionTraffic), MalformedMessage> {
+    let proto::PartitionTraffic { topic, index, writes, bytes_in, bytes_out } = traffic;
+    let id = PartitionId { topic: uuid("topic", &topic)?, index };
+    Ok((id, PartitionTraffic { writes, bytes_in, bytes_out }))
 }
 
 impl WireFormat for Result<Bytes, ControlError> {

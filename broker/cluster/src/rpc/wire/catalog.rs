@@ -82,12 +82,14 @@ impl Iterator for UpdateParts {
         if self.ended {
             return None;
         }
+
         let mut records = Vec::new();
         let mut left = limits::PEER_PART_BYTES;
         while let Some(record) = self.records.next_if(|record| records.is_empty() || cost(record) <= left) {
             left = left.saturating_sub(cost(&record));
             records.push(record);
         }
+
         self.ended = self.records.peek().is_none();
         Some(proto::CatalogPart {
             version: PROTOCOL,
@@ -106,6 +108,7 @@ fn cost(record: &Bytes) -> usize {
 /// Assembles updates from their parts.
 #[derive(Default)]
 pub(in crate::rpc) struct UpdateAssembler {
+    /// The update whose last part has not arrived yet, and its size so far in bytes.
     begun: Option<(CatalogUpdate, usize)>,
 }
 
@@ -125,7 +128,8 @@ impl UpdateAssembler {
         let version = part.catalog_version;
         let (mut update, mut bytes) =
             self.begun.take().unwrap_or_else(|| (CatalogUpdate { base, version, records: Vec::new() }, 0));
-        if (update.base, update.version) != (base, version) {
+
+        if update.base != base || update.version != version {
             return Err(MalformedMessage::new("catalog_version", "differs from that of the earlier parts"));
         }
         if base.is_some_and(|base| base >= version) {
@@ -135,11 +139,13 @@ impl UpdateAssembler {
         if bytes > limits::PEER_UPDATE_BYTES {
             return Err(MalformedMessage::new("records", "exceed the size limit"));
         }
+
         if update.records.is_empty() {
             update.records = part.records;
         } else {
             update.records.extend(part.records);
         }
+
         if part.last {
             return Ok(Some(update));
         }

@@ -107,6 +107,7 @@ impl WireFormat for BrokerFeatures {
     fn decode(proto: proto::Versions) -> Result<Self, MalformedMessage> {
         let protocol = highest_version("versions.protocol", proto.protocol)?;
         let catalog = highest_version("versions.catalog", proto.catalog)?;
+        // A wanted version of 0 stands for the highest supported one.
         let wanted = ActiveVersions {
             protocol: if proto.wanted_protocol == 0 { protocol } else { proto.wanted_protocol },
             catalog: if proto.wanted_catalog == 0 { catalog } else { proto.wanted_catalog },
@@ -203,7 +204,6 @@ impl WireFormat for Heartbeat {
     type Proto = proto::Heartbeat;
 
     fn encode(&self) -> proto::Heartbeat {
-        let failed = self.failed_orders.iter();
         proto::Heartbeat {
             broker: Some(self.broker.encode()),
             id: self.id.map(broker_id_bits),
@@ -219,7 +219,9 @@ impl WireFormat for Heartbeat {
             shards: self.shards.iter().map(WireFormat::encode).collect(),
             shard_lease_ms: self.shard_lease_ms,
             opening: self.opening.clone(),
-            failed_orders: failed
+            failed_orders: self
+                .failed_orders
+                .iter()
                 .map(|(shard, order)| proto::FailedOrder { shard: *shard, order: Some(order.encode()) })
                 .collect(),
         }
@@ -295,7 +297,6 @@ impl WireFormat for Answer {
     type Proto = proto::Answer;
 
     fn encode(&self) -> proto::Answer {
-        let granted = self.granted.iter();
         proto::Answer {
             controller: Some(self.controller.encode()),
             to: uuid_bytes(self.to.0),
@@ -303,7 +304,7 @@ impl WireFormat for Answer {
             proof_offset_ms: self.proof_offset_ms,
             catalog_offset_ms: self.catalog_offset_ms,
             registration: Some(self.registration.encode()),
-            granted: granted.map(|&(shard, epoch)| proto::Grant { shard, epoch }).collect(),
+            granted: self.granted.iter().map(|&(shard, epoch)| proto::Grant { shard, epoch }).collect(),
             orders: self.orders.iter().map(WireFormat::encode).collect(),
             view: Some(self.view.encode()),
             cluster_ms: self.cluster_ms,

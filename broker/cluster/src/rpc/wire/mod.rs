@@ -72,11 +72,13 @@ pub(super) trait WireFormat: Sized {
     fn decode(proto: Self::Proto) -> Result<Self, MalformedMessage>;
 }
 
-/// `None` if the message is larger than the receiver's limit.
+/// Encodes a message, or returns `None` if it is larger than the receiver's limit.
 pub(super) fn encode_tell(from: &Address, message: &Message) -> Option<proto::TellRequest> {
     let body = message.encode().encode_to_vec();
-    let fits = body.len() <= limits::PEER_STATUS_BYTES;
-    fits.then(|| proto::TellRequest { version: PROTOCOL, from: from.to_string(), body: body.into() })
+    if body.len() > limits::PEER_STATUS_BYTES {
+        return None;
+    }
+    Some(proto::TellRequest { version: PROTOCOL, from: from.to_string(), body: body.into() })
 }
 
 pub(super) fn decode_tell(request: proto::TellRequest) -> Result<(Address, Message), Status> {
@@ -84,6 +86,7 @@ pub(super) fn decode_tell(request: proto::TellRequest) -> Result<(Address, Messa
     if request.body.len() > limits::PEER_STATUS_BYTES {
         return Err(refusal(MalformedMessage::new("body", "is too large")));
     }
+
     let from = address("from", request.from).map_err(refusal)?;
     let body = proto::Body::decode(request.body).map_err(|error| refuse(format!("body: {error}")))?;
     Ok((from, Message::decode(body).map_err(refusal)?))
@@ -169,6 +172,7 @@ fn broker_id_bits(id: BrokerId) -> u32 {
     id.cast_unsigned()
 }
 
+/// Decodes each entry of a list that may have up to `limit` entries.
 fn list<T, C>(
     field: &'static str,
     values: Vec<T>,

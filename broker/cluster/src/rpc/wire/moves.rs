@@ -14,13 +14,12 @@ impl WireFormat for MoveBatch {
     type Proto = proto::MoveStepRequest;
 
     fn encode(&self) -> Self::Proto {
-        let encode = |(id, number): &(PartitionId, u32)| Move {
-            topic: uuid_bytes(id.topic),
-            partition: id.index,
-            number: *number,
-        };
         let Self { catalog_version, source, target, .. } = *self;
-        let moves = self.moves.iter().map(encode).collect();
+        let moves = self
+            .moves
+            .iter()
+            .map(|(id, number)| Move { topic: uuid_bytes(id.topic), partition: id.index, number: *number })
+            .collect();
         proto::MoveStepRequest { version: PROTOCOL, catalog_version, source, target, moves }
     }
 
@@ -29,9 +28,12 @@ impl WireFormat for MoveBatch {
         if source == target || [source, target].contains(&CATALOG_SHARD) {
             return Err(MalformedMessage::new("source", "and target are not two data shards"));
         }
-        let decode =
-            |one: Move| Ok((PartitionId { topic: uuid("moves", &one.topic)?, index: one.partition }, one.number));
-        let moves: Vec<_> = list("moves", moves, limits::MOVES_PER_BATCH, decode)?;
+
+        let moves: Vec<_> = list("moves", moves, limits::MOVES_PER_BATCH, |one| {
+            let id = PartitionId { topic: uuid("moves", &one.topic)?, index: one.partition };
+            Ok((id, one.number))
+        })?;
+
         let mut seen = HashSet::new();
         if !moves.iter().all(|(id, _)| seen.insert(*id)) {
             return Err(MalformedMessage::new("moves", "has a duplicate entry"));
@@ -44,20 +46,28 @@ impl WireFormat for StepResults {
     type Proto = proto::MoveStepResponse;
 
     fn encode(&self) -> Self::Proto {
-        let encode = |result: &Result<(), String>| match result {
-            Ok(()) => String::new(),
-            // An empty text would mean success.
-            Err(reason) if reason.is_empty() => "failed".to_owned(),
-            Err(reason) => reason.clone(),
-        };
-        proto::MoveStepResponse { epoch: self.epoch.cast_unsigned(), errors: self.results.iter().map(encode).collect() }
+        let errors = self.results.iter().map(encode_result).collect();
+        proto::MoveStepResponse { epoch: self.epoch.cast_unsigned(), errors }
     }
 
     fn decode(proto: Self::Proto) -> Result<Self, MalformedMessage> {
         let epoch = i32::try_from(proto.epoch).map_err(|_| MalformedMessage::new("epoch", "is too large"))?;
-        let decode = |reason: String| Ok(if reason.is_empty() { Ok(()) } else { Err(reason) });
-        Ok(Self { epoch, results: list("errors", proto.errors, limits::MOVES_PER_BATCH, decode)? })
+        let results = list("errors", proto.errors, limits::MOVES_PER_BATCH, |reason| Ok(decode_result(reason)))?;
+        Ok(Self { epoch, results })
     }
+}
+
+fn encode_result(result: &Result<(), String>) -> String {
+    match result {
+        Ok(()) => String::new(),
+        // An empty text would mean success.
+        Err(reason) if reason.is_empty() => "failed".to_owned(),
+        Err(reason) => reason.clone(),
+    }
+}
+
+fn decode_result(reason: String) -> Result<(), String> {
+    if reason.is_empty() { Ok(()) } else { Err(reason) }
 }
 
 #[cfg(test)]

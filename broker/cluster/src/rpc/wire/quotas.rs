@@ -29,9 +29,14 @@ pub(in crate::rpc) fn usages(
     if used.iter().any(|used| !used.is_finite() || *used < 0.0) {
         return Err(MalformedMessage::new("used", "is not a valid fraction of a rate"));
     }
-    let usages = allowances.into_iter().zip(used).zip(waits);
-    let usages = usages.map(|((quota, used), throttled)| QuotaUsage { quota, used, throttled });
-    Ok((incarnation("broker", &broker)?, usages.collect()))
+
+    let usages = allowances
+        .into_iter()
+        .zip(used)
+        .zip(waits)
+        .map(|((quota, used), throttled)| QuotaUsage { quota, used, throttled })
+        .collect();
+    Ok((incarnation("broker", &broker)?, usages))
 }
 
 impl From<Vec<QuotaShare>> for proto::ShareQuotasResponse {
@@ -43,9 +48,13 @@ impl From<Vec<QuotaShare>> for proto::ShareQuotasResponse {
 
 /// Ignores invalid shares; the broker then uses an equal share of the quota.
 pub(in crate::rpc) fn parts(response: proto::ShareQuotasResponse) -> Vec<QuotaShare> {
-    let shares = response.allowances.into_iter().zip(response.parts);
-    let shares = shares.map(|(quota, fraction)| QuotaShare { quota, fraction });
-    shares.filter(|share| (0.0..=1.0).contains(&share.fraction)).collect()
+    response
+        .allowances
+        .into_iter()
+        .zip(response.parts)
+        .map(|(quota, fraction)| QuotaShare { quota, fraction })
+        .filter(|share| (0.0..=1.0).contains(&share.fraction))
+        .collect()
 }
 
 #[cfg(test)]

@@ -25,23 +25,24 @@ impl WireFormat for RelayedRequest {
 
     fn decode(request: proto::AnswerClientRequest) -> Result<Self, MalformedMessage> {
         let host = request.host.parse().map_err(|_| MalformedMessage::new("host", "is not a valid IP address"))?;
-        let number =
-            |field, value: i32| i16::try_from(value).map_err(|_| MalformedMessage::new(field, "is out of range"));
         if request.groups.len() > MAX_TOKEN_GROUPS {
             return Err(MalformedMessage::new("groups", "has too many entries"));
         }
+
+        let principal = text("principal", request.principal, limits::PEER_TEXT_BYTES)?;
+        let principal = Principal::parse(&principal).with_groups(request.groups);
+        let listener = text("listener", request.listener, limits::PEER_NAME_BYTES)?;
         Ok(Self {
-            session: Session {
-                principal: Principal::parse(&text("principal", request.principal, limits::PEER_TEXT_BYTES)?)
-                    .with_groups(request.groups),
-                host,
-                listener: text("listener", request.listener, limits::PEER_NAME_BYTES)?,
-            },
+            session: Session { principal, host, listener },
             api_key: number("api_key", request.api_key)?,
             version: number("api_version", request.api_version)?,
             body: request.body,
         })
     }
+}
+
+fn number(field: &'static str, value: i32) -> Result<i16, MalformedMessage> {
+    i16::try_from(value).map_err(|_| MalformedMessage::new(field, "is out of range"))
 }
 
 #[cfg(test)]

@@ -38,6 +38,9 @@ impl From<Result<SchemaLogResponse, String>> for proto::ExchangeSchemasResponse 
 impl From<proto::ExchangeSchemasResponse> for Result<SchemaLogResponse, String> {
     fn from(response: proto::ExchangeSchemasResponse) -> Self {
         let proto::ExchangeSchemasResponse { batches, next_offset, high_watermark, refusal } = response;
-        refusal.map_or(Ok(SchemaLogResponse { batches, next_offset, high_watermark }), Err)
+        match refusal {
+            Some(refusal) => Err(refusal),
+            None => Ok(SchemaLogResponse { batches, next_offset, high_watermark }),
+        }
     }
 }

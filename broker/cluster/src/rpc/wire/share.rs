@@ -17,22 +17,10 @@ impl WireFormat for SharePeerRequest {
     fn encode(&self) -> Self::Proto {
         let request = match self {
             Self::Load { group, loads } => {
-                let loads = loads.iter().map(|&ShareStateLoad { topic, partition, leader_epoch }| Load {
-                    topic_id: uuid_bytes(topic),
-                    partition,
-                    leader_epoch,
-                });
-                Request::Loads(Loads { group: group.to_string(), loads: loads.collect() })
+                Request::Loads(Loads { group: group.to_string(), loads: loads.iter().map(encode_load).collect() })
             }
             Self::Write { group, writes } => {
-                let writes = writes.iter().map(|write| Write {
-                    topic_id: uuid_bytes(write.topic),
-                    partition: write.partition,
-                    state_epoch: write.state_epoch,
-                    sequence: write.sequence,
-                    snapshot: write.snapshot.as_ref().map(encode_snapshot),
-                });
-                Request::Writes(Writes { group: group.to_string(), writes: writes.collect() })
+                Request::Writes(Writes { group: group.to_string(), writes: writes.iter().map(encode_write).collect() })
             }
             Self::DeadLetters { partition, batch } => Request::DeadLetters(DeadLetters {
                 topic_id: uuid_bytes(partition.topic),
@@ -45,21 +33,14 @@ impl WireFormat for SharePeerRequest {
 
     fn decode(request: Self::Proto) -> Result<Self, MalformedMessage> {
         Ok(match present("request", request.request)? {
-            Request::Loads(Loads { group, loads }) => {
-                let loads = loads.into_iter().map(|Load { topic_id, partition, leader_epoch }| {
-                    Ok(ShareStateLoad { topic: uuid("topic_id", &topic_id)?, partition, leader_epoch })
-                });
-                Self::Load { group: name_of("group", group)?, loads: loads.collect::<Result<_, _>>()? }
-            }
-            Request::Writes(Writes { group, writes }) => {
-                let writes =
-                    writes.into_iter().map(|Write { topic_id, partition, state_epoch, sequence, snapshot }| {
-                        let topic = uuid("topic_id", &topic_id)?;
-                        let snapshot = decode_snapshot(snapshot)?;
-                        Ok(ShareStateWrite { topic, partition, state_epoch, sequence, snapshot })
-                    });
-                Self::Write { group: name_of("group", group)?, writes: writes.collect::<Result<_, _>>()? }
-            }
+            Request::Loads(Loads { group, loads }) => Self::Load {
+                group: name_of("group", group)?,
+                loads: loads.iter().map(decode_load).collect::<Result<_, _>>()?,
+            },
+            Request::Writes(Writes { group, writes }) => Self::Write {
+                group: name_of("group", group)?,
+                writes: writes.into_iter().map(decode_write).collect::<Result<_, _>>()?,
+            },
             Request::DeadLetters(DeadLetters { topic_id, partition, batch }) => {
                 let partition = PartitionId { topic: uuid("topic_id", &topic_id)?, index: partition };
                 Self::DeadLetters { partition, batch }
@@ -68,23 +49,49 @@ impl WireFormat for SharePeerRequest {
     }
 }
 
+fn encode_load(load: &ShareStateLoad) -> Load {
+    Load { topic_id: uuid_bytes(load.topic), partition: load.partition, leader_epoch: load.leader_epoch }
+}
+
+fn decode_load(load: &Load) -> Result<ShareStateLoad, MalformedMessage> {
+    let topic = uuid("topic_id", &load.topic_id)?;
+    Ok(ShareStateLoad { topic, partition: load.partition, leader_epoch: load.leader_epoch })
+}
+
+fn encode_write(write: &ShareStateWrite) -> Write {
+    Write {
+        topic_id: uuid_bytes(write.topic),
+        partition: write.partition,
+        state_epoch: write.state_epoch,
+        sequence: write.sequence,
+        snapshot: write.snapshot.as_ref().map(encode_snapshot),
+    }
+}
+
+fn decode_write(write: Write) -> Result<ShareStateWrite, MalformedMessage> {
+    let Write { topic_id, partition, state_epoch, sequence, snapshot } = write;
+    let topic = uuid("topic_id", &topic_id)?;
+    let snapshot = decode_snapshot(snapshot)?;
+    Ok(ShareStateWrite { topic, partition, state_epoch, sequence, snapshot })
+}
+
 impl WireFormat for Result<SharePeerResponse, ResponseError> {
     type Proto = proto::ExchangeShareResponse;
 
     fn encode(&self) -> Self::Proto {
-        let failed = |error: &ResponseError| State { error: error.code().into(), ..State::default() };
-        let loaded = |loaded: &LoadedShareState| State {
-            error: 0,
-            state_epoch: loaded.state_epoch,
-            snapshot: loaded.snapshot.as_ref().map(encode_snapshot),
-        };
         let outcome = match self {
             Ok(SharePeerResponse::Loaded(results)) => {
-                let states = results.iter().map(|result| result.as_ref().map_or_else(failed, loaded));
+                let states = results.iter().map(|result| match result {
+                    Ok(loaded) => loaded_state(loaded),
+                    Err(error) => failed_state(*error),
+                });
                 Outcome::Loaded(States { states: states.collect() })
             }
             Ok(SharePeerResponse::Written(results)) => {
-                let states = results.iter().map(|result| result.as_ref().err().map(failed).unwrap_or_default());
+                let states = results.iter().map(|result| match result {
+                    Ok(()) => State::default(),
+                    Err(error) => failed_state(*error),
+                });
                 Outcome::Written(States { states: states.collect() })
             }
             Ok(SharePeerResponse::DeadLettersStored) => Outcome::DeadLettersStored(true),
@@ -94,22 +101,34 @@ impl WireFormat for Result<SharePeerResponse, ResponseError> {
     }
 
     fn decode(response: Self::Proto) -> Result<Self, MalformedMessage> {
-        let result = |code: i32| if code == 0 { Ok(()) } else { Err(error(code)) };
         Ok(match present("outcome", response.outcome)? {
             Outcome::Loaded(States { states }) => {
-                let results = states.into_iter().map(|State { error, state_epoch, snapshot }| {
+                let mut results = Vec::with_capacity(states.len());
+                for State { error, state_epoch, snapshot } in states {
                     let snapshot = decode_snapshot(snapshot)?;
-                    Ok(result(error).map(|()| LoadedShareState { state_epoch, snapshot }))
-                });
-                Ok(SharePeerResponse::Loaded(results.collect::<Result<_, MalformedMessage>>()?))
+                    results.push(check_code(error).map(|()| LoadedShareState { state_epoch, snapshot }));
+                }
+                Ok(SharePeerResponse::Loaded(results))
             }
             Outcome::Written(States { states }) => {
-                Ok(SharePeerResponse::Written(states.iter().map(|state| result(state.error)).collect()))
+                Ok(SharePeerResponse::Written(states.iter().map(|state| check_code(state.error)).collect()))
             }
             Outcome::DeadLettersStored(_) => Ok(SharePeerResponse::DeadLettersStored),
             Outcome::Error(code) => Err(error(code)),
         })
     }
+}
+
+fn loaded_state(loaded: &LoadedShareState) -> State {
+    State { error: 0, state_epoch: loaded.state_epoch, snapshot: loaded.snapshot.as_ref().map(encode_snapshot) }
+}
+
+fn failed_state(error: ResponseError) -> State {
+    State { error: error.code().into(), ..State::default() }
+}
+
+fn check_code(code: i32) -> Result<(), ResponseError> {
+    if code == 0 { Ok(()) } else { Err(error(code)) }
 }
 
 fn error(code: i32) -> ResponseError {
@@ -123,8 +142,8 @@ fn encode_snapshot(snapshot: &Snapshot) -> Bytes {
 }
 
 fn decode_snapshot(bytes: Option<Bytes>) -> Result<Option<Snapshot>, MalformedMessage> {
-    let snapshot = bytes.map(|mut bytes| Snapshot::decode(&mut bytes)).transpose();
-    snapshot.map_err(|_| MalformedMessage::new("snapshot", "cannot be read"))
+    let Some(mut bytes) = bytes else { return Ok(None) };
+    Snapshot::decode(&mut bytes).map(Some).map_err(|_| MalformedMessage::new("snapshot", "cannot be read"))
 }
 
 #[cfg(test)]

@@ -124,6 +124,7 @@ impl WireFormat for TransactionPartitions {
         if count > MAX_PARTITIONS {
             return Err(MalformedMessage::new("partitions", "has too many entries"));
         }
+
         let mut partitions = Self::new();
         for proto::TopicPartitions { topic, partitions: indexes } in topics {
             let known = partitions.entry(name_of("partitions.topic", topic)?).or_default();
@@ -145,24 +146,26 @@ impl From<Result<TransactionPartitions, ResponseError>> for proto::AddOrVerifyRe
     }
 }
 
-/// The coordinator's response. An unknown error counts as a temporary one.
+/// Decodes the coordinator's response. An unknown error counts as a temporary one.
 pub(in crate::rpc) fn missing(
     response: proto::AddOrVerifyResponse,
 ) -> Result<Result<TransactionPartitions, ResponseError>, MalformedMessage> {
     Ok(match present("outcome", response.outcome)? {
         Answered::Missing(missing) => Ok(TransactionPartitions::decode(missing.partitions)?),
-        Answered::Error(code) => {
-            let error = i16::try_from(code).ok().and_then(ResponseError::try_from_code);
-            let unknown =
-                |error: &ResponseError| matches!(error, ResponseError::Unknown(_) | ResponseError::UnknownServerError);
-            Err(error.filter(|error| !unknown(error)).unwrap_or(ResponseError::CoordinatorNotAvailable))
-        }
+        Answered::Error(code) => match i16::try_from(code).ok().and_then(ResponseError::try_from_code) {
+            None | Some(ResponseError::Unknown(_) | ResponseError::UnknownServerError) => {
+                Err(ResponseError::CoordinatorNotAvailable)
+            }
+            Some(error) => Err(error),
+        },
     })
 }
 
 fn producer(id: i64, epoch: i32) -> Result<(i64, i16), MalformedMessage> {
-    let epoch = i16::try_from(epoch).ok().filter(|epoch| *epoch >= 0);
-    let epoch = epoch.ok_or(MalformedMessage::new("producer_epoch", "is not a valid producer epoch"))?;
+    let epoch = match i16::try_from(epoch) {
+        Ok(epoch) if epoch >= 0 => epoch,
+        _ => return Err(MalformedMessage::new("producer_epoch", "is not a valid producer epoch")),
+    };
     if id < 0 { Err(MalformedMessage::new("producer_id", "is negative")) } else { Ok((id, epoch)) }
 }
 

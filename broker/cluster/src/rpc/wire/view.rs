@@ -31,6 +31,7 @@ impl WireFormat for View {
         let proto::ActiveVersions { protocol, catalog, flags } = present("view.versions", proto.versions)?;
         let brokers = proto.brokers.len();
         let shards = proto.shards.len();
+
         let view = Self {
             controller: proto.controller,
             version: proto.version,
@@ -39,6 +40,8 @@ impl WireFormat for View {
             shards: list::<_, BTreeMap<_, _>>("view.shards", proto.shards, limits::PEER_SHARDS, decode_shard)?,
             features: FeatureSet::from_parts(ActiveVersions { protocol, catalog }, flags),
         };
+
+        // The maps keep one entry for each id, so they are shorter than the lists if an id was repeated.
         if view.brokers.len() < brokers {
             return Err(MalformedMessage::new("view.brokers", "has a duplicate entry"));
         }

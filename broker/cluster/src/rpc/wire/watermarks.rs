@@ -8,11 +8,15 @@ use lockgate_log::store::{Offset, PartitionId};
 
 use super::{MalformedMessage, PROTOCOL, proto, uuid, uuid_bytes};
 
+/// The high watermark that a response has for a partition that another broker leads.
+const NOT_LEADER: Offset = -1;
+
 pub(in crate::rpc) fn watermarks_request(partitions: &[PartitionId]) -> proto::HighWatermarksRequest {
     let mut topics: BTreeMap<_, Vec<i32>> = BTreeMap::new();
     for partition in partitions {
         topics.entry(partition.topic).or_default().push(partition.index);
     }
+
     let topics = topics
         .into_iter()
         .map(|(id, partitions)| proto::high_watermarks_request::Topic { id: uuid_bytes(id), partitions });
@@ -33,23 +37,32 @@ pub(in crate::rpc) fn watermarks_wanted(
     Ok(wanted)
 }
 
-/// Log start and high watermark for each requested partition; `None` if another broker leads it.
+/// Encodes the readable offsets of each requested partition, which are `None` if another broker leads it.
 pub(in crate::rpc) fn watermarks_response(
     readable: impl Iterator<Item = Option<Range<Offset>>>,
 ) -> proto::HighWatermarksResponse {
-    let (log_starts, offsets) =
-        readable.map(|readable| readable.map_or((0, -1), |Range { start, end }| (start, end))).unzip();
+    let (log_starts, offsets) = readable
+        .map(|readable| match readable {
+            Some(Range { start, end }) => (start, end),
+            None => (0, NOT_LEADER),
+        })
+        .unzip();
     proto::HighWatermarksResponse { offsets, log_starts }
 }
 
-/// Results for the requested partitions, without those that another broker leads.
+/// Returns the readable offsets of the requested partitions, without those that another broker leads.
 pub(in crate::rpc) fn watermarks(
     sorted: &[PartitionId],
     response: proto::HighWatermarksResponse,
 ) -> Vec<(PartitionId, Range<Offset>)> {
-    let starts = response.log_starts.into_iter().chain(std::iter::repeat(0));
-    let readable = sorted.iter().copied().zip(starts.zip(response.offsets).map(|(start, end)| start..end));
-    readable.filter(|(_, readable)| readable.end >= 0).collect()
+    let mut readable = Vec::new();
+    for (position, (&partition, end)) in sorted.iter().zip(response.offsets).enumerate() {
+        if end >= 0 {
+            let start = response.log_starts.get(position).copied().unwrap_or(0);
+            readable.push((partition, start..end));
+        }
+    }
+    readable
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@ use lockgate_cluster_state::balancer::limits::MOVE_WAIT;
 use lockgate_cluster_state::balancer::{Broker, Cluster, Load, Partition, PartitionKey};
 use lockgate_cluster_state::{ClusterDescription, ShardId, View};
 use lockgate_coordinator::CoordinatorKind;
-use lockgate_log::PartitionTraffic;
 use lockgate_log::store::PartitionId;
 use uuid::Uuid;
 
@@ -29,36 +28,47 @@ pub(super) fn cluster(image: &CatalogImage, view: &View, described: &ClusterDesc
         zone: broker.zone.clone(),
         draining: broker.draining,
     });
-    let partitions = image.topics.values().flat_map(|topic| {
-        (0..).zip(&topic.shards).map(move |(index, &shard)| {
+
+    let mut partitions = Vec::new();
+    for topic in image.topics.values() {
+        for (index, &shard) in (0..).zip(&topic.shards) {
             let id = topic.partition_id(index);
             let is_pinned = image.is_pinned(id, now_ms) || image.moves.running.contains_key(&id);
-            Partition { key: key(id), shard, is_pinned }
-        })
-    });
+            partitions.push(Partition { key: key(id), shard, is_pinned });
+        }
+    }
+
+    // The balancer no longer waits for moves that started before this time.
     let awaited_since_ms = now_ms - MOVE_WAIT.as_millis() as i64;
     Cluster {
         brokers: brokers.collect(),
         shards: image.data_shards,
         owners: (1..=image.data_shards).filter_map(|shard| Some((shard, view.shards.get(&shard)?.owner))).collect(),
-        partitions: partitions.collect(),
+        partitions,
         moves_in_progress: image.moves.running.values().filter(|running| running.started_ms > awaited_since_ms).count(),
         shards_are_balanced: described.balanced,
         has_several_releases: described.brokers.windows(2).any(|pair| pair[0].release != pair[1].release),
     }
 }
 
+/// Turns the totals of a report into rates per second.
 pub(super) fn loads(report: &TrafficReport) -> Vec<(PartitionKey, Load)> {
     let seconds = report.elapsed.max(Duration::from_millis(1)).as_secs_f64();
-    let load = |traffic: &PartitionTraffic| Load {
-        bytes_in: traffic.bytes_in as f64 / seconds,
-        bytes_out: traffic.bytes_out as f64 / seconds,
-        writes: traffic.writes as f64 / seconds,
-    };
-    report.partitions.iter().map(|(id, traffic)| (key(*id), load(traffic))).collect()
+    report
+        .partitions
+        .iter()
+        .map(|(id, traffic)| {
+            let load = Load {
+                bytes_in: traffic.bytes_in as f64 / seconds,
+                bytes_out: traffic.bytes_out as f64 / seconds,
+                writes: traffic.writes as f64 / seconds,
+            };
+            (key(*id), load)
+        })
+        .collect()
 }
 
-/// The partitions of each shard, without those of coordinators, which all shards have.
+/// Counts the partitions of each shard, without those of coordinators, which all shards have.
 pub(super) fn shard_sizes(image: &CatalogImage) -> BTreeMap<ShardId, u64> {
     let mut sizes: BTreeMap<_, _> =
         image.shard_loads.iter().map(|(shard, count)| (*shard, count.unsigned_abs())).collect();

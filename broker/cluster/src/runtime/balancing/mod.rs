@@ -107,6 +107,7 @@ impl Balancing {
         let mut ticks = interval(self.timing.poll_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut last_poll = Instant::now();
+
         loop {
             let is_poll_due = tokio::select! {
                 _ = ticks.tick() => true,
@@ -115,6 +116,7 @@ impl Balancing {
             if !self.has_work(is_poll_due).await {
                 continue;
             }
+
             let mut poll = None;
             if is_poll_due {
                 let elapsed = std::mem::replace(&mut last_poll, Instant::now()).elapsed();
@@ -129,9 +131,16 @@ impl Balancing {
     async fn has_work(&self, is_poll_due: bool) -> bool {
         let mut state = self.state.lock().await;
         let is_wanted = self.is_enabled || state.polls_for_command > 0 || state.balancer.planned_moves() > 0;
-        state.polls_for_command = state.polls_for_command.saturating_sub(is_poll_due.into());
-        let epoch = self.controller_epoch().filter(|_| is_wanted && self.cluster.can_move_partitions().is_ok());
-        if std::mem::replace(&mut state.epoch, epoch) != epoch {
+        if is_poll_due {
+            state.polls_for_command = state.polls_for_command.saturating_sub(1);
+        }
+
+        let epoch = match self.controller_epoch() {
+            Some(epoch) if is_wanted && self.cluster.can_move_partitions().is_ok() => Some(epoch),
+            _ => None,
+        };
+        if state.epoch != epoch {
+            state.epoch = epoch;
             state.balancer = Balancer::new(self.timing);
             self.activity.lock().pause();
         }
@@ -153,6 +162,7 @@ impl Balancing {
             let report = report.inspect_err(|error| tracing::debug!(broker = id, %error, "load not received"));
             Some((id, input::loads(&report.ok()?)))
         });
+
         let reports = join_all(reports).await.into_iter().flatten().collect();
         self.activity.lock().set_loads(&reports);
         reports
@@ -167,6 +177,7 @@ impl Balancing {
             state.balancer.decide(cluster, is_automatic)
         });
         let Some((state, decision)) = decided.await else { return };
+
         let wait = if let Decision::Wait(wait) = decision { Some(wait) } else { None };
         let result = match decision {
             Decision::Wait(_) => Ok(()),
@@ -176,6 +187,7 @@ impl Balancing {
         if let Err(error) = result {
             tracing::warn!(%error, "balancing step failed: what stays uneven is planned again");
         }
+
         // The state is set last, so that the status shows each move as planned or as in progress.
         self.activity.lock().set_state(wait, state.balancer.planned_moves());
     }
@@ -191,6 +203,7 @@ impl Balancing {
         let view = self.handle.view();
         let image = self.cluster.catalog.image();
         let now_ms = self.clock.now_ms();
+
         let called = tokio::task::spawn_blocking(move || {
             let result = call(&mut state, &input::cluster(&image, &view, &described, now_ms));
             (state, result)
@@ -208,17 +221,20 @@ impl Balancing {
 
     async fn start(&self, moves: &[Move], by_command: bool) -> Result<(), MoveError> {
         let cause = if by_command { MoveCause::Rebalance } else { MoveCause::Balancer };
-        let request = |planned: &Move| MoveRequest {
-            partition: input::partition_id(planned.partition),
-            to: planned.to_shard.expect("a move is started only when its shard exists"),
-            cause,
-            reason: planned.reason.name().to_owned(),
-        };
-        let requests: Vec<_> = moves.iter().map(request).collect();
+        let requests: Vec<_> = moves
+            .iter()
+            .map(|planned| MoveRequest {
+                partition: input::partition_id(planned.partition),
+                to: planned.to_shard.expect("a move is started only when its shard exists"),
+                cause,
+                reason: planned.reason.name().to_owned(),
+            })
+            .collect();
+
         // Since the plan was made, a partition may have been deleted, or placed by a person.
         let results = self.cluster.start_moves(&requests, self.clock.now_ms()).await?;
         let started: Vec<_> =
-            moves.iter().zip(results).filter_map(|(planned, result)| result.ok().map(|()| planned.reason)).collect();
+            moves.iter().zip(results).filter(|(_, result)| result.is_ok()).map(|(planned, _)| planned.reason).collect();
         tracing::info!(count = started.len(), cause = cause.as_str(), "partition moves started for balance");
         self.activity.lock().count_started(&started);
         Ok(())
@@ -230,6 +246,7 @@ impl Balancing {
         if self.controller_epoch().is_some() {
             return self.plan_for_command(dry_run).await;
         }
+
         let controller = self.handle.status().borrow().controller.clone();
         let controller = controller.ok_or_else(|| no_controller("none is known".to_owned()))?;
         self.mesh.rebalance(&controller.address, dry_run).await.map_err(|error| no_controller(error.to_string()))?
@@ -245,6 +262,7 @@ impl Balancing {
             code: ResponseError::LeaderNotAvailable,
             reason: format!("cannot rebalance yet: {reason}"),
         })?;
+
         if !dry_run {
             if plan.shards_to_add > 0 {
                 self.add_shards(plan.shards_to_add).await.map_err(control_error)?;
@@ -273,8 +291,10 @@ fn control_error(error: MoveError) -> ControlError {
 
 /// In a development build, end-to-end tests shorten the times with `LOCKGATE_TEST_BALANCER_SCALE`.
 fn timing() -> BalancerTiming {
-    let scale = cfg!(debug_assertions).then(|| std::env::var("LOCKGATE_TEST_BALANCER_SCALE").ok()).flatten();
-    BalancerTiming::scaled(
-        scale.map_or(1.0, |scale| scale.parse().expect("LOCKGATE_TEST_BALANCER_SCALE must be a number")),
-    )
+    if cfg!(debug_assertions)
+        && let Ok(scale) = std::env::var("LOCKGATE_TEST_BALANCER_SCALE")
+    {
+        return BalancerTiming::scaled(scale.parse().expect("LOCKGATE_TEST_BALANCER_SCALE must be a number"));
+    }
+    BalancerTiming::scaled(1.0)
 }

@@ -37,7 +37,10 @@ impl Activity {
 
     /// Records a decision. `wait` is `None` if the balancer has acted.
     pub(super) fn set_state(&mut self, wait: Option<Wait>, planned: usize) {
-        self.state = Some(wait.map_or_else(|| "balancing".to_owned(), |wait| wait.to_string()));
+        self.state = Some(match wait {
+            Some(wait) => wait.to_string(),
+            None => "balancing".to_owned(),
+        });
         self.planned = planned;
     }
 
@@ -57,17 +60,20 @@ impl Activity {
 }
 
 impl Balancing {
-    /// The status on the controller.
+    /// Returns the balancer's part of the cluster's status. Only the controller calls this.
     pub(in crate::runtime) fn status(&self, view: &View) -> BalancerStatus {
         let activity = self.activity.lock();
-        let state = match self.cluster.can_move_partitions() {
-            _ if !self.is_enabled => "switched off".to_owned(),
-            Err(reason) => reason.to_string(),
-            Ok(()) => activity.state.clone().unwrap_or_else(|| Wait::Unsettled(Unsettled::Measuring).to_string()),
+        let state = if !self.is_enabled {
+            "switched off".to_owned()
+        } else if let Err(reason) = self.cluster.can_move_partitions() {
+            reason.to_string()
+        } else {
+            activity.state.clone().unwrap_or_else(|| Wait::Unsettled(Unsettled::Measuring).to_string())
         };
         let loads = activity.loads.clone();
         let planned = activity.planned;
         drop(activity);
+
         // The catalog is read after the planned moves, so that a move that starts in between is counted twice rather
         // than not at all.
         let image = self.cluster.catalog.image();
@@ -84,12 +90,13 @@ impl Balancing {
 
     pub(in crate::runtime) fn observe(&self, is_controller: bool) -> ObservedMoves {
         let activity = self.activity.lock();
-        let finished = |cause: &'static str| (cause, activity.finished.get(cause).copied().unwrap_or(0));
-        let started = |reason: Reason| (reason.name(), activity.started.get(&reason).copied().unwrap_or(0));
+        let finished =
+            CAUSES.map(MoveCause::as_str).map(|cause| (cause, activity.finished.get(cause).copied().unwrap_or(0)));
+        let started = Reason::ALL.map(|reason| (reason.name(), activity.started.get(&reason).copied().unwrap_or(0)));
         ObservedMoves {
-            finished: CAUSES.map(MoveCause::as_str).map(finished).into(),
+            finished: finished.into(),
             in_progress: if is_controller { self.cluster.catalog.image().moves.running.len() } else { 0 },
-            started: Reason::ALL.map(started).into(),
+            started: started.into(),
             added_shards: activity.added_shards,
         }
     }
@@ -104,12 +111,14 @@ impl Balancing {
             if before.is_empty() || self.controller_epoch().is_none() {
                 continue;
             }
-            let has_finished = |moved: &&PartitionMove| {
-                image.moves.placed(moved.partition()).is_some_and(|placement| placement.move_number >= moved.number)
-            };
+
             let mut activity = self.activity.lock();
-            for moved in before.values().filter(has_finished) {
-                *activity.finished.entry(moved.cause.as_str()).or_default() += 1;
+            for moved in before.values() {
+                if let Some(placement) = image.moves.placed(moved.partition())
+                    && placement.move_number >= moved.number
+                {
+                    *activity.finished.entry(moved.cause.as_str()).or_default() += 1;
+                }
             }
             if running.is_empty() {
                 self.wake.notify_one();
@@ -131,6 +140,7 @@ fn recent_moves(image: &CatalogImage, view: &View, now_ms: i64) -> Vec<MoveStatu
         reason: moved.reason.clone(),
         finished_seconds_ago: None,
     };
+
     let running = image
         .moves
         .running
@@ -159,6 +169,7 @@ pub(super) fn plan_json(image: &CatalogImage, plan: &Plan, dry_run: bool) -> Byt
             reason: planned.reason.name().to_owned(),
         })
     });
+
     let plan = RebalancePlan { dry_run, added_shards: plan.shards_to_add, moves: moves.collect() };
     serde_json::to_vec(&plan).expect("strings and numbers serialize to JSON").into()
 }

@@ -11,7 +11,7 @@ use lockgate_catalog::{Catalog, CatalogImage, CatalogRecord};
 use lockgate_common::features::Feature;
 use lockgate_store_bucket::Shard;
 
-/// Switches the catalog and its shard if that is due. `is_active`: all brokers support format 5.
+/// Switches the catalog and its shard if that is due. `is_active` says that all brokers support format 5.
 pub(super) async fn switch_format(catalog: &Catalog, shard: &Shard, is_active: bool) -> anyhow::Result<()> {
     if is_due(&catalog.image(), is_active) {
         let switched = catalog.change(|image| {
@@ -26,12 +26,14 @@ pub(super) async fn switch_format(catalog: &Catalog, shard: &Shard, is_active: b
         let format = switched.await.map_err(|error| anyhow::anyhow!("{error}"))?;
         tracing::info!(format, "cluster switched format");
     }
+
     if catalog.image().has_format(Feature::DataObjects) {
         shard.enable_format(Feature::DataObjects).await?;
     }
     Ok(())
 }
 
+/// Returns the record that switches the catalog, and the number of its format.
 fn next_format(image: &CatalogImage) -> (CatalogRecord, u32) {
     if image.data_shards == 0 { (CatalogRecord::Format6, 6) } else { (CatalogRecord::Format5, 5) }
 }

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use lockgate_catalog::replication::VersionBarrier;
 use lockgate_catalog::topic_config::min_insync::mask_in_new_catalog;
 use lockgate_catalog::{CATALOG_PARTITION, Catalog, PartitionCatalogLog};
-use lockgate_cluster_state::{Event, Feature};
+use lockgate_cluster_state::{Event, Feature, ListenerAddress};
 use lockgate_common::clock::Clock;
 use lockgate_log::LogManager;
 use lockgate_store_bucket::{BucketStore, Shard};
@@ -27,10 +27,12 @@ use crate::runtime::driver::{DriverHandle, DriverStatus};
 
 /// Published addresses are written again after this time, in case their object was deleted.
 const REPUBLISH_INTERVAL: Duration = Duration::from_secs(300);
+/// A failed publication of the addresses is repeated after this time at the latest.
+const PUBLISH_RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Pause before the catalog is opened again after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
-/// Above `catalog_bound_ms`, after which the state machine reports every change as replicated. A controller that
-/// steps down does not report it at all.
+/// Limit for the wait until other brokers have a change. It is above `catalog_bound_ms`, after which the state machine
+/// reports every change as replicated. A controller that steps down does not report it at all.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) struct CatalogLeader {
@@ -60,6 +62,7 @@ impl CatalogLeader {
             _ = failed.wait_for(Option::is_some) => {}
             () = self.lead(&shard, may_create) => {}
         }
+
         self.catalog.stop_leading();
         self.logs.release(&[CATALOG_PARTITION]);
         if self.store.shard(shard.number()).is_some_and(|current| Arc::ptr_eq(&current, &shard)) {
@@ -72,6 +75,7 @@ impl CatalogLeader {
             tracing::warn!(%error, "catalog not opened by the new controller, retrying");
             tokio::time::sleep(RETRY_PAUSE).await;
         }
+
         let mark_later = async {
             for feature in Feature::ALL {
                 if feature.format() > Feature::PartitionMoves.format() {
@@ -122,10 +126,10 @@ impl CatalogLeader {
                     Err(error) => tracing::warn!(%error, "bootstrap addresses not published"),
                 }
             }
+
             tokio::select! {
                 changed = status.changed() => if changed.is_err() { return },
-                // Retries a failed publication.
-                () = tokio::time::sleep(Duration::from_secs(10)) => {}
+                () = tokio::time::sleep(PUBLISH_RETRY_PAUSE) => {}
             }
         }
     }
@@ -142,10 +146,12 @@ impl CatalogLeader {
         self.logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), first).await?;
         let log = Box::new(PartitionCatalogLog::new(self.logs.clone(), self.clock.clone()));
         let version = self.catalog.lead(log, self.replication.clone()).await?;
+
         // Leases also depend on the version that was committed before this broker became controller.
         self.handle.send_event(Event::CatalogApplied { version });
         self.handle.send_event(Event::CatalogCommitted { version });
         tracing::info!(version, "broker became controller");
+
         mask_in_new_catalog(&self.catalog).await?;
         // Brokers accept clients as soon as there are data shards, so the format and the first users come before.
         switch_format(&self.catalog, shard, false).await?;
@@ -159,19 +165,26 @@ impl CatalogLeader {
         if !self.bootstrap_servers.is_empty() {
             return self.bootstrap_servers.clone();
         }
-        let listeners = status.view.brokers.values().flat_map(|broker| broker.listeners.iter());
-        let advertised = listeners.filter(|listener| self.bootstrap_listeners.contains(&listener.name));
-        let mut addresses: Vec<_> = advertised
-            .map(|listener| {
-                if listener.host.contains(':') {
-                    format!("[{}]:{}", listener.host, listener.port)
-                } else {
-                    format!("{}:{}", listener.host.trim_start_matches("*."), listener.port)
-                }
-            })
+
+        let mut addresses: Vec<_> = status
+            .view
+            .brokers
+            .values()
+            .flat_map(|broker| broker.listeners.iter())
+            .filter(|listener| self.bootstrap_listeners.contains(&listener.name))
+            .map(bootstrap_address)
             .collect();
         addresses.dedup();
         addresses
+    }
+}
+
+/// Returns `host:port`, with brackets around an IPv6 address and without a wildcard in front of a name.
+fn bootstrap_address(listener: &ListenerAddress) -> String {
+    if listener.host.contains(':') {
+        format!("[{}]:{}", listener.host, listener.port)
+    } else {
+        format!("{}:{}", listener.host.trim_start_matches("*."), listener.port)
     }
 }
 

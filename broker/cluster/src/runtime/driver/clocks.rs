@@ -1,3 +1,5 @@
+//! Reads the machine's clocks for the state machine.
+
 use std::sync::Arc;
 
 use lockgate_cluster_state::{ClockReading, MonotonicTime};

@@ -67,8 +67,7 @@ async fn epochs(bucket: &Bucket) -> Result<Vec<Epoch>, Error> {
 async fn newest(bucket: &Bucket) -> Result<Vec<ControllerRef>, Error> {
     let mut epochs = epochs(bucket).await?;
     epochs.truncate(MAX_READ_OBJECTS);
-    let read = futures_util::stream::iter(epochs).map(|epoch| read(bucket, epoch)).buffered(MAX_READ_OBJECTS);
-    read.try_collect().await
+    futures_util::stream::iter(epochs).map(|epoch| read(bucket, epoch)).buffered(MAX_READ_OBJECTS).try_collect().await
 }
 
 async fn read(bucket: &Bucket, epoch: Epoch) -> Result<ControllerRef, Error> {
@@ -78,6 +77,7 @@ async fn read(bucket: &Bucket, epoch: Epoch) -> Result<ControllerRef, Error> {
     if found.meta.size > MAX_OBJECT_BYTES {
         return Err(damaged("the object is too large".into()));
     }
+
     let bytes = found.bytes().await?;
     let stored: ControllerObject = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
     Ok(ControllerRef {
@@ -106,11 +106,13 @@ pub(super) fn create(bucket: &Bucket, handle: &DriverHandle, object: ControllerR
             }
             Err(_) => Event::ControllerCreateFailed { epoch },
         };
+
         let created = matches!(event, Event::ControllerCreated { .. });
         handle.send_event(event);
         if !created {
             return;
         }
+
         for deleted in [delete_old(&bucket).await, delete_old_probes(&bucket, PROBE_RETENTION).await] {
             if let Err(error) = deleted {
                 tracing::debug!(%error, "old controller and probe objects not deleted");
@@ -145,6 +147,7 @@ async fn created(bucket: &Bucket, object: ControllerRef) -> Result<ControllerRef
         ControllerObject { broker: object.id, incarnation: object.incarnation.0, address: object.address.to_string() };
     let bytes =
         serde_json::to_vec(&stored).map_err(|error| Error::Generic { store: "controller", source: error.into() })?;
+
     let path = path_of(bucket, object.epoch);
     match bucket.store.put_opts(&path, PutPayload::from(bytes), PutMode::Create.into()).await {
         Ok(_) => Ok(object),
@@ -173,6 +176,7 @@ pub(super) fn read_clock(bucket: &Bucket, handle: &DriverHandle, incarnation: In
             Err(_) => None,
         };
         handle.send_event(Event::StoreClockRead { wall_ms });
+
         // Some stores allow one change of an object per second. An object that stays is overwritten later, or deleted
         // as an old probe.
         if wall_ms.is_some()

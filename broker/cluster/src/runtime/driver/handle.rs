@@ -24,6 +24,8 @@ const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(5);
 /// Messages from other brokers that wait for the driver. The protocol tolerates lost messages, so more are dropped.
 const MAX_PENDING_MESSAGES: usize = 1_024;
+/// The key of the catalog among the late leases. It is the same in all epochs.
+const CATALOG_LEASE_KEY: (ShardId, Epoch) = (CATALOG_SHARD, 0);
 
 /// Sends events to the driver and reads its state. Cheap to clone.
 #[derive(Clone)]
@@ -153,11 +155,14 @@ impl DriverHandle {
     /// Waits until the local catalog contains everything that was committed before this call.
     pub async fn wait_for_current_catalog(&self) {
         let now = self.shared.clocks.now();
-        let has_late =
-            || self.shared.late_leases.load().get(&(CATALOG_SHARD, 0)).is_some_and(|late| late.counts_after(now));
-        while !has_late() && !self.shared.catalog_lease.load().as_ref().is_some_and(|lease| lease.counts_after(now)) {
+        while !self.has_catalog_lease_after(now) {
             sleep(LEASE_CHECK_INTERVAL).await;
         }
+    }
+
+    fn has_catalog_lease_after(&self, time: ClockReading) -> bool {
+        self.shared.late_leases.load().get(&CATALOG_LEASE_KEY).is_some_and(|late| late.counts_after(time))
+            || self.shared.catalog_lease.load().as_ref().is_some_and(|lease| lease.counts_after(time))
     }
 
     /// Whether this broker has a lease for reads of a shard, or for shard 0 the lease on the catalog.
@@ -167,7 +172,7 @@ impl DriverHandle {
 
     /// Whether the local catalog is relied on, at once or after a wait for a late lease.
     pub fn is_catalog_trusted(&self) -> bool {
-        self.has_catalog_lease() || self.shared.late_leases.load().contains_key(&(CATALOG_SHARD, 0))
+        self.has_catalog_lease() || self.shared.late_leases.load().contains_key(&CATALOG_LEASE_KEY)
     }
 
     /// Limit for a few requests to the bucket in a row.
@@ -209,6 +214,8 @@ impl LateLeases for DriverHandle {
                     // This comes before the leases are read, so that no change in between is missed.
                     let changed = self.shared.late_leases_changed.notified();
                     let late = self.shared.late_leases.load_full();
+
+                    // A shard without a late lease is given up. The others wait until a lease covers the request.
                     waiting.retain(|key| late.contains_key(key));
                     confirmed.extend(waiting.extract_if(.., |&mut (shard, epoch)| {
                         self.has_lease(shard) || late[&(shard, epoch)].covers(arrived)
@@ -242,15 +249,18 @@ impl StatusPublisher {
         if **shared.leases.load() != leases {
             shared.leases.store(Arc::new(leases));
         }
+
         let catalog_lease = node.catalog_lease();
         if shared.catalog_lease.load().as_deref() != catalog_lease.as_ref() {
             shared.catalog_lease.store(catalog_lease.map(Arc::new));
         }
+
         let late_leases: BTreeMap<_, _> = node.late_leases().collect();
         if **shared.late_leases.load() != late_leases {
             shared.late_leases.store(Arc::new(late_leases));
             shared.late_leases_changed.notify_waiters();
         }
+
         let status = DriverStatus {
             id: node.id(),
             view: node.view().clone(),

@@ -16,7 +16,7 @@ pub(super) struct Isolation {
 }
 
 impl Isolation {
-    /// `delivery`: the result of the last message to the controller.
+    /// Sets the reason from `delivery`, the result of the last message to the controller, and logs it now and then.
     pub(super) fn update(&mut self, own: &Address, controller: &Address, delivery: Option<Result<(), Arc<str>>>) {
         let reason = match delivery {
             _ if own == controller => {
@@ -34,6 +34,7 @@ impl Isolation {
             ),
             None => return,
         };
+
         if self.warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARNING_INTERVAL) {
             self.warned_at = Some(Instant::now());
             tracing::warn!(reason, "broker stays out of the cluster");

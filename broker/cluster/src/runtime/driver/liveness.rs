@@ -39,6 +39,7 @@ pub(super) fn read(bucket: &Bucket, handle: &DriverHandle, object: LivenessObjec
             Ok(_) | Err(object_store::Error::NotFound { .. }) => None,
             Err(error) => return Err(error.into()),
         };
+
         let note = stored.map(|StoredNote { incarnation, number, address, isolated, brokers }| LivenessNote {
             incarnation: Incarnation(incarnation),
             number,

@@ -71,10 +71,10 @@ pub enum DriverNotice {
     CatalogReplicated {
         version: u64,
     },
-    /// The controller refuses the registration, with a reason for the operator. `lasting`: it has done so for too long
-    /// for a leftover registration of the same broker to be the cause.
+    /// The controller refuses the registration, with a reason for the operator.
     Refused {
         reason: Arc<str>,
+        /// The refusal has lasted too long for a leftover registration of the same broker to be the cause.
         lasting: bool,
     },
 }
@@ -108,6 +108,7 @@ pub fn start(config: DriverConfig, stop: CancellationToken) -> StartedDriver {
     let (notices, notice_inbox) = mpsc::unbounded_channel();
     let seed = rand::random();
     let node = ClusterNode::new(config.identity.clone(), config.timing.clone(), config.data_shards, clocks.now(), seed);
+
     let driver = Driver {
         node,
         shards: OpenShards::new(config.bucket.clone(), config.environment.clone(), handle.clone()),
@@ -164,6 +165,7 @@ impl Driver {
                 }
             }
         }
+
         self.shards.stopping.store(true, Ordering::Release);
         self.handle(Event::Stop);
         // Shards that are still being opened close when they arrive, because their tasks keep the sender.
@@ -200,6 +202,7 @@ impl Driver {
         if ms != previous_ms {
             self.handle(Event::BucketLatency { ms });
         }
+
         self.shards.lacks_cpu = ms > 0 && TURNS_PER_REQUEST * self.tick_delay >= Duration::from_millis(latency_ms);
         if ms >= SLOW_BUCKET_MS && self.warned_of_latency.is_none_or(|at| at.elapsed() >= SLOW_WARNING_INTERVAL) {
             self.warned_of_latency = Some(Instant::now());
@@ -224,6 +227,7 @@ impl Driver {
                 return;
             }
         };
+
         let delivery = self.config.peers.last_delivery(&controller);
         if matches!(delivery, Some(Ok(()))) {
             self.handle(Event::ControllerReached);
@@ -236,6 +240,7 @@ impl Driver {
     fn handle(&mut self, event: Event) {
         let now = self.clocks.now();
         let effects = self.node.handle(now, event);
+
         let cluster_ms = self.node.cluster_ms(now);
         let clock = &self.config.environment.clock;
         // Trusting the own clock may set the cluster's time back, which is safe only without shards.
@@ -244,6 +249,7 @@ impl Driver {
         }
         // The state machine has already refused times that are too far ahead.
         let _ = clock.observe(cluster_ms);
+
         // Request handlers have to see that a lease has ended before an effect hands its shard to another broker.
         self.publisher.publish(&self.node, now, self.isolation.reason.clone());
         for effect in effects {
@@ -252,55 +258,57 @@ impl Driver {
     }
 
     fn apply_effect(&mut self, effect: Effect) {
-        let notice = match effect {
+        let bucket = &self.config.bucket;
+        match effect {
             Effect::Send { to, message } => {
                 if to == self.config.identity.address {
                     self.handle.receive(to, message);
                 } else {
                     self.config.peers.send(to, message);
                 }
-                return;
             }
-            Effect::ListControllers => return controllers::list(&self.config.bucket, &self.handle),
-            Effect::CreateController(object) => {
-                return controllers::create(&self.config.bucket, &self.handle, object);
-            }
-            Effect::ReadLiveness(object) => return liveness::read(&self.config.bucket, &self.handle, object),
-            Effect::WriteLiveness(object, note) => {
-                return liveness::write(&self.config.bucket, &self.handle, object, note);
-            }
+
+            Effect::ListControllers => controllers::list(bucket, &self.handle),
+            Effect::CreateController(object) => controllers::create(bucket, &self.handle, object),
+            Effect::ReadStoreClock => controllers::read_clock(bucket, &self.handle, self.config.identity.incarnation),
+            Effect::ReadLiveness(object) => liveness::read(bucket, &self.handle, object),
+            Effect::WriteLiveness(object, note) => liveness::write(bucket, &self.handle, object, note),
+
             Effect::PeerIsolated { address } => {
-                return tracing::warn!(%address, "broker cannot join: it has no contact with the controller; its log has the cause");
+                tracing::warn!(
+                    %address,
+                    "broker cannot join: it has no contact with the controller; its log has the cause"
+                );
             }
-            Effect::BrokerSuspected { address, cause } => {
-                return tracing::info!(%address, %cause, "broker suspected");
+            Effect::BrokerSuspected { address, cause } => tracing::info!(%address, %cause, "broker suspected"),
+
+            Effect::ReadEpoch { shard, request } => self.shards.read_epoch(shard, request),
+            Effect::OpenShard { shard, expected } => self.shards.open(shard, expected),
+            Effect::ProveShard { shard, epoch } => self.shards.prove(shard, epoch, &self.clocks),
+            Effect::StopWrites { shard, epoch } => self.shards.stop_writes(shard, epoch),
+            Effect::CloseShard { shard, epoch } => self.shards.close(shard, epoch),
+            Effect::ShardActive { shard, epoch } => {
+                if let Some(shard) = self.shards.get(shard, epoch) {
+                    self.notify(DriverNotice::ShardActive(shard));
+                }
             }
-            Effect::ReadEpoch { shard, request } => return self.shards.read_epoch(shard, request),
-            Effect::OpenShard { shard, expected } => return self.shards.open(shard, expected),
-            Effect::ProveShard { shard, epoch } => return self.shards.prove(shard, epoch, &self.clocks),
-            Effect::StopWrites { shard, epoch } => return self.shards.stop_writes(shard, epoch),
-            Effect::CloseShard { shard, epoch } => return self.shards.close(shard, epoch),
-            Effect::ReadStoreClock => {
-                let incarnation = self.config.identity.incarnation;
-                return controllers::read_clock(&self.config.bucket, &self.handle, incarnation);
-            }
-            Effect::ShardActive { shard, epoch } => match self.shards.get(shard, epoch) {
-                Some(shard) => DriverNotice::ShardActive(shard),
-                None => return,
-            },
             Effect::ShardLost { shard, epoch } => {
                 debug_assert!(!self.handle.may_read(shard), "a lease is withdrawn before its shard is reported lost");
                 self.shards.fail(shard, epoch);
-                DriverNotice::ShardLost { shard, epoch }
+                self.notify(DriverNotice::ShardLost { shard, epoch });
             }
+
             Effect::BecameController { .. }
             | Effect::SteppedDown { .. }
             | Effect::ViewChanged
             | Effect::Registered { .. }
-            | Effect::DrainedChanged => DriverNotice::StatusChanged,
-            Effect::CatalogReplicated { version } => DriverNotice::CatalogReplicated { version },
-            Effect::Refused { reason, lasting } => DriverNotice::Refused { reason, lasting },
-        };
+            | Effect::DrainedChanged => self.notify(DriverNotice::StatusChanged),
+            Effect::CatalogReplicated { version } => self.notify(DriverNotice::CatalogReplicated { version }),
+            Effect::Refused { reason, lasting } => self.notify(DriverNotice::Refused { reason, lasting }),
+        }
+    }
+
+    fn notify(&self, notice: DriverNotice) {
         // The receiver is gone when the broker is stopping.
         let _ = self.notices.send(notice);
     }

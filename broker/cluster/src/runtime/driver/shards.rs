@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use lockgate_bucket::Bucket;
-use lockgate_cluster_state::{CATALOG_SHARD, Epoch, Event, MonotonicTime, ShardId};
+use lockgate_cluster_state::{CATALOG_SHARD, ClockReading, Epoch, Event, MonotonicTime, ShardId};
 use lockgate_log::store::StoreError;
 use lockgate_store_bucket::{BucketSettings, Shard, ShardEnvironment, stored_epoch};
 use tokio::time::timeout;
@@ -65,20 +65,20 @@ impl OpenShards {
         let bucket = self.bucket.clone();
         let handle = self.handle.clone();
         tokio::spawn(async move {
-            let epoch =
-                match timeout(handle.bucket_timeout(), offline.attempt(shard, stored_epoch(&bucket, shard))).await {
-                    Ok(Ok(epoch)) => Some(epoch.unwrap_or(0)),
-                    // `attempt` has logged the damage.
-                    Ok(Err(StoreError::Corrupt(_))) => None,
-                    Ok(Err(error)) => {
-                        tracing::warn!(shard, %error, "shard epoch not read");
-                        None
-                    }
-                    Err(_) => {
-                        tracing::warn!(shard, "shard epoch not read: the bucket did not answer in time");
-                        None
-                    }
-                };
+            let reading = offline.attempt(shard, stored_epoch(&bucket, shard));
+            let epoch = match timeout(handle.bucket_timeout(), reading).await {
+                Ok(Ok(epoch)) => Some(epoch.unwrap_or(0)),
+                // `attempt` has logged the damage.
+                Ok(Err(StoreError::Corrupt(_))) => None,
+                Ok(Err(error)) => {
+                    tracing::warn!(shard, %error, "shard epoch not read");
+                    None
+                }
+                Err(_) => {
+                    tracing::warn!(shard, "shard epoch not read: the bucket did not answer in time");
+                    None
+                }
+            };
             handle.send_event(Event::EpochRead { request, epoch });
         });
     }
@@ -120,6 +120,7 @@ impl OpenShards {
     pub(super) fn opened(&mut self, opened: Arc<Shard>) -> Event {
         let shard = opened.number();
         let epoch = opened.epoch() as Epoch;
+
         let mut failed = opened.failed();
         let handle = self.handle.clone();
         tokio::spawn(async move {
@@ -128,6 +129,7 @@ impl OpenShards {
             }
             handle.send_event(Event::ShardFailed { shard, epoch });
         });
+
         self.open.insert(
             (shard, epoch),
             OpenShard {
@@ -145,47 +147,25 @@ impl OpenShards {
     pub(super) fn prove(&mut self, shard: ShardId, epoch: Epoch, clocks: &MachineClocks) {
         let Some(open) = self.open.get_mut(&(shard, epoch)) else { return };
         let now = clocks.now();
-        if open.requested_proofs.fetch_add(1, Ordering::AcqRel) > 0 {
-            // A proof is running, and the next one starts after it. If it is slow, a listing proves the same beside it.
-            let interval_ms = if shard == CATALOG_SHARD { CATALOG_OVERLAP_MS } else { DATA_OVERLAP_MS };
-            if now.monotonic.since(open.proof_began) >= interval_ms && !self.lacks_cpu {
-                open.proof_began = now.monotonic;
-                let open = open.shard.clone();
-                let bucket = self.bucket.clone();
-                let handle = self.handle.clone();
-                tokio::spawn(async move {
-                    // The running proofs report failures.
-                    if let Ok(Ok(())) = timeout(handle.bucket_timeout(), open.prove_ownership_by_listing(&bucket)).await
-                    {
-                        handle.send_event(Event::OwnershipProved { shard, epoch, began: now });
-                    }
-                });
-            }
+        let is_proving = open.requested_proofs.fetch_add(1, Ordering::AcqRel) > 0;
+        if !is_proving {
+            open.proof_began = now.monotonic;
+            tokio::spawn(run_proofs(
+                open.shard.clone(),
+                epoch,
+                open.requested_proofs.clone(),
+                self.handle.clone(),
+                clocks.clone(),
+            ));
             return;
         }
-        open.proof_began = now.monotonic;
-        let handle = self.handle.clone();
-        let clocks = clocks.clone();
-        let requested_proofs = open.requested_proofs.clone();
-        let open = open.shard.clone();
-        tokio::spawn(async move {
-            loop {
-                let wanted = requested_proofs.load(Ordering::Acquire);
-                // The state machine confirms an opening only with a proof from a later millisecond.
-                tokio::time::sleep(PROOF_DELAY).await;
-                let began = clocks.now();
-                match open.prove_ownership().await {
-                    Ok(_) => handle.send_event(Event::OwnershipProved { shard, epoch, began }),
-                    Err(StoreError::NotOwner(_)) => return handle.send_event(Event::ShardFailed { shard, epoch }),
-                    // The lease from the controller or the next proof may still allow the broker to continue.
-                    Err(error) => tracing::debug!(shard, %error, "shard ownership not proven"),
-                }
-                // Requests that arrived during this proof need one that begins after them.
-                if requested_proofs.fetch_sub(wanted, Ordering::AcqRel) == wanted {
-                    return;
-                }
-            }
-        });
+
+        // A proof is running, and the next one starts after it. If it is slow, a listing proves the same beside it.
+        let interval_ms = if shard == CATALOG_SHARD { CATALOG_OVERLAP_MS } else { DATA_OVERLAP_MS };
+        if now.monotonic.since(open.proof_began) >= interval_ms && !self.lacks_cpu {
+            open.proof_began = now.monotonic;
+            tokio::spawn(prove_by_listing(open.shard.clone(), epoch, now, self.bucket.clone(), self.handle.clone()));
+        }
     }
 
     pub(super) fn stop_writes(&self, shard: ShardId, epoch: Epoch) {
@@ -196,6 +176,7 @@ impl OpenShards {
             if let Ok(Err(error)) = timeout(FLUSH_TIMEOUT, open.flush_memory()).await {
                 tracing::debug!(shard, %error, "shard memory not flushed before the move");
             }
+
             let event = match open.stop_writes().await {
                 Ok(()) => Event::WritesStopped { shard, epoch },
                 // The final flush has waited for the same writes, and has reported their failure.
@@ -232,11 +213,52 @@ impl OpenShards {
                 let since = age.map(|age| now.before(age.as_millis() as u64));
                 events.push(Event::WritesPending { shard: *shard, epoch: *epoch, since });
             }
+
             let copies = open.shard.journal_copies();
-            if std::mem::replace(&mut open.journal_copies, copies) != copies {
+            if open.journal_copies != copies {
+                open.journal_copies = copies;
                 events.push(Event::JournalCopies { shard: *shard, epoch: *epoch, copies });
             }
         }
         events
+    }
+}
+
+/// Runs one proof after the other, until no further one is requested.
+async fn run_proofs(
+    open: Arc<Shard>,
+    epoch: Epoch,
+    requested_proofs: Arc<AtomicU64>,
+    handle: DriverHandle,
+    clocks: MachineClocks,
+) {
+    let shard = open.number();
+    loop {
+        let wanted = requested_proofs.load(Ordering::Acquire);
+        // The state machine confirms an opening only with a proof from a later millisecond.
+        tokio::time::sleep(PROOF_DELAY).await;
+
+        let began = clocks.now();
+        match open.prove_ownership().await {
+            Ok(_) => handle.send_event(Event::OwnershipProved { shard, epoch, began }),
+            Err(StoreError::NotOwner(_)) => {
+                handle.send_event(Event::ShardFailed { shard, epoch });
+                return;
+            }
+            // The lease from the controller or the next proof may still allow the broker to continue.
+            Err(error) => tracing::debug!(shard, %error, "shard ownership not proven"),
+        }
+
+        // Requests that arrived during this proof need one that begins after them.
+        if requested_proofs.fetch_sub(wanted, Ordering::AcqRel) == wanted {
+            return;
+        }
+    }
+}
+
+async fn prove_by_listing(open: Arc<Shard>, epoch: Epoch, began: ClockReading, bucket: Bucket, handle: DriverHandle) {
+    // The running proofs report failures.
+    if let Ok(Ok(())) = timeout(handle.bucket_timeout(), open.prove_ownership_by_listing(&bucket)).await {
+        handle.send_event(Event::OwnershipProved { shard: open.number(), epoch, began });
     }
 }

@@ -77,6 +77,7 @@ impl Mover {
         let mut changes = self.catalog.watch();
         let mut taken = HashSet::new();
         let mut batches = FuturesUnordered::new();
+
         changes.mark_changed();
         loop {
             tokio::select! {
@@ -103,6 +104,7 @@ impl Mover {
             let image = self.catalog.image();
             batch.moves.retain(|one| is_running(&image, one));
             let Some((first, _)) = batch.moves.first() else { return };
+
             if let Err(error) = result {
                 let from = batch.source;
                 let to = batch.target;
@@ -120,16 +122,18 @@ impl Mover {
         }
     }
 
-    /// Finishes as many moves as possible. The error is that of one of the others.
+    /// Finishes as many moves as possible. If some fail, it returns the first error.
     async fn attempt(&self, batch: &MoveBatch, shared: &Shared) -> anyhow::Result<()> {
         let turn = shared.turns.acquire().await?;
         // The source keeps serving while the target could not take over.
         self.steps.run(MoveStep::Import, MoveBatch { moves: Vec::new(), ..*batch }).await?;
+
         let mut batch = batch.clone();
         let mut failure = None;
         let source_epoch = self.step(MoveStep::Seal, &mut batch, &mut failure).await?;
         let target_epoch = self.step(MoveStep::Import, &mut batch, &mut failure).await?;
         drop(turn);
+
         let source = self.membership.leader(batch.source);
         let target = self.membership.leader(batch.target);
         let outcome = MoveOutcome {
@@ -139,9 +143,13 @@ impl Mover {
             from_broker: source.map(|leader| leader.id),
             to_broker: target.map(|leader| leader.id),
         };
+
         shared.imported.lock().extend(batch.moves.iter().map(|one| (*one, outcome)));
         self.store_placements(shared).await?;
-        failure.map_or(Ok(()), |reason| Err(anyhow::anyhow!(reason)))
+        match failure {
+            Some(reason) => Err(anyhow::anyhow!(reason)),
+            None => Ok(()),
+        }
     }
 
     /// Keeps the moves for which the step has succeeded, and returns the epoch of its shard.
@@ -150,10 +158,11 @@ impl Mover {
         let mut results = results.into_iter();
         batch.moves.retain(|_| match results.next() {
             Some(Ok(())) => true,
-            failed => {
-                *failure = failure.take().or(failed.and_then(Result::err));
+            Some(Err(reason)) => {
+                failure.get_or_insert(reason);
                 false
             }
+            None => false,
         });
         Ok(epoch)
     }
@@ -162,19 +171,26 @@ impl Mover {
         let changed = self.catalog.change(|image| {
             let mut plan = MovePlan::new(image, self.clock.now_ms());
             let imported = std::mem::take(&mut *shared.imported.lock());
-            let finish = |((id, number), outcome)| Some(((id, number), plan.finish(id, number, outcome)?));
-            shared.finishing.lock().extend(imported.into_iter().filter_map(finish));
+
+            let mut finishing = shared.finishing.lock();
+            for ((id, number), outcome) in imported {
+                if let Some(finished) = plan.finish(id, number, outcome) {
+                    finishing.insert((id, number), finished);
+                }
+            }
+            drop(finishing);
+
             Ok::<_, Infallible>((plan.into_records(), ()))
         });
         changed.await.map_err(|error| anyhow::anyhow!("{error}"))
     }
 
     fn log_finished(&self, image: &CatalogImage, shared: &Shared) {
-        shared.finishing.lock().retain(|one @ (id, number), finished| {
-            if image.placement(*id).is_some_and(|placement| placement.move_number >= *number) {
+        shared.finishing.lock().retain(|&(id, number), finished| {
+            if image.placement(id).is_some_and(|placement| placement.move_number >= number) {
                 self.log(finished);
             }
-            is_running(image, one)
+            is_running(image, &(id, number))
         });
     }
 
@@ -197,20 +213,22 @@ impl Mover {
     }
 }
 
-/// Batches of the moves in progress that are not in `taken` yet.
+/// Groups the moves in progress that are not in `taken` yet into batches, and adds them to `taken`.
 fn new_batches(image: &CatalogImage, taken: &mut HashSet<MoveId>) -> Vec<MoveBatch> {
     taken.retain(|one| is_running(image, one));
+
     let mut by_shards: BTreeMap<(ShardId, ShardId), Vec<MoveId>> = BTreeMap::new();
     for (id, running) in image.moves.running.iter() {
         if taken.insert((*id, running.number)) {
             by_shards.entry((running.from, running.to)).or_default().push((*id, running.number));
         }
     }
+
     let mut batches = Vec::new();
     for ((source, target), moves) in by_shards {
-        let batch =
-            |moves: &[MoveId]| MoveBatch { catalog_version: image.version, source, target, moves: moves.to_vec() };
-        batches.extend(moves.chunks(limits::MOVES_PER_BATCH).map(batch));
+        for moves in moves.chunks(limits::MOVES_PER_BATCH) {
+            batches.push(MoveBatch { catalog_version: image.version, source, target, moves: moves.to_vec() });
+        }
     }
     batches
 }

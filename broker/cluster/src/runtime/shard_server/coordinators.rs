@@ -41,14 +41,18 @@ impl CoordinatorClaims {
 
     /// Loads the partition if the claim is that of this move. Has no effect if it is loaded.
     pub(super) fn load(&self, id: PartitionId, move_number: u32) {
-        if let Some(claim) = self.0.lock().get(&id).filter(|claim| claim.move_number == move_number) {
+        if let Some(claim) = self.0.lock().get(&id)
+            && claim.move_number == move_number
+        {
             claim.coordinator.clone().load_partition(id.index);
         }
     }
 
     /// Unloads the partition if the claim is that of this move, and keeps the claim.
     pub(super) fn unload(&self, id: PartitionId, move_number: u32) {
-        if let Some(claim) = self.0.lock().get(&id).filter(|claim| claim.move_number == move_number) {
+        if let Some(claim) = self.0.lock().get(&id)
+            && claim.move_number == move_number
+        {
             claim.coordinator.unload_partition(id.index);
         }
     }
@@ -56,7 +60,10 @@ impl CoordinatorClaims {
     /// Unloads the partition and ends the claim, if it is that of this shard and from before a move.
     pub(super) fn release(&self, id: PartitionId, shard: ShardId, before_move: u32) {
         let mut claims = self.0.lock();
-        if let Some(claim) = claims.get(&id).filter(|claim| claim.shard == shard && claim.move_number < before_move) {
+        if let Some(claim) = claims.get(&id)
+            && claim.shard == shard
+            && claim.move_number < before_move
+        {
             claim.coordinator.unload_partition(id.index);
             claims.remove(&id);
         }

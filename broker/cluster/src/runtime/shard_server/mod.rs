@@ -93,6 +93,12 @@ struct OpenPartitions {
 }
 
 impl OpenPartitions {
+    /// Whether the partition is open with the current configs of its topic and the current defaults.
+    fn is_configured(&self, id: PartitionId, topic: &Arc<Topic>, image: &CatalogImage) -> bool {
+        let Some((known, defaults)) = self.partitions.get(&id) else { return false };
+        Arc::ptr_eq(known, topic) && Arc::ptr_eq(defaults, &image.broker_configs)
+    }
+
     fn is_up_to_date(&self, image: &CatalogImage) -> bool {
         self.up_to_date_with.as_ref().is_some_and(|CatalogParts { topics, retained, defaults, moves }| {
             Arc::ptr_eq(topics, &image.topics)
@@ -118,12 +124,14 @@ impl ShardServer {
             tokio::spawn(essential("journal", journal.clone().run(journal_stop)));
         }
         self.store.insert(shard.clone());
+
         let mut open_partitions = OpenPartitions::default();
         let mut changes = self.catalog.watch();
         let mut file_defaults = self.file_defaults.clone();
         file_defaults.mark_unchanged();
         let mut failed = shard.failed();
         let mut current_catalog = pin!(self.handle.wait_for_current_catalog());
+
         loop {
             changes.mark_unchanged();
             let done = stop.run_until_cancelled(self.sync(&shard, journal.as_deref(), &mut open_partitions)).await;
@@ -148,6 +156,7 @@ impl ShardServer {
                 () = next_change => {}
             }
         }
+
         self.release_partitions(&shard, open_partitions);
     }
 
@@ -186,6 +195,7 @@ impl ShardServer {
         if open_partitions.is_up_to_date(&image) {
             return true;
         }
+
         let wanted = image.partitions_of_shard(shard.number());
         if let Some(journal) = journal {
             // Partitions that are moving here count too, so that the journal is ready when they arrive.
@@ -194,10 +204,12 @@ impl ShardServer {
             let mut topics = wanted.iter().map(|(_, topic)| *topic).chain(arriving);
             journal.set_needed(topics.any(|topic| is_journaled(&self.config, topic)));
         }
+
         let here: HashSet<_> = wanted.iter().map(|(id, _)| *id).collect();
         let is_opened = self.open(shard, &image, wanted, open_partitions).await;
         let is_removed = self.remove_others(shard, &image, &here, open_partitions).await;
         let is_cleaned = self.delete_leftovers(shard, &image, shard.stored_partitions()).await;
+
         let is_complete = is_opened && is_removed && is_cleaned;
         open_partitions.up_to_date_with = if is_complete { Some(CatalogParts::of(&image)) } else { None };
         is_complete
@@ -211,12 +223,8 @@ impl ShardServer {
         mut wanted: Vec<(PartitionId, &Arc<Topic>)>,
         open_partitions: &mut OpenPartitions,
     ) -> bool {
-        wanted.retain(|(id, topic)| {
-            let same = |(known, defaults): &(Arc<Topic>, Defaults)| {
-                Arc::ptr_eq(known, topic) && Arc::ptr_eq(defaults, &image.broker_configs)
-            };
-            !open_partitions.partitions.get(id).is_some_and(same) && !shard.has_moved_away(*id)
-        });
+        wanted.retain(|(id, topic)| !open_partitions.is_configured(*id, topic, image) && !shard.has_moved_away(*id));
+
         let stored: HashSet<_> = shard.partitions().into_iter().collect();
         let mut is_complete = true;
         if !open_partitions.has_current_catalog && !image.moves.is_empty() {
@@ -224,25 +232,28 @@ impl ShardServer {
             is_complete = wanted.iter().all(|(id, _)| stored.contains(id));
             wanted.retain(|(id, _)| stored.contains(id));
         }
+
         // Stored partitions come first: producers of a moved one are waiting, and a creation waits for the bucket.
         wanted.sort_by_key(|(id, _)| !stored.contains(id));
         open_partitions.started.extend(wanted.iter().map(|(id, _)| *id));
+
         let mut configs: HashMap<_, Arc<LogConfig>> = HashMap::new();
-        let opening: Vec<_> = wanted
-            .into_iter()
-            .filter_map(|(id, topic)| {
-                let config = configs.entry(id.topic).or_insert_with(|| self.log_config(topic)).clone();
-                let topic = topic.clone();
-                let placement = image.placement(id)?;
-                Some(async move { (id, self.open_one(shard, id, &topic, config, placement).await, topic) })
-            })
-            .collect();
+        let mut opening = Vec::new();
+        for (id, topic) in wanted {
+            let config = configs.entry(id.topic).or_insert_with(|| self.log_config(topic)).clone();
+            let topic = topic.clone();
+            let Some(placement) = image.placement(id) else { continue };
+            opening.push(async move { (id, self.open_one(shard, id, &topic, config, placement).await, topic) });
+        }
         let mut opening = stream::iter(opening).buffer_unordered(PARTITIONS_SHARING_A_FLUSH);
+
         let mut first_failure = None;
         let mut partitions = 0;
         while let Some((id, result, topic)) = opening.next().await {
             match result {
-                Ok(()) => _ = open_partitions.partitions.insert(id, (topic, image.broker_configs.clone())),
+                Ok(()) => {
+                    open_partitions.partitions.insert(id, (topic, image.broker_configs.clone()));
+                }
                 // The partition is being sealed, or the catalog has changed meanwhile.
                 Err(LogError::NotLeader) if self.has_left(id, image) => is_complete = false,
                 Err(error) => {
@@ -251,6 +262,7 @@ impl ShardServer {
                 }
             }
         }
+
         // Only the first failure is logged, because the others usually have the same cause.
         let Some((topic, partition, error)) = first_failure else { return is_complete };
         if !shard.is_ending() {
@@ -271,7 +283,8 @@ impl ShardServer {
             self.coordinators.claim(id, shard.number(), move_number, coordinator);
         }
         let placement = PartitionPlacement { last_move: move_number, epoch_offset };
-        self.logs.open_in(shard.clone(), id, config, placement, move_number == 0).await?;
+        let may_create = move_number == 0;
+        self.logs.open_in(shard.clone(), id, config, placement, may_create).await?;
         self.coordinators.load(id, move_number);
         Ok(())
     }
@@ -294,10 +307,12 @@ impl ShardServer {
         let others = open_partitions.started.difference(here).copied();
         let (mut removed, deleted): (Vec<_>, Vec<_>) = others.partition(|id| image.stored_topic(id.topic).is_some());
         self.release(shard, &removed);
+
         let is_deleted = self.delete(shard, &deleted).await;
         if is_deleted {
             removed.extend(deleted);
         }
+
         for id in removed {
             open_partitions.partitions.remove(&id);
             open_partitions.started.remove(&id);
@@ -336,9 +351,14 @@ impl ShardServer {
         let partitions = shard.stored_partitions();
         // The list is read before the image, so a partition created in between is in the image.
         let image = self.catalog.image();
-        let is_unknown = |id: &PartitionId| image.shard_of(*id).is_none() && !image.deleted_topics.contains(&id.topic);
-        for id in partitions.into_iter().filter(is_unknown) {
-            tracing::warn!(topic = %id.topic, partition = id.index, "unknown partition kept: it is not in the catalog");
+        for id in partitions {
+            if image.shard_of(id).is_none() && !image.deleted_topics.contains(&id.topic) {
+                tracing::warn!(
+                    topic = %id.topic,
+                    partition = id.index,
+                    "unknown partition kept: it is not in the catalog"
+                );
+            }
         }
     }
 

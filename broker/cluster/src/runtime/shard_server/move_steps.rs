@@ -44,16 +44,19 @@ fn in_progress(image: &CatalogImage, batch: &MoveBatch, (id, number): (Partition
     let running = image.moves.running.get(&id)?;
     let source = batch.source;
     let target = batch.target;
-    let is_same = (running.number, running.from, running.to) == (number, source, target);
+    let is_same = running.number == number && running.from == source && running.to == target;
     is_same.then_some(PartitionMove { id, number, source, target })
 }
 
 impl ShardServer {
     async fn leased_shard(&self, number: ShardId) -> Result<Arc<Shard>, StoreError> {
         let shard = self.store.shard(number).ok_or_else(|| not_served(number))?;
-        let is_leased =
-            self.handle.may_read(number) || !self.handle.confirm(vec![(number, shard.epoch() as u64)]).await.is_empty();
-        if is_leased { Ok(shard) } else { Err(not_served(number)) }
+        if self.handle.may_read(number) {
+            return Ok(shard);
+        }
+
+        let confirmed = self.handle.confirm(vec![(number, shard.epoch() as u64)]).await;
+        if confirmed.is_empty() { Err(not_served(number)) } else { Ok(shard) }
     }
 
     /// Seals or imports a batch. The results are about the bucket, so they stay true if the lease ends meanwhile.
@@ -63,6 +66,7 @@ impl ShardServer {
         if timeout(limits::MOVE_STEP_TIMEOUT, current).await != Ok(true) {
             return Err(StoreError::Rejected("this broker's catalog does not have the move yet".into()));
         }
+
         let shard = self.leased_shard(step.shard(&batch)).await?;
         let image = self.catalog.image();
         let known: Vec<_> = batch.moves.iter().map(|one| in_progress(&image, &batch, *one)).collect();
@@ -72,12 +76,20 @@ impl ShardServer {
             MoveStep::Seal => self.seal(&shard, &moves).await,
             MoveStep::Import => self.import(&shard, &moves).await,
         };
+
+        // The answer has a result for each move of the batch, but `done` only for those in progress.
         let mut done = done.into_iter();
-        let result = |known: &Option<PartitionMove>| match known.and_then(|_| done.next()) {
-            Some(result) => result.map_err(|error| error.to_string()),
-            None => Err("the move is not in progress".to_owned()),
-        };
-        Ok(StepResults { epoch: shard.epoch(), results: known.iter().map(result).collect() })
+        let mut results = Vec::with_capacity(known.len());
+        for one in &known {
+            if one.is_some()
+                && let Some(result) = done.next()
+            {
+                results.push(result.map_err(|error| error.to_string()));
+            } else {
+                results.push(Err("the move is not in progress".to_owned()));
+            }
+        }
+        Ok(StepResults { epoch: shard.epoch(), results })
     }
 
     async fn seal(&self, shard: &Shard, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
@@ -85,6 +97,7 @@ impl ShardServer {
         for one in moves {
             self.coordinators.unload(one.id, one.number - 1);
         }
+
         let results = self.logs.seal(shard, moves).await;
         for (one, result) in moves.iter().zip(&results) {
             match result {

@@ -3,6 +3,8 @@
 //! All owners hold their shards' writers at the same time, so a point is a state that a crash of all brokers could have left.
 //! If any step fails, the attempt is *void*, and is repeated.
 
+mod schedule;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,7 +20,6 @@ use lockgate_cluster_state::{Address, CATALOG_SHARD, Feature};
 use lockgate_common::extensions::{BackupRequest, RestorePointStatus};
 use lockgate_config::ClusterSettings;
 use lockgate_log::store::StoreError;
-use lockgate_monitoring::metrics::ObservedRestorePoints;
 use lockgate_services::cluster::ClusterServices;
 use lockgate_services::control::ControlError;
 use lockgate_store_bucket::clock::ClusterClock;
@@ -28,6 +29,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
+use self::schedule::UsablePoints;
 use super::driver::DriverHandle;
 use crate::damage::reason;
 use crate::limits::{RESTORE_POINT_RETRY_TIME, RESTORE_POINT_TIMEOUT, RESTORE_POINTS};
@@ -35,8 +37,6 @@ use crate::rpc::PeerMesh;
 
 /// Pause after a void attempt (ms). Random, because two brokers that try at once void each other.
 const RETRY_PAUSE_MS: std::ops::Range<u64> = 500..1_500;
-/// Pause of the schedule after a failure.
-const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 /// How long a listing searches for damage, which is well within a client's timeout.
 const VERIFY_TIME: Duration = Duration::from_secs(10);
 /// The hidden broker config with a random id of the catalog. Earlier releases keep and ignore it.
@@ -105,16 +105,6 @@ struct HeldShards {
     holds: Vec<ShardHold>,
 }
 
-/// The points that are kept and lack no shard.
-#[derive(Clone, Copy)]
-struct UsablePoints {
-    count: usize,
-    /// When the newest point was created. Until there is one, it is the time at which this controller began to count.
-    since_ms: i64,
-    /// Like `since_ms`, for the point that was last copied to a backup.
-    copied_ms: i64,
-}
-
 impl RestorePoints {
     fn points(&self) -> PointStore {
         PointStore::of_cluster(self.bucket.clone())
@@ -152,9 +142,11 @@ impl RestorePoints {
             return Err(ControlError { code: ResponseError::UnknownServerError, reason });
         }
         self.cluster.require_feature(Feature::Backups).await?;
+
         let settings = self.cluster.catalog.image().broker_settings.clone();
         let default_ms = settings.longest(Retention::RestorePoints, self.settings.backup_retention_ms);
         let retention_ms = i64::try_from(retention_ms.unwrap_or(default_ms)).unwrap_or(i64::MAX);
+
         let began = Instant::now();
         loop {
             let error = match timeout(RESTORE_POINT_TIMEOUT, self.attempt(why, retention_ms)).await {
@@ -165,6 +157,7 @@ impl RestorePoints {
                 Ok(Err(error)) => reason(&error),
                 Err(_) => format!("timed out after {} s", RESTORE_POINT_TIMEOUT.as_secs()),
             };
+
             if began.elapsed() >= RESTORE_POINT_RETRY_TIME {
                 let reason = format!("no restore point was created: {error}; see `lockgate cluster status`");
                 return Err(ControlError { code: ResponseError::UnknownServerError, reason });
@@ -179,6 +172,7 @@ impl RestorePoints {
         let points = self.points();
         let trust_files = points.trust_files().await?;
         self.ask_all(&owners, PeerRequest::Prepare).await?;
+
         let created_ms = self.clock.now_ms();
         let id = RestorePoint::id_at(created_ms);
         // The release is sent even if a hold has failed, so that the other shards continue at once.
@@ -186,10 +180,12 @@ impl RestorePoints {
         let released = self.ask_all(&owners, PeerRequest::Release(id.clone())).await;
         held?;
         let OwnedShards { shards: manifests, catalog_id, .. } = released?;
+
         // The first users' passwords have to be those in the catalog.
         if points.trust_files().await? != trust_files {
             return Err(void("a secret is being rotated"));
         }
+
         let image = self.cluster.catalog.image();
         let restored_ms = image.restored.as_ref().map_or(0, |restored| restored.at_ms);
         // The controller's id counts, because this broker may still have the image of a lost catalog.
@@ -205,6 +201,7 @@ impl RestorePoints {
             trust_files,
             is_verified: false,
         };
+
         // The record is written last: only it makes the checkpoints a restore point.
         points.write(&point).await?;
         Ok(point)
@@ -215,6 +212,7 @@ impl RestorePoints {
         let status = self.handle.status().borrow().clone();
         let controller = status.view.controller_id.ok_or_else(|| void("there is no controller"))?;
         let ids = status.view.shards.values().map(|shard| shard.owner).chain([controller]);
+
         let mut owners = BTreeSet::new();
         for id in ids {
             let Some(broker) = status.view.brokers.get(&id) else { continue };
@@ -233,6 +231,7 @@ impl RestorePoints {
         for owner in owners {
             asked.push(self.ask(owner, &request));
         }
+
         let mut all = OwnedShards::default();
         for answer in join_all(asked).await {
             let OwnedShards { shards, data_shards, catalog_id } = answer?;
@@ -240,6 +239,7 @@ impl RestorePoints {
             all.shards.extend(shards);
             all.data_shards = all.data_shards.max(data_shards);
         }
+
         // A cluster has shard 0 and at least one data shard.
         for shard in 0..=all.data_shards.max(1) {
             if !all.shards.contains_key(&shard) {
@@ -310,99 +310,13 @@ impl RestorePoints {
         let Some(cluster) = self.handle.describe(Arc::default()).await else { return Ok(()) };
         let (release, revision) = &version;
         let is_known = cluster.brokers.iter().any(|broker| broker.release == *release && broker.revision == *revision);
+
         // A broker that restarts before it has registered gets no second point.
         if !is_known && last.as_ref() != Some(&version) {
             self.create("rollout", None).await?;
             *last = Some(version);
         }
         Ok(())
-    }
-
-    /// While this broker is the controller, it creates the points that are due and deletes the expired ones.
-    pub(super) async fn run(self: Arc<Self>) {
-        let catalog = &self.cluster.catalog;
-        // Without a schedule, there is nothing to do until the first point has switched the format.
-        let is_scheduled = self.settings.backup_interval_ms > 0 || self.settings.backup_copy_max_age_ms > 0;
-        let is_used = |_: &u64| is_scheduled || catalog.image().has_format(Feature::Backups);
-        _ = catalog.watch().wait_for(is_used).await;
-        loop {
-            if !catalog.leads() {
-                self.state.counted.lock().take();
-                _ = self.handle.status().wait_for(|status| status.controller_epoch.is_some()).await;
-                sleep(Duration::from_millis(RETRY_PAUSE_MS.start)).await;
-                continue;
-            }
-            let now_ms = self.clock.now_ms();
-            self.state.counted.lock().get_or_insert(UsablePoints { count: 0, since_ms: now_ms, copied_ms: now_ms });
-            let pause = match self.keep_schedule().await {
-                Ok(until_next_point) => until_next_point,
-                Err(error) => {
-                    tracing::warn!(error = error.reason, "restore points not updated, retrying");
-                    FAILURE_PAUSE
-                }
-            };
-            // The pause is limited, because points also expire while no new one is due.
-            sleep(pause.min(Duration::from_millis(self.settings.garbage_age_ms))).await;
-        }
-    }
-
-    /// Deletes expired points, and creates one if it is due. Returns the time until the next is due, or zero after a creation.
-    async fn keep_schedule(&self) -> Result<Duration, ControlError> {
-        let _creating = self.state.creating.lock().await;
-        if self.settings.backup_copy_max_age_ms > 0
-            && let Some(copied) = self.points().read_last_copy().await.map_err(failed)?
-            && let Some(counted) = &mut *self.state.counted.lock()
-        {
-            counted.copied_ms = copied.created_ms;
-        }
-        let points = self.points().statuses().await.map_err(failed)?;
-        let now_ms = self.clock.expiry_now_ms();
-        let is_expired = |point: &RestorePointStatus| point.expires_ms.is_some_and(|at_ms| at_ms <= now_ms);
-        // While the schedule fails, the last point is needed most, so it stays until it has a successor.
-        let is_current =
-            |point: &RestorePointStatus| point.reason == "schedule" && !is_expired(point) && !point.is_damaged();
-        let keeps_last = self.settings.backup_interval_ms > 0 && !points.iter().any(is_current);
-        let last = points.iter().rfind(|point| keeps_last && !point.is_damaged());
-        let mut usable = Vec::new();
-        for point in &points {
-            if is_expired(point) && Some(point) != last {
-                self.points().delete(&point.id).await.map_err(failed)?;
-                tracing::info!(id = point.id, "restore point expired");
-            } else if !point.is_damaged() {
-                usable.push(point.created_ms);
-            }
-        }
-        let newest_ms = usable.iter().max().copied();
-        if let Some(counted) = &mut *self.state.counted.lock() {
-            counted.count = usable.len();
-            counted.since_ms = newest_ms.unwrap_or(counted.since_ms);
-        }
-        let age_ms = newest_ms.map_or(u64::MAX, |at_ms| (self.clock.now_ms() - at_ms).max(0).unsigned_abs());
-        let interval_ms = self.settings.backup_interval_ms;
-        if interval_ms == 0 {
-            return Ok(Duration::MAX);
-        }
-        if age_ms < interval_ms {
-            return Ok(Duration::from_millis(interval_ms - age_ms));
-        }
-        self.create("schedule", None).await?;
-        Ok(Duration::ZERO)
-    }
-
-    pub(super) fn observe(&self) -> ObservedRestorePoints {
-        let UsablePoints { count, since_ms, copied_ms } = match *self.state.counted.lock() {
-            Some(counted) if self.cluster.catalog.leads() => counted,
-            _ => return ObservedRestorePoints::default(),
-        };
-        let age_seconds = |time_ms: i64| self.clock.now_ms().saturating_sub(time_ms).max(0).unsigned_abs() / 1_000;
-        let copy_max_age_seconds = self.settings.backup_copy_max_age_ms.div_ceil(1_000);
-        ObservedRestorePoints {
-            count,
-            age_seconds: age_seconds(since_ms),
-            copy_age_seconds: if copy_max_age_seconds > 0 { age_seconds(copied_ms) } else { 0 },
-            copy_max_age_seconds,
-            interval_seconds: self.settings.backup_interval_ms / 1_000,
-        }
     }
 }
 

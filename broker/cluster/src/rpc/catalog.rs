@@ -1,0 +1,107 @@
+//! Requests to the controller about the catalog: proposing a change, and following its updates.
+
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt, TryStreamExt};
+use lockgate_catalog::CatalogError;
+use lockgate_catalog::replication::{CatalogProposal, CatalogUpdate, ProposeError};
+use lockgate_cluster_state::Address;
+use lockgate_common::limits;
+use prost::Message as _;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::PeerError;
+use super::connection::{PeerConnection, was_not_sent};
+use super::mesh::{PeerMesh, failed, late, refused};
+use super::wire::{self, PROTOCOL, UpdateAssembler, proto};
+
+impl PeerMesh {
+    /// Proposes a catalog change to the controller, and returns the new version.
+    pub async fn propose(&self, to: &Address, proposal: CatalogProposal) -> Result<u64, ProposeError> {
+        let deadline = Instant::now() + self.timeouts().propose;
+        let Some(peer) = self.peer(to) else {
+            return Err(ProposeError::NoController("broker limit reached".to_owned()));
+        };
+
+        let request = proto::ProposeRequest::from(proposal);
+        let bytes = request.encoded_len();
+        let most = limits::PEER_REQUEST_BYTES;
+        if bytes > most {
+            let reason = format!("the change is too large: {bytes} bytes, the limit is {most}; split it");
+            return Err(ProposeError::NoController(reason));
+        }
+
+        let mut has_retried = false;
+        loop {
+            let connected = timeout_at(deadline, peer.proposals.connection()).await;
+            let connected = connected.map_err(|_| ProposeError::NoController(late(to)))?;
+            let connection = connected.map_err(|error| ProposeError::NoController(error.to_string()))?;
+            let mut client = connection.client();
+            let Ok(answered) = timeout_at(deadline, client.propose(request.clone())).await else {
+                return Err(unknown(late(to)));
+            };
+
+            match answered {
+                Ok(response) => return wire::outcome(response.into_inner()),
+                // The reused connection may have been closed before the request. A new one is tried once.
+                Err(status) if was_not_sent(&status) => {
+                    peer.proposals.forget(&connection).await;
+                    if has_retried {
+                        let reason = format!("broker {to} closes connections: {}", status.message());
+                        return Err(ProposeError::NoController(reason));
+                    }
+                    has_retried = true;
+                }
+                Err(status) if refused(&status) => return Err(ProposeError::NoController(status.message().to_owned())),
+                Err(status) => {
+                    peer.proposals.forget(&connection).await;
+                    return Err(unknown(format!("broker {to} did not answer: {}", status.message())));
+                }
+            }
+        }
+    }
+
+    /// Streams the controller's catalog updates after version `from`. Ends after the first error, and when the broker
+    /// is no longer the controller.
+    pub fn watch_catalog(&self, to: &Address, from: u64) -> BoxStream<'static, Result<CatalogUpdate, PeerError>> {
+        let connector = self.connector().clone();
+        let address = to.clone();
+        let stop = connector.stop.clone().cancelled_owned();
+
+        let opened = async move {
+            let connection = connector.connect(&address).await?;
+            let request = proto::WatchCatalogRequest { version: PROTOCOL, catalog_version: from };
+            let mut client = connection.client();
+            let parts = match timeout(connector.timeout, client.watch_catalog(request)).await {
+                Ok(answered) => answered.map_err(|status| failed(&address, &status))?.into_inner(),
+                Err(_) => return Err(PeerError::Broken { reason: late(&address), address }),
+            };
+            Ok(joined(address, connection, parts))
+        };
+        stream::once(opened).try_flatten().take_until(stop).boxed()
+    }
+}
+
+fn unknown(reason: String) -> ProposeError {
+    ProposeError::Unknown(CatalogError::Log(reason.into()))
+}
+
+/// Assembles updates from their parts. The stream keeps the connection open.
+fn joined(
+    address: Address,
+    connection: PeerConnection,
+    parts: tonic::Streaming<proto::CatalogPart>,
+) -> impl Stream<Item = Result<CatalogUpdate, PeerError>> {
+    stream::try_unfold((address, connection, parts, UpdateAssembler::default()), |mut state| async move {
+        let (address, _, parts, assembler) = &mut state;
+        while let Some(part) = parts.message().await.map_err(|status| failed(address, &status))? {
+            if let Some(update) = assembler.add(part).map_err(|status| failed(address, &status))? {
+                return Ok(Some((update, state)));
+            }
+        }
+
+        if assembler.is_incomplete() {
+            return Err(PeerError::broken(address, "the stream ended in the middle of an update"));
+        }
+        Ok(None)
+    })
+}

@@ -1,0 +1,60 @@
+//! Pauses and log messages while another broker is unreachable.
+
+use std::time::Duration;
+
+use lockgate_cluster_state::Address;
+use rand::Rng;
+use tokio::time::Instant;
+
+/// First and longest pause between attempts to reach a broker. Well below the failover time of 6 s, so that a broker
+/// that returns is reached in time.
+type Backoff = lockgate_common::Backoff<50, 500>;
+
+/// An outage of this length gets a warning. Messages to a failed broker end sooner, so the cause is a closed port or a
+/// wrong address.
+const LASTING_OUTAGE: Duration = Duration::from_secs(20);
+const OUTAGE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// After this time without an attempt, the next failure begins a new outage.
+const OUTAGE_GAP: Duration = Duration::from_secs(5);
+
+/// Logs an outage of a broker, and increases the pause between attempts.
+#[derive(Default)]
+pub(super) struct PeerOutage {
+    backoff: Backoff,
+    failing: Option<Failing>,
+}
+
+struct Failing {
+    last_failure: Instant,
+    next_warning: Instant,
+}
+
+impl PeerOutage {
+    /// Records a failed attempt, and returns how long to wait before the next one.
+    pub(super) fn next_pause(&mut self, to: &Address, reason: &str) -> Duration {
+        if self.backoff.failures == 0 {
+            tracing::info!(%to, reason, "broker unreachable, retrying");
+        }
+        let pause = self.backoff.next_delay();
+
+        let now = Instant::now();
+        let mut warn_at = match &self.failing {
+            Some(failing) if now - failing.last_failure < OUTAGE_GAP => failing.next_warning,
+            _ => now + LASTING_OUTAGE,
+        };
+        if now >= warn_at {
+            tracing::warn!(%to, reason, "broker stays unreachable: check the firewalls and its `cluster.advertised`");
+            warn_at = now + OUTAGE_WARNING_INTERVAL;
+        }
+        self.failing = Some(Failing { last_failure: now, next_warning: warn_at });
+
+        rand::rng().random_range(pause / 2..=pause)
+    }
+
+    pub(super) fn ended(&mut self, to: &Address) {
+        self.failing = None;
+        if std::mem::take(&mut self.backoff).failures > 0 {
+            tracing::info!(%to, "broker reachable again");
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The controller's schedule of restore points: it creates those that are due, and deletes the expired ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lockgate_cluster_state::Feature;
+use lockgate_common::extensions::RestorePointStatus;
+use lockgate_monitoring::metrics::ObservedRestorePoints;
+use lockgate_services::control::ControlError;
+use tokio::time::sleep;
+
+use super::{RETRY_PAUSE_MS, RestorePoints, failed};
+
+/// Pause of the schedule after a failure.
+const FAILURE_PAUSE: Duration = Duration::from_secs(10);
+
+/// The points that are kept and lack no shard.
+#[derive(Clone, Copy)]
+pub(super) struct UsablePoints {
+    count: usize,
+    /// When the newest point was created. Until there is one, it is the time at which this controller began to count.
+    since_ms: i64,
+    /// Like `since_ms`, for the point that was last copied to a backup.
+    copied_ms: i64,
+}
+
+impl RestorePoints {
+    /// While this broker is the controller, it creates the points that are due and deletes the expired ones.
+    pub(in crate::runtime) async fn run(self: Arc<Self>) {
+        let catalog = &self.cluster.catalog;
+        // Without a schedule, there is nothing to do until the first point has switched the format.
+        let is_scheduled = self.settings.backup_interval_ms > 0 || self.settings.backup_copy_max_age_ms > 0;
+        _ = catalog.watch().wait_for(|_| is_scheduled || catalog.image().has_format(Feature::Backups)).await;
+
+        loop {
+            if !catalog.leads() {
+                self.state.counted.lock().take();
+                _ = self.handle.status().wait_for(|status| status.controller_epoch.is_some()).await;
+                sleep(Duration::from_millis(RETRY_PAUSE_MS.start)).await;
+                continue;
+            }
+
+            let now_ms = self.clock.now_ms();
+            self.state.counted.lock().get_or_insert(UsablePoints { count: 0, since_ms: now_ms, copied_ms: now_ms });
+            let pause = match self.keep_schedule().await {
+                Ok(until_next_point) => until_next_point,
+                Err(error) => {
+                    tracing::warn!(error = error.reason, "restore points not updated, retrying");
+                    FAILURE_PAUSE
+                }
+            };
+            // The pause is limited, because points also expire while no new one is due.
+            sleep(pause.min(Duration::from_millis(self.settings.garbage_age_ms))).await;
+        }
+    }
+
+    /// Deletes expired points, and creates one if it is due. Returns the time until the next is due, or zero after a creation.
+    async fn keep_schedule(&self) -> Result<Duration, ControlError> {
+        let _creating = self.state.creating.lock().await;
+        if self.settings.backup_copy_max_age_ms > 0
+            && let Some(copied) = self.points().read_last_copy().await.map_err(failed)?
+            && let Some(counted) = &mut *self.state.counted.lock()
+        {
+            counted.copied_ms = copied.created_ms;
+        }
+
+        let usable = self.delete_expired().await?;
+        let newest_ms = usable.iter().max().copied();
+        if let Some(counted) = &mut *self.state.counted.lock() {
+            counted.count = usable.len();
+            counted.since_ms = newest_ms.unwrap_or(counted.since_ms);
+        }
+
+        let age_ms = newest_ms.map_or(u64::MAX, |at_ms| (self.clock.now_ms() - at_ms).max(0).unsigned_abs());
+        let interval_ms = self.settings.backup_interval_ms;
+        if interval_ms == 0 {
+            return Ok(Duration::MAX);
+        }
+        if age_ms < interval_ms {
+            return Ok(Duration::from_millis(interval_ms - age_ms));
+        }
+        self.create("schedule", None).await?;
+        Ok(Duration::ZERO)
+    }
+
+    /// Deletes the expired points, and returns the creation times of the undamaged ones that stay.
+    async fn delete_expired(&self) -> Result<Vec<i64>, ControlError> {
+        let points = self.points().statuses().await.map_err(failed)?;
+        let now_ms = self.clock.expiry_now_ms();
+        let is_expired = |point: &RestorePointStatus| point.expires_ms.is_some_and(|at_ms| at_ms <= now_ms);
+
+        // While the schedule fails, the last point is needed most, so it stays until it has a successor.
+        let has_current =
+            points.iter().any(|point| point.reason == "schedule" && !is_expired(point) && !point.is_damaged());
+        let keeps_last = self.settings.backup_interval_ms > 0 && !has_current;
+        let last = if keeps_last { points.iter().rfind(|point| !point.is_damaged()) } else { None };
+
+        let mut usable = Vec::new();
+        for point in &points {
+            if is_expired(point) && Some(point) != last {
+                self.points().delete(&point.id).await.map_err(failed)?;
+                tracing::info!(id = point.id, "restore point expired");
+            } else if !point.is_damaged() {
+                usable.push(point.created_ms);
+            }
+        }
+        Ok(usable)
+    }
+
+    pub(in crate::runtime) fn observe(&self) -> ObservedRestorePoints {
+        let UsablePoints { count, since_ms, copied_ms } = match *self.state.counted.lock() {
+            Some(counted) if self.cluster.catalog.leads() => counted,
+            _ => return ObservedRestorePoints::default(),
+        };
+
+        let age_seconds = |time_ms: i64| self.clock.now_ms().saturating_sub(time_ms).max(0).unsigned_abs() / 1_000;
+        let copy_max_age_seconds = self.settings.backup_copy_max_age_ms.div_ceil(1_000);
+        ObservedRestorePoints {
+            count,
+            age_seconds: age_seconds(since_ms),
+            copy_age_seconds: if copy_max_age_seconds > 0 { age_seconds(copied_ms) } else { 0 },
+            copy_max_age_seconds,
+            interval_seconds: self.settings.backup_interval_ms / 1_000,
+        }
+    }
+}
