@@ -21,9 +21,11 @@ const FAILURE_RESET_MS: u64 = 60_000;
 pub(super) enum AssignmentPhase {
     /// The controller is new, and no broker has claimed the shard yet.
     Unknown,
-    /// No broker has the shard. `clean`: the epoch in which the last owner confirmed that it stopped, if it had settled.
+    /// No broker has the shard.
     Free {
+        /// The epoch in which the last owner confirmed that it stopped, if it had settled.
         clean: Option<Epoch>,
+        /// A broker that gets the shard only if there is no other.
         avoid: Option<Incarnation>,
     },
     /// A broker was ordered to open the shard.
@@ -55,6 +57,14 @@ pub(super) struct PendingRead {
     pub(super) since: ActiveTime,
 }
 
+/// A broker's claim to a shard. Claims are ordered by their epoch first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct BrokerClaim {
+    epoch: Epoch,
+    by: Incarnation,
+    is_active: bool,
+}
+
 #[derive(Debug)]
 pub(super) struct Assignment {
     pub(super) phase: AssignmentPhase,
@@ -81,7 +91,7 @@ pub(super) struct Assignment {
 }
 
 impl Assignment {
-    /// Creates the assignment of a new controller. `free_at`: when all leases of earlier controllers have expired.
+    /// Creates the assignment of a new controller. At `free_at`, all leases of earlier controllers have expired.
     pub(super) fn new(free_at: ActiveTime) -> Self {
         Self {
             phase: AssignmentPhase::Unknown,
@@ -108,14 +118,15 @@ impl Assignment {
         }
     }
 
-    /// Takes the epoch from the manifest. `predecessors`: the epoch in which the previous controller owned this
-    /// shard, if it did, and when its leases from earlier controllers have expired.
+    /// Takes the epoch from the manifest. If the previous controller owned this shard, `predecessors` has the epoch in
+    /// which it did, and the time at which its leases from earlier controllers have expired.
     pub(super) fn epoch_read(&mut self, at: &Moment, epoch: Epoch, predecessors: Option<(Epoch, ActiveTime)>) {
         let epoch = self.epoch.map_or(epoch, |known| known.max(epoch));
         self.epoch = Some(epoch);
         if self.phase != AssignmentPhase::Unknown {
             return;
         }
+
         if epoch == 0 {
             // The shard was never opened, so there are no leases.
             self.free_at = at.active_time;
@@ -168,6 +179,7 @@ impl Assignment {
     pub(super) fn update(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry, timing: &ClusterTiming) {
         self.apply_claims(at, shard, registry);
         self.apply_releases(at, shard, registry);
+
         // The order does not time out while the broker is opening the shard: a second opening would only fence it. The
         // broker itself gives up an opening without progress.
         if let AssignmentPhase::Ordered { to, since, .. } = &mut self.phase
@@ -175,8 +187,25 @@ impl Assignment {
         {
             *since = at.active_time;
         }
+
+        self.free_if_abandoned(at, shard, registry, timing);
+
+        if let AssignmentPhase::Held { epoch, .. }
+        | AssignmentPhase::Releasing { epoch, .. }
+        | AssignmentPhase::Ordered { expected: epoch, .. } = self.phase
+        {
+            debug_assert!(
+                self.epoch.is_some_and(|known| known >= epoch),
+                "a shard's known epoch is at least that of its assignment"
+            );
+        }
+    }
+
+    /// Frees the shard if nobody has claimed it, or if its broker is suspected, gone or too slow.
+    fn free_if_abandoned(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry, timing: &ClusterTiming) {
         let release_timeout_ms = at.extended(timing.failover_ms);
         let is_suspected = |broker| registry.get(broker).is_some_and(BrokerRegistration::is_suspected);
+
         self.phase = match self.phase {
             AssignmentPhase::Unknown if at.active_time >= self.free_at && self.epoch.is_some() => {
                 AssignmentPhase::Free { clean: None, avoid: None }
@@ -210,30 +239,20 @@ impl Assignment {
             }
             phase => phase,
         };
-        if let AssignmentPhase::Held { epoch, .. }
-        | AssignmentPhase::Releasing { epoch, .. }
-        | AssignmentPhase::Ordered { expected: epoch, .. } = self.phase
-        {
-            debug_assert!(self.epoch >= Some(epoch), "a shard's known epoch is at least that of its assignment");
-        }
     }
 
     /// Accepts the claim with the highest epoch, whose opening has fenced all others.
     fn apply_claims(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry) {
         let Some(known) = self.epoch else { return };
-        let mut newest: Option<(Epoch, Incarnation, bool)> = None;
-        // Unreachable brokers cannot be confirmed.
-        for (incarnation, registration) in registry.iter().filter(|(_, registration)| registration.is_reachable()) {
-            for claim in registration.claims().iter().filter(|claim| claim.shard == shard) {
-                newest = newest.max(Some((claim.epoch, incarnation, claim.active)));
-            }
-        }
-        let Some((epoch, by, is_active)) = newest else { return };
+        let Some(BrokerClaim { epoch, by, is_active }) = newest_claim(registry, shard) else { return };
+
         // An owner has settled if it serves the shard, or if it directly follows one that had settled and then stopped.
-        if is_active || matches!(self.phase, AssignmentPhase::Ordered { clean: Some(clean), .. } if clean + 1 == epoch)
-        {
+        let follows_clean_stop =
+            matches!(self.phase, AssignmentPhase::Ordered { clean: Some(clean), .. } if clean + 1 == epoch);
+        if is_active || follows_clean_stop {
             self.settled = self.settled.max(Some(epoch));
         }
+
         let accepted = match self.phase {
             AssignmentPhase::Unknown | AssignmentPhase::Free { .. } => epoch >= known,
             AssignmentPhase::Ordered { expected, .. } => epoch > expected,
@@ -257,6 +276,7 @@ impl Assignment {
             self.leased = None;
             self.free_at = at.active_time;
         }
+
         if let AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. } = self.phase
             && gone(by, epoch)
         {
@@ -275,6 +295,7 @@ impl Assignment {
             self.leased = None;
             self.free_at = at.active_time;
         }
+
         match self.phase {
             AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. } if by == broker => {
                 self.phase =
@@ -284,7 +305,7 @@ impl Assignment {
         }
     }
 
-    /// Whether the owner may be confirmed now. `active`: a controller has confirmed it before.
+    /// Whether the owner may be confirmed now. `active` says that a controller has confirmed it before.
     pub(super) fn is_grantable(&self, at: &Moment, by: Incarnation, epoch: Epoch, active: bool) -> bool {
         let held = self.phase == AssignmentPhase::Held { by, epoch } && self.epoch == Some(epoch);
         held && (active || self.leased == Some((by, epoch)) || at.active_time >= self.free_at)
@@ -293,10 +314,11 @@ impl Assignment {
     /// The owner that has not been confirmed yet, if it may be now.
     pub(super) fn awaits_grant(&self, at: &Moment) -> Option<Incarnation> {
         let AssignmentPhase::Held { by, epoch } = self.phase else { return None };
-        (self.leased != Some((by, epoch)) && self.is_grantable(at, by, epoch, false)).then_some(by)
+        let is_confirmed = self.leased == Some((by, epoch));
+        if !is_confirmed && self.is_grantable(at, by, epoch, false) { Some(by) } else { None }
     }
 
-    /// Records that an owner is being confirmed. `until`: when the lease has expired in any case.
+    /// Records that an owner is being confirmed, with a lease that has expired at `until` in any case.
     pub(super) fn grant(&mut self, by: Incarnation, epoch: Epoch, until: ActiveTime) {
         debug_assert!(
             self.phase == AssignmentPhase::Held { by, epoch } && self.epoch == Some(epoch),
@@ -307,9 +329,21 @@ impl Assignment {
             self.leased != Some((by, epoch)) || until >= self.free_at,
             "renewing a lease never shortens the wait for its end"
         );
+
         self.leased = Some((by, epoch));
         self.free_at = until;
     }
+}
+
+/// Returns the claim with the highest epoch. Unreachable brokers are left out, because they cannot be confirmed.
+fn newest_claim(registry: &BrokerRegistry, shard: ShardId) -> Option<BrokerClaim> {
+    registry
+        .iter()
+        .filter(|(_, registration)| registration.is_reachable())
+        .flat_map(|(by, registration)| registration.claims().iter().map(move |claim| (by, claim)))
+        .filter(|(_, claim)| claim.shard == shard)
+        .map(|(by, claim)| BrokerClaim { epoch: claim.epoch, by, is_active: claim.active })
+        .max()
 }
 
 fn claims(registration: &BrokerRegistration, shard: ShardId, epoch: Epoch) -> bool {

@@ -1,6 +1,7 @@
 //! Choice of brokers for shards: evenly over brokers first and then over zones, with as few moves as possible. These
 //! are pure functions.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -38,13 +39,29 @@ fn zone_loads(candidates: &[PlacementCandidate]) -> BTreeMap<&str, usize> {
 /// Chooses the broker for a shard without an owner. `avoid` is chosen only if there is no other.
 pub(super) fn choose_broker(candidates: &[PlacementCandidate], avoid: Option<Incarnation>) -> Option<Incarnation> {
     let zones = zone_loads(candidates);
-    let rank = |candidate: &&PlacementCandidate| {
+    let best = candidates.iter().min_by_key(|candidate| {
         let avoided = Some(candidate.incarnation) == avoid || candidate.failed_recently;
         let zone = zones.get(&*candidate.zone).copied().unwrap_or(0);
         // The lowest rank wins, and earlier parts count more. Among equals, a controller without a data shard comes first.
         (avoided, candidate.shards.len(), !candidate.is_controller_with(0), zone, candidate.id)
-    };
-    candidates.iter().min_by_key(rank).map(|candidate| candidate.incarnation)
+    })?;
+    Some(best.incarnation)
+}
+
+/// How much a move between two brokers gains. The highest rank wins, and earlier fields count more.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct MoveRank {
+    evens_out_brokers: bool,
+    size_difference: u64,
+    shard_difference: usize,
+    zone_difference: usize,
+    receiver: Reverse<BrokerId>,
+}
+
+struct RankedMove<'a> {
+    rank: MoveRank,
+    from: &'a PlacementCandidate,
+    to: Incarnation,
 }
 
 /// The best move for balance, if there is one: the shard and its new owner. Each move lowers the sum of the squared
@@ -68,27 +85,41 @@ pub(super) fn choose_move_by_size(
     let totals: Vec<u64> = candidates.iter().map(|candidate| candidate.shards.iter().map(size).sum()).collect();
     let zones = zone_loads(candidates);
     let zone_load = |candidate: &PlacementCandidate| zones.get(&*candidate.zone).copied().unwrap_or(0);
-    let mut best = None;
+
+    let mut best: Option<RankedMove<'_>> = None;
     for (from, from_total) in candidates.iter().zip(&totals) {
         if !from.shards.iter().any(|shard| is_movable(*shard)) {
             continue;
         }
         for (to, to_total) in candidates.iter().zip(&totals).filter(|(to, _)| to.settled) {
-            let brokers = from.shards.len().saturating_sub(to.shards.len());
-            let zones = if from.zone == to.zone { 0 } else { zone_load(from).saturating_sub(zone_load(to)) };
-            let breaks_tie = to.is_controller_with(0) || (zones >= 2 && !from.is_controller_with(1));
-            let better = brokers >= 2 || (brokers == 1 && breaks_tie);
-            // The highest rank wins, and earlier parts count more.
-            let rank = (brokers >= 2, from_total.saturating_sub(*to_total), brokers, zones, -to.id);
-            if better && best.is_none_or(|(best, _, _)| rank > best) {
-                best = Some((rank, from, to.incarnation));
+            let shard_difference = from.shards.len().saturating_sub(to.shards.len());
+            let zone_difference = if from.zone == to.zone { 0 } else { zone_load(from).saturating_sub(zone_load(to)) };
+            let evens_out_brokers = shard_difference >= 2;
+            let breaks_tie = to.is_controller_with(0) || (zone_difference >= 2 && !from.is_controller_with(1));
+            let is_useful = evens_out_brokers || (shard_difference == 1 && breaks_tie);
+
+            let rank = MoveRank {
+                evens_out_brokers,
+                size_difference: from_total.saturating_sub(*to_total),
+                shard_difference,
+                zone_difference,
+                receiver: Reverse(to.id),
+            };
+            if is_useful && best.as_ref().is_none_or(|best| rank > best.rank) {
+                best = Some(RankedMove { rank, from, to: to.incarnation });
             }
         }
     }
-    let ((_, difference, ..), from, to) = best?;
+    let RankedMove { rank, from, to } = best?;
+
     // The best shard to move has half of the size by which the two brokers differ.
-    let movable = from.shards.iter().rev().filter(|shard| is_movable(**shard));
-    movable.min_by_key(|shard| (difference.abs_diff(2 * size(shard)), size(shard))).map(|shard| (*shard, to))
+    let shard = from
+        .shards
+        .iter()
+        .rev()
+        .filter(|shard| is_movable(**shard))
+        .min_by_key(|shard| (rank.size_difference.abs_diff(2 * size(shard)), size(shard)))?;
+    Some((*shard, to))
 }
 
 #[cfg(test)]

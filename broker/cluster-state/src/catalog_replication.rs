@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use super::time::{ActiveTime, Moment};
 
 /// An offset that is longer ago than any lease lasts (ms).
-const NEVER_MS: i64 = i64::MIN / 4;
+pub(super) const NEVER_MS: i64 = i64::MIN / 4;
 
 #[derive(Debug)]
 pub(super) struct CatalogReplication {
@@ -46,15 +46,20 @@ impl CatalogReplication {
         if self.replicated.is_none_or(|replicated| applied < replicated) {
             return NEVER_MS;
         }
-        let first_missing = self.committed.iter().find(|(version, _)| *version > applied);
-        first_missing.map_or(at.active_time, |(_, since)| *since).minus(received.active_time)
+
+        let up_to_date_at = match self.committed.iter().find(|(version, _)| *version > applied) {
+            Some((_, first_missing_since)) => *first_missing_since,
+            None => at.active_time,
+        };
+        up_to_date_at.minus(received.active_time)
     }
 
-    /// Returns the newest version that can be acknowledged now, if it is new. `applied`: versions of all brokers that
-    /// may have a lease.
+    /// Returns the newest version that can be acknowledged now, if it is new. `applied` has the versions of all brokers
+    /// that may have a lease.
     pub(super) fn advance(&mut self, at: &Moment, applied: impl Iterator<Item = u64>) -> Option<u64> {
         let applied_by_all =
             if at.active_time >= self.all_registered_at { applied.min().unwrap_or(u64::MAX) } else { 0 };
+
         let mut newest = None;
         while let Some((version, since)) = self.committed.front().copied()
             && (version <= applied_by_all || at.active_time.since(since) >= self.max_wait_ms)
@@ -62,9 +67,14 @@ impl CatalogReplication {
             self.committed.pop_front();
             newest = Some(version);
         }
-        debug_assert!(newest.is_none() || newest > self.replicated, "the replicated catalog version only increases");
-        self.replicated = newest.or(self.replicated);
-        newest
+
+        let newest = newest?;
+        debug_assert!(
+            self.replicated.is_none_or(|replicated| newest > replicated),
+            "the replicated catalog version only increases"
+        );
+        self.replicated = Some(newest);
+        Some(newest)
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) struct ClockMonitor {
 }
 
 impl ClockMonitor {
-    /// `max_skew_ms`: limit for the difference between clocks and for jumps of the wall clock.
+    /// Creates a monitor. `max_skew_ms` limits both the difference between clocks and the jumps of the wall clock.
     pub(super) fn new(now: ClockReading, max_skew_ms: u64) -> Self {
         Self { max_skew_ms, trusted: now, remote: None, last_ms: now.wall_ms, jump_ms: 0, ahead_of_store_ms: 0 }
     }
@@ -43,6 +43,7 @@ impl ClockMonitor {
             self.trusted = now;
             now.wall_ms
         };
+
         let remote = self.remote.map_or(own, |remote| extrapolate(remote, now));
         self.last_ms = self.last_ms.max(own).max(remote);
         self.last_ms
@@ -54,6 +55,7 @@ impl ClockMonitor {
         if self.is_far(ahead_ms) && ahead_ms > 0 {
             return Err(ClockTooFarAhead { ahead_ms });
         }
+
         if self.remote.is_none_or(|remote| extrapolate(remote, now) < remote_ms) {
             self.remote = Some(ClockReading { monotonic: now.monotonic, wall_ms: remote_ms });
         }

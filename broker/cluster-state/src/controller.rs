@@ -7,7 +7,7 @@ use std::sync::Arc;
 use lockgate_common::features::Activation;
 
 use super::assignment::{Assignment, AssignmentPhase, Assignments, PendingRead};
-use super::catalog_replication::CatalogReplication;
+use super::catalog_replication::{CatalogReplication, NEVER_MS};
 use super::event::Effect;
 use super::features::{Feature, FeatureSet};
 use super::message::{
@@ -66,7 +66,8 @@ pub(super) struct ControllerState {
 }
 
 impl ControllerState {
-    /// `view`: the last known view. `predecessor`: the previous controller if it is known, and since when.
+    /// Creates the state from the last known view. `predecessor` is the previous controller, if it is known, with the
+    /// time at which it became known.
     pub(super) fn new(
         at: &Moment,
         timing: ClusterTiming,
@@ -81,9 +82,14 @@ impl ControllerState {
         let activate_features_at = at.active_time + timing.failover_ms;
         let delayed = Feature::ALL.iter().filter(|feature| feature.activation() == Activation::Delayed);
         let delayed_until = if is_first { activate_features_at } else { at.active_time + timing.rollback_ms };
+
         // The view says which shards the predecessor had only if it is the predecessor's own.
         let named = predecessor.filter(|(predecessor, _)| predecessor.epoch == view.controller);
-        let predecessor_leases_end = named.as_ref().map_or(all_registered_at, |(_, since)| *since + timing.failover_ms);
+        let predecessor_leases_end = match &named {
+            Some((_, since)) => *since + timing.failover_ms,
+            None => all_registered_at,
+        };
+
         let mut state = Self {
             replication: CatalogReplication::new(at, timing.catalog_bound_ms, !is_first),
             timing,
@@ -123,17 +129,19 @@ impl ControllerState {
         &self.view
     }
 
-    /// Takes a broker's heartbeat. `skewed`: the broker's wall clock differs too much from the cluster's time.
+    /// Takes a broker's heartbeat. `skewed` says that the broker's wall clock differs too much from the cluster's time.
     pub(super) fn heartbeat(&mut self, at: &Moment, heartbeat: Heartbeat, skewed: bool, effects: &mut Vec<Effect>) {
         let incarnation = heartbeat.broker.incarnation;
         let may_assign_ids = at.active_time >= self.all_registered_at;
         self.features = self.features.union(heartbeat.active_flags);
+
         // Each heartbeat of a broker without a feature starts the time for a rollback again.
         for (feature, until) in &mut self.delayed_features {
             if !heartbeat.broker.features.supported.contains(*feature) {
                 *until = at.active_time + self.timing.rollback_ms;
             }
         }
+
         let arrival = self.registry.heartbeat(at, heartbeat, skewed, may_assign_ids, self.features);
         if matches!(arrival, HeartbeatOutcome::Outdated) {
             return;
@@ -145,11 +153,9 @@ impl ControllerState {
             }
             return;
         }
+
         self.answers_due.insert(incarnation);
-        let unconfirmed = self
-            .registry
-            .get(incarnation)
-            .is_some_and(|registration| registration.claims().iter().any(|claim| !claim.active));
+        let unconfirmed = self.registry.get(incarnation).is_some_and(has_unconfirmed_claim);
         let recent = self.proof_requested_at.is_some_and(|asked| at.active_time.since(asked) < MIN_PROOF_INTERVAL_MS);
         if unconfirmed && !recent {
             // An owner is confirmed only with a proof that is younger than the opening.
@@ -163,10 +169,11 @@ impl ControllerState {
         if self.proof.is_none_or(|proof| began.monotonic > proof.monotonic) {
             self.proof = Some(began);
         }
+
         // The proof renews this broker's own leases, and may confirm the owners that wait.
         for (incarnation, registration) in self.registry.iter() {
             let is_own = incarnation == self.controller.incarnation;
-            if is_own || registration.claims().iter().any(|claim| !claim.active) {
+            if is_own || has_unconfirmed_claim(registration) {
                 self.answers_due.insert(incarnation);
             }
         }
@@ -178,9 +185,14 @@ impl ControllerState {
                 // A failed read is repeated after its timeout, to spare an overloaded store.
                 let Some(epoch) = epoch else { return };
                 assignment.reading = None;
-                let before = self.previous_view.shards.get(shard);
-                let before = before.filter(|before| Some(before.incarnation) == self.predecessor);
-                assignment.epoch_read(at, epoch, before.map(|before| (before.epoch, self.predecessor_leases_end)));
+
+                let predecessors = match self.previous_view.shards.get(shard) {
+                    Some(before) if Some(before.incarnation) == self.predecessor => {
+                        Some((before.epoch, self.predecessor_leases_end))
+                    }
+                    _ => None,
+                };
+                assignment.epoch_read(at, epoch, predecessors);
             }
         }
     }
@@ -192,18 +204,22 @@ impl ControllerState {
     /// Makes all decisions that are due. Orders are part of the next answers.
     pub(super) fn tick(&mut self, at: &Moment, requests: &mut u64, effects: &mut Vec<Effect>) {
         // An expired proof must not become valid again when the wall clock is set back.
-        let limit = signed(self.timing.failover_ms);
-        self.proof = self.proof.filter(|proof| at.now.longest_since(*proof) < limit);
+        if !self.is_proven(at) {
+            self.proof = None;
+        }
         self.registry.expire(at, &self.timing);
         self.act_on_suspicions(at, effects);
+
         for (shard, assignment) in &mut self.assignments {
             assignment.update(at, *shard, &self.registry, &self.timing);
+
             // The owner should not have to wait for its next heartbeat.
             if let Some(owner) = assignment.awaits_grant(at)
                 && self.registry.get(owner).is_some_and(may_be_granted)
             {
                 self.answers_due.insert(owner);
             }
+
             let timeout_ms = at.extended(EPOCH_READ_TIMEOUT_MS);
             let reading = assignment.reading.is_some_and(|read| at.active_time.since(read.since) < timeout_ms);
             if assignment.epoch.is_none() && !reading {
@@ -212,12 +228,17 @@ impl ControllerState {
                 effects.push(Effect::ReadEpoch { shard: *shard, request: *requests });
             }
         }
+
         if self.is_proven(at) && (at.active_time >= self.place_shards_at || self.knows_all_owners(at)) {
             self.place_unowned_shards(at);
             self.plan_moves(at);
         }
-        let leased = self.registry.iter().filter(|(_, registration)| registration.leased_until > at.active_time);
-        let applied = leased.map(|(_, registration)| registration.heartbeat.catalog_version);
+
+        let applied = self
+            .registry
+            .iter()
+            .filter(|(_, registration)| registration.leased_until > at.active_time)
+            .map(|(_, registration)| registration.heartbeat.catalog_version);
         if let Some(version) = self.replication.advance(at, applied) {
             effects.push(Effect::CatalogReplicated { version });
         }
@@ -249,25 +270,41 @@ impl ControllerState {
         OrderId { controller: self.controller.epoch, number: self.last_order }
     }
 
-    fn renew_view(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        let mut brokers: BTreeMap<_, _> =
-            self.registry.registered().map(|(id, registration)| (id, broker_view(registration))).collect();
-        if at.active_time >= self.activate_features_at {
-            let delayed = self.delayed_features.iter().filter(|(_, until)| at.active_time < *until);
-            let delayed = delayed.map(|(feature, _)| *feature).collect();
-            self.features = self.features.union(self.registry.wanted_features().without(delayed));
+    /// Activates the features that all brokers want, except those that still wait for a possible rollback.
+    fn activate_features(&mut self, at: &Moment) {
+        if at.active_time < self.activate_features_at {
+            return;
         }
+
+        let delayed = self
+            .delayed_features
+            .iter()
+            .filter(|(_, until)| at.active_time < *until)
+            .map(|(feature, _)| *feature)
+            .collect();
+        self.features = self.features.union(self.registry.wanted_features().without(delayed));
+    }
+
+    /// Builds the view again, and tells all brokers if it has changed.
+    fn renew_view(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
+        self.activate_features(at);
         let features = self.features;
         debug_assert!(features.includes(self.view.features), "a controller never deactivates a feature");
-        let shards = self
-            .assignments
-            .iter()
-            .filter_map(|(shard, assignment)| Some((*shard, self.shard_view(*shard, assignment)?)));
-        let mut shards: BTreeMap<_, _> = shards.collect();
+
+        let mut brokers: BTreeMap<_, _> =
+            self.registry.registered().map(|(id, registration)| (id, broker_view(registration))).collect();
         if at.active_time < self.all_registered_at {
             self.add_unregistered(&mut brokers);
         }
+
+        let mut shards = BTreeMap::new();
+        for (&shard, assignment) in &self.assignments {
+            if let Some(view) = self.shard_view(shard, assignment) {
+                shards.insert(shard, view);
+            }
+        }
         self.add_unchecked(&brokers, &mut shards);
+
         let own = self.registry.get(self.controller.incarnation).and_then(BrokerRegistration::id);
         let same = self.view.controller == self.controller.epoch
             && self.view.brokers == brokers
@@ -277,6 +314,7 @@ impl ControllerState {
         if same {
             return;
         }
+
         let version = if self.view.controller == self.controller.epoch { self.view.version + 1 } else { 1 };
         let controller = self.controller.epoch;
         self.view = Arc::new(View { controller, version, controller_id: own, brokers, shards, features });
@@ -287,13 +325,13 @@ impl ControllerState {
     /// Keeps brokers from the previous view that have not registered yet: most of them still run, and clients should
     /// keep using them.
     fn add_unregistered(&self, brokers: &mut BTreeMap<BrokerId, BrokerView>) {
-        let gone = |broker: &BrokerView| {
-            let known = |registration: &BrokerRegistration| registration.heartbeat.broker.address == broker.address;
-            Some(broker.incarnation) == self.predecessor
-                || self.registry.iter().any(|(_, registration)| known(registration))
-        };
-        for (id, broker) in self.previous_view.brokers.iter().filter(|(_, broker)| !gone(broker)) {
-            brokers.entry(*id).or_insert_with(|| broker.clone());
+        for (id, broker) in &self.previous_view.brokers {
+            let is_predecessor = Some(broker.incarnation) == self.predecessor;
+            let has_registered =
+                self.registry.iter().any(|(_, registration)| registration.heartbeat.broker.address == broker.address);
+            if !is_predecessor && !has_registered {
+                brokers.entry(*id).or_insert_with(|| broker.clone());
+            }
         }
     }
 
@@ -311,17 +349,23 @@ impl ControllerState {
 
     /// Whether brokers from the previous view may still register and take shards.
     pub(super) fn expects_brokers(&self, at: &Moment) -> bool {
-        let own = self.controller.incarnation;
-        let comes = |broker: &BrokerView| {
-            !broker.draining && broker.incarnation != own && Some(broker.incarnation) != self.predecessor
-        };
-        let hears = |broker: &BrokerView| {
-            self.registry.iter().any(|(_, registration)| {
-                registration.heartbeat.broker.address == broker.address && registration.is_reachable()
-            })
-        };
-        at.active_time < self.all_registered_at
-            && self.previous_view.brokers.values().any(|broker| comes(broker) && !hears(broker))
+        if at.active_time >= self.all_registered_at {
+            return false;
+        }
+
+        self.previous_view.brokers.values().any(|broker| {
+            !broker.draining
+                && broker.incarnation != self.controller.incarnation
+                && Some(broker.incarnation) != self.predecessor
+                && !self.hears_from(broker)
+        })
+    }
+
+    /// Whether a reachable process is registered at this broker's address.
+    fn hears_from(&self, broker: &BrokerView) -> bool {
+        self.registry.iter().any(|(_, registration)| {
+            registration.heartbeat.broker.address == broker.address && registration.is_reachable()
+        })
     }
 
     /// The shard's entry in the view. It has one once the owner reports that it serves the shard.
@@ -331,19 +375,22 @@ impl ControllerState {
         else {
             return None;
         };
+
         let registration = self.registry.get(by)?;
-        let serves = |claim: &super::message::Claim| claim.shard == shard && claim.epoch == epoch && claim.active;
         let owner = registration.id()?;
-        registration.claims().iter().any(serves).then_some(ShardView { owner, incarnation: by, epoch })
+        let serves =
+            registration.claims().iter().any(|claim| claim.shard == shard && claim.epoch == epoch && claim.active);
+        serves.then_some(ShardView { owner, incarnation: by, epoch })
     }
 
     /// Creates the answer to a broker's last heartbeat, and confirms the broker's shards.
     pub(super) fn answer(&mut self, at: &Moment, to: Incarnation, cluster_ms: i64) -> Option<Answer> {
-        let received = self.registry.get(to)?.received;
-        let until = received.active_time + self.timing.failover_ms;
-        let mut granted = Vec::new();
         let registration = self.registry.get(to)?;
+        let received = registration.received;
+        let until = received.active_time + self.timing.failover_ms;
         let free_at = received.active_time + self.timing.shard_lease_wait_ms(registration.heartbeat.shard_lease_ms);
+
+        let mut granted = Vec::new();
         if may_be_granted(registration) {
             for claim in registration.claims() {
                 if let Some(assignment) = self.assignments.get_mut(&claim.shard)
@@ -354,17 +401,19 @@ impl ControllerState {
                 }
             }
         }
+
         let orders = self.orders_for(to);
         let registration = self.registry.get_mut(to)?;
         if registration.id().is_some() {
             registration.leased_until = until;
         }
+
         Some(Answer {
             controller: self.controller.clone(),
             to,
             sequence: registration.heartbeat.sequence,
             // Without a proof, the offset is so long ago that no lease results.
-            proof_offset_ms: self.proof.map_or(i64::MIN / 4, |proof| proof.minus(received.now)),
+            proof_offset_ms: self.proof.map_or(NEVER_MS, |proof| proof.minus(received.now)),
             catalog_offset_ms: self.replication.offset_ms(at, registration.heartbeat.catalog_version, &received),
             registration: registration.state.clone(),
             granted,
@@ -378,6 +427,7 @@ impl ControllerState {
         let claims = self.registry.get(to).map(|registration| registration.claims().to_vec()).unwrap_or_default();
         let mut orders = Vec::new();
         let mut strays = Vec::new();
+
         for (shard, assignment) in &self.assignments {
             let claim = claims.iter().find(|claim| claim.shard == *shard);
             match assignment.phase {
@@ -397,6 +447,7 @@ impl ControllerState {
                 }
             }
         }
+
         for (shard, epoch) in strays {
             orders.push(Order { id: self.next_order(), shard, action: Action::Release { epoch } });
         }
@@ -407,6 +458,10 @@ impl ControllerState {
     pub(super) fn is_settled(&self, at: &Moment) -> bool {
         self.is_first || at.active_time >= self.all_registered_at
     }
+}
+
+fn has_unconfirmed_claim(registration: &BrokerRegistration) -> bool {
+    registration.claims().iter().any(|claim| !claim.active)
 }
 
 fn may_be_granted(registration: &BrokerRegistration) -> bool {

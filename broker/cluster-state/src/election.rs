@@ -148,16 +148,19 @@ impl ControllerElection {
     }
 
     pub(super) fn connections_refused(&mut self, address: &Address) {
-        let is_there = |known: &ControllerRef| known.address == *address && known.incarnation != self.own;
-        self.suspicion.is_refused |= self.controller.as_ref().is_some_and(is_there);
+        if let Some(known) = &self.controller
+            && known.address == *address
+            && known.incarnation != self.own
+        {
+            self.suspicion.is_refused = true;
+        }
     }
 
     /// Whether a suspicion allows an election before the failover time has passed.
     fn is_early(&self, at: &Moment) -> bool {
-        let allows = |known| self.suspicion.allows_election(at, known, &self.timing);
         self.doublings == 0
             && self.silent_ms(at) < at.extended(self.timing.failover_ms)
-            && self.controller.as_ref().is_some_and(allows)
+            && self.controller.as_ref().is_some_and(|known| self.suspicion.allows_election(at, known, &self.timing))
     }
 
     /// Time since the controller became known or last answered (ms).
@@ -191,9 +194,12 @@ impl ControllerElection {
     /// Takes the controller objects from the bucket, and returns whether one is newer than the known controller.
     pub(super) fn controllers_listed(&mut self, at: &Moment, objects: &[ControllerRef]) -> bool {
         self.first_listed.get_or_insert(objects.iter().map(|object| object.epoch).max().unwrap_or(0));
-        let own = self.own;
-        let earlier_addresses = objects.iter().filter(|object| object.incarnation != own);
-        self.earlier_addresses = earlier_addresses.map(|object| object.address.clone()).collect();
+        self.earlier_addresses = objects
+            .iter()
+            .filter(|object| object.incarnation != self.own)
+            .map(|object| object.address.clone())
+            .collect();
+
         let newer = match objects.iter().max_by_key(|object| object.epoch) {
             Some(newest) => self.learn_controller(at, newest),
             None => false,
@@ -217,6 +223,7 @@ impl ControllerElection {
         if pre_vote.round != round {
             return;
         }
+
         if heard {
             let pause = self.timing.failover_ms / 2;
             let pause = if self.is_early(at) { ASK_AGAIN_MS } else { pause + self.random.random_range(0..=pause) };
@@ -238,6 +245,7 @@ impl ControllerElection {
         effects: &mut Vec<Effect>,
     ) -> Option<Epoch> {
         self.list_if_silent(at, effects);
+
         match &mut self.step {
             ElectionStep::Following => {
                 // With only two brokers, the remaining one is no majority, so it needs an unanswered liveness request
@@ -249,10 +257,11 @@ impl ControllerElection {
                 None
             }
             ElectionStep::Asking(pre_vote) => {
-                let bucket = pre_vote.listed && pre_vote.epoch.is_some();
-                let peers = pre_vote.peers.values().all(|answered| *answered) || at.active_time >= pre_vote.until;
+                let bucket_answered = pre_vote.listed && pre_vote.epoch.is_some();
+                let peers_done = pre_vote.peers.values().all(|answered| *answered) || at.active_time >= pre_vote.until;
+                let is_complete = bucket_answered && peers_done;
                 // A slow bucket delays the decision only for a limited time.
-                if !(bucket && peers) && at.active_time < pre_vote.until + at.extended(BUCKET_TIMEOUT_MS) {
+                if !is_complete && at.active_time < pre_vote.until + at.extended(BUCKET_TIMEOUT_MS) {
                     return None;
                 }
                 self.decide(at, candidacy, view, own_address)
@@ -292,13 +301,14 @@ impl ControllerElection {
     /// Whether there is no controller, or it was an earlier process of this broker. One that was elected after this
     /// process started is another broker with the same address.
     fn is_surely_gone(&self, own_address: &Address) -> bool {
-        self.controller.as_ref().is_none_or(|known| {
-            known.address == *own_address && known.incarnation != self.own && Some(known.epoch) <= self.first_listed
-        })
+        let Some(known) = &self.controller else { return true };
+        let was_elected_earlier = self.first_listed.is_some_and(|first_listed| known.epoch <= first_listed);
+        known.address == *own_address && known.incarnation != self.own && was_elected_earlier
     }
 
     fn is_due(&self, at: &Moment, own_address: &Address, may_be_early: bool) -> bool {
-        let silent = at.active_time.since(self.silent_since) >= at.extended(self.timing.failover_ms) << self.doublings;
+        let limit_ms = at.extended(self.timing.failover_ms) << self.doublings;
+        let silent = self.silent_ms(at) >= limit_ms;
         let is_missing = silent || (may_be_early && self.is_early(at)) || self.is_surely_gone(own_address);
         self.first_listed.is_some() && at.active_time >= self.not_before && is_missing
     }
@@ -313,20 +323,25 @@ impl ControllerElection {
     ) {
         self.rounds += 1;
         *request += 1;
-        let controller = self.controller.as_ref().map(|known| known.address.clone());
-        let is_peer = |address: &&Address| *address != own_address && Some(*address) != controller.as_ref();
+
+        let controller = self.controller.as_ref().map(|known| &known.address);
         let known_peers: Vec<&Address> = if view.brokers.is_empty() {
             self.earlier_addresses.iter().collect()
         } else {
             view.brokers.values().map(|broker| &broker.address).collect()
         };
-        let peers: BTreeMap<Address, bool> =
-            known_peers.into_iter().filter(is_peer).map(|address| (address.clone(), false)).collect();
+        let peers: BTreeMap<Address, bool> = known_peers
+            .into_iter()
+            .filter(|address| *address != own_address && Some(*address) != controller)
+            .map(|address| (address.clone(), false))
+            .collect();
+
         for peer in peers.keys() {
             let message = Message::Ask { round: self.rounds, controller: self.controller_epoch() };
             effects.push(Effect::Send { to: peer.clone(), message });
         }
         effects.push(Effect::ReadEpoch { shard: CATALOG_SHARD, request: *request });
+
         self.step = ElectionStep::Asking(PreVote {
             round: self.rounds,
             until: at.active_time + self.timing.ask_ms + self.random.random_range(0..=self.timing.ask_ms / 2),
@@ -343,6 +358,7 @@ impl ControllerElection {
         let ElectionStep::Asking(pre_vote) = std::mem::replace(&mut self.step, ElectionStep::Following) else {
             return None;
         };
+
         let interval = self.timing.list_interval_ms;
         self.not_before = at.active_time + interval + self.random.random_range(0..=interval);
         let is_early = self.is_early(at);
@@ -350,17 +366,19 @@ impl ControllerElection {
             // An early attempt must not delay the regular one.
             self.not_before = self.not_before.min(self.silent_since + at.extended(self.timing.failover_ms));
         }
+
         if !pre_vote.listed || candidacy == Candidacy::None {
             return None;
         }
         let epoch = pre_vote.epoch?;
+
         // This broker counts as reached. The silent controller is not among the peers.
         let reached = 1 + pre_vote.peers.values().filter(|answered| **answered).count();
         let is_minority = reached * 2 <= pre_vote.peers.len() + 1;
         let factor = if is_minority { MINORITY_FACTOR } else { 1 };
-        let silent = at.active_time.since(self.silent_since);
+        let wait_ms = (self.timing.failover_ms * factor) << self.doublings;
         // A suspicion shortens the wait only for a broker that has reached a majority.
-        let keeps_waiting = silent < (self.timing.failover_ms * factor) << self.doublings && (is_minority || !is_early);
+        let keeps_waiting = self.silent_ms(at) < wait_ms && (is_minority || !is_early);
         let may_be_cut_off = match candidacy {
             Candidacy::WithMajority { controller_brokers } => !self.has_majority(reached, view, controller_brokers),
             Candidacy::None | Candidacy::Unconditional => false,
@@ -368,10 +386,12 @@ impl ControllerElection {
         if (keeps_waiting || may_be_cut_off) && !self.is_surely_gone(own_address) {
             return None;
         }
+
         // Another broker may have just opened shard 0. Opening it again would fence that one.
         if !self.is_announced(at, epoch) {
             return None;
         }
+
         self.step = ElectionStep::Opening;
         Some(epoch)
     }
@@ -435,13 +455,14 @@ impl ControllerElection {
         if wanted.epoch != object.epoch {
             return false;
         }
+
         let own = wanted.incarnation == object.incarnation;
         self.learn_controller(at, object);
         self.step = if own { ElectionStep::Leading } else { ElectionStep::Following };
         own
     }
 
-    /// This broker no longer has shard 0. `followed`: whether other brokers had registered.
+    /// Notes that this broker no longer has shard 0. `followed` says whether other brokers had registered.
     pub(super) fn stepped_down(&mut self, at: &Moment, followed: bool) {
         if matches!(self.step, ElectionStep::Leading) {
             self.doublings = if followed { 0 } else { (self.doublings + 1).min(MAX_DOUBLINGS) };

@@ -190,10 +190,10 @@ pub enum Effect {
     Registered {
         id: BrokerId,
     },
-    /// The controller refuses the registration, which the broker keeps repeating. `lasting`: a leftover registration
-    /// of the same broker cannot be the cause any more, so the process may end with this reason.
+    /// The controller refuses the registration, which the broker keeps repeating.
     Refused {
         reason: Arc<str>,
+        /// A leftover registration of the same broker cannot be the cause any more, so the process may end.
         lasting: bool,
     },
     /// The broker at this address reports through the bucket that it gets no answers from the controller.

@@ -32,9 +32,14 @@ pub struct FeatureSet(u64);
 impl FeatureSet {
     /// The inverse of [`versions`](Self::versions) and [`flags`](Self::flags).
     pub fn from_parts(versions: ActiveVersions, flags: u64) -> Self {
-        let versioned = [(Feature::Journal, versions.protocol), (Feature::SubjectAcls, versions.catalog)];
-        let reached = versioned.into_iter().filter(|(_, version)| *version >= VERSION_WITH_FEATURE);
-        reached.map(|(feature, _)| feature).collect::<Self>().union(Self::from_flags(flags))
+        let mut features = Self::from_flags(flags);
+        if versions.protocol >= VERSION_WITH_FEATURE {
+            features.insert(Feature::Journal);
+        }
+        if versions.catalog >= VERSION_WITH_FEATURE {
+            features.insert(Feature::SubjectAcls);
+        }
+        features
     }
 
     pub fn from_flags(flags: u64) -> Self {
@@ -55,6 +60,10 @@ impl FeatureSet {
     /// The features that are sent as flags, which release 0.1.0 drops.
     pub(super) fn flagged(self) -> Self {
         self.without(VERSIONED)
+    }
+
+    fn insert(&mut self, feature: Feature) {
+        self.0 |= 1 << feature as u32;
     }
 
     pub fn contains(self, feature: Feature) -> bool {
@@ -82,18 +91,25 @@ impl FeatureSet {
 
 impl FromIterator<Feature> for FeatureSet {
     fn from_iter<I: IntoIterator<Item = Feature>>(features: I) -> Self {
-        Self(features.into_iter().fold(0, |bits, feature| bits | 1 << feature as u32))
+        let mut set = Self::default();
+        for feature in features {
+            set.insert(feature);
+        }
+        set
     }
 }
 
 impl fmt::Display for FeatureSet {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = |bit: u32| match Feature::ALL.iter().find(|feature| **feature as u32 == bit) {
-            Some(feature) => feature.name().to_owned(),
-            None => format!("feature {bit}"),
-        };
-        let names: Vec<_> = (0..u64::BITS).filter(|bit| self.0 & (1 << bit) != 0).map(name).collect();
+        let names: Vec<_> = (0..u64::BITS).filter(|bit| self.0 & (1 << bit) != 0).map(name_of_bit).collect();
         formatter.write_str(&names.join(", "))
+    }
+}
+
+fn name_of_bit(bit: u32) -> String {
+    match Feature::ALL.iter().find(|feature| **feature as u32 == bit) {
+        Some(feature) => feature.name().to_owned(),
+        None => format!("feature {bit}"),
     }
 }
 
@@ -108,10 +124,14 @@ pub struct BrokerFeatures {
 impl BrokerFeatures {
     /// Why the broker cannot join a cluster with these active features, if it lacks one.
     pub(super) fn refusal(self, active: FeatureSet) -> Option<String> {
-        (!self.supported.includes(active)).then(|| {
-            let missing = active.without(self.supported);
-            format!("the cluster uses features that this broker does not support ({missing}); install a newer release")
-        })
+        if self.supported.includes(active) {
+            return None;
+        }
+
+        let missing = active.without(self.supported);
+        Some(format!(
+            "the cluster uses features that this broker does not support ({missing}); install a newer release"
+        ))
     }
 }
 

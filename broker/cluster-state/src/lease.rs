@@ -28,14 +28,15 @@ impl Lease {
 
     /// Remaining time (ms).
     pub fn remaining_ms(&self, now: ClockReading) -> u64 {
-        let wall = now.wall_ms.saturating_sub(self.proven.wall_ms);
-        if wall < -SET_BACK_MS {
+        let wall_elapsed = now.wall_ms.saturating_sub(self.proven.wall_ms);
+        if wall_elapsed < -SET_BACK_MS {
             // The wall clock can no longer show whether the machine was suspended.
             return 0;
         }
-        let length = signed(self.length_ms);
-        let monotonic = self.length_ms.saturating_sub(now.monotonic.since(self.proven.monotonic));
-        monotonic.min(u64::try_from(length.saturating_sub(wall)).unwrap_or(0))
+
+        let by_wall_clock = u64::try_from(signed(self.length_ms).saturating_sub(wall_elapsed)).unwrap_or(0);
+        let by_monotonic_clock = self.length_ms.saturating_sub(now.monotonic.since(self.proven.monotonic));
+        by_monotonic_clock.min(by_wall_clock)
     }
 
     /// Whether the lease is based on a proof after `moment`.

@@ -35,7 +35,7 @@ pub struct LivenessNote {
 #[derive(Debug, Default)]
 struct Inquiry {
     next_read: ActiveTime,
-    /// The response that was read last. `None` before the first read.
+    /// The result of the last read, or `None` before the first. The inner `None` means that there was no response.
     response: Option<Option<LivenessNote>>,
     /// When the newest request was stored, unless it has a response.
     requested_at: Option<ActiveTime>,
@@ -83,17 +83,19 @@ impl Liveness {
         }
     }
 
-    /// Reads the objects that are due. `asks`: this broker misses the controller. `responds`: it knows that the
-    /// controller is alive.
+    /// Reads the objects that are due. A broker `asks` while it misses the controller, and `responds` while it knows
+    /// that the controller is alive.
     pub(super) fn tick(&mut self, at: &Moment, asks: bool, responds: bool, effects: &mut Vec<Effect>) {
         if responds && at.active_time >= self.next_poll {
             self.next_poll = at.active_time + self.timing.failover_ms / 4;
             effects.push(Effect::ReadLiveness(LivenessObject::Request));
         }
+
         if !asks {
             self.inquiry = None;
             return;
         }
+
         let response_timeout = self.response_timeout_ms(at);
         let inquiry = self.inquiry.get_or_insert_default();
         if at.active_time >= inquiry.next_read {
@@ -120,8 +122,8 @@ impl Liveness {
         Effect::WriteLiveness(object, self.note.clone())
     }
 
-    /// Takes the response in the bucket, and writes a request if none is pending. `silent_ms`: time without an answer
-    /// from the controller.
+    /// Takes the response in the bucket, and writes a request if none is pending. `silent_ms` is the time without an
+    /// answer from the controller.
     pub(super) fn response_read(
         &mut self,
         at: &Moment,
@@ -131,13 +133,18 @@ impl Liveness {
     ) {
         let response_timeout = self.response_timeout_ms(at);
         let Some(inquiry) = &mut self.inquiry else { return };
+
         // Only a response that has changed since the last read shows that the controller is alive.
-        if response.is_some() && inquiry.response.as_ref().is_some_and(|before| *before != response) {
+        let has_changed = inquiry.response.as_ref().is_some_and(|before| *before != response);
+        if has_changed && let Some(response) = &response {
             inquiry.requested_at = None;
-            inquiry.brokers = response.as_ref().map_or(0, |response| response.brokers);
+            inquiry.brokers = response.brokers;
             // An earlier response may be from just before the controller failed.
-            self.note.isolated |= silent_ms >= at.extended(self.timing.failover_ms);
+            if silent_ms >= at.extended(self.timing.failover_ms) {
+                self.note.isolated = true;
+            }
         }
+
         inquiry.response = Some(response);
         inquiry.is_unanswered =
             inquiry.requested_at.is_some_and(|since| at.active_time.since(since) >= response_timeout);
@@ -146,7 +153,7 @@ impl Liveness {
         }
     }
 
-    /// Responds to the request in the bucket, unless that was done before. `brokers`: the number of brokers in the view.
+    /// Responds to the request in the bucket with the number of `brokers` in the view, unless that was done before.
     pub(super) fn request_read(
         &mut self,
         at: &Moment,
@@ -158,21 +165,26 @@ impl Liveness {
         if self.answered_request.as_ref() == Some(&request) {
             return;
         }
+
         // The first request that is read may be days old.
         if request.isolated && self.answered_request.is_some() && at.active_time >= self.next_report {
             self.next_report = at.active_time + REPORT_INTERVAL_MS;
             effects.push(Effect::PeerIsolated { address: request.address.clone() });
         }
+
         self.read_request = Some(request);
         self.note.brokers = brokers;
         effects.push(self.write(LivenessObject::Response));
     }
 
     pub(super) fn written(&mut self, at: &Moment, object: LivenessObject) {
-        match (object, &mut self.inquiry) {
-            (LivenessObject::Request, Some(inquiry)) => _ = inquiry.requested_at.get_or_insert(at.active_time),
-            (LivenessObject::Request, None) => {}
-            (LivenessObject::Response, _) => self.answered_request = self.read_request.clone(),
+        match object {
+            LivenessObject::Request => {
+                if let Some(inquiry) = &mut self.inquiry {
+                    inquiry.requested_at.get_or_insert(at.active_time);
+                }
+            }
+            LivenessObject::Response => self.answered_request = self.read_request.clone(),
         }
     }
 

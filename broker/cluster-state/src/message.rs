@@ -59,7 +59,7 @@ pub struct Identity {
     pub address: Address,
     pub listeners: Arc<[ListenerAddress]>,
     pub zone: Arc<str>,
-    /// The setting `machine`. Empty stands for one of its own.
+    /// The setting `machine`. If it is empty, the broker counts as having a machine of its own.
     pub machine: Arc<str>,
     /// The id in the broker's configuration.
     pub configured_id: Option<BrokerId>,
@@ -86,9 +86,14 @@ pub enum Message {
     Newest(Option<ControllerRef>),
     /// Asks a peer whether it hears the controller.
     Ask { round: u64, controller: Epoch },
-    /// The response to `Ask`. `heard`: the sender got an answer from the controller, or a newer one, within half the
-    /// failover time and does not suspect it; or the sender is opening shard 0 itself.
-    Heard { round: u64, heard: bool, newest: Option<ControllerRef> },
+    /// The response to `Ask`.
+    Heard {
+        round: u64,
+        /// The sender got an answer from the controller, or a newer one, within half the failover time and does not
+        /// suspect it. It is also set while the sender opens shard 0 itself.
+        heard: bool,
+        newest: Option<ControllerRef>,
+    },
     /// Tells a broker to become controller now, because the sender has stopped writing to shard 0.
     Resign { controller: Epoch },
 }
@@ -215,7 +220,7 @@ pub struct BrokerView {
     pub address: Address,
     pub listeners: Arc<[ListenerAddress]>,
     pub zone: Arc<str>,
-    /// The setting `machine`. Empty stands for one of its own.
+    /// The setting `machine`. If it is empty, the broker counts as having a machine of its own.
     pub machine: Arc<str>,
     pub metrics: Option<Address>,
     /// The broker accepts no shards.

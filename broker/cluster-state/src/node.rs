@@ -66,8 +66,8 @@ pub(super) struct Refusal {
 }
 
 impl ClusterNode {
-    /// Creates the state of a new process. `data_shards`: the known number of shards. `seed` is for random delays, and
-    /// has to differ between brokers.
+    /// Creates the state of a new process with the known number of `data_shards`. `seed` is for random delays, and has to
+    /// differ between brokers.
     pub fn new(identity: Identity, timing: ClusterTiming, data_shards: u32, now: ClockReading, seed: u64) -> Self {
         Self {
             clock: ClockMonitor::new(now, timing.max_skew_ms),
@@ -110,23 +110,35 @@ impl ClusterNode {
         let mut effects = Vec::new();
         let at = self.moment(now);
         let known_epoch = self.controller().map(|controller| controller.epoch);
-        // Reading the time also checks the wall clock. If that was set back, it cannot show a suspension, so all leases end.
-        self.clock.now_ms(now);
-        let set_back = self.clock.was_set_back();
-        self.ownership.end_leases(now, set_back);
-        self.broker_lease = self.broker_lease.filter(|lease| lease.holds(now) && !set_back);
-        self.late_broker_lease = self.late_broker_lease.filter(|late| late.is_recent(now) && !set_back);
+        self.end_expired_leases(now);
+
         if !self.stopped {
             self.apply_event(&at, event, &mut effects);
             self.tick(&at, &mut effects);
         } else if let Event::ShardOpened { shard, epoch } = event {
             effects.push(Effect::CloseShard { shard, epoch });
         }
+
         self.assert_invariants(known_epoch);
         effects
     }
 
-    /// Checks what must hold after every event. `known_epoch`: the epoch of the newest known controller before the event.
+    fn end_expired_leases(&mut self, now: ClockReading) {
+        // Reading the time also checks the wall clock. If that was set back, it cannot show a suspension, so all leases end.
+        self.clock.now_ms(now);
+        let set_back = self.clock.was_set_back();
+        self.ownership.end_leases(now, set_back);
+
+        if set_back {
+            self.broker_lease = None;
+            self.late_broker_lease = None;
+        } else {
+            self.broker_lease = self.broker_lease.filter(|lease| lease.holds(now));
+            self.late_broker_lease = self.late_broker_lease.filter(|late| late.is_recent(now));
+        }
+    }
+
+    /// Checks what must hold after every event. `known_epoch` is that of the newest known controller before the event.
     fn assert_invariants(&self, known_epoch: Option<Epoch>) {
         let newest = self.controller().map(|controller| controller.epoch);
         debug_assert!(newest >= known_epoch, "the epoch of the known controller never decreases");
@@ -145,12 +157,14 @@ impl ClusterNode {
         match event {
             Event::Tick => {}
             Event::BucketLatency { ms } => self.bucket_ms = ms,
+
             Event::Received { from, message } => self.receive(at, from, message, effects),
             Event::ControllerReached => self.liveness.delivered(at),
             Event::PeerSuspected { address } => match &mut self.controller_state {
                 Some(state) => state.registry.connections_refused(at, &address),
                 None => self.election.connections_refused(&address),
             },
+
             Event::LivenessRead(LivenessObject::Request, request) => {
                 if self.vouches_for_controller(at) {
                     self.liveness.request_read(at, request, self.view.brokers.len(), effects);
@@ -160,6 +174,7 @@ impl ClusterNode {
                 self.liveness.response_read(at, response, self.election.silent_ms(at), effects);
             }
             Event::LivenessWritten(object) => self.liveness.written(at, object),
+
             Event::ControllersListed(objects) => {
                 if self.election.controllers_listed(at, &objects) {
                     self.heartbeat_due = at.active_time;
@@ -174,6 +189,7 @@ impl ClusterNode {
                     state.epoch_read(at, request, epoch);
                 }
             }
+
             Event::CatalogApplied { version } => {
                 self.catalog_version = self.catalog_version.max(version);
                 self.heartbeat_due = at.active_time;
@@ -197,12 +213,14 @@ impl ClusterNode {
             }
             Event::FeaturesStored(features) => self.stored_features = features,
             Event::FeaturesRequested(features) => self.requested_features = features,
+
             Event::StoreClockRead { wall_ms } => {
                 if let Some(store_ms) = wall_ms {
                     self.clock.compare_with_store(at.now, store_ms);
                     self.clock_checked = true;
                 }
             }
+
             Event::Drain | Event::Resume => {
                 self.draining = event == Event::Drain;
                 self.idle_since = None;
@@ -210,6 +228,7 @@ impl ClusterNode {
                 self.heartbeat_due = at.active_time;
             }
             Event::Stop => self.stop(at, effects),
+
             Event::ShardOpened { .. }
             | Event::ShardOpenFailed { .. }
             | Event::ShardFailed { .. }
@@ -243,6 +262,7 @@ impl ClusterNode {
                     self.step_down(at, effects);
                 }
             }
+
             Event::OwnershipProved { shard, epoch, began } => {
                 self.ownership.proved(at, shard, epoch, began);
                 if shard == CATALOG_SHARD
@@ -271,24 +291,35 @@ impl ClusterNode {
         let predecessor = self.election.controller.clone().map(|known| (known, self.election.known_since));
         let wanted = self.election.is_creating();
         if self.election.object_created(at, object) {
-            self.ownership.confirm_catalog();
-            let timing = self.timing.clone();
-            let view = self.view.clone();
-            let mut state = ControllerState::new(at, timing, object.clone(), view, predecessor, self.data_shards);
-            state.shard_sizes = self.shard_sizes.clone();
-            self.controller_state = Some(state);
-            self.heartbeat_due = at.active_time;
-            effects.push(Effect::BecameController { epoch: object.epoch });
-            for broker in self.view.brokers.values() {
-                if broker.address != object.address {
-                    let message = Message::Newest(Some(object.clone()));
-                    effects.push(Effect::Send { to: broker.address.clone(), message });
-                }
-            }
+            self.become_controller(at, object, predecessor, effects);
         } else if wanted && self.ownership.epoch(CATALOG_SHARD) == Some(object.epoch) {
             // Another broker has the controller object for this epoch, so this one gives up shard 0.
             self.ownership.handle_failed(CATALOG_SHARD, object.epoch, effects);
             self.step_down(at, effects);
+        }
+    }
+
+    fn become_controller(
+        &mut self,
+        at: &Moment,
+        object: &ControllerRef,
+        predecessor: Option<(ControllerRef, ActiveTime)>,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.ownership.confirm_catalog();
+        let timing = self.timing.clone();
+        let view = self.view.clone();
+        let mut state = ControllerState::new(at, timing, object.clone(), view, predecessor, self.data_shards);
+        state.shard_sizes = self.shard_sizes.clone();
+        self.controller_state = Some(state);
+        self.heartbeat_due = at.active_time;
+
+        effects.push(Effect::BecameController { epoch: object.epoch });
+        for broker in self.view.brokers.values() {
+            if broker.address != object.address {
+                let message = Message::Newest(Some(object.clone()));
+                effects.push(Effect::Send { to: broker.address.clone(), message });
+            }
         }
     }
 
@@ -369,9 +400,8 @@ impl ClusterNode {
 
     /// Data shards without an owner; 0 unless this broker is the controller.
     pub fn unserved_shards(&self) -> usize {
-        self.controller_state
-            .as_ref()
-            .map_or(0, |state| state.assignments.keys().filter(|shard| !self.view.shards.contains_key(shard)).count())
+        let Some(state) = &self.controller_state else { return 0 };
+        state.assignments.keys().filter(|shard| !self.view.shards.contains_key(shard)).count()
     }
 
     /// The epoch in which this broker serves a shard. Writes through this handle may be acknowledged once they are
@@ -406,8 +436,14 @@ impl ClusterNode {
 
     /// The shards whose leases arrive late, with their epochs. Shard 0 in epoch 0 stands for the lease on the catalog.
     pub fn late_leases(&self) -> impl Iterator<Item = ((ShardId, Epoch), LateLease)> {
-        let catalog = self.late_broker_lease.map(|late| ((CATALOG_SHARD, 0), late));
-        catalog.into_iter().chain(self.ownership.late_leases()).filter(|_| !self.stopped)
+        let mut leases = Vec::new();
+        if !self.stopped {
+            if let Some(late) = self.late_broker_lease {
+                leases.push(((CATALOG_SHARD, 0), late));
+            }
+            leases.extend(self.ownership.late_leases());
+        }
+        leases.into_iter()
     }
 
     /// The cluster's time (ms since 1970).

@@ -36,10 +36,14 @@ struct OpenShard {
     opened: ClockReading,
     /// Nothing is acknowledged before this time.
     settled: ActiveTime,
+    /// A controller has confirmed this owner.
     confirmed: bool,
+    /// The shard is served: it is confirmed and has settled.
     active: bool,
     stopping: bool,
+    /// The lease from the controller.
     granted: Option<Lease>,
+    /// The lease from this broker's own proofs.
     proven: Option<Lease>,
     late: Option<LateLease>,
     proof_asked: Option<ActiveTime>,
@@ -135,7 +139,7 @@ impl ShardOwnership {
         }
     }
 
-    /// Follows the controller's orders. `accepts_shards`: whether this broker may open shards.
+    /// Follows the controller's orders. Without `accepts_shards`, an order to open a shard is reported as failed.
     pub(super) fn follow(&mut self, at: &Moment, orders: &[Order], accepts_shards: bool, effects: &mut Vec<Effect>) {
         for order in orders {
             let newest = self.followed.get(&order.shard);
@@ -146,6 +150,7 @@ impl ShardOwnership {
             if matches!(self.handles.get(&order.shard), Some(ShardHandle::Opening { .. })) {
                 continue;
             }
+
             self.followed.insert(order.shard, order.id);
             match order.action {
                 // This broker has opened the shard already, and the controller has not seen the claim yet.
@@ -253,8 +258,8 @@ impl ShardOwnership {
         }
     }
 
-    /// Takes the controller's confirmation. `proof`: start of the controller's proof for shard 0, on this machine's
-    /// clocks. `from`, `lease_ms`: start and length of the lease.
+    /// Takes the controller's confirmation, with a lease of `lease_ms` that starts at `from`. `proof` is the start of the
+    /// controller's proof for shard 0, on this machine's clocks.
     pub(super) fn granted(
         &mut self,
         at: &Moment,
@@ -264,10 +269,12 @@ impl ShardOwnership {
         lease_ms: u64,
     ) {
         debug_assert!(from.monotonic <= proof.monotonic, "a shard lease never starts after its proof");
+
+        let lease = Lease::new(from, lease_ms);
         for (shard, epoch) in granted {
             if let Some(open) = self.open_mut(*shard, *epoch) {
-                open.note_if_late(Lease::new(from, lease_ms), at.now);
-                open.granted = Lease::longer(open.granted, Lease::new(from, lease_ms), at.now);
+                open.note_if_late(lease, at.now);
+                open.granted = Lease::longer(open.granted, lease, at.now);
                 open.order = None;
                 // Only a proof from after the opening shows that the controller was still in charge then.
                 open.confirmed |= proof.monotonic > open.opened.monotonic;
@@ -286,10 +293,15 @@ impl ShardOwnership {
     /// every lease.
     pub(super) fn end_leases(&mut self, now: ClockReading, all: bool) {
         for handle in self.handles.values_mut() {
-            if let ShardHandle::Open(open) = handle {
-                open.granted = open.granted.filter(|lease| lease.holds(now) && !all);
-                open.late = open.late.filter(|late| late.is_recent(now) && !all);
-                open.proven = open.proven.filter(|lease| lease.holds(now) && !all);
+            let ShardHandle::Open(open) = handle else { continue };
+            if all {
+                open.granted = None;
+                open.late = None;
+                open.proven = None;
+            } else {
+                open.granted = open.granted.filter(|lease| lease.holds(now));
+                open.late = open.late.filter(|late| late.is_recent(now));
+                open.proven = open.proven.filter(|lease| lease.holds(now));
             }
         }
     }
@@ -312,6 +324,7 @@ impl ShardOwnership {
                 ShardHandle::Opening { .. } => {}
             }
         }
+
         for shard in done {
             self.drop_handle(shard, effects);
         }
@@ -327,17 +340,21 @@ impl ShardOwnership {
 
     /// The shards for the next heartbeat.
     pub(super) fn claims(&self, at: &Moment) -> Vec<Claim> {
-        let claim = |(shard, handle): (&ShardId, &ShardHandle)| match handle {
-            ShardHandle::Open(open) if *shard != CATALOG_SHARD => Some(Claim {
-                shard: *shard,
-                epoch: open.epoch,
-                active: open.active,
-                undurable_ms: open.undurable_since.map_or(0, |since| at.now.monotonic.since(since)),
-                journal_copies: open.journal_copies,
-            }),
-            _ => None,
-        };
-        self.handles.iter().filter_map(claim).collect()
+        let mut claims = Vec::new();
+        for (&shard, handle) in &self.handles {
+            if shard != CATALOG_SHARD
+                && let ShardHandle::Open(open) = handle
+            {
+                claims.push(Claim {
+                    shard,
+                    epoch: open.epoch,
+                    active: open.active,
+                    undurable_ms: open.undurable_since.map_or(0, |since| at.now.monotonic.since(since)),
+                    journal_copies: open.journal_copies,
+                });
+            }
+        }
+        claims
     }
 
     /// Age of the oldest write that is not durable yet (ms); 0 if there is none.

@@ -19,17 +19,18 @@ impl ControllerState {
         let shards: Vec<ShardId> = self.assignments.keys().copied().collect();
         for shard in shards {
             let Some(assignment) = self.assignments.get(&shard) else { continue };
-            let (AssignmentPhase::Free { clean, avoid }, Some(expected)) = (assignment.phase, assignment.epoch) else {
-                continue;
-            };
+            let AssignmentPhase::Free { clean, avoid } = assignment.phase else { continue };
+            let Some(expected) = assignment.epoch else { continue };
             if !assignment.may_be_placed(at) {
                 continue;
             }
+
             let mut candidates = self.candidates(at);
             if let Some(assignment) = self.assignments.get_mut(&shard) {
                 assignment.narrow_candidates(&mut candidates);
             }
             let Some(to) = balance::choose_broker(&candidates, avoid) else { continue };
+
             // If the last owner has confirmed its stop, there is no lease from its own proofs to wait for.
             let settle_ms = if clean == Some(expected) { 0 } else { self.timing.settle_ms };
             let order = self.next_order();
@@ -42,18 +43,22 @@ impl ControllerState {
     }
 
     pub(super) fn candidates(&self, at: &Moment) -> Vec<PlacementCandidate> {
-        let able = self.registry.iter().filter(|(_, registration)| registration.accepts_shards());
-        let candidate = |(incarnation, registration): (Incarnation, &super::registry::BrokerRegistration)| {
-            Some(PlacementCandidate {
-                incarnation,
-                id: registration.id()?,
-                zone: registration.heartbeat.broker.zone.clone(),
-                shards: self.shards_of(incarnation),
-                settled: registration.is_settled(at, &self.timing),
-                failed_recently: registration.failed_recently(at, &self.timing),
-            })
-        };
-        able.filter_map(candidate).collect()
+        let mut candidates = Vec::new();
+        for (incarnation, registration) in self.registry.iter() {
+            if registration.accepts_shards()
+                && let Some(id) = registration.id()
+            {
+                candidates.push(PlacementCandidate {
+                    incarnation,
+                    id,
+                    zone: registration.heartbeat.broker.zone.clone(),
+                    shards: self.shards_of(incarnation),
+                    settled: registration.is_settled(at, &self.timing),
+                    failed_recently: registration.failed_recently(at, &self.timing),
+                });
+            }
+        }
+        candidates
     }
 
     /// Shards that a broker has or was ordered to open. The controller also has shard 0.
@@ -74,6 +79,7 @@ impl ControllerState {
         if candidates.is_empty() || moving >= MAX_CONCURRENT_MOVES {
             return;
         }
+
         let mut next = self.next_shard_to_drain(&candidates);
         // Only draining moves shards while others have no owner yet.
         if next.is_none() && moving == 0 && self.is_settled(at) && self.is_complete() {
@@ -84,42 +90,61 @@ impl ControllerState {
         }
     }
 
+    /// Whether all shards have an owner.
     pub(super) fn is_complete(&self) -> bool {
         self.assignments.values().all(|assignment| matches!(assignment.phase, AssignmentPhase::Held { .. }))
     }
 
     /// A shard of a draining broker. Each broker releases one shard at a time.
     pub(super) fn next_shard_to_drain(&self, candidates: &[PlacementCandidate]) -> Option<ShardId> {
-        let releasing = |broker| {
-            let mut phases = self.assignments.values().map(|assignment| assignment.phase);
-            phases.any(|phase| matches!(phase, AssignmentPhase::Releasing { by, .. } if by == broker))
-        };
-        self.assignments.iter().find_map(|(shard, assignment)| {
-            let AssignmentPhase::Held { by, .. } = assignment.phase else { return None };
-            let registration = self.registry.get(by)?;
-            let heartbeat = &registration.heartbeat;
-            let must_release = heartbeat.draining || registration.skewed;
-            (must_release && !candidates.is_empty() && !releasing(by)).then_some(*shard)
-        })
+        if candidates.is_empty() {
+            return None;
+        }
+
+        for (&shard, assignment) in &self.assignments {
+            if let AssignmentPhase::Held { by, .. } = assignment.phase
+                && let Some(registration) = self.registry.get(by)
+                && (registration.heartbeat.draining || registration.skewed)
+                && !self.is_releasing(by)
+            {
+                return Some(shard);
+            }
+        }
+        None
+    }
+
+    fn is_releasing(&self, broker: Incarnation) -> bool {
+        self.assignments
+            .values()
+            .any(|assignment| matches!(assignment.phase, AssignmentPhase::Releasing { by, .. } if by == broker))
     }
 
     /// A shard with a write that does not become durable, if another broker can write. Otherwise the bucket has
     /// stalled, and moves would only add load.
     fn next_stalled_shard(&self, at: &Moment, candidates: &[PlacementCandidate]) -> Option<ShardId> {
         let limit = at.extended(self.timing.undurable_limit_ms);
-        let worst = |broker: Incarnation| {
-            let registration = self.registry.get(broker);
-            registration
-                .and_then(|registration| registration.claims().iter().map(|claim| claim.undurable_ms).max())
-                .unwrap_or(0)
-        };
-        self.assignments.iter().find_map(|(shard, assignment)| {
-            let AssignmentPhase::Held { by, .. } = assignment.phase else { return None };
-            let claim = self.registry.get(by)?.claims().iter().find(|claim| claim.shard == *shard)?;
-            let healthy = |other: &PlacementCandidate| other.incarnation != by && worst(other.incarnation) < limit / 4;
-            let stalled = claim.undurable_ms > limit && !self.was_moved(at, *shard);
-            (stalled && candidates.iter().any(healthy)).then_some(*shard)
-        })
+        for (&shard, assignment) in &self.assignments {
+            let AssignmentPhase::Held { by, .. } = assignment.phase else { continue };
+            let Some(owner) = self.registry.get(by) else { continue };
+            let Some(claim) = owner.claims().iter().find(|claim| claim.shard == shard) else { continue };
+            if claim.undurable_ms <= limit || self.was_moved(at, shard) {
+                continue;
+            }
+
+            let another_can_write = candidates
+                .iter()
+                .any(|other| other.incarnation != by && self.oldest_write_ms(other.incarnation) < limit / 4);
+            if another_can_write {
+                return Some(shard);
+            }
+        }
+        None
+    }
+
+    /// The age of a broker's oldest write that is not durable yet, over all its shards.
+    fn oldest_write_ms(&self, broker: Incarnation) -> u64 {
+        let Some(registration) = self.registry.get(broker) else { return 0 };
+        registration.claims().iter().map(|claim| claim.undurable_ms).max().unwrap_or(0)
     }
 
     fn next_unbalanced_shard(&self, at: &Moment, candidates: &[PlacementCandidate]) -> Option<ShardId> {
@@ -127,9 +152,15 @@ impl ControllerState {
         if at.bucket_ms >= SLOW_BUCKET_MS {
             return None;
         }
-        let has_settled = |shard| self.assignments.get(&shard).is_some_and(|assignment| assignment.has_settled());
-        let is_movable = |shard| shard != CATALOG_SHARD && has_settled(shard) && !self.was_moved(at, shard);
-        balance::choose_move_by_size(candidates, is_movable, &self.shard_sizes).map(|(shard, _)| shard)
+
+        let (shard, _) =
+            balance::choose_move_by_size(candidates, |shard| self.is_movable(at, shard), &self.shard_sizes)?;
+        Some(shard)
+    }
+
+    fn is_movable(&self, at: &Moment, shard: ShardId) -> bool {
+        let has_settled = self.assignments.get(&shard).is_some_and(|assignment| assignment.has_settled());
+        shard != CATALOG_SHARD && has_settled && !self.was_moved(at, shard)
     }
 
     fn was_moved(&self, at: &Moment, shard: ShardId) -> bool {

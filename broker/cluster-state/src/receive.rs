@@ -9,6 +9,7 @@ use super::time::{Moment, signed};
 impl ClusterNode {
     pub(super) fn receive(&mut self, at: &Moment, from: Address, message: Message, effects: &mut Vec<Effect>) {
         self.liveness.received(at, &message);
+
         match message {
             Message::Heartbeat(heartbeat) => self.apply_heartbeat(at, from, *heartbeat, effects),
             Message::Answer(answer) => self.apply_answer(at, *answer, effects),
@@ -55,6 +56,7 @@ impl ClusterNode {
             effects.push(Effect::Send { to: from, message });
             return;
         };
+
         let apart = heartbeat.wall_ms.abs_diff(at.now.wall_ms);
         let skewed = apart > self.timing.max_skew_ms;
         if heartbeat.clock_trusted && !skewed {
@@ -74,23 +76,27 @@ impl ClusterNode {
         if own && self.controller_state.as_ref().is_none_or(|state| state.controller.epoch != answer.controller.epoch) {
             return;
         }
+
         self.election.answer_arrived(at, answer.controller.epoch);
         // A controller of release 0.1.0 drops flags. It counts as silent, so that another broker replaces it.
         if !answer.view.features.includes(self.view.features.flagged()) {
             return;
         }
+
         self.election.learn_controller(at, &answer.controller);
         let first = self.view.controller < answer.controller.epoch;
         if answer.view.is_newer_than(&self.view) {
             self.view = answer.view.clone();
             effects.push(Effect::ViewChanged);
         }
+
         // A time that is too far ahead is ignored. The metric for the clock of the other broker shows it.
         let _ = self.clock.observe(at.now, answer.cluster_ms);
         self.renew_leases(at, &answer, own);
         self.apply_registration(at, &answer.registration, effects);
         let accepts_shards = self.accepts_shards();
         self.ownership.follow(at, &answer.orders, accepts_shards, effects);
+
         if first {
             // The next heartbeat shows the new controller that its answers arrive.
             self.heartbeat_due = at.active_time;
@@ -104,6 +110,7 @@ impl ClusterNode {
             return;
         };
         self.answered_sequence = self.answered_sequence.max(answer.sequence);
+
         let proof = sent.offset(answer.proof_offset_ms);
         let age = at.now.longest_since(proof);
         // A controller whose proof is too old to renew leases counts as silent, although it answers.
@@ -111,6 +118,7 @@ impl ClusterNode {
             self.election.controller_answered(at);
             self.liveness.controller_answered();
         }
+
         // The next controller reassigns this one's shards immediately, so these depend on short leases only.
         let (shard_ms, catalog_ms) = if own {
             (self.timing.proven_lease_ms, self.timing.proven_lease_ms)
@@ -118,15 +126,18 @@ impl ClusterNode {
             (self.timing.shard_lease_ms, self.timing.granted_lease_ms)
         };
         self.ownership.granted(at, &answer.granted, proof, answer.lease_from(sent), shard_ms);
+
         if let RegistrationState::Registered(_) = answer.registration {
             // The lease on the catalog counts from the oldest of three moments: the proof, the heartbeat, and the last time
             // that this broker's catalog was up to date.
             let from = sent.offset(answer.proof_offset_ms.min(answer.catalog_offset_ms).min(0));
             debug_assert!(from.monotonic <= proof.monotonic, "a catalog lease never starts after its proof");
+
+            let lease = Lease::new(from, catalog_ms);
             if self.broker_lease.is_none() {
-                LateLease::update(&mut self.late_broker_lease, Lease::new(from, catalog_ms), at.now);
+                LateLease::update(&mut self.late_broker_lease, lease, at.now);
             }
-            self.broker_lease = Lease::longer(self.broker_lease, Lease::new(from, catalog_ms), at.now);
+            self.broker_lease = Lease::longer(self.broker_lease, lease, at.now);
             if !own {
                 self.election.registered();
             }
@@ -147,6 +158,7 @@ impl ClusterNode {
                 let is_first = self.refusal.is_none();
                 let refusal =
                     self.refusal.get_or_insert(Refusal { since: at.active_time, is_reported_as_lasting: false });
+
                 // A leftover registration of this broker would have expired after the failover time.
                 let lasting = at.active_time.since(refusal.since) > 2 * self.timing.failover_ms;
                 if is_first || (lasting && !refusal.is_reported_as_lasting) {

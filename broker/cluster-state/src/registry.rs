@@ -1,6 +1,6 @@
 //! Brokers that are registered with the controller, and their ids.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lockgate_common::limits::PEER_BROKERS;
@@ -36,6 +36,23 @@ pub(super) struct BrokerRegistration {
 }
 
 impl BrokerRegistration {
+    fn new(at: &Moment, heartbeat: &Heartbeat, skewed: bool) -> Self {
+        Self {
+            state: RegistrationState::Waiting,
+            received: *at,
+            joined: at.active_time,
+            first_sequence: heartbeat.sequence,
+            last_reachable: at.active_time,
+            is_unreachable: false,
+            sign: None,
+            suspected_sequence: None,
+            leased_until: at.active_time,
+            failed: None,
+            skewed,
+            heartbeat: heartbeat.clone(),
+        }
+    }
+
     pub(super) fn id(&self) -> Option<BrokerId> {
         match self.state {
             RegistrationState::Registered(id) => Some(id),
@@ -124,12 +141,13 @@ impl BrokerRegistry {
         if self.registered().next().is_none() {
             return FeatureSet::default();
         }
+
         let brokers =
             self.by_incarnation.values().filter(|broker| !matches!(broker.state, RegistrationState::Refused(_)));
         FeatureSet::wanted_by_all(brokers.map(|broker| broker.heartbeat.broker.features))
     }
 
-    /// Registers a broker, or renews its registration. `may_assign_ids`: whether all ids in use are known, so that new
+    /// Registers a broker, or renews its registration. `may_assign_ids` says that all ids in use are known, so that new
     /// ones can be assigned.
     pub(super) fn heartbeat(
         &mut self,
@@ -152,31 +170,16 @@ impl BrokerRegistry {
         if new && self.by_incarnation.len() >= PEER_BROKERS {
             return HeartbeatOutcome::Outdated;
         }
+
         self.supersede(at, &heartbeat.broker);
-        let last_heard = self.get(incarnation).map_or(0, |registration| registration.heartbeat.heard);
-        let suspected_sequence = self.get(incarnation).and_then(|registration| registration.suspected_sequence);
-        // Answers arrive if the broker reports a new one, or one to its previous heartbeat.
-        let gets_answers = heartbeat.heard > last_heard || heartbeat.heard + 1 >= heartbeat.sequence;
-        // A heartbeat alone does not end a suspicion, because it may be the last one of a killed broker.
-        let hears = gets_answers && suspected_sequence.is_none_or(|sequence| heartbeat.heard > sequence);
+        let hears = self.hears_answers(&heartbeat);
         let state = match self.get(incarnation) {
             Some(registration) if registration.is_unreachable && !hears => RegistrationState::Waiting,
             _ => self.next_state(&heartbeat, may_assign_ids, active),
         };
-        let registration = self.by_incarnation.entry(incarnation).or_insert_with(|| BrokerRegistration {
-            state: RegistrationState::Waiting,
-            received: *at,
-            joined: at.active_time,
-            first_sequence: heartbeat.sequence,
-            last_reachable: at.active_time,
-            is_unreachable: false,
-            sign: None,
-            suspected_sequence: None,
-            leased_until: at.active_time,
-            failed: None,
-            skewed,
-            heartbeat: heartbeat.clone(),
-        });
+
+        let registration =
+            self.by_incarnation.entry(incarnation).or_insert_with(|| BrokerRegistration::new(at, &heartbeat, skewed));
         if heartbeat.failed_orders != registration.heartbeat.failed_orders {
             registration.failed = Some(at.active_time);
         }
@@ -185,12 +188,26 @@ impl BrokerRegistry {
             registration.is_unreachable = false;
             registration.suspected_sequence = None;
         }
+
         registration.sign = None;
         registration.heartbeat = heartbeat;
         registration.state = state;
         registration.received = *at;
         registration.skewed = skewed;
+
         if new { HeartbeatOutcome::Registered } else { HeartbeatOutcome::Known }
+    }
+
+    /// Whether a new heartbeat shows that the controller's answers reach its broker.
+    fn hears_answers(&self, heartbeat: &Heartbeat) -> bool {
+        let known = self.get(heartbeat.broker.incarnation);
+        let last_heard = known.map_or(0, |registration| registration.heartbeat.heard);
+        let suspected_sequence = known.and_then(|registration| registration.suspected_sequence);
+
+        // Answers arrive if the broker reports a new one, or one to its previous heartbeat.
+        let gets_answers = heartbeat.heard > last_heard || heartbeat.heard + 1 >= heartbeat.sequence;
+        // A heartbeat alone does not end a suspicion, because it may be the last one of a killed broker.
+        gets_answers && suspected_sequence.is_none_or(|sequence| heartbeat.heard > sequence)
     }
 
     /// Frees the id of an earlier process at the same address. Its registration stays until its leases have expired,
@@ -226,31 +243,25 @@ impl BrokerRegistry {
         if heartbeat.heard == 0 {
             return RegistrationState::Waiting;
         }
+
         let taken: BTreeMap<BrokerId, &BrokerRegistration> = self.registered().collect();
         // A broker keeps the id that an earlier controller gave it, unless that is taken.
-        if let Some(id) = heartbeat.id.filter(|id| *id >= 0 && !taken.contains_key(id)) {
+        if let Some(id) = heartbeat.id
+            && id >= 0
+            && !taken.contains_key(&id)
+        {
             return RegistrationState::Registered(id);
         }
         if !may_assign_ids {
             return RegistrationState::Waiting;
         }
-        match broker.configured_id {
-            Some(id) => match taken.get(&id) {
-                None if id >= 0 => RegistrationState::Registered(id),
-                None => RegistrationState::Refused(Arc::from(format!(
-                    "broker id {id} is negative; it must be 0 or greater"
-                ))),
-                Some(holder) => RegistrationState::Refused(Arc::from(format!(
-                    "broker id {id} is in use by the broker at {}; configure another id, or none",
-                    holder.heartbeat.broker.address
-                ))),
-            },
-            None => {
-                let taken: BTreeSet<BrokerId> = taken.keys().copied().collect();
-                (0..=BrokerId::MAX)
-                    .find(|id| !taken.contains(id))
-                    .map_or(RegistrationState::Waiting, RegistrationState::Registered)
-            }
+
+        if let Some(id) = broker.configured_id {
+            return state_with_configured_id(id, taken.get(&id).copied());
+        }
+        match (0..=BrokerId::MAX).find(|id| !taken.contains_key(id)) {
+            Some(id) => RegistrationState::Registered(id),
+            None => RegistrationState::Waiting,
         }
     }
 
@@ -265,4 +276,17 @@ impl BrokerRegistry {
             }
         }
     }
+}
+
+/// Gives a broker the id from its configuration, unless that already has a holder or is negative.
+fn state_with_configured_id(id: BrokerId, holder: Option<&BrokerRegistration>) -> RegistrationState {
+    if let Some(holder) = holder {
+        let address = &holder.heartbeat.broker.address;
+        let reason = format!("broker id {id} is in use by the broker at {address}; configure another id, or none");
+        return RegistrationState::Refused(reason.into());
+    }
+    if id < 0 {
+        return RegistrationState::Refused(format!("broker id {id} is negative; it must be 0 or greater").into());
+    }
+    RegistrationState::Registered(id)
 }

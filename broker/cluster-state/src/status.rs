@@ -25,10 +25,12 @@ pub struct ClusterDescription {
 }
 
 impl ClusterNode {
-    /// `partitions`: number of partitions by shard. Returns `None` unless this broker is the controller.
+    /// Describes the cluster, given the number of partitions in each shard. Returns `None` unless this broker is the
+    /// controller.
     pub fn describe(&mut self, now: ClockReading, partitions: &BTreeMap<ShardId, i64>) -> Option<ClusterDescription> {
         let at = self.moment(now);
         let state = self.controller_state.as_ref()?;
+
         let own = state.registry.get(self.identity.incarnation).and_then(BrokerRegistration::id);
         let catalog = ShardStatus {
             shard: CATALOG_SHARD,
@@ -39,9 +41,11 @@ impl ClusterNode {
             waits_for: Vec::new(),
             journal_copies: None,
         };
+
         let mut brokers: Vec<_> =
             state.registry.registered().map(|(id, registration)| describe_broker(id, registration)).collect();
         brokers.sort_by_key(|broker| broker.id);
+
         let data = state.assignments.keys().map(|shard| state.describe_shard(*shard, partitions));
         Some(ClusterDescription {
             balanced: state.is_balanced(&at),
@@ -57,6 +61,7 @@ impl ControllerState {
         let claim = served.and_then(|served| {
             self.registry.get(served.incarnation)?.claims().iter().find(|claim| claim.shard == shard)
         });
+
         ShardStatus {
             shard,
             owner: served.map(|served| served.owner),
@@ -70,21 +75,20 @@ impl ControllerState {
 
     fn is_balanced(&self, at: &Moment) -> bool {
         let late_ms = LATE_HEARTBEATS * self.timing.heartbeat_ms;
-        let heard = self
-            .registry
-            .iter()
-            .all(|(_, registration)| at.active_time.since(registration.received.active_time) < late_ms);
+        let heard = self.registry.iter().all(|(_, registration)| registration.silent_ms(at) < late_ms);
         let served = self.assignments.keys().all(|shard| self.view().shards.contains_key(shard));
         if !heard || !served || !self.is_settled(at) || !self.is_complete() {
             return false;
         }
+
         let mut candidates = self.candidates(at);
         // A pause between moves only delays them.
         for candidate in &mut candidates {
             candidate.settled = true;
         }
-        let leads = |candidate: &balance::PlacementCandidate| candidate.incarnation == self.controller.incarnation;
-        let catalog_stays = candidates.is_empty() || candidates.iter().any(leads);
+
+        let catalog_stays = candidates.is_empty()
+            || candidates.iter().any(|candidate| candidate.incarnation == self.controller.incarnation);
         catalog_stays
             && self.next_shard_to_drain(&candidates).is_none()
             && balance::choose_move(&candidates, |shard| shard != CATALOG_SHARD).is_none()

@@ -80,7 +80,9 @@ impl ControllerSuspicion {
 
     /// Starts again for a new controller. If a suspicion could replace `previous`, further suspicions of it are paused.
     pub(super) fn controller_changed(&mut self, at: &Moment, previous: Option<&ControllerRef>, timing: &ClusterTiming) {
-        if let Some(previous) = previous.filter(|previous| self.allows_election(at, previous, timing)) {
+        if let Some(previous) = previous
+            && self.allows_election(at, previous, timing)
+        {
             self.pauses.start(at, previous.incarnation, timing);
         }
         self.is_refused = false;
@@ -91,13 +93,12 @@ impl ControllerSuspicion {
 impl ControllerState {
     /// Marks suspected brokers as unreachable, so that their shards are opened by others.
     pub(super) fn act_on_suspicions(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        let others = || self.registry.iter().filter(|(incarnation, _)| *incarnation != self.controller.incarnation);
         // Brokers that fall silent together reach the limit one after the other, so half of the limit already raises a doubt.
         let late_ms = self.timing.suspect_after_ms / 2;
-        let is_doubtful = |broker: &BrokerRegistration| {
-            broker.is_suspected() || broker.sign.is_some() || broker.silent_ms(at) >= late_ms
-        };
-        let doubtful = others().filter(|(_, broker)| is_doubtful(broker)).count();
+        let doubtful = self
+            .other_brokers()
+            .filter(|(_, broker)| broker.is_suspected() || broker.sign.is_some() || broker.silent_ms(at) >= late_ms)
+            .count();
         if doubtful * 2 > self.registry.iter().count() {
             // With doubts about most brokers, it is more likely that this one is overloaded or cut off. The others
             // return one after the other, so suspicions are ignored for a while longer.
@@ -106,8 +107,14 @@ impl ControllerState {
         if at.active_time < self.ignores_suspicions_until {
             return;
         }
-        let due: Vec<_> =
-            others().filter_map(|(incarnation, broker)| Some((incarnation, self.suspicion_of(at, broker)?))).collect();
+
+        let mut due = Vec::new();
+        for (incarnation, broker) in self.other_brokers() {
+            if let Some(cause) = self.suspicion_of(at, broker) {
+                due.push((incarnation, cause));
+            }
+        }
+
         for (incarnation, cause) in due {
             let Some(broker) = self.registry.get_mut(incarnation) else { continue };
             broker.suspect();
@@ -117,15 +124,25 @@ impl ControllerState {
         }
     }
 
+    fn other_brokers(&self) -> impl Iterator<Item = (Incarnation, &BrokerRegistration)> {
+        self.registry.iter().filter(|(incarnation, _)| *incarnation != self.controller.incarnation)
+    }
+
     fn suspicion_of(&self, at: &Moment, broker: &BrokerRegistration) -> Option<SuspicionCause> {
-        let cause = match broker.sign {
-            Some((cause, since)) if at.active_time.since(since) >= GATHER_MS => cause,
-            // Replaying shards can starve a broker with little CPU, and another one would have to start again.
-            _ if !broker.heartbeat.opening.is_empty() => return None,
-            _ if broker.silent_ms(at) >= at.extended(self.timing.suspect_after_ms) => SuspicionCause::Silent,
-            _ => return None,
-        };
         let is_paused = self.suspicion_pauses.contains(at, broker.heartbeat.broker.incarnation);
-        if broker.is_reachable() && !is_paused { Some(cause) } else { None }
+        if is_paused || !broker.is_reachable() {
+            return None;
+        }
+        if let Some((cause, since)) = broker.sign
+            && at.active_time.since(since) >= GATHER_MS
+        {
+            return Some(cause);
+        }
+
+        // Silence does not count during an opening: replaying shards can starve a broker with little CPU, and another
+        // one would have to start again.
+        let is_opening = !broker.heartbeat.opening.is_empty();
+        let is_silent = broker.silent_ms(at) >= at.extended(self.timing.suspect_after_ms);
+        if is_silent && !is_opening { Some(SuspicionCause::Silent) } else { None }
     }
 }

@@ -9,8 +9,9 @@ use super::message::{CATALOG_SHARD, Heartbeat, Message};
 use super::node::ClusterNode;
 use super::time::Moment;
 
-/// Interval between reads of the bucket's clock (ms), while the wall clock is not trusted and otherwise.
+/// Interval between reads of the bucket's clock while the wall clock is not trusted (ms).
 const CLOCK_RECHECK_MS: u64 = 5_000;
+/// Interval between reads of the bucket's clock while the wall clock is trusted (ms).
 const CLOCK_CHECK_MS: u64 = 600_000;
 /// How long a draining broker waits for answers when it has no shards, or when no broker can take them (ms).
 const ANSWER_WAIT_MS: u64 = 2_000;
@@ -22,9 +23,11 @@ impl ClusterNode {
         if self.stopped {
             return;
         }
+
         self.check_clock(at, effects);
         self.liveness.tick(at, self.election.misses_controller(at), self.vouches_for_controller(at), effects);
         self.run_election(at, effects);
+
         // A controller answers its own heartbeats immediately. Three rounds are enough for all consequences.
         for _ in 0..3 {
             if let Some(state) = &mut self.controller_state {
@@ -33,12 +36,14 @@ impl ClusterNode {
             }
             self.send_answers(at, effects);
             self.ownership.tick(at, &self.view, effects);
+
             let has_news = std::mem::take(&mut self.ownership.has_news);
             if !has_news && at.active_time < self.heartbeat_due {
                 break;
             }
             self.send_heartbeat(at, effects);
         }
+
         self.continue_drain(at, effects);
     }
 
@@ -49,11 +54,13 @@ impl ClusterNode {
         if !trusted {
             self.release_all_shards(at, effects);
         }
+
         let doubted = !trusted || !self.clock_checked;
         let latest = at.active_time + CLOCK_RECHECK_MS;
         if doubted && self.store_clock_due > latest {
             self.store_clock_due = at.active_time;
         }
+
         if at.active_time >= self.store_clock_due {
             self.store_clock_due = at.active_time + if doubted { CLOCK_RECHECK_MS } else { CLOCK_CHECK_MS };
             effects.push(Effect::ReadStoreClock);
@@ -86,6 +93,7 @@ impl ClusterNode {
         } else {
             Candidacy::WithMajority { controller_brokers: self.liveness.controller_brokers() }
         };
+
         let address = &self.identity.address;
         let open = self.election.tick(at, candidacy, &self.view, address, &mut self.requests, effects);
         if let Some(expected) = open {
@@ -98,6 +106,7 @@ impl ClusterNode {
     pub(super) fn send_heartbeat(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         self.heartbeat_due = at.active_time + self.timing.heartbeat_ms;
         let Some(controller) = self.election.controller.clone() else { return };
+
         self.sequence += 1;
         if !self.ownership.is_idle() {
             self.last_busy_sequence = self.sequence;
@@ -106,6 +115,7 @@ impl ClusterNode {
         if self.sent_heartbeats.len() > MAX_SENT_HEARTBEATS {
             self.sent_heartbeats.pop_front();
         }
+
         let mut broker = self.identity.clone();
         broker.features.wanted = broker.features.wanted.union(self.requested_features);
         let heartbeat = Heartbeat {
@@ -125,6 +135,7 @@ impl ClusterNode {
             failed_orders: self.ownership.failed_orders(),
             opening: self.ownership.opening(),
         };
+
         match &mut self.controller_state {
             Some(state) => state.heartbeat(at, heartbeat, false, effects),
             // After a restart, the controller object may still name an earlier process at this address.
@@ -185,13 +196,17 @@ impl ClusterNode {
         state.is_only_broker() || at.active_time.since(since) >= ANSWER_WAIT_MS
     }
 
+    fn may_leave(&mut self, at: &Moment) -> bool {
+        match self.controller_state {
+            Some(_) => self.controller_may_leave(at),
+            None => self.handover_acknowledged(at) || self.has_no_handover_target(at),
+        }
+    }
+
     /// Continues to hand over shards, shard 0 last.
     fn continue_drain(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        let drained = self.draining
-            && match self.controller_state {
-                Some(_) => self.controller_may_leave(at),
-                None => self.handover_acknowledged(at) || self.has_no_handover_target(at),
-            };
+        let drained = self.draining && self.may_leave(at);
+
         if self.draining && !drained && self.ownership.active(CATALOG_SHARD).is_some() {
             let can_release_catalog = self.ownership.claims(at).is_empty()
                 && self.controller_state.as_ref().is_some_and(ControllerState::has_handed_over);
@@ -199,6 +214,7 @@ impl ClusterNode {
                 self.ownership.release_catalog(at, effects);
             }
         }
+
         if drained != self.drained {
             self.drained = drained;
             effects.push(Effect::DrainedChanged);

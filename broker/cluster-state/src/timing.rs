@@ -8,9 +8,9 @@ const LEASE_MARGIN_MS: u64 = 500;
 /// The controller is suspected this much later than another broker, because replacing it affects all of them (ms).
 const CONTROLLER_GRACE_MS: u64 = 500;
 
-/// The number of requests to the bucket in a row, with a margin: in a short operation such as reading an epoch, and
-/// (`OPENING_REQUESTS`) in the opening of a shard.
+/// The number of requests to the bucket in a row, with a margin, in a short operation such as reading an epoch.
 pub const OPERATION_REQUESTS: u64 = 6;
+/// The number of requests to the bucket in a row, with a margin, in the opening of a shard.
 pub const OPENING_REQUESTS: u64 = 40;
 /// A bucket counts as slow from this latency on (ms). Opening a shard then takes a quarter of a minute.
 pub const SLOW_BUCKET_MS: u64 = 500;
@@ -114,12 +114,13 @@ impl ClusterTiming {
         ] {
             *duration = (*duration as f64 * factor) as u64;
         }
+
         self.shard_lease_ms = self.shard_lease_ms.min(self.granted_lease_ms);
         self.check()?;
         Ok(self)
     }
 
-    /// Time after a heartbeat at which the leases on shards that count from it have expired in any case. `lease_ms`:
+    /// Time after a heartbeat at which the leases on shards that count from it have expired in any case. `lease_ms` is
     /// their length according to the heartbeat.
     pub(super) fn shard_lease_wait_ms(&self, lease_ms: Option<u64>) -> u64 {
         lease_ms.map_or(self.failover_ms, |lease_ms| lease_ms.saturating_add(LEASE_MARGIN_MS))

@@ -7,6 +7,9 @@ use thiserror::Error;
 
 use crate::balancer::limits::BATCH_WEIGHT;
 
+/// The highest load of one partition that counts (bytes per second). It keeps sums from overflowing for any report.
+const MAX_LOAD: u64 = 1 << 36;
+
 pub type BrokerId = i32;
 pub type ShardId = u32;
 
@@ -26,7 +29,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// This load and `factor` times another one.
+    /// Returns the sum of this load and `factor` times another one.
     pub fn plus(self, other: Self, factor: f64) -> Self {
         Self {
             bytes_in: self.bytes_in + other.bytes_in * factor,
@@ -35,15 +38,15 @@ impl Load {
         }
     }
 
-    /// Bytes in and out. The bound keeps sums from overflowing for any report.
+    /// The bytes in and out together.
     pub(crate) fn bytes(self) -> u64 {
-        ((self.bytes_in + self.bytes_out).round() as u64).min(1 << 36)
+        ((self.bytes_in + self.bytes_out).round() as u64).min(MAX_LOAD)
     }
 
     /// The work that this load causes, expressed in bytes. With small batches, it depends on their number.
     pub(crate) fn weight(self) -> u64 {
         let of_batches = (self.writes * BATCH_WEIGHT as f64).round() as u64;
-        self.bytes().max(of_batches.min(1 << 36))
+        self.bytes().max(of_batches.min(MAX_LOAD))
     }
 }
 
@@ -107,17 +110,20 @@ impl Cluster {
     pub(crate) fn check_settled(&self) -> Result<(), Unsettled> {
         let draining: BTreeMap<_, _> = self.brokers.iter().map(|broker| (broker.id, broker.draining)).collect();
         for shard in 1..=self.shards {
-            match self.owners.get(&shard).and_then(|owner| draining.get_key_value(owner)) {
-                None => return Err(Unsettled::NoOwner(shard)),
-                Some((owner, true)) => return Err(Unsettled::Draining(*owner)),
-                Some((_, false)) => {}
+            let owner = self.owners.get(&shard).ok_or(Unsettled::NoOwner(shard))?;
+            let is_draining = *draining.get(owner).ok_or(Unsettled::NoOwner(shard))?;
+            if is_draining {
+                return Err(Unsettled::Draining(*owner));
             }
         }
-        match (self.shards_are_balanced, self.moves_in_progress) {
-            (false, _) => Err(Unsettled::ShardsMove),
-            (true, 1..) => Err(Unsettled::PartitionsMove),
-            (true, 0) => Ok(()),
+
+        if !self.shards_are_balanced {
+            return Err(Unsettled::ShardsMove);
         }
+        if self.moves_in_progress > 0 {
+            return Err(Unsettled::PartitionsMove);
+        }
+        Ok(())
     }
 
     /// Whether a rolling upgrade or work on a machine is under way, after which the same brokers will serve again.

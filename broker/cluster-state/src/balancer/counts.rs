@@ -18,8 +18,7 @@ pub(crate) fn are_uneven(layout: &Layout) -> bool {
     // Zones, loads or pinned partitions may demand the difference.
     let mut evened = layout.clone();
     even_out(&mut evened);
-    let mut brokers = layout.brokers.iter().zip(&evened.brokers);
-    brokers.any(|(now, then)| then.partitions > now.partitions + allowed / 2)
+    layout.brokers.iter().zip(&evened.brokers).any(|(now, then)| then.partitions > now.partitions + allowed / 2)
 }
 
 fn largest_difference(layout: &Layout) -> usize {
@@ -30,7 +29,11 @@ fn largest_difference(layout: &Layout) -> usize {
 pub(crate) fn even_out(layout: &mut Layout) {
     let topics: Vec<_> = (0..layout.topics.len()).filter(|topic| layout.is_spread_by_count(*topic)).collect();
     for _ in 0..MAX_PASSES {
-        if topics.iter().filter(|topic| spread(layout, **topic)).count() == 0 {
+        let mut has_moved = false;
+        for &topic in &topics {
+            has_moved |= spread(layout, topic);
+        }
+        if !has_moved {
             return;
         }
     }
@@ -52,17 +55,31 @@ fn spread(layout: &mut Layout, topic: usize) -> bool {
     has_moved
 }
 
+/// Returns the broker to which the partition should move, if any. `counts` has its topic's partitions by broker.
 fn target(layout: &Layout, partition: usize, counts: &[u32]) -> Option<usize> {
     let load = &layout.partitions[partition];
+    if load.partition.is_pinned {
+        return None;
+    }
+
+    let to = (0..counts.len())
+        .filter(|broker| may_receive(layout, *broker, partition))
+        .min_by_key(|broker| (counts[*broker], layout.brokers[*broker].partitions))?;
+
+    // The topic's partitions are compared first. If they are equally many, all partitions decide.
+    let target_after = (counts[to] + 1, layout.brokers[to].partitions + 1);
+    let source_before = (counts[load.broker], layout.brokers[load.broker].partitions);
+    if target_after < source_before { Some(to) } else { None }
+}
+
+/// Whether the broker has room for the partition, and is in its zone or in one with fewer partitions of its topic.
+fn may_receive(layout: &Layout, broker: usize, partition: usize) -> bool {
+    let load = &layout.partitions[partition];
     let from = &layout.brokers[load.broker];
+    let to = &layout.brokers[broker];
     let in_zone = &layout.topics[load.topic].in_zone;
-    let is_allowed = |at: &usize| {
-        let to = &layout.brokers[*at];
-        // A significant load would have to be moved away again.
-        let has_room = load.weight < IDLE_LOAD || to.weight + load.weight <= SIGNIFICANT_LOAD;
-        has_room && (to.zone == from.zone || in_zone[to.zone] < in_zone[from.zone])
-    };
-    let to = (0..counts.len()).filter(is_allowed).min_by_key(|at| (counts[*at], layout.brokers[*at].partitions))?;
-    let is_better = (counts[to] + 1, layout.brokers[to].partitions + 1) < (counts[load.broker], from.partitions);
-    (is_better && !load.partition.is_pinned).then_some(to)
+
+    // A significant load would have to be moved away again.
+    let has_room = load.weight < IDLE_LOAD || to.weight + load.weight <= SIGNIFICANT_LOAD;
+    has_room && (to.zone == from.zone || in_zone[to.zone] < in_zone[from.zone])
 }

@@ -8,9 +8,21 @@ use crate::balancer::{Load, PartitionKey};
 /// Totals of the current and the previous window. Unlike a decaying mean, they forget a burst of any size.
 #[derive(Default)]
 pub(crate) struct LoadHistory {
-    lengths: [Duration; 2],
+    lengths: Windows<Duration>,
     /// The two totals of each partition that had traffic.
-    totals: HashMap<PartitionKey, [Load; 2]>,
+    totals: HashMap<PartitionKey, Windows<Load>>,
+}
+
+#[derive(Default)]
+struct Windows<T> {
+    current: T,
+    previous: T,
+}
+
+impl<T: Default> Windows<T> {
+    fn start_next(&mut self) {
+        self.previous = std::mem::take(&mut self.current);
+    }
 }
 
 impl LoadHistory {
@@ -21,24 +33,27 @@ impl LoadHistory {
         interval: Duration,
         loads: impl Iterator<Item = &'a (PartitionKey, Load)>,
     ) {
-        if self.lengths[0] >= window {
-            self.lengths = [Duration::ZERO, self.lengths[0]];
+        if self.lengths.current >= window {
+            self.lengths.start_next();
             self.totals.retain(|_, totals| {
-                *totals = [Load::default(), totals[0]];
-                totals[1] != Load::default()
+                totals.start_next();
+                totals.previous != Load::default()
             });
         }
-        self.lengths[0] += interval;
+
+        self.lengths.current += interval;
         for (key, load) in loads {
-            let [current, _] = self.totals.entry(*key).or_default();
-            *current = current.plus(*load, interval.as_secs_f64());
+            let totals = self.totals.entry(*key).or_default();
+            totals.current = totals.current.plus(*load, interval.as_secs_f64());
         }
     }
 
+    /// Returns the partition's mean load over both windows.
     pub(crate) fn load(&self, key: PartitionKey) -> Load {
-        let Some([current, previous]) = self.totals.get(&key) else { return Load::default() };
-        let seconds = (self.lengths[0] + self.lengths[1]).as_secs_f64();
-        Load::default().plus(current.plus(*previous, 1.0), seconds.recip())
+        let Some(totals) = self.totals.get(&key) else { return Load::default() };
+        let total = totals.current.plus(totals.previous, 1.0);
+        let seconds = (self.lengths.current + self.lengths.previous).as_secs_f64();
+        Load::default().plus(total, seconds.recip())
     }
 }
 

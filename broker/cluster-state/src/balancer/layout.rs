@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use crate::balancer::history::LoadHistory;
 use crate::balancer::limits::{BUSY_WRITES, IDLE_LOAD, SIGNIFICANT_LOAD, SIGNIFICANT_PARTITIONS};
 use crate::balancer::placement::zone_positions;
-use crate::balancer::{BrokerId, Cluster, Partition, Reason, ShardId};
+use crate::balancer::{BrokerId, Cluster, Load, Partition, Reason, ShardId};
 
 #[derive(Clone)]
 pub(crate) struct Layout {
@@ -84,6 +84,7 @@ impl Layout {
             .iter()
             .map(|(shard, owner)| (*shard, ShardLoad { owner: *owner, ..ShardLoad::default() }))
             .collect();
+
         let mut broker_weight: BTreeMap<BrokerId, u64> = BTreeMap::new();
         let mut broker_partitions: BTreeMap<BrokerId, usize> = BTreeMap::new();
         let mut topic_bytes: HashMap<u128, u64> = HashMap::new();
@@ -108,29 +109,35 @@ impl Layout {
         topics.sort_unstable_by_key(|(id, bytes)| (Reverse(*bytes), *id));
         let topic_at: HashMap<_, _> = topics.iter().enumerate().map(|(at, (id, _))| (*id, at)).collect();
         let broker_at: BTreeMap<_, _> = brokers.iter().enumerate().map(|(at, broker)| (broker.id, at)).collect();
-        let topic = |(_, bytes)| TopicLoad { partitions: Vec::new(), bytes, in_zone: vec![0; zones.len()] };
-        let topics = topics.into_iter().map(topic).collect();
+        let topics = topics
+            .into_iter()
+            .map(|(_, bytes)| TopicLoad { partitions: Vec::new(), bytes, in_zone: vec![0; zones.len()] })
+            .collect();
+
         let mut layout = Self { brokers, zones, topics, partitions: Vec::with_capacity(loads.len()), shards, is_quiet };
         loads.sort_unstable_by_key(|(partition, load)| (Reverse(load.weight()), partition.key));
-        for (at, (partition, load)) in loads.into_iter().enumerate() {
+        for (partition, load) in loads {
             let topic = topic_at[&partition.key.topic];
             let broker = broker_at[&layout.shards[&partition.shard].owner];
-            let weight = load.weight();
-            let writes = load.writes;
-            layout.partitions.push(PartitionLoad {
-                partition,
-                topic,
-                bytes: load.bytes(),
-                weight,
-                writes,
-                origin: broker,
-                broker,
-                reason: None,
-            });
-            layout.topics[topic].partitions.push(at);
-            layout.put(at, broker);
+            layout.add_partition(partition, load, topic, broker);
         }
         layout
+    }
+
+    fn add_partition(&mut self, partition: Partition, load: Load, topic: usize, broker: usize) {
+        let position = self.partitions.len();
+        self.partitions.push(PartitionLoad {
+            partition,
+            topic,
+            bytes: load.bytes(),
+            weight: load.weight(),
+            writes: load.writes,
+            origin: broker,
+            broker,
+            reason: None,
+        });
+        self.topics[topic].partitions.push(position);
+        self.put(position, broker);
     }
 
     /// Removes a partition from the sums, until it is [put](Self::put) somewhere.
@@ -139,6 +146,7 @@ impl Layout {
         partition.reason.get_or_insert(reason);
         let broker = &mut self.brokers[partition.broker];
         let zone = &mut self.zones[broker.zone];
+
         zone.brokers.remove(&(broker.weight, partition.broker));
         broker.weight -= partition.weight;
         broker.partitions -= 1;
@@ -152,6 +160,7 @@ impl Layout {
         partition.broker = to;
         let broker = &mut self.brokers[to];
         let zone = &mut self.zones[broker.zone];
+
         zone.brokers.remove(&(broker.weight, to));
         broker.weight += partition.weight;
         broker.partitions += 1;
@@ -190,22 +199,26 @@ impl Layout {
         let load = &self.partitions[partition];
         let topic = &self.topics[load.topic];
         let zone = load.partition.key.index as usize % self.zones.len();
-        ((topic.in_zone[zone] as usize) < topic.partitions.len() / self.zones.len()).then_some(zone)
+        let share = topic.partitions.len() / self.zones.len();
+        if (topic.in_zone[zone] as usize) < share { Some(zone) } else { None }
     }
 
     /// The broker for another partition of a topic: the least loaded one in `zone`, or else in the zones with the fewest.
-    /// `counts`: the topic's partitions by broker.
+    /// `counts` has the number of the topic's partitions on each broker.
     pub(crate) fn receiver(&self, topic: usize, zone: Option<usize>, counts: &[u32]) -> usize {
         let by_count = self.is_spread_by_count(topic);
-        let rank = |at: &usize| {
+        let best = (0..self.brokers.len()).min_by_key(|at| {
             let broker = &self.brokers[*at];
             let weight = if by_count { 0 } else { broker.weight };
-            (Some(broker.zone) != zone, self.topics[topic].in_zone[broker.zone], weight, counts[*at], broker.partitions)
-        };
-        (0..self.brokers.len()).min_by_key(rank).expect("a partition has an owner")
+            let is_elsewhere = Some(broker.zone) != zone;
+            // The lowest rank wins, and earlier parts count more.
+            (is_elsewhere, self.topics[topic].in_zone[broker.zone], weight, counts[*at], broker.partitions)
+        });
+        best.expect("a partition has an owner")
     }
 }
 
+/// Lists the brokers that take part in the plan and their zones, without any partitions yet.
 fn empty_brokers(
     cluster: &Cluster,
     shards: &BTreeMap<ShardId, ShardLoad>,
@@ -216,11 +229,15 @@ fn empty_brokers(
     let mut ranked: Vec<_> = shards.iter().collect();
     ranked.sort_by_key(|(_, shard)| (shard.is_busy(), shard.is_busy() && shard.has_pinned, shard.partitions));
     let mut receiving = BTreeMap::new();
-    receiving.extend(ranked.into_iter().map(|(number, shard)| (shard.owner, *number)));
+    for (number, shard) in ranked {
+        receiving.insert(shard.owner, *number);
+    }
+
     let serving = || cluster.serving().filter(|broker| without_shards_too || receiving.contains_key(&broker.id));
     let zone_at = zone_positions(serving().map(|broker| &*broker.zone));
     let mut brokers = Vec::new();
     let mut zones = vec![ZoneLoad::default(); zone_at.len()];
+
     // Among equals the first broker is chosen, so shards are added only when the existing ones are in use.
     let (with_shard, without): (Vec<_>, Vec<_>) = serving().partition(|broker| receiving.contains_key(&broker.id));
     for broker in with_shard.into_iter().chain(without) {

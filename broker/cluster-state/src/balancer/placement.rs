@@ -16,11 +16,14 @@ pub struct OwnedShard<'a> {
     pub partitions: u64,
 }
 
+/// A broker that can get new partitions.
 struct Receiver {
     zone: usize,
     /// The number of partitions in the broker's fullest shard, and that shard. It is the one that is busy.
     fullest: (u64, ShardId),
+    /// The broker's partitions of this topic.
     of_topic: u64,
+    /// The broker's partitions of all topics.
     partitions: u64,
 }
 
@@ -30,6 +33,7 @@ pub fn place_partitions(shards: &[OwnedShard<'_>], existing: &[ShardId], count: 
     for shard in existing {
         *in_shard.entry(*shard).or_default() += 1;
     }
+
     let zone_at = zone_positions(shards.iter().map(|shard| shard.zone));
     let mut in_zone = vec![0; zone_at.len()];
     let mut receivers = BTreeMap::new();
@@ -43,20 +47,26 @@ pub fn place_partitions(shards: &[OwnedShard<'_>], existing: &[ShardId], count: 
         receiver.partitions += shard.partitions;
         in_zone[zone] += of_topic;
     }
+
     let zones = zone_at.len().max(1);
     let total = existing.len() + count;
-    let next = |index: usize| {
+    let remainder_start = total - total % zones;
+    let mut placed = Vec::new();
+    for index in existing.len()..total {
         // The remainder goes where there is room, or else the first zones would get more of every topic.
-        let preferred = (index < total - total % zones).then_some(index % zones);
+        let preferred = if index < remainder_start { Some(index % zones) } else { None };
         let receiver = receivers.values_mut().min_by_key(|receiver| {
-            (in_zone[receiver.zone], Some(receiver.zone) != preferred, receiver.of_topic, receiver.partitions)
+            let is_elsewhere = Some(receiver.zone) != preferred;
+            (in_zone[receiver.zone], is_elsewhere, receiver.of_topic, receiver.partitions)
         })?;
+
         receiver.of_topic += 1;
         receiver.partitions += 1;
         in_zone[receiver.zone] += 1;
-        Some(receiver.fullest.1)
-    };
-    (existing.len()..total).map(next).collect()
+        let (_, shard) = receiver.fullest;
+        placed.push(shard);
+    }
+    Some(placed)
 }
 
 /// Numbers the zones in the order of their names.

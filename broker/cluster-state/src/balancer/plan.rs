@@ -86,11 +86,18 @@ pub(crate) struct Findings {
 
 pub(crate) fn examine(cluster: &Cluster, history: &LoadHistory) -> Findings {
     let layout = Layout::new(cluster, history, room_for_shards(cluster) > 0);
+
     let mut found: Vec<_> =
         weights::overloaded(&layout).into_iter().map(|broker| Finding::Overloaded(layout.brokers[broker].id)).collect();
-    found.extend((!zones::costly_topics(&layout).is_empty()).then_some(Finding::Zones));
-    found.extend(has_surplus_shards(cluster, &layout).then_some(Finding::BusyShards));
-    found.extend(counts::are_uneven(&layout).then_some(Finding::PartitionCounts));
+    if !zones::costly_topics(&layout).is_empty() {
+        found.push(Finding::Zones);
+    }
+    if has_surplus_shards(cluster, &layout) {
+        found.push(Finding::BusyShards);
+    }
+    if counts::are_uneven(&layout) {
+        found.push(Finding::PartitionCounts);
+    }
     Findings { found, is_quiet: layout.is_quiet }
 }
 
@@ -100,14 +107,14 @@ pub(crate) fn plan(cluster: &Cluster, history: &LoadHistory, trigger: Trigger) -
     let has_uneven_counts = counts::are_uneven(&layout);
     let mut moves = plan_moves(cluster, layout, trigger);
 
-    let without_shard = moves.iter().filter(|planned| planned.to_shard.is_none());
-    let receivers: BTreeSet<_> = without_shard
-        .clone()
+    let receivers: BTreeSet<_> = moves
+        .iter()
+        .filter(|planned| planned.to_shard.is_none())
         .filter(|planned| planned.bytes > 0 || has_uneven_counts)
         .map(|planned| planned.to_broker)
         .collect();
     // A few idle partitions are no reason for a shard.
-    if receivers.is_empty() && without_shard.count() > 0 {
+    if receivers.is_empty() && moves.iter().any(|planned| planned.to_shard.is_none()) {
         moves = plan_moves(cluster, Layout::new(cluster, history, false), trigger);
     }
     Plan { shards_to_add: receivers.len().min(room) as u32, moves }
@@ -131,6 +138,7 @@ fn plan_moves(cluster: &Cluster, mut layout: Layout, trigger: Trigger) -> Vec<Mo
             return moves_of(&evened);
         }
     }
+
     shards::empty_surplus(&mut layout);
     even_out(&mut layout, trigger);
     moves_of(&layout)
@@ -144,6 +152,7 @@ fn even_out(layout: &mut Layout, trigger: Trigger) {
     for topic in topics {
         zones::spread(layout, topic);
     }
+
     weights::even_out(layout);
     if trigger == Trigger::Command || counts::are_uneven(layout) {
         counts::even_out(layout);
@@ -151,24 +160,24 @@ fn even_out(layout: &mut Layout, trigger: Trigger) {
 }
 
 fn moves_of(layout: &Layout) -> Vec<Move> {
-    let moves = layout.partitions.iter().filter_map(|load| {
-        let reason = load.reason?;
+    let mut moves = Vec::new();
+    for load in &layout.partitions {
+        let Some(reason) = load.reason else { continue };
+        assert!(!load.partition.is_pinned, "a pinned partition is never moved");
+
         let from_shard = load.partition.shard;
         let to_shard = layout.shard_of(load);
-        assert!(!load.partition.is_pinned, "a pinned partition is never moved");
-        let from_broker = layout.brokers[load.origin].id;
-        let to_broker = layout.brokers[load.broker].id;
-        let partition = load.partition.key;
-        let bytes = load.bytes;
-        (to_shard != Some(from_shard)).then_some(Move {
-            partition,
-            from_shard,
-            to_shard,
-            from_broker,
-            to_broker,
-            bytes,
-            reason,
-        })
-    });
-    moves.collect()
+        if to_shard != Some(from_shard) {
+            moves.push(Move {
+                partition: load.partition.key,
+                from_shard,
+                to_shard,
+                from_broker: layout.brokers[load.origin].id,
+                to_broker: layout.brokers[load.broker].id,
+                bytes: load.bytes,
+                reason,
+            });
+        }
+    }
+    moves
 }

@@ -6,7 +6,7 @@ use crate::balancer::layout::Layout;
 use crate::balancer::limits::BUSY_WRITES;
 use crate::balancer::{Reason, ShardId};
 
-/// Busy shards after the moves so far.
+/// Counts the shards that are busy after the moves so far.
 pub(crate) fn busy_count(layout: &Layout) -> usize {
     let mut writes: BTreeMap<_, f64> = BTreeMap::new();
     for partition in &layout.partitions {
@@ -15,12 +15,15 @@ pub(crate) fn busy_count(layout: &Layout) -> usize {
     writes.values().filter(|writes| **writes >= BUSY_WRITES).count()
 }
 
-/// Busy shards that can be emptied: their owner has another one.
+/// Returns the busy shards that can be emptied, because their owner has another one.
 pub(crate) fn surplus(layout: &Layout) -> BTreeSet<ShardId> {
     let kept: BTreeSet<_> = layout.brokers.iter().filter_map(|broker| broker.shard).collect();
-    let surplus =
-        layout.shards.iter().filter(|(number, shard)| shard.is_busy() && !shard.has_pinned && !kept.contains(number));
-    surplus.map(|(number, _)| *number).collect()
+    layout
+        .shards
+        .iter()
+        .filter(|(number, shard)| shard.is_busy() && !shard.has_pinned && !kept.contains(number))
+        .map(|(number, _)| *number)
+        .collect()
 }
 
 /// Empties the surplus shards. A move to another broker costs the same as one to the owner's other shard, so each
@@ -31,6 +34,7 @@ pub(crate) fn empty_surplus(layout: &mut Layout) {
     for partition in (0..leaves.len()).filter(|partition| leaves[*partition]) {
         layout.take(partition, Reason::BusyShards);
     }
+
     for topic in 0..layout.topics.len() {
         let (leaving, staying): (Vec<usize>, Vec<usize>) =
             layout.topics[topic].partitions.iter().partition(|partition| leaves[**partition]);

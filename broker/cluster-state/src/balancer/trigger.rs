@@ -105,23 +105,31 @@ impl Balancer {
         }
     }
 
-    /// Takes the result of a poll. `interval`: the time since the previous one, for which the brokers have reported.
+    /// Takes the result of a poll. The brokers have reported for `interval`, the time since the previous poll.
     pub fn record(&mut self, cluster: &Cluster, interval: Duration, reports: &LoadReports) {
         let is_settled = self.follow(cluster).is_ok();
         let silent = cluster.serving().find(|broker| !reports.contains_key(&broker.id));
-        let was_undisturbed = std::mem::replace(&mut self.is_undisturbed, is_settled && silent.is_none());
-        self.measured = match silent {
-            Some(broker) => Err(Unsettled::NoReport(broker.id)),
-            None => self.measured.or(Err(Unsettled::Measuring)),
-        };
+        let was_undisturbed = self.is_undisturbed;
+        self.is_undisturbed = is_settled && silent.is_none();
+
+        if let Some(broker) = silent {
+            self.measured = Err(Unsettled::NoReport(broker.id));
+        } else if self.measured.is_err() {
+            self.measured = Err(Unsettled::Measuring);
+        }
         if !was_undisturbed || !self.is_undisturbed || interval.is_zero() {
             return;
         }
+
         self.measured = Ok(());
         self.history.add(self.timing.window, interval, reports.values().flatten());
         let findings = plan::examine(cluster, &self.history);
-        let lasted = |finding| (finding, self.findings.get(&finding).copied().unwrap_or_default() + interval);
-        self.findings = findings.found.into_iter().map(lasted).collect();
+        let earlier = std::mem::take(&mut self.findings);
+        for finding in findings.found {
+            let lasted = earlier.get(&finding).copied().unwrap_or_default();
+            self.findings.insert(finding, lasted + interval);
+        }
+
         self.is_quiet = findings.is_quiet;
         self.since_change += interval;
         if !self.is_quiet {
@@ -134,12 +142,17 @@ impl Balancer {
         if let Err(reason) = self.follow(cluster).and(self.measured) {
             return Decision::Wait(Wait::Unsettled(reason));
         }
+
         let oldest = self.findings.iter().max_by_key(|(_, lasted)| **lasted);
-        if let Some((&finding, &lasted)) = oldest.filter(|_| is_automatic && self.planned.is_empty()) {
+        if is_automatic
+            && self.planned.is_empty()
+            && let Some((&finding, &lasted)) = oldest
+        {
             let remaining = self.delay(cluster).saturating_sub(lasted);
             if !remaining.is_zero() {
                 return Decision::Wait(Wait::Finding { finding, remaining });
             }
+
             let plan = plan::plan(cluster, &self.history, Trigger::Automatic);
             // The findings stay, so the moves follow as soon as the shards have owners.
             if plan.shards_to_add > 0 {
@@ -147,6 +160,7 @@ impl Balancer {
             }
             self.adopt(plan.moves, Trigger::Automatic);
         }
+
         if self.planned.is_empty() {
             return Decision::Wait(Wait::NothingToMove);
         }
@@ -161,6 +175,7 @@ impl Balancer {
         if !self.planned.is_empty() {
             return Err(Unsettled::PartitionsMove);
         }
+
         let plan = plan::plan(cluster, &self.history, Trigger::Command);
         if !dry_run && plan.shards_to_add == 0 {
             self.adopt(plan.moves.clone(), Trigger::Command);
@@ -189,12 +204,18 @@ impl Balancer {
             self.loaded_since_change = Duration::ZERO;
             self.findings.clear();
         }
+
         if has_other_brokers || self.owners != cluster.owners {
             self.owners.clone_from(&cluster.owners);
             self.is_undisturbed = false;
             self.planned.clear();
         }
-        cluster.check_settled().inspect_err(|_| self.is_undisturbed = false)
+
+        let settled = cluster.check_settled();
+        if settled.is_err() {
+            self.is_undisturbed = false;
+        }
+        settled
     }
 
     /// How long a finding has to last. Only time under load ends the shorter delay after a change of brokers, so

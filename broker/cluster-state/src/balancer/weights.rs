@@ -45,7 +45,14 @@ pub(crate) fn even_out(layout: &mut Layout) {
     let mut zones = BTreeSet::new();
     for _ in 0..MAX_PASSES {
         zones.extend(overloaded(layout).into_iter().map(|broker| layout.brokers[broker].zone));
-        if zones.is_empty() || !(move_partitions(layout, &zones, true) | move_partitions(layout, &zones, false)) {
+        if zones.is_empty() {
+            return;
+        }
+
+        // The moves that cause no further move come first.
+        let moved_fitting = move_partitions(layout, &zones, true);
+        let moved_others = move_partitions(layout, &zones, false);
+        if !moved_fitting && !moved_others {
             return;
         }
     }
@@ -58,7 +65,8 @@ fn move_partitions(layout: &mut Layout, zones: &BTreeSet<usize>, must_fit: bool)
     for partition in pass.candidates(layout) {
         let load = &layout.partitions[partition];
         if zones.contains(&layout.brokers[load.broker].zone)
-            && let Some(target) = pass.target(layout, partition).filter(|target| target.fits || !must_fit)
+            && let Some(target) = pass.target(layout, partition)
+            && (target.fits || !must_fit)
         {
             pass.largest[target.broker] = pass.largest[target.broker].max(load.weight);
             layout.relocate(partition, target.broker, Reason::Load);
@@ -82,23 +90,25 @@ impl Pass {
         for load in &layout.partitions {
             largest[load.broker] = load.weight.max(largest[load.broker]);
         }
+
         let weight: u64 = layout.zones.iter().map(|zone| zone.weight).sum();
         Self { threshold, mean: weight as f64 / layout.brokers.len() as f64, largest }
     }
 
     /// The partitions that have a target now, the largest first.
     fn candidates(&self, layout: &Layout) -> Vec<usize> {
+        // The walk begins with the smallest partitions, and adds up the movable weight of each broker.
         let mut smaller = vec![0; layout.brokers.len()];
         let mut candidates = Vec::new();
         for (partition, load) in layout.partitions.iter().enumerate().rev() {
             let Some(target) = self.target(layout, partition) else { continue };
             smaller[load.broker] += load.weight;
-            if target.is_urgent
-                || smaller[load.broker] as f64 >= layout.brokers[load.broker].weight as f64 * SMALL_SHARE
-            {
+            let small_share = layout.brokers[load.broker].weight as f64 * SMALL_SHARE;
+            if target.is_urgent || smaller[load.broker] as f64 >= small_share {
                 candidates.push(partition);
             }
         }
+
         candidates.reverse();
         candidates
     }
@@ -109,29 +119,52 @@ impl Pass {
         if load.partition.is_pinned || load.weight == 0 {
             return None;
         }
-        let own = layout.brokers[load.broker].zone;
-        let in_zone = &layout.topics[load.topic].in_zone;
-        let others = layout.zones.iter().zip(in_zone).filter(|(_, count)| **count < in_zone[own]);
-        let elsewhere = others.filter_map(|(zone, _)| zone.brokers.first()).min();
-        let zone = &layout.zones[own];
-        let choices = [(zone.brokers.first(), zone.weight as f64 / zone.brokers.len() as f64), (elsewhere, self.mean)];
-        let targets =
-            choices.into_iter().filter_map(|(lightest, mean)| self.judge(layout, partition, lightest?.1, mean));
-        targets.min_by_key(|target| layout.brokers[target.broker].weight)
+
+        let targets = [self.target_in_own_zone(layout, partition), self.target_in_other_zone(layout, partition)];
+        targets.into_iter().flatten().min_by_key(|target| layout.brokers[target.broker].weight)
     }
 
+    fn target_in_own_zone(&self, layout: &Layout, partition: usize) -> Option<Target> {
+        let load = &layout.partitions[partition];
+        let zone = &layout.zones[layout.brokers[load.broker].zone];
+        let &(_, lightest) = zone.brokers.first()?;
+        let zone_mean = zone.weight as f64 / zone.brokers.len() as f64;
+        self.judge(layout, partition, lightest, zone_mean)
+    }
+
+    /// Looks only at the zones that have fewer partitions of the topic than the partition's own.
+    fn target_in_other_zone(&self, layout: &Layout, partition: usize) -> Option<Target> {
+        let load = &layout.partitions[partition];
+        let own = layout.brokers[load.broker].zone;
+        let in_zone = &layout.topics[load.topic].in_zone;
+        let &(_, lightest) = layout
+            .zones
+            .iter()
+            .zip(in_zone)
+            .filter(|(_, count)| **count < in_zone[own])
+            .filter_map(|(zone, _)| zone.brokers.first())
+            .min()?;
+        self.judge(layout, partition, lightest, self.mean)
+    }
+
+    /// Returns the broker as a target if a move of the partition to it is urgent or worthwhile.
     fn judge(&self, layout: &Layout, partition: usize, broker: usize, mean: f64) -> Option<Target> {
         let load = &layout.partitions[partition];
         let from = layout.brokers[load.broker].weight as f64;
         let to = layout.brokers[broker].weight as f64;
         let weight = load.weight as f64;
         let difference = from - to;
+
         let bound = (mean * (1.0 + START_DIFFERENCE)).max(mean + self.largest[load.broker] as f64);
         let is_urgent = from > bound.max(SIGNIFICANT_LOAD as f64) && to < mean;
         let is_worthwhile = from > mean
             && difference > (mean * self.threshold.share).max(self.threshold.weight as f64)
             && difference >= weight * (1.0 + MIN_GAIN);
+        if !is_urgent && !is_worthwhile {
+            return None;
+        }
+
         let fits = weight <= (from - mean).min(mean - to) + mean * END_DIFFERENCE / 2.0;
-        (is_urgent || is_worthwhile).then_some(Target { broker, is_urgent, fits })
+        Some(Target { broker, is_urgent, fits })
     }
 }

@@ -24,11 +24,14 @@ struct Exceptions {
 }
 
 impl ForgottenMembers {
-    /// Declares the earlier processes at an address lost. `running`: the process there in the view of the broker that
+    /// Declares the earlier processes at an address lost. `running` is the process there in the view of the broker that
     /// got the command, which may be newer than `view`.
     pub fn forget(&mut self, view: &View, address: Address, running: Option<Incarnation>) {
-        self.addresses
-            .insert(address, Exceptions { incarnations: running.into_iter().collect(), ..Default::default() });
+        let mut exceptions = Exceptions::default();
+        if let Some(running) = running {
+            exceptions.incarnations.insert(running);
+        }
+        self.addresses.insert(address, exceptions);
         self.observe(view);
     }
 

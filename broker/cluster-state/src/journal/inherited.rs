@@ -38,7 +38,7 @@ impl<W: JournalWrite> InheritedTails<W> {
 
     /// The writes that `member` kept for the owner `epoch`, after the last one in the bucket.
     ///
-    /// `None` without such a tail, whose files may have been lost, and for a bucket that has gone back behind it.
+    /// Returns `None` if there is no such tail, as when its files were lost, or if the bucket has gone back behind it.
     pub fn read(
         &self,
         shard: ShardId,
@@ -46,7 +46,11 @@ impl<W: JournalWrite> InheritedTails<W> {
         epoch: Epoch,
         after: Sequence,
     ) -> Option<Vec<(Sequence, W)>> {
-        let tail = self.tails.get(&(shard, member)).filter(|tail| tail.epoch == epoch && tail.durable <= after)?;
+        let tail = self.tails.get(&(shard, member))?;
+        if tail.epoch != epoch || after < tail.durable {
+            return None;
+        }
+
         let numbered = (tail.durable + 1..).zip(tail.writes.iter().cloned());
         Some(numbered.filter(|(sequence, _)| *sequence > after).collect())
     }

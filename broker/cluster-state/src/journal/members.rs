@@ -10,33 +10,48 @@ use crate::{BrokerView, Feature, Incarnation, ShardId, View};
 /// The number of members of a journal. With the owner, a write is in the memory of three machines.
 const MEMBERS: usize = 2;
 
+/// What speaks against a candidate. The lowest value wins, and earlier fields count more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Drawbacks {
+    shares_machine: bool,
+    is_in_owners_zone: bool,
+    is_new: bool,
+    is_in_members_zone: bool,
+}
+
 /// Chooses the members of a shard. They are on different machines and in other zones than the owner, if there are such brokers.
 /// Apart from that, working ones stay, and new ones are in other zones than each other if possible.
 ///
-/// `working`: the present members. `excluded`: first the shard's owner, then failed members.
+/// `working` has the present members. `excluded` has the shard's owner first, and then the failed members.
 pub fn choose_members(
     view: &View,
     shard: ShardId,
     working: &[JournalMember],
     excluded: &[Incarnation],
 ) -> Vec<JournalMember> {
-    let is_working = |broker: &BrokerView| working.iter().any(|member| member.incarnation == broker.incarnation);
     let mut candidates: Vec<&BrokerView> =
         view.brokers.values().filter(|broker| !broker.draining && !excluded.contains(&broker.incarnation)).collect();
     // Different shards prefer different brokers.
     let count = candidates.len().max(1);
     candidates.rotate_left(shard as usize % count);
+
     let owner = view.brokers.values().find(|broker| excluded.first() == Some(&broker.incarnation));
-    let is_beside_owner = |broker: &BrokerView| owner.is_some_and(|owner| owner.zone == broker.zone);
     let mut zones = Vec::new();
-    let mut machines = Vec::from_iter(owner.map(|owner| &owner.machine));
+    let mut machines = Vec::new();
+    if let Some(owner) = owner {
+        machines.push(&owner.machine);
+    }
+
     let mut chosen = Vec::new();
-    while chosen.len() < MEMBERS && !candidates.is_empty() {
-        let shares_machine = |broker: &BrokerView| !broker.machine.is_empty() && machines.contains(&&broker.machine);
-        let cost = |broker: &&BrokerView| {
-            (shares_machine(broker), is_beside_owner(broker), !is_working(broker), zones.contains(&&broker.zone))
-        };
-        let best = (0..candidates.len()).min_by_key(|index| cost(&candidates[*index])).unwrap_or(0);
+    while chosen.len() < MEMBERS {
+        let best = candidates.iter().enumerate().min_by_key(|(_, broker)| Drawbacks {
+            shares_machine: !broker.machine.is_empty() && machines.contains(&&broker.machine),
+            is_in_owners_zone: owner.is_some_and(|owner| owner.zone == broker.zone),
+            is_new: !working.iter().any(|member| member.incarnation == broker.incarnation),
+            is_in_members_zone: zones.contains(&&broker.zone),
+        });
+        let Some((best, _)) = best else { break };
+
         let broker = candidates.remove(best);
         zones.push(&broker.zone);
         machines.push(&broker.machine);
@@ -51,6 +66,7 @@ pub fn describe_copies(view: &View, shard: ShardId, kept: u32) -> Option<Journal
     if kept == 0 || !view.is_active(Feature::Journal) {
         return None;
     }
+
     let owner = view.shards.get(&shard)?.incarnation;
     let wanted = 1 + choose_members(view, shard, &[], &[owner]).len() as u32;
     // A member that has begun to drain counts until it is replaced.
@@ -61,7 +77,9 @@ pub fn describe_copies(view: &View, shard: ShardId, kept: u32) -> Option<Journal
 pub fn copies_share_machines(view: &View) -> bool {
     let machines = view.brokers.values().map(|broker| &broker.machine).filter(|machine| !machine.is_empty());
     let shared = machines.clone().count() - machines.collect::<BTreeSet<_>>().len();
-    shared > 0 && view.brokers.len() - shared <= MEMBERS
+    // A broker that does not name its machine counts as having its own.
+    let distinct_machines = view.brokers.len() - shared;
+    shared > 0 && distinct_machines <= MEMBERS
 }
 
 #[cfg(test)]

@@ -39,7 +39,8 @@ impl JournalOwner {
         self.next_row.is_none()
     }
 
-    /// The members to name now, if they should be others. `excluded`: this broker, and those that failed a short time ago.
+    /// Returns the members to name now, if they should change. `excluded` has this broker, and those that failed a short
+    /// time ago.
     ///
     /// A failed member can be named again when a durable row no longer contains it: until then, a new owner may need what
     /// it has.
@@ -49,6 +50,7 @@ impl JournalOwner {
         excluded.extend(failed.iter().map(|follower| follower.member.incarnation));
         let mut working: Vec<_> = working.iter().map(|follower| follower.member.clone()).collect();
         let next = choose_members(view, shard, &working, &excluded);
+
         working.sort();
         let needs_new_row = next != working || !failed.is_empty();
         if self.may_change() && needs_new_row { Some(next) } else { None }
@@ -71,13 +73,17 @@ impl JournalOwner {
 
     /// The members that lack a write, with the number of the row that named them.
     pub fn lagging(&self, sequence: Sequence) -> Vec<(Incarnation, Sequence)> {
-        let lagging = self.followers.iter().filter(|follower| !follower.failed && follower.held < sequence);
-        lagging.map(|follower| (follower.member.incarnation, follower.joined)).collect()
+        self.followers
+            .iter()
+            .filter(|follower| !follower.failed && follower.held < sequence)
+            .map(|follower| (follower.member.incarnation, follower.joined))
+            .collect()
     }
 
     /// Takes note of a written row, which must not name failed members. Returns the members that have to join.
     pub fn named(&mut self, row: Sequence, members: &[JournalMember]) -> Vec<JournalMember> {
         debug_assert!(self.may_change(), "the last change is not durable");
+
         let mut joining = Vec::new();
         self.next_row = Some(row);
         for member in members {
@@ -142,6 +148,7 @@ impl JournalOwner {
         if !self.followers.iter().any(|follower| follower.is_current) {
             return self.durable;
         }
+
         let mut held = self.followers.iter().map(|follower| follower.held).min().unwrap_or(0);
         // Without next members, only the bucket can acknowledge what follows their row.
         if let Some(next_row) = self.next_row

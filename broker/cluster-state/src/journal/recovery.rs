@@ -55,8 +55,14 @@ impl TailSearch {
     /// The writes that follow the last one in the bucket without a gap.
     fn missing<W>(&self, writes: Vec<(Sequence, W)>) -> Vec<(Sequence, W)> {
         let newer = writes.into_iter().skip_while(|(sequence, _)| *sequence <= self.last);
-        let numbered = (self.last + 1..).zip(newer);
-        numbered.take_while(|(next, (sequence, _))| next == sequence).map(|(_, write)| write).collect()
+        let mut missing = Vec::new();
+        for (expected, (sequence, write)) in (self.last + 1..).zip(newer) {
+            if sequence != expected {
+                break;
+            }
+            missing.push((sequence, write));
+        }
+        missing
     }
 }
 

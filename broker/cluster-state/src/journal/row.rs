@@ -18,8 +18,8 @@ pub struct JournalRow {
 }
 
 impl JournalRow {
-    /// Version, epoch, and for each member its incarnation, the length of its address, and the address. Numbers are
-    /// big-endian.
+    /// Writes the version and the epoch, and then for each member its incarnation, the length of its address, and the
+    /// address. Numbers are big-endian.
     pub fn encode(&self) -> Vec<u8> {
         let mut row = vec![VERSION];
         row.extend(self.epoch.to_be_bytes());
@@ -35,6 +35,7 @@ impl JournalRow {
     pub fn decode(row: &[u8]) -> Option<Self> {
         let (version, row) = row.split_first()?;
         let (epoch, mut rest) = row.split_first_chunk()?;
+
         let mut members = Vec::new();
         while let Some((incarnation, row)) = rest.split_first_chunk() {
             let (len, row) = row.split_first_chunk()?;
@@ -43,7 +44,11 @@ impl JournalRow {
             members.push(JournalMember { incarnation, address: str::from_utf8(address).ok()?.into() });
             rest = row;
         }
-        (*version == VERSION && rest.is_empty()).then(|| Self { epoch: u64::from_be_bytes(*epoch), members })
+
+        if *version != VERSION || !rest.is_empty() {
+            return None;
+        }
+        Some(Self { epoch: u64::from_be_bytes(*epoch), members })
     }
 }
 

@@ -28,10 +28,11 @@ pub struct TailHeader {
 }
 
 impl TailHeader {
-    /// A CRC-32C of the rest, the version, and the fields. Those that change are in the first page, which a process that
-    /// is killed writes completely or not at all.
+    /// Writes a CRC-32C of all that follows, the version, and the fields. The fields that change are in the first page,
+    /// which a killed process writes completely or not at all.
     pub fn encode(&self) -> Vec<u8> {
         let mut header = Vec::with_capacity(64 + self.origin.len());
+        // The checksum is filled in below.
         header.put_u32(0);
         header.put_u8(VERSION);
         header.put_u32(self.shard);
@@ -41,6 +42,7 @@ impl TailHeader {
         header.put_u64(self.start);
         header.put_u64(self.end);
         header.put_slice(&self.origin);
+
         let checksum = crc32c::crc32c(&header[4..]);
         header[..4].copy_from_slice(&checksum.to_be_bytes());
         header
@@ -51,6 +53,7 @@ impl TailHeader {
         if header.try_get_u32().ok()? != crc32c::crc32c(&header) || header.try_get_u8().ok()? != VERSION {
             return None;
         }
+
         Some(Self {
             shard: header.try_get_u32().ok()?,
             epoch: header.try_get_u64().ok()?,
@@ -65,7 +68,9 @@ impl TailHeader {
     /// The bytes before a write in the stream: its length and its CRC-32C. The checksum starts from the write's number,
     /// because reused files still contain earlier records.
     pub fn record_prefix(sequence: Sequence, write: &[u8]) -> [u8; 8] {
-        ((write.len() as u64) << 32 | u64::from(crc32c::crc32c_append(sequence as u32, write))).to_be_bytes()
+        let len = write.len() as u64;
+        let checksum = crc32c::crc32c_append(sequence as u32, write);
+        (len << 32 | u64::from(checksum)).to_be_bytes()
     }
 
     /// Decodes `records`, the stream from `start` to `end`. Returns `None` if any part of it is damaged or missing.
@@ -73,11 +78,13 @@ impl TailHeader {
         if self.end.checked_sub(self.start)? != records.len() as u64 {
             return None;
         }
+
         let mut writes = Vec::new();
         while !records.is_empty() {
             let sequence = self.durable.checked_add(writes.len() as Sequence + 1)?;
             let prefix = records.try_get_u64().ok()?;
-            let write = records.split_to(records.len().min((prefix >> 32) as usize));
+            let len = (prefix >> 32) as usize;
+            let write = records.split_to(records.len().min(len));
             if Self::record_prefix(sequence, &write) != prefix.to_be_bytes() {
                 return None;
             }

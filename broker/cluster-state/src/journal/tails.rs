@@ -89,6 +89,7 @@ impl<W: JournalWrite> JournalTails<W> {
         if tail.epoch == epoch && tail.joined >= joined {
             return if tail.joined == joined { Ok(()) } else { Err(JournalRefusal::NotJoined) };
         }
+
         tail.epoch = epoch;
         tail.joined = joined;
         tail.durable = joined;
@@ -97,7 +98,8 @@ impl<W: JournalWrite> JournalTails<W> {
         Ok(())
     }
 
-    /// Keeps a write. `durable`: the bucket has all writes up to this one. Returns the number of the last kept write.
+    /// Forgets the writes up to `durable`, which the bucket has, and keeps a new one. Returns the number of the last kept
+    /// write.
     pub fn append(
         &mut self,
         shard: ShardId,
@@ -107,15 +109,21 @@ impl<W: JournalWrite> JournalTails<W> {
         (sequence, write): (Sequence, W),
     ) -> Result<Sequence, JournalRefusal> {
         self.trim(shard, epoch, joined, durable)?;
+
         let size = write.size();
-        let full = self.bytes + write.size() > self.max_bytes;
+        let full = self.bytes + size > self.max_bytes;
         let tail = self.known(shard, epoch)?;
-        match sequence.checked_sub(tail.end()) {
-            None | Some(0) => return Ok(tail.end()),
-            Some(1) if full => return Err(JournalRefusal::Full),
-            Some(1) => tail.writes.push_back(write),
-            Some(_) => return Err(JournalRefusal::Gap),
+        if sequence <= tail.end() {
+            return Ok(tail.end());
         }
+        if sequence != tail.end() + 1 {
+            return Err(JournalRefusal::Gap);
+        }
+        if full {
+            return Err(JournalRefusal::Full);
+        }
+
+        tail.writes.push_back(write);
         let end = tail.end();
         self.bytes += size;
         Ok(end)
@@ -130,9 +138,10 @@ impl<W: JournalWrite> JournalTails<W> {
         durable: Sequence,
     ) -> Result<Sequence, JournalRefusal> {
         let tail = self.known(shard, epoch)?;
-        if (tail.epoch, tail.joined) != (epoch, joined) {
+        if tail.epoch != epoch || tail.joined != joined {
             return Err(JournalRefusal::NotJoined);
         }
+
         let freed = tail.trim(durable);
         let end = tail.end();
         self.bytes -= freed;
@@ -151,6 +160,7 @@ impl<W: JournalWrite> JournalTails<W> {
         if after < tail.durable {
             return Err(JournalRefusal::Gap);
         }
+
         let numbered = (tail.durable + 1..).zip(&tail.writes).filter(|(sequence, _)| *sequence > after);
         Ok(numbered.map(|(sequence, write)| (sequence, write.clone())).collect())
     }
@@ -182,6 +192,7 @@ impl<W: JournalWrite> JournalTails<W> {
             durable: 0,
             writes: VecDeque::new(),
         });
+
         if epoch < tail.newest {
             return Err(JournalRefusal::NewerOwner(tail.newest));
         }

@@ -82,44 +82,57 @@ impl AwaitedMember {
     }
 }
 
+/// Identifies the wait of one shard for one member.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct WaitKey {
+    shard: ShardId,
+    owner: Epoch,
+    member: Incarnation,
+}
+
 /// The members that shards wait for.
 #[derive(Debug, Default)]
 pub struct JournalWaits {
     /// The controller under which the times were measured.
     controller: Epoch,
     /// The awaited members, each with the time of its newest report.
-    members: BTreeMap<(ShardId, Epoch, Incarnation), (AwaitedMember, u64)>,
+    members: BTreeMap<WaitKey, (AwaitedMember, u64)>,
 }
 
 impl JournalWaits {
-    /// Takes a report, and returns the member unless it is settled. `now_ms`: a monotonic time.
+    /// Takes a report at the monotonic time `now_ms`, and returns the member unless it is settled.
     pub fn report(&mut self, now_ms: u64, view: &View, mut report: MemberReport) -> Option<AwaitedMember> {
         self.observe(view);
-        let key = (report.shard, report.owner, report.member.incarnation);
+
+        let key = WaitKey { shard: report.shard, owner: report.owner, member: report.member.incarnation };
         let before = self.members.remove(&key);
         match report.state {
             MemberState::Settled => return None,
             MemberState::Silent if is_registered(view, &report.member) => report.state = MemberState::Running,
             MemberState::Silent | MemberState::Running | MemberState::Restarted => {}
         }
+
         let mut awaited = AwaitedMember { report, waited_ms: 0, silent_ms: 0 };
         if let Some((before, reported_ms)) = before {
             let gap_ms = now_ms.saturating_sub(reported_ms);
             awaited.waited_ms = before.waited_ms + gap_ms;
-            if (before.report.state, awaited.report.state) == (MemberState::Silent, MemberState::Silent) {
+            if before.report.state == MemberState::Silent && awaited.report.state == MemberState::Silent {
                 awaited.silent_ms = before.silent_ms + gap_ms.min(MAX_REPORT_GAP_MS);
             }
         }
+
         self.members.insert(key, (awaited.clone(), now_ms));
         Some(awaited)
     }
 
     /// Ends the waits of shards that have a new owner, and the silence of registered members. It has to see every view.
     pub fn observe(&mut self, view: &View) {
-        if std::mem::replace(&mut self.controller, view.controller) != view.controller {
+        if self.controller != view.controller {
+            self.controller = view.controller;
             self.members.clear();
         }
-        self.members.retain(|(shard, owner, _), _| view.shards.get(shard).is_none_or(|served| served.epoch <= *owner));
+        self.members.retain(|key, _| view.shards.get(&key.shard).is_none_or(|served| served.epoch <= key.owner));
+
         for (awaited, _) in self.members.values_mut() {
             if awaited.report.state == MemberState::Silent && is_registered(view, &awaited.report.member) {
                 awaited.report.state = MemberState::Running;

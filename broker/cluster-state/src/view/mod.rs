@@ -109,18 +109,30 @@ impl Departures {
             listed.insert(*id, (broker.clone(), shards.collect()));
             last = Instant::now();
         }
+
         listed.retain(|id, (broker, shards)| {
             shards.retain(|shard| !view.shards.contains_key(shard));
             let is_replaced = view.brokers.iter().any(|(other, now)| other == id || now.address == broker.address);
             !shards.is_empty() && !is_replaced
         });
+
+        Self { last, listed, lost: self.updated_lost(before, view) }
+    }
+
+    fn updated_lost(&self, before: &View, view: &View) -> Vec<LostBroker> {
         let mut lost = self.lost.clone();
-        let undrained = before.brokers.iter().filter(|(_, broker)| !broker.draining);
+        lost.retain(|lost| !has_broker_at(view, &lost.address));
+
         let at = Instant::now();
-        lost.extend(undrained.map(|(id, broker)| LostBroker { id: *id, address: broker.address.clone(), at }));
-        lost.retain(|lost| view.brokers.values().all(|broker| broker.address != lost.address));
-        lost.drain(..lost.len().saturating_sub(REMEMBERED_LOST_BROKERS));
-        Self { last, listed, lost }
+        for (id, broker) in &before.brokers {
+            if !broker.draining && !has_broker_at(view, &broker.address) {
+                lost.push(LostBroker { id: *id, address: broker.address.clone(), at });
+            }
+        }
+
+        let surplus = lost.len().saturating_sub(REMEMBERED_LOST_BROKERS);
+        lost.drain(..surplus);
+        lost
     }
 }
 
@@ -150,27 +162,8 @@ impl Membership {
         cluster.update_zones(&view);
         cluster.view.store(view.clone());
         self.id.store(id.unwrap_or(-1), Ordering::Release);
-        let is_in =
-            |view: &View, broker: &BrokerView| view.brokers.values().any(|other| other.address == broker.address);
-        for (id, broker) in view.brokers.iter().filter(|(_, broker)| !is_in(&before, broker)) {
-            tracing::info!(id, address = &*broker.address, "broker joined");
-        }
-        let is_at_risk = |view: &View| view.is_active(Feature::Journal) && copies_share_machines(view);
-        if is_at_risk(&view) && !is_at_risk(&before) {
-            tracing::warn!(
-                "journal copies share a machine: run brokers on at least three, or the loss of one can lose records"
-            );
-        }
-        let mut lost = 0;
-        for (id, broker) in before.brokers.iter().filter(|(_, broker)| !is_in(&view, broker)) {
-            if broker.draining {
-                tracing::info!(id, address = &*broker.address, "broker left")
-            } else {
-                tracing::warn!(id, address = &*broker.address, "broker lost before it handed over its shards");
-                lost += 1;
-            }
-        }
-        lost
+
+        log_changes(&before, &view)
     }
 
     /// This broker's id; -1 until it is registered.
@@ -202,7 +195,8 @@ impl Membership {
 
     /// Whether this broker hands its shards over, or has done so.
     pub fn is_draining(&self) -> bool {
-        self.view().and_then(|view| Some(view.brokers.get(&self.id())?.draining)).unwrap_or(false)
+        let Some(view) = self.view() else { return false };
+        view.brokers.get(&self.id()).is_some_and(|broker| broker.draining)
     }
 
     /// The newest view of the cluster; `None` for a single broker.
@@ -271,24 +265,28 @@ impl Membership {
     /// The controller's id, as shown to clients. If clients of `listener` cannot reach the controller, or there is
     /// none, this broker's id: all brokers answer administrators.
     pub fn controller(&self, listener: &str) -> BrokerId {
-        let controller = self.view().and_then(|view| {
-            let id = view.controller_id?;
-            node_of(&view, id, listener).map(|node| node.id)
-        });
-        controller.unwrap_or_else(|| self.id())
+        if let Some(view) = self.view()
+            && let Some(id) = view.controller_id
+            && node_of(&view, id, listener).is_some()
+        {
+            return id;
+        }
+        self.id()
     }
 
     /// All brokers in the order of their ids, with their addresses on `listener`, including lost ones whose shards have
-    /// no new owner yet. `own`: host and port that this broker advertises there.
+    /// no new owner yet. `own` is the host and port that this broker advertises there.
     pub fn nodes(&self, listener: &str, own: &(StrBytes, i32)) -> Vec<Node> {
         let (host, port) = own;
         let itself = || Node { id: self.id(), host: host_of(self.id(), host), port: *port, rack: None };
         let Some(cluster) = &self.cluster else { return vec![itself()] };
+
         let view = cluster.view.load();
         let departures = cluster.departures.load();
         let lost = departures.listed.iter().map(|(id, (broker, _))| (id, broker));
         let brokers: BTreeMap<_, _> = lost.chain(&view.brokers).collect();
         let mut nodes: Vec<_> = brokers.into_iter().filter_map(|(id, broker)| node_at(*id, broker, listener)).collect();
+
         // The view may not show this broker yet, and clients need at least one broker.
         if nodes.is_empty() && self.id() >= 0 {
             nodes.push(itself());
@@ -321,16 +319,20 @@ impl Membership {
         Some(Leader { id: owner.owner, epoch: i32::try_from(owner.epoch).ok()? })
     }
 
-    /// The leader of a partition. `shard`: the shard of the partition, in a cluster. `open`: the epoch in which this
+    /// The leader of a partition. In a cluster, `shard` is the partition's shard. `open` is the epoch in which this
     /// broker has the partition open.
     pub fn leader_of(&self, shard: Option<ShardId>, open: Option<i32>) -> Option<Leader> {
         let own = open.map(|epoch| Leader { id: self.id(), epoch });
-        match (shard.and_then(|shard| self.leader(shard)), own) {
+        let Some(seen) = shard.and_then(|shard| self.leader(shard)) else { return own };
+        if seen.id == self.id() {
             // This broker owns the shard, but may still be opening the partition.
-            (Some(seen), own) if seen.id == self.id() => own,
-            // The highest epoch belongs to the current owner, even if the view is older.
-            (Some(seen), Some(own)) => Some(if own.epoch > seen.epoch { own } else { seen }),
-            (seen, own) => seen.or(own),
+            return own;
+        }
+
+        // The highest epoch belongs to the current owner, even if the view is older.
+        match own {
+            Some(own) if own.epoch > seen.epoch => Some(own),
+            _ => Some(seen),
         }
     }
 
@@ -348,19 +350,51 @@ impl Membership {
     }
 }
 
+/// Logs which brokers have joined and left, and returns how many were lost before they had handed over their shards.
+fn log_changes(before: &View, view: &View) -> u64 {
+    for (id, broker) in view.brokers.iter().filter(|(_, broker)| !has_broker_at(before, &broker.address)) {
+        tracing::info!(id, address = &*broker.address, "broker joined");
+    }
+
+    let is_at_risk = |view: &View| view.is_active(Feature::Journal) && copies_share_machines(view);
+    if is_at_risk(view) && !is_at_risk(before) {
+        tracing::warn!(
+            "journal copies share a machine: run brokers on at least three, or the loss of one can lose records"
+        );
+    }
+
+    let mut lost = 0;
+    for (id, broker) in before.brokers.iter().filter(|(_, broker)| !has_broker_at(view, &broker.address)) {
+        if broker.draining {
+            tracing::info!(id, address = &*broker.address, "broker left")
+        } else {
+            tracing::warn!(id, address = &*broker.address, "broker lost before it handed over its shards");
+            lost += 1;
+        }
+    }
+    lost
+}
+
+fn has_broker_at(view: &View, address: &Address) -> bool {
+    view.brokers.values().any(|broker| broker.address == *address)
+}
+
 fn node_of(view: &View, id: BrokerId, listener: &str) -> Option<Node> {
     node_at(id, view.brokers.get(&id)?, listener)
 }
 
 fn node_at(id: BrokerId, broker: &BrokerView, listener: &str) -> Option<Node> {
     let at = broker.listeners.iter().find(|at| &*at.name == listener)?;
-    let rack = (!broker.zone.is_empty()).then(|| StrBytes::from_string(broker.zone.to_string()));
+    let rack = if broker.zone.is_empty() { None } else { Some(StrBytes::from_string(broker.zone.to_string())) };
     Some(Node { id, host: host_of(id, &at.host), port: i32::from(at.port), rack })
 }
 
 /// The host that clients get for a broker. Brokers behind one address register as `*.DOMAIN`, because they have no id yet.
 fn host_of(id: BrokerId, advertised: &str) -> StrBytes {
-    advertised.strip_prefix("*.").map_or_else(|| advertised.to_owned(), |domain| format!("b{id}.{domain}")).into()
+    match advertised.strip_prefix("*.") {
+        Some(domain) => format!("b{id}.{domain}").into(),
+        None => advertised.to_owned().into(),
+    }
 }
 
 #[cfg(any(test, feature = "testing"))]

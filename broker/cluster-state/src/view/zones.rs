@@ -14,14 +14,15 @@ impl ClusterView {
     pub(super) fn update_zones(&self, view: &View) {
         let before = self.zones.load();
         let mut zones = ShardZones::clone(&before);
-        for (shard, owner) in view.shards.iter().filter_map(|(id, shard)| Some((*id, view.brokers.get(&shard.owner)?)))
-        {
+        for (&shard, served) in &view.shards {
+            let Some(owner) = view.brokers.get(&served.owner) else { continue };
             if owner.zone.is_empty() {
-                zones.remove(&shard)
+                zones.remove(&shard);
             } else {
-                zones.insert(shard, Arc::clone(&owner.zone))
-            };
+                zones.insert(shard, Arc::clone(&owner.zone));
+            }
         }
+
         // Readers recognize unchanged zones by the pointer.
         if zones != **before {
             self.zones.store(Arc::new(zones));
@@ -41,6 +42,7 @@ impl Membership {
         let zones = cluster.zones.load();
         let view = cluster.view.load();
         let departures = cluster.departures.load();
+
         let zone = zones.get(&shard)?;
         let lost = departures.listed.iter().map(|(id, (broker, _))| (id, broker));
         view.brokers.iter().chain(lost).find(|(_, broker)| broker.zone == *zone).map(|(id, _)| *id)
