@@ -43,8 +43,9 @@ impl CatalogWait {
     pub(super) async fn wait(&self) -> bool {
         let latest = Instant::now() + CATALOG_WAIT;
         while !self.membership.confirm_catalog().await {
-            let leased_at = *self.leased_at.borrow();
-            if leased_at.is_none_or(|leased_at| Instant::now() >= latest.min(leased_at + CATALOG_OUTAGE)) {
+            let Some(leased_at) = *self.leased_at.borrow() else { return false };
+            let deadline = latest.min(leased_at + CATALOG_OUTAGE);
+            if Instant::now() >= deadline {
                 return false;
             }
             sleep(CHECK_INTERVAL).await;

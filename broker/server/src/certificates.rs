@@ -35,11 +35,14 @@ impl ServerObserver {
         problems
     }
 
-    /// The reason, if clients can connect to no listener.
+    /// If clients refuse the certificates of all listeners, returns the reason for the first one.
     pub(super) fn certificate_problem(&self) -> Option<String> {
-        let listeners = &self.services.config.listeners;
-        let refused: Option<Vec<String>> = listeners.iter().map(|listener| self.refusal(listener)).collect();
-        refused?.into_iter().next()
+        let mut first_reason = None;
+        for listener in &self.services.config.listeners {
+            let reason = self.refusal(listener)?;
+            first_reason.get_or_insert(reason);
+        }
+        first_reason
     }
 
     /// Why clients refuse the certificate of a listener, if they do.
@@ -47,28 +50,34 @@ impl ServerObserver {
         if !listener.protocol.tls() {
             return None;
         }
+
         let now = self.services.clock.now_ms() / 1_000;
         if let Some(path) = &listener.certificate_file {
             let (_, tls) = self.tls.iter().find(|(name, _)| **name == *listener.name)?;
             let until = tls.expires_at_ms() / 1_000;
-            return (until <= now).then(|| {
-                let path = path.display();
-                format!("the certificate in {path} expired on {}, so clients refuse it; replace the file", date(until))
-            });
+            if now < until {
+                return None;
+            }
+
+            let path = path.display();
+            let end = date(until);
+            return Some(format!("the certificate in {path} expired on {end}, so clients refuse it; replace the file"));
         }
+
         // The broker renews its own certificate. It cannot replace the authority, because clients trust only this
         // one.
         let (from, until) = self.trust.authority_validity();
-        (!(from..until).contains(&now)).then(|| {
-            format!(
-                "clients refuse the broker's certificate: its CA is valid from {} to {}, and this machine's clock \
-                 shows {}; correct the clock, or if it is right, rotate the CA: lockgate cluster rotate-ca begin (run \
-                 request first if another PKI signs the CA), then switch and finish",
-                date(from),
-                date(until),
-                date(now)
-            )
-        })
+        if (from..until).contains(&now) {
+            return None;
+        }
+        Some(format!(
+            "clients refuse the broker's certificate: its CA is valid from {} to {}, and this machine's clock \
+             shows {}; correct the clock, or if it is right, rotate the CA: lockgate cluster rotate-ca begin (run \
+             request first if another PKI signs the CA), then switch and finish",
+            date(from),
+            date(until),
+            date(now)
+        ))
     }
 
     /// Logs an invalid certificate immediately and then every hour.
@@ -78,12 +87,13 @@ impl ServerObserver {
             let clock = date(now);
             tracing::warn!(clock, "system clock wrong: clients with a correct clock refuse the broker's certificate");
         }
-        let mut logged = None;
+
+        let mut logged: Option<Instant> = None;
         loop {
             let refused =
                 self.services.config.listeners.iter().find_map(|listener| Some((listener, self.refusal(listener)?)));
             match refused {
-                Some((listener, reason)) if logged.is_none_or(|logged: Instant| logged.elapsed() >= LOG_INTERVAL) => {
+                Some((listener, reason)) if logged.is_none_or(|logged| logged.elapsed() >= LOG_INTERVAL) => {
                     tracing::error!(listener = listener.name, reason, "listener certificate invalid");
                     logged = Some(Instant::now());
                 }
@@ -96,8 +106,10 @@ impl ServerObserver {
 }
 
 fn date(seconds: i64) -> String {
-    OffsetDateTime::from_unix_timestamp(seconds)
-        .map_or_else(|_| "a date out of range".to_owned(), |at| at.date().to_string())
+    match OffsetDateTime::from_unix_timestamp(seconds) {
+        Ok(at) => at.date().to_string(),
+        Err(_) => "a date out of range".to_owned(),
+    }
 }
 
 #[cfg(test)]

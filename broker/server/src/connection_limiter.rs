@@ -35,7 +35,7 @@ struct Counts {
     by_address: HashMap<IpAddr, AddressCounts>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 struct AddressCounts {
     all: usize,
     in_reserve: u64,
@@ -73,25 +73,25 @@ impl ConnectionLimiter {
 
     fn admit_with(&self, host: IpAddr, descriptors: &Descriptors) -> Result<ConnectionPermit, ConnectionLimit> {
         let mut counts = self.counts.lock();
-        let here = counts.by_address.get(&host).map_or((0, 0), |here| (here.all, here.in_reserve));
-        let mut most_held = None;
-        for (limit, used, reason) in
-            [(self.limit, counts.total, ConnectionLimit::Total), (self.per_address, here.0, ConnectionLimit::Address)]
-        {
-            // The principal is not known yet, so the address stands for it. A load balancer's address stands for all its clients.
-            let limit = SharedLimit(limit as u64);
-            if !limit.admits(used as u64, 1, || Some(if host.is_unspecified() { 0 } else { here.1 })) {
-                return Err(reason);
-            }
-            most_held = (used as u64 >= limit.0).then(|| limit.little()).or(most_held);
-        }
+        let here = counts.by_address.get(&host).copied().unwrap_or_default();
+        // The principal is not known yet, so the address stands for it. A load balancer's address stands for all its
+        // clients, so it counts as holding nothing.
+        let held = if host.is_unspecified() { 0 } else { here.in_reserve };
+
+        let by_total = check_limit(self.limit, counts.total, held, ConnectionLimit::Total)?;
+        let by_address = check_limit(self.per_address, here.all, held, ConnectionLimit::Address)?;
+        let most_held = by_address.or(by_total);
         if !descriptors.allow(DescriptorPurpose::Connection) {
             return Err(ConnectionLimit::Descriptors);
         }
+
         let here = counts.by_address.entry(host).or_default();
         here.all += 1;
-        here.in_reserve += u64::from(most_held.is_some());
+        if most_held.is_some() {
+            here.in_reserve += 1;
+        }
         counts.total += 1;
+
         Ok(ConnectionPermit {
             counts: Arc::clone(&self.counts),
             host,
@@ -99,6 +99,16 @@ impl ConnectionLimiter {
             _descriptor: ConnectionDescriptor::acquire(),
         })
     }
+}
+
+/// Checks that a limit admits one more connection of a client that has `held` in the reserve. If the connection goes
+/// into the reserve, it returns how many its principal may hold.
+fn check_limit(limit: usize, used: usize, held: u64, reason: ConnectionLimit) -> Result<Option<u64>, ConnectionLimit> {
+    let shared = SharedLimit(limit as u64);
+    if !shared.admits(used as u64, 1, || Some(held)) {
+        return Err(reason);
+    }
+    Ok(if used >= limit { Some(shared.little()) } else { None })
 }
 
 /// Counts as a connection until it is dropped.
@@ -116,7 +126,9 @@ impl Drop for ConnectionPermit {
         counts.total -= 1;
         if let Some(here) = counts.by_address.get_mut(&self.host) {
             here.all -= 1;
-            here.in_reserve -= u64::from(self.most_held.is_some());
+            if self.most_held.is_some() {
+                here.in_reserve -= 1;
+            }
             if here.all == 0 {
                 counts.by_address.remove(&self.host);
             }

@@ -97,10 +97,12 @@ impl Server {
         memory::check_limit(&config);
         let clock = components.clock.clone();
         let kerberos = kerberos::open(&config, &clock)?;
+
         let bound = listener::bind_all(&config.listeners)?;
         let hosts = certificate_names(&config, &bound);
         let registry = listener::bind_all(config.schema_registry.listener().as_slice())?;
         let http = operations::bind(&config.http).await?;
+
         let metrics = Arc::new(Metrics::new(clock.now_ms()));
         let leave = CancellationToken::new();
         let obstacle = components.obstacle.subscribe();
@@ -112,21 +114,16 @@ impl Server {
             }
             _ => opening.await?,
         };
-        let listeners = secure_listeners(
-            bound.into_iter().chain(registry).collect(),
-            &storage.trust,
-            config.tls_min_version,
-            &clock,
-        )?;
+
+        let bound = bound.into_iter().chain(registry).collect();
+        let listeners = secure_listeners(bound, &storage.trust, config.tls_min_version, &clock)?;
         let http_tls = if http.is_some() && config.http.tls {
-            Some(ListenerTls::new(
-                ListenerTlsSettings { min_version: config.tls_min_version, ..Default::default() },
-                storage.trust.clone(),
-                clock.clone(),
-            )?)
+            let settings = ListenerTlsSettings { min_version: config.tls_min_version, ..Default::default() };
+            Some(ListenerTls::new(settings, storage.trust.clone(), clock.clone())?)
         } else {
             None
         };
+
         if let Some(problem) = config.token_warning() {
             tracing::warn!(%problem, "token issuer is open to everyone");
         }
@@ -137,6 +134,7 @@ impl Server {
         let layers = UpperLayers { schemas, console, mirrors: Arc::default() };
         let services = services::build(&config, &clock, &storage, metrics, tokens.clone(), kerberos, &layers);
         let UpperLayers { schemas, console, mirrors } = layers;
+
         let purging =
             lockgate_services::deleted_topics::purge_deleted_topics(services.clone(), storage.record_clock(&clock));
         let log_retention = storage.log_retention(&config.log);
@@ -144,6 +142,7 @@ impl Server {
         server.spawn_background_tasks(tokens);
         server.spawn("mirrors", mirrors.start(server.services.clone(), server.stop_tasks.clone()));
         server.spawn_until_stopped("purge", purging);
+
         // Health checks have to succeed while the broker still waits for its cluster.
         if let Some(http) = http {
             server.serve_operations(http, http_tls, hosts).await?;
@@ -170,7 +169,12 @@ impl Server {
         let BrokerStorage { trust, store, logs, joined, .. } = storage;
         let requests = joined.as_ref().map(|joined| joined.requests.clone());
         let cluster = joined.map(|joined| joined.start(&services, Box::new(services::Relay(services.clone())), leave));
-        let listener_tls = listeners.iter().filter_map(|(bound, tls)| Some((bound.name.clone(), tls.clone()?)));
+
+        let mut tls: Vec<_> =
+            listeners.iter().filter_map(|(bound, tls)| Some((bound.name.clone(), tls.clone()?))).collect();
+        if let Some(http_tls) = http_tls {
+            tls.push(("http".into(), http_tls));
+        }
         let observer = ServerObserver {
             schemas: schemas.replica.clone(),
             services: services.clone(),
@@ -178,12 +182,13 @@ impl Server {
             requests,
             lag_round: Default::default(),
             wakefulness: Default::default(),
-            tls: listener_tls.chain(http_tls.map(|tls| ("http".into(), tls))).collect(),
+            tls,
             stage: watch::Sender::new(StartStage::Starting),
             cluster: cluster.as_ref().map(|cluster| cluster.observer.clone()),
             trust: trust.clone(),
             host: listeners.first().map(|(bound, _)| bound.host().to_owned()).unwrap_or_default(),
         };
+
         Self {
             schemas,
             console,
@@ -204,13 +209,17 @@ impl Server {
     /// Starts the background tasks that clients do not wait for.
     fn spawn_background_tasks(&self, tokens: Option<Arc<TokenVerifier>>) {
         let services = &self.services;
+
         let ownership = if self.cluster.is_some() { PartitionOwnership::Assigned } else { PartitionOwnership::All };
         for &kind in CoordinatorKind::ALL {
             self.spawn("coordinator", services.coordinator(kind).run(ownership, self.stop_tasks.clone()));
         }
-        for keys in tokens.iter().flat_map(|tokens| tokens.keys()) {
-            self.spawn("token keys", keys.clone().run(self.stop_tasks.clone()));
+        if let Some(tokens) = &tokens {
+            for keys in tokens.keys() {
+                self.spawn("token keys", keys.clone().run(self.stop_tasks.clone()));
+            }
         }
+
         self.spawn(
             "quotas",
             services.clients.quotas.clone().follow_catalog(services.cluster.catalog.clone(), self.stop_tasks.clone()),
@@ -220,10 +229,12 @@ impl Server {
         for (_, tls) in &self.observer.tls {
             self.spawn("certificates", tls.clone().watch(self.stop_tasks.clone()));
         }
+
         self.spawn_until_stopped("schemas", self.schemas.replica.clone().follow(services.clone()));
         self.spawn_until_stopped("usage", lockgate_services::usage::count_namespaces(services.clone()));
         self.console.source.get_or_init(|| Arc::<ServerObserver>::downgrade(&self.observer));
         self.spawn_until_stopped("history", record_history(self.console.clone(), services.clone()));
+
         let observer = self.observer.clone();
         self.spawn_until_stopped("observer", async move {
             tokio::join!(
@@ -249,10 +260,12 @@ impl Server {
         let limiter = ConnectionLimiter::new(limits.connections, limits.connections_per_address);
         let budget = MemoryBudget::new(limits.in_flight_bytes, limits.request_bytes);
         let rate_limiter = ConnectionRateLimiter::new(limits.connection_creation_rate, clock.clone());
+
         // The registry's listener follows those in `[[listeners]]`.
         let kafka_listeners = self.services.config.listeners.len();
         let bootstrap = listener::bootstrap_listeners(listeners[..kafka_listeners].iter().map(|(bound, _)| bound));
         let bootstrap_addresses: Vec<_> = bootstrap.into_iter().map(BoundListener::advertised_text).collect();
+
         for (index, (bound, tls)) in listeners.into_iter().enumerate() {
             let forwarder = match bound.domain() {
                 Some(domain) => {
@@ -279,17 +292,22 @@ impl Server {
             };
             self.spawn("listener", task.run());
         }
+
         let Some(cluster) = &self.cluster else {
             self.trust.publish_bootstrap(&bootstrap_addresses).await?;
             self.observer.stage.send_replace(StartStage::Started);
             return Ok(());
         };
+
         // In a cluster, the controller publishes the addresses of all brokers.
         let startup_check = cluster.startup_check.clone();
         let observer = self.observer.clone();
         self.spawn_until_stopped("startup check", async move {
-            let report = |missing| _ = observer.stage.send_replace(StartStage::WaitingFor(missing));
-            startup_check.wait_until_complete(report).await;
+            startup_check
+                .wait_until_complete(|missing| {
+                    observer.stage.send_replace(StartStage::WaitingFor(missing));
+                })
+                .await;
             observer.stage.send_replace(StartStage::Started);
         });
         Ok(())
@@ -361,21 +379,25 @@ impl Server {
     /// grace period.
     pub async fn stop(self) -> anyhow::Result<()> {
         self.hand_over(self.grace).await;
+
         self.accepting.cancel();
         self.connections.close();
         if tokio::time::timeout(self.grace, self.connections.wait()).await.is_err() {
             tracing::warn!(left = self.connections.len(), "connections still open after the grace period");
         }
+
         let changes = &self.services.admin.running_changes;
         changes.close();
         if tokio::time::timeout(self.grace, changes.wait()).await.is_err() {
             tracing::warn!(left = changes.len(), "catalog changes still running after the grace period");
         }
+
         self.stop_tasks.cancel();
         self.tasks.close();
         if tokio::time::timeout(self.grace, self.tasks.wait()).await.is_err() {
             tracing::warn!(left = self.tasks.len(), "background tasks still running after the grace period");
         }
+
         if let Some(cluster) = self.cluster {
             cluster.leave(self.grace).await;
         }
@@ -390,19 +412,33 @@ fn secure_listeners(
     min_version: lockgate_config::TlsVersion,
     clock: &Arc<dyn Clock>,
 ) -> anyhow::Result<Vec<SecuredListener>> {
-    let secure = |bound: BoundListener| {
-        let tls = bound.tls(trust, min_version, clock.clone())?;
-        Ok((bound, tls))
-    };
-    bound.into_iter().map(secure).collect()
+    let mut secured = Vec::new();
+    for listener in bound {
+        let tls = listener.tls(trust, min_version, clock.clone())?;
+        secured.push((listener, tls));
+    }
+    Ok(secured)
 }
 
 /// Hosts for the broker's certificate: those of its listeners and, in a cluster, of the internal listener and the load
 /// balancer.
 fn certificate_names(config: &Config, bound: &[BoundListener]) -> Vec<String> {
-    let cluster = Some(&config.cluster).filter(|cluster| cluster.url.is_some());
-    let addresses = cluster.into_iter().flat_map(|cluster| cluster.advertised.iter().chain(&cluster.bootstrap_servers));
-    let hosts = addresses.filter_map(|address| Some(host_and_port(address).ok()?.0.to_owned()));
-    let advertised = bound.iter().flat_map(|bound| [bound.host(), &bound.advertised.0].map(str::to_owned));
-    advertised.chain(hosts).chain(config.certificate_names.iter().cloned()).collect()
+    let mut names = Vec::new();
+    for listener in bound {
+        let (advertised_host, _) = &listener.advertised;
+        names.push(listener.host().to_owned());
+        names.push(advertised_host.as_str().to_owned());
+    }
+
+    let cluster = &config.cluster;
+    if cluster.url.is_some() {
+        for address in cluster.advertised.iter().chain(&cluster.bootstrap_servers) {
+            if let Ok((host, _)) = host_and_port(address) {
+                names.push(host.to_owned());
+            }
+        }
+    }
+
+    names.extend(config.certificate_names.iter().cloned());
+    names
 }

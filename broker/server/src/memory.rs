@@ -7,6 +7,7 @@ use lockgate_services::acknowledgement::allows_journals;
 /// Warns if the buffers do not fit. They fill only under load, so the broker starts anyway.
 pub(super) fn check_limit(config: &Config) {
     let Some(CgroupMemory { limit, .. }) = CgroupMemory::read() else { return };
+
     let mut settings = vec!["limits.in_flight_bytes"];
     let mut needed = config.limits.in_flight_bytes as u64;
     if config.cluster.url.is_some() {
@@ -19,6 +20,7 @@ pub(super) fn check_limit(config: &Config) {
         let copies = if config.journal_folder.is_some() { 2 } else { 1 };
         needed = needed.saturating_add((config.cluster.journal_bytes as u64).saturating_mul(copies));
     }
+
     if needed >= limit {
         tracing::warn!(
             limit,

@@ -19,10 +19,18 @@ struct Target {
 pub(crate) fn metrics_address(http: &HttpSettings, host: &str) -> Option<Address> {
     let ip = http.bind.ip();
     let port = http.bind.port();
+    if !http.enabled || port == 0 {
+        return None;
+    }
+
     let is_same_machine = host == "localhost"
         || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|host| host.to_canonical().is_loopback());
+    if ip.is_loopback() && !is_same_machine {
+        return None;
+    }
+
     let text = if ip.is_unspecified() { format!("{host}:{port}") } else { http.bind.to_string() };
-    (http.enabled && port != 0 && (!ip.is_loopback() || is_same_machine)).then(|| text.into())
+    Some(text.into())
 }
 
 /// The addresses of all brokers as JSON. A single broker uses `own`, its own address.
@@ -35,13 +43,17 @@ pub(crate) fn targets(membership: &Membership, http: &HttpSettings, own: Option<
         }
         Target { targets: [address.to_string()], labels }
     };
-    let found: Vec<Target> = match membership.view() {
-        None => own.iter().map(|address| target(membership.id(), "", address)).collect(),
-        Some(view) => {
-            let brokers = view.brokers.iter();
-            brokers.filter_map(|(id, broker)| Some(target(*id, &broker.zone, broker.metrics.as_ref()?))).collect()
+
+    let mut found = Vec::new();
+    if let Some(view) = membership.view() {
+        for (id, broker) in &view.brokers {
+            if let Some(address) = &broker.metrics {
+                found.push(target(*id, &broker.zone, address));
+            }
         }
-    };
+    } else if let Some(address) = &own {
+        found.push(target(membership.id(), "", address));
+    }
     serde_json::to_string(&found).unwrap_or_else(|_| "[]".to_owned())
 }
 

@@ -63,39 +63,51 @@ impl ServerObserver {
         self.services.metrics.text(&self.observe())
     }
 
-    /// Why the broker is not ready, if so.
+    /// Why the broker is not ready, if so. Of several reasons, it returns the first in the order below.
     pub(super) fn not_ready(&self) -> Option<String> {
-        let outage = self.bucket_outage().map(|outage| outage.message);
+        let membership = &self.services.cluster.membership;
+        let cluster = self.cluster.as_ref();
         let stage = self.stage.borrow().clone();
-        let starting = match &stage {
-            StartStage::Starting => Some("the broker is starting"),
-            StartStage::WaitingFor(missing) => Some(missing.as_str()),
-            StartStage::Started => None,
-        };
-        let isolation = self.cluster.as_ref().and_then(ClusterObserver::isolation);
+
+        if self.services.stopping.is_cancelled() {
+            return Some("the broker is shutting down".to_owned());
+        }
+        if let Some(damage) = cluster.and_then(ClusterObserver::catalog_damage) {
+            return Some(damage);
+        }
+        if let Some(outage) = self.bucket_outage() {
+            return Some(outage.message);
+        }
+
+        if membership.is_draining() {
+            return Some("the broker is draining and accepts no shards".to_owned());
+        }
+        if cluster.is_some_and(|cluster| !cluster.trusts_clock()) {
+            return Some("the system clock is wrong or not checked yet, so the broker accepts no shards".to_owned());
+        }
+        if !membership.is_serving(CATALOG_SHARD) {
+            return Some(self.explain_no_contact());
+        }
+
+        match stage {
+            StartStage::Starting => Some("the broker is starting".to_owned()),
+            StartStage::WaitingFor(missing) => Some(missing),
+            StartStage::Started => self.loading_coordinator().map(str::to_owned).or_else(|| self.certificate_problem()),
+        }
+    }
+
+    /// The reason for [`Self::not_ready`] while the broker has no lease on the catalog.
+    fn explain_no_contact(&self) -> String {
+        if let Some(reason) = self.cluster.as_ref().and_then(ClusterObserver::isolation) {
+            return format!("{NO_CONTACT}: {reason}");
+        }
+
         let latency_ms = self.requests.as_ref().map_or(0, |requests| requests.latency().as_millis() as u64);
-        let no_contact = match isolation {
-            Some(reason) => &format!("{NO_CONTACT}: {reason}"),
-            None if latency_ms >= SLOW_BUCKET_MS => &format!(
-                "the bucket is slow ({latency_ms} ms per request), which delays the controller or its election"
-            ),
-            None => NO_CONTACT,
-        };
-        let damage = self.cluster.as_ref().and_then(ClusterObserver::catalog_damage);
-        let reasons = [
-            (self.services.stopping.is_cancelled(), "the broker is shutting down"),
-            (damage.is_some(), damage.as_deref().unwrap_or_default()),
-            (outage.is_some(), outage.as_deref().unwrap_or_default()),
-            (self.services.cluster.membership.is_draining(), "the broker is draining and accepts no shards"),
-            (
-                self.cluster.as_ref().is_some_and(|cluster| !cluster.trusts_clock()),
-                "the system clock is wrong or not checked yet, so the broker accepts no shards",
-            ),
-            (!self.services.cluster.membership.is_serving(CATALOG_SHARD), no_contact),
-            (starting.is_some(), starting.unwrap_or_default()),
-        ];
-        let found = reasons.into_iter().find(|(holds, _)| *holds).map(|(_, reason)| reason);
-        found.or_else(|| self.loading_coordinator()).map(str::to_owned).or_else(|| self.certificate_problem())
+        if latency_ms >= SLOW_BUCKET_MS {
+            format!("the bucket is slow ({latency_ms} ms per request), which delays the controller or its election")
+        } else {
+            NO_CONTACT.to_owned()
+        }
     }
 
     /// The reason for [`Self::not_ready`] while a coordinator loads its partitions.
@@ -126,6 +138,7 @@ impl ServerObserver {
         for (id, bytes) in &sizes {
             *by_topic.entry(id.topic).or_default() += bytes;
         }
+
         let counts = self.services.groups.counts();
         let (single_groups, group_series_omitted) = self.single_groups(&image);
         let space = self.store.space();
@@ -134,6 +147,8 @@ impl ServerObserver {
         let (denied_operations, authentication_failures) = self.services.clients.authorizer.audit().totals();
         let clock_ms = self.services.clock.now_ms();
         let oldest_start_ms = self.services.transactions.oldest_start_ms().unwrap_or(clock_ms);
+        let tokens = self.services.clients.authenticator.tokens();
+
         ObservedState {
             topic_bytes: image
                 .topics
@@ -165,21 +180,8 @@ impl ServerObserver {
                 .map(|status| (status.name(), transactions.get(&status).copied().unwrap_or(0)))
                 .into(),
             timed_out_transactions: self.services.transactions.timed_out_count(),
-            token_keys: self
-                .services
-                .clients
-                .authenticator
-                .tokens()
-                .and_then(|tokens| tokens.keys_read_ms())
-                .map(|at| at / 1000),
-            expiring_token_keys: self
-                .services
-                .clients
-                .authenticator
-                .tokens()
-                .iter()
-                .flat_map(|it| it.expiring_keys())
-                .collect(),
+            token_keys: tokens.and_then(|tokens| tokens.keys_read_ms()).map(|at| at / 1000),
+            expiring_token_keys: tokens.map(|tokens| Vec::from_iter(tokens.expiring_keys())).unwrap_or_default(),
             usage: self.services.own_usage(false),
             authentication_failures,
             denied_operations,
@@ -194,16 +196,18 @@ impl ServerObserver {
             oldest_transaction_seconds: (clock_ms - oldest_start_ms).max(0) / 1_000,
             problems: self.services.admin.health.problems.lock().clone(),
             bucket_outage: self.bucket_outage().map(|outage| (outage.error, outage.duration.as_secs())),
-            bucket_requests: self.requests.iter().flat_map(|requests| bucket_requests(requests)).collect(),
+            bucket_requests: self.requests.as_deref().map(bucket_requests).unwrap_or_default(),
         }
     }
 
     /// Expiry of the certificates for clients and for other brokers.
     fn certificates(&self) -> Vec<(String, i64)> {
-        let listeners = self.tls.iter().map(|(name, tls)| (name.to_string(), tls.expires_at_ms() / 1000));
-        let peers =
-            self.cluster.iter().map(|cluster| ("cluster".to_owned(), cluster.certificate_expires_at_ms() / 1000));
-        listeners.chain(peers).collect()
+        let mut expiries: Vec<_> =
+            self.tls.iter().map(|(name, tls)| (name.to_string(), tls.expires_at_ms() / 1000)).collect();
+        if let Some(cluster) = &self.cluster {
+            expiries.push(("cluster".to_owned(), cluster.certificate_expires_at_ms() / 1000));
+        }
+        expiries
     }
 }
 
@@ -228,9 +232,12 @@ impl ConsoleSource for ServerObserver {
     }
 }
 
-fn bucket_requests(requests: &RequestStats) -> [ObservedRequests; RequestKind::ALL.len()] {
-    RequestKind::ALL.map(|kind| {
-        let RequestCount { requests, failed, bytes, took } = requests.of(kind);
-        ObservedRequests { kind: kind.name(), requests, failed, bytes, took }
-    })
+fn bucket_requests(requests: &RequestStats) -> Vec<ObservedRequests> {
+    RequestKind::ALL
+        .into_iter()
+        .map(|kind| {
+            let RequestCount { requests, failed, bytes, took } = requests.of(kind);
+            ObservedRequests { kind: kind.name(), requests, failed, bytes, took }
+        })
+        .collect()
 }

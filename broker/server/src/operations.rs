@@ -25,9 +25,11 @@ pub(super) async fn bind(settings: &config::HttpSettings) -> anyhow::Result<Opti
     if !settings.enabled {
         return Ok(None);
     }
-    let bound = OperationsListener::bind(settings.bind).await;
-    let place = || format!("cannot bind the operations listener (`http.bind`) to {}", settings.bind);
-    Ok(Some(bound.with_context(place)?))
+
+    let listener = OperationsListener::bind(settings.bind)
+        .await
+        .with_context(|| format!("cannot bind the operations listener (`http.bind`) to {}", settings.bind))?;
+    Ok(Some(listener))
 }
 
 /// Answers health checks while the broker opens its bucket.
@@ -37,9 +39,13 @@ pub(super) async fn serve_health_during<T>(
     obstacle: watch::Receiver<Option<&'static str>>,
     opening: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
-    let settings = &config.http;
-    let provisional = settings.tls.then(|| tls::provisional_config(config.tls_min_version)).transpose()?;
-    let tls = provisional.map(|config| -> TlsConfigSource { Arc::new(move || config.clone()) });
+    let tls: Option<TlsConfigSource> = if config.http.tls {
+        let provisional = tls::provisional_config(config.tls_min_version)?;
+        Some(Arc::new(move || provisional.clone()))
+    } else {
+        None
+    };
+
     let operations = OperationsSources {
         metrics: Box::new(String::new),
         targets: Box::new(String::new),
@@ -69,6 +75,7 @@ impl Server {
                 MetricsToken::Shared(token)
             }
         };
+
         let metrics = self.observer.clone();
         let targets = self.observer.clone();
         let not_ready = self.observer.clone();
@@ -79,6 +86,7 @@ impl Server {
             token,
             console: self.services.config.serves_console().then(|| self.console_route(address, hosts)),
         };
+
         let tls = tls.map(|tls| -> TlsConfigSource { Arc::new(move || tls.config()) });
         self.addresses.push(("http".into(), address));
         self.spawn("http", http.run(tls, operations, self.stop_tasks.clone()));
@@ -91,10 +99,12 @@ impl Server {
         } else {
             bound.to_string()
         };
+
         let console = self.console.clone();
         let services = self.services.clone();
         let listener = Arc::new(ConsoleListener::new(&services, &address, hosts));
         console.listener.get_or_init(|| listener.clone());
+
         let is_behind_proxy = services.config.console.public_url.is_some();
         let respond: ConsoleHandler = Box::new(move |request, host| {
             let listener = listener.clone();

@@ -19,18 +19,21 @@ const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The urgent problems are those of a cluster, so a single broker can sleep longer.
 const SINGLE_BROKER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Interval between two log messages with the same problem, and the number of problems that are logged in it.
+/// Interval between two log messages with the same problem.
 const LOG_INTERVAL: Duration = Duration::from_secs(3_600);
+/// The number of different problems that are logged in that interval.
 const LOGGED_PROBLEMS: usize = 32;
 /// Interval between two summaries of failed requests to the bucket. After 10 s without a request, an outage would count as a new one.
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(5);
-/// The client id of Lockgate's own client as a request has it, after the API's key and version and the correlation id.
+/// The client id of Lockgate's own client, with its length in front as in a request.
 const OWN_CLIENT_ID: &[u8] = b"\0\x08lockgate";
+/// In a request, the client id follows the API's key and version and the correlation id.
 const CLIENT_ID_POSITION: usize = 8;
-/// Its first request is shorter than this (bytes).
+/// The first request of Lockgate's own client is shorter than this (bytes).
 const MAX_FIRST_REQUEST: u32 = 256;
 
 /// Notices pauses of the process, as during the migration of its machine. The bucket cannot answer a broker that does not run.
+/// The range lasts from the end of the last pause to the last check.
 #[derive(Default)]
 pub(super) struct Wakefulness(Mutex<Option<Range<Instant>>>);
 
@@ -76,7 +79,7 @@ impl ServerObserver {
         }
 
         let error = requests.last_error().unwrap_or_else(|| "no response".to_owned());
-        let message = if unanswered >= Some(BUCKET_TIMEOUT) {
+        let message = if unanswered.is_some_and(|unanswered| unanswered >= BUCKET_TIMEOUT) {
             format!("the bucket does not answer or refuses requests: {error}")
         } else {
             format!("writes to the bucket are slow or failing: {error}")
@@ -92,6 +95,7 @@ impl ServerObserver {
         for message in self.services.metrics.forwarding_problems() {
             problems.push(BrokerProblem::new("listener", message));
         }
+
         // A clock is not trusted before its first check either.
         let has_joined = *self.stage.borrow() != StartStage::Starting;
         if has_joined && self.cluster.as_ref().is_some_and(|cluster| !cluster.trusts_clock()) {
@@ -101,10 +105,11 @@ impl ServerObserver {
         problems
     }
 
-    /// Never returns.
+    /// Keeps the list of problems up to date, and logs them. Never returns.
     pub(super) async fn watch_problems(&self) {
         let limiter = LogLimiter::new(LOG_INTERVAL, LOGGED_PROBLEMS);
         let interval = if self.cluster.is_some() { CHECK_INTERVAL } else { SINGLE_BROKER_CHECK_INTERVAL };
+
         loop {
             self.wakefulness.check(Instant::now());
             let problems = self.problems();
@@ -140,6 +145,7 @@ impl ServerObserver {
 pub(super) async fn explain_refusal(mut stream: impl AsyncRead + AsyncWrite + Unpin, problem: &str) -> io::Result<()> {
     let mut request = vec![0; stream.read_u32().await?.min(MAX_FIRST_REQUEST) as usize];
     stream.read_exact(&mut request).await?;
+
     if request.get(CLIENT_ID_POSITION..).is_some_and(|rest| rest.starts_with(OWN_CLIENT_ID)) {
         let text = format!("{}{problem}", BrokerProblem::REFUSAL);
         stream.write_u32(text.len() as u32).await?;

@@ -70,16 +70,21 @@ pub(super) fn build(
         Arc::new(log.with_journal(is_journal_default(config)))
     };
     let record_clock = storage.record_clock(clock);
+
     let offsets = state_log(CoordinatorKind::Group);
-    let zones = (!membership.is_single_broker()).then(|| {
+    let zones: Option<group::ShardZoneSource> = if membership.is_single_broker() {
+        None
+    } else {
         let membership = membership.clone();
-        Arc::new(move || membership.shard_zones()) as group::ShardZoneSource
-    });
+        Some(Arc::new(move || membership.shard_zones()))
+    };
     let groups =
         group::GroupCoordinator::new(group_settings(config), record_clock.clone(), offsets, catalog.clone(), zones);
+
     if !config.cluster.zone.is_empty() {
         metrics.count_by_zone(&config.cluster.zone);
     }
+
     let producer_ids = Arc::new(ProducerIdAllocator::new(catalog.clone(), record_clock.clone()));
     let cluster = ClusterServices {
         id: trust.cluster_id().into(),
@@ -96,10 +101,12 @@ pub(super) fn build(
         Arc::new(ClusterMarkerWriter::new(markers)),
         producer_ids.clone(),
     );
+
     let quotas = Arc::new(ClientQuotas::new(clock.clone()));
     quotas.apply(&catalog.image());
     let share = Arc::new(ShareLeader::default());
     share.report_to(&metrics);
+
     Arc::new(Services {
         config: config.clone(),
         clock: clock.clone(),

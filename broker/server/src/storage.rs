@@ -67,12 +67,20 @@ pub(super) async fn open(
 impl BrokerStorage {
     /// The cluster's time, or `own` for a single broker.
     pub(super) fn record_clock(&self, own: &Arc<dyn Clock>) -> Arc<dyn Clock> {
-        self.joined.as_ref().map_or_else(|| own.clone(), |joined| joined.record_clock.clone())
+        match &self.joined {
+            Some(joined) => joined.record_clock.clone(),
+            None => own.clone(),
+        }
     }
 
     /// The task that deletes old logs. It uses the cluster's time, so one wrong clock does not delete them early.
     pub(super) fn log_retention(&self, settings: &LogSettings) -> Option<impl Future<Output = ()> + use<>> {
-        let (bucket, joined) = self.bucket.as_ref().zip(self.joined.as_ref()).filter(|_| settings.bucket)?;
+        if !settings.bucket {
+            return None;
+        }
+        let bucket = self.bucket.as_ref()?;
+        let joined = self.joined.as_ref()?;
+
         let catalog = self.catalog.clone();
         let own_days = u64::from(settings.bucket_retention_days);
         let days = move || {
@@ -94,12 +102,15 @@ impl BrokerStorage {
             "{} has no data, and `cluster.create` is false; mount the volume, or restore the folder",
             config.data.display()
         );
+
         let trust = Arc::new(trust::open_in_folder(&config.data, certificate_names, clock.clone()).await?);
         let store = open_store(config, file_system, clock.clone(), metrics)?;
         let (catalog, logs) = open_catalog(config, store.clone(), clock).await?;
+
         min_insync::mask_in_new_catalog(&catalog).await.context("writing the catalog")?;
         trust.install_users(&catalog).await?;
         remembered_defaults::update_on_single_broker(&catalog, &config.topic_defaults).await;
+
         let membership = Membership::single_broker(config.node_id);
         Ok(Self { trust, store, catalog, logs, membership, joined: None, bucket: None })
     }
@@ -117,6 +128,7 @@ impl BrokerStorage {
         let advertised = advertised_listeners(bound, bootstrap.host(), metrics_address(&config.http, bootstrap.host()));
         let joined = bootstrap.join(config, advertised, leave);
         joined.store.observe_flushes(move |took| metrics.flush_seconds.observe(took.as_secs_f64()));
+
         Self {
             trust,
             store: joined.store.clone(),
@@ -155,6 +167,7 @@ fn open_store(
     };
     let settings = LocalSettings { path: config.data.clone(), durability, reserve_bytes: config.reserve_bytes };
     let store = LocalStore::open(settings, file_system, clock)?;
+
     if let Some(rate) = NonZeroU64::new(config.scrub_bytes_per_second) {
         store.start_scrubber(rate, SCRUB_DELAY).context("cannot start a thread")?;
     }
@@ -175,10 +188,12 @@ async fn open_catalog(
     opened.with_context(|| {
         format!("opening the catalog (partition {} must exist in the data folder)", CATALOG_PARTITION.topic)
     })?;
+
     let loaded = Catalog::load(Box::new(PartitionCatalogLog::new(logs.clone(), clock))).await;
     let catalog = loaded.with_context(|| {
         format!("reading the catalog in {} (if it is damaged, restore the folder from a backup)", config.data.display())
     })?;
+
     let known = known_partitions(&catalog.image(), config);
     logs.load(known, &[CATALOG_PARTITION]).await.context("opening the partitions")?;
     Ok((catalog, logs))

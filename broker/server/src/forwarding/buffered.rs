@@ -28,6 +28,7 @@ impl Pipes {
             if count == 0 {
                 return Ok(rustix::net::shutdown(to, rustix::net::Shutdown::Write)?);
             }
+
             let mut sent = 0;
             while sent < count {
                 let write = || Ok(rustix::io::write(to, &piece[sent..count])?);
@@ -35,6 +36,7 @@ impl Pipes {
                 sent += written;
             }
             bytes.inc_by(count as u64);
+
             // Sockets that are always ready would keep the thread.
             tokio::task::coop::consume_budget().await;
         }

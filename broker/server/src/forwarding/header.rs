@@ -14,16 +14,25 @@ use crate::limits::FORWARD_HEADER_AGE;
 /// The type of a broker's TLV, from the range for applications. The clouds use 0xE0, 0xEA and 0xEE.
 const SIGNATURE_TYPE: u8 = 0xE7;
 
-/// Time (8 bytes), length of the ClientHello (4), and the MAC.
+/// The value of a broker's TLV: the time (8 bytes), the length of the ClientHello (4 bytes), and the MAC.
 pub(crate) struct Signature([u8; 44]);
 
 impl Signature {
+    fn time_ms(&self) -> i64 {
+        i64::from_be_bytes(self.0[..8].try_into().expect("8 bytes"))
+    }
+
     pub(super) fn hello_bytes(&self) -> usize {
         u32::from_be_bytes(self.0[8..12].try_into().expect("4 bytes")) as usize
     }
+
+    fn mac(&self) -> &[u8] {
+        &self.0[12..]
+    }
 }
 
-/// The client's address, and the signature that still has to be verified. `is_trusted` says whether `peer` is a load balancer.
+/// Returns the client's address, and any signature, which still has to be verified. `is_trusted` says whether `peer` is
+/// a load balancer.
 pub(crate) fn client_of(
     header: Option<&[u8]>,
     peer: IpAddr,
@@ -32,22 +41,27 @@ pub(crate) fn client_of(
     let Some(header) = header else {
         return if is_trusted { Err(invalid("the PROXY header is missing")) } else { Ok((peer, None)) };
     };
+
     let untrusted = || invalid("a PROXY header from an address that is not in proxy_protocol_from");
     if let Ok(line) = v1::Header::try_from(header) {
+        if !is_trusted {
+            return Err(untrusted());
+        }
         let client = match line.addresses {
-            _ if !is_trusted => return Err(untrusted()),
             v1::Addresses::Tcp4(addresses) => addresses.source_address.into(),
             v1::Addresses::Tcp6(addresses) => addresses.source_address.to_canonical(),
             v1::Addresses::Unknown => peer,
         };
         return Ok((client, None));
     }
+
     let header = Header::try_from(header).map_err(|_| invalid("the PROXY header is not valid"))?;
     let signed = header.tlvs().map_while(Result::ok).find(|tlv| tlv.kind == SIGNATURE_TYPE);
     let signature = signed.and_then(|tlv| tlv.value.as_ref().try_into().ok()).map(Signature);
     if signature.is_none() && !is_trusted {
         return Err(untrusted());
     }
+
     let client = match (header.command, header.addresses) {
         (Command::Proxy, Addresses::IPv4(addresses)) => addresses.source_address.into(),
         (Command::Proxy, Addresses::IPv6(addresses)) => addresses.source_address.to_canonical(),
@@ -82,6 +96,7 @@ impl SigningKey {
         let mac = hmac::sign(&self.0, &claim.text(now_ms));
         let length = claim.hello.len() as u32;
         let signature = [&now_ms.to_be_bytes()[..], &length.to_be_bytes(), mac.as_ref()].concat();
+
         // Only the source address is used.
         let address = SocketAddr::new(claim.client, 0);
         let builder = Builder::with_addresses(Version::Two | Command::Proxy, Protocol::Stream, (address, address));
@@ -89,9 +104,10 @@ impl SigningKey {
     }
 
     pub(super) fn verify(&self, claim: &Claim<'_>, signed: &Signature, now_ms: i64) -> io::Result<()> {
-        let time_ms = i64::from_be_bytes(signed.0[..8].try_into().expect("8 bytes"));
-        let verified = hmac::verify(&self.0, &claim.text(time_ms), &signed.0[12..]);
+        let time_ms = signed.time_ms();
+        let verified = hmac::verify(&self.0, &claim.text(time_ms), signed.mac());
         verified.map_err(|_| invalid("the PROXY header is not signed by a broker of this cluster for this one"))?;
+
         let is_recent = u128::from(now_ms.abs_diff(time_ms)) <= FORWARD_HEADER_AGE.as_millis();
         if is_recent { Ok(()) } else { Err(invalid("the PROXY header of a broker has expired; check the clocks")) }
     }

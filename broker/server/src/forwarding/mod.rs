@@ -30,6 +30,9 @@ use self::splice::Pipes;
 use super::limits::{CLIENT_HELLO_BYTES, FORWARD_CHECK_INTERVAL, FORWARD_CONNECT_TIMEOUT, FORWARD_DRAIN_TIME};
 use super::listener::set_socket_options;
 
+/// The least room for one read of a ClientHello.
+const HELLO_READ_BYTES: usize = 2 << 10;
+
 /// Where other brokers reach a listener. It is registered like one, under a name that no listener can have.
 pub(super) fn direct_address(listener: &str, host: &str, port: u16) -> ListenerAddress {
     ListenerAddress { name: direct_name(listener).into(), host: host.into(), port }
@@ -80,7 +83,10 @@ impl Forwarder {
     /// Reads the ClientHello of a connection from a client or a load balancer, and finds the broker that its server name selects.
     pub(super) async fn route(&self, stream: &mut TcpStream) -> io::Result<Route> {
         let (hello, name) = read_hello(stream).await?;
-        let named = name.map(|name| broker_of(&name, &self.domain)).transpose()?.flatten();
+        let named = match name {
+            Some(name) => broker_of(&name, &self.domain)?,
+            None => None,
+        };
         let target = named.filter(|id| *id != self.services.cluster.membership.id());
         Ok(Route { hello, target, is_forwarded: false, names_no_broker: named.is_none() })
     }
@@ -89,6 +95,7 @@ impl Forwarder {
     pub(super) async fn verify(&self, stream: &mut TcpStream, client: IpAddr, signed: Signature) -> io::Result<Route> {
         let mut hello = Vec::new();
         stream.take(signed.hello_bytes().min(CLIENT_HELLO_BYTES) as u64).read_to_end(&mut hello).await?;
+
         let claim =
             Claim { client, target: self.services.cluster.membership.id(), listener: &self.listener, hello: &hello };
         self.key.verify(&claim, &signed, self.services.clock.now_ms())?;
@@ -108,17 +115,11 @@ impl Forwarder {
             self.services.metrics.count_refused_connection(&self.listener);
         })?;
         set_socket_options(&broker)?;
+
         let claim = Claim { client: host, target, listener: &self.listener, hello: &hello };
         let header = self.key.header(&claim, self.services.clock.now_ms())?;
         timeout(FORWARD_CONNECT_TIMEOUT, broker.write_all(&[header, hello].concat())).await??;
-        // A broker that is frozen or without power closes nothing, and another one may get its id.
-        let left = async {
-            let incarnation = || Some(self.registered(target)?.incarnation);
-            let first = incarnation();
-            while first.is_some() && incarnation() == first {
-                sleep(FORWARD_CHECK_INTERVAL).await;
-            }
-        };
+
         let stall = Duration::from_secs(self.services.config.limits.idle_seconds);
         let requests = async {
             self.pipes.copy(&client, &broker, stall, &self.bytes).await?;
@@ -130,11 +131,21 @@ impl Forwarder {
             stop.cancelled().await;
             sleep(FORWARD_DRAIN_TIME.mul_f64(rand::random())).await;
         };
+
         tokio::select! {
             ended = requests => ended,
             ended = self.pipes.copy(&broker, &client, stall, &self.bytes) => ended,
             () = stopped => Ok(()),
-            () = left => Ok(()),
+            () = self.wait_until_left(target) => Ok(()),
+        }
+    }
+
+    /// Returns when the broker's present process is no longer registered. A broker that is frozen or without power closes
+    /// no connection, and another one may get its id.
+    async fn wait_until_left(&self, id: BrokerId) {
+        let Some(first) = self.registered(id).map(|broker| broker.incarnation) else { return };
+        while self.registered(id).is_some_and(|broker| broker.incarnation == first) {
+            sleep(FORWARD_CHECK_INTERVAL).await;
         }
     }
 
@@ -146,6 +157,7 @@ impl Forwarder {
         let name = direct_name(&self.listener);
         let listeners = self.registered(target).ok_or_else(|| invalid("no such broker"))?.listeners;
         let at = listeners.iter().find(|at| *at.name == name).ok_or_else(|| invalid("it lacks this listener"))?;
+
         let connected = async { timeout(FORWARD_CONNECT_TIMEOUT, TcpStream::connect((&*at.host, at.port))).await? };
         connected.await.map_err(|error| io::Error::other(format!("port {} of {}: {error}", at.port, at.host)))
     }
@@ -184,11 +196,12 @@ async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Vec<u8
     let mut parsed = 0;
     loop {
         if parsed == hello.len() {
-            hello.reserve(2 << 10);
+            hello.reserve(HELLO_READ_BYTES);
             if stream.take((CLIENT_HELLO_BYTES - parsed) as u64).read_buf(&mut hello).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
+
         parsed += acceptor.read_tls(&mut &hello[parsed..])?;
         match acceptor.accept() {
             Ok(None) => {}
@@ -201,9 +214,13 @@ async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Vec<u8
 /// The id in a name `b<id>.<domain>`, which has to be in lower case. `None` for all other names, such as the domain itself.
 fn broker_of(name: &str, domain: &str) -> io::Result<Option<BrokerId>> {
     let label = name.trim_end_matches('.').strip_suffix(domain).and_then(|rest| rest.strip_suffix('.'));
-    let digits = label.and_then(|label| label.strip_prefix('b'));
-    let digits = digits.filter(|digits| !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit()));
-    digits.map(|digits| digits.parse().map_err(|_| invalid("the server name has no valid broker id"))).transpose()
+    let Some(digits) = label.and_then(|label| label.strip_prefix('b')) else { return Ok(None) };
+    if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
+        return Ok(None);
+    }
+
+    let id = digits.parse().map_err(|_| invalid("the server name has no valid broker id"))?;
+    Ok(Some(id))
 }
 
 fn invalid(reason: &'static str) -> io::Error {

@@ -36,25 +36,18 @@ impl Pipes {
         stall: Duration,
         bytes: &Counter,
     ) -> io::Result<()> {
-        let flags = SpliceFlags::NONBLOCK;
         loop {
-            let filling = from.async_io(Interest::READABLE, || {
-                let pipe = self.take()?;
-                match splice(from, None, &pipe.writer, None, PIECE_BYTES, flags) {
-                    Ok(count) => Ok((pipe, count)),
-                    Err(error) => {
-                        self.put_back(pipe);
-                        Err(error.into())
-                    }
-                }
-            });
-            let (pipe, count) = filling.await?;
+            let (pipe, count) = from.async_io(Interest::READABLE, || self.fill(from)).await?;
+
             let mut left = count;
             while left > 0 {
-                let write = || Ok(splice(&pipe.reader, None, to, None, left, flags)?);
-                left -= timeout(stall, to.async_io(Interest::WRITABLE, write)).await??;
+                let writing = to.async_io(Interest::WRITABLE, || {
+                    Ok(splice(&pipe.reader, None, to, None, left, SpliceFlags::NONBLOCK)?)
+                });
+                left -= timeout(stall, writing).await??;
             }
             self.put_back(pipe);
+
             bytes.inc_by(count as u64);
             if count == 0 {
                 return Ok(rustix::net::shutdown(to, rustix::net::Shutdown::Write)?);
@@ -64,14 +57,27 @@ impl Pipes {
         }
     }
 
+    /// Moves what a socket has received into an empty pipe. Returns the pipe and the number of bytes in it.
+    fn fill(&self, from: &TcpStream) -> io::Result<(Pipe, usize)> {
+        let pipe = self.take()?;
+        match splice(from, None, &pipe.writer, None, PIECE_BYTES, SpliceFlags::NONBLOCK) {
+            Ok(count) => Ok((pipe, count)),
+            Err(error) => {
+                self.put_back(pipe);
+                Err(error.into())
+            }
+        }
+    }
+
     fn take(&self) -> io::Result<Pipe> {
-        let idle = self.0.lock().pop();
-        idle.map(Ok).unwrap_or_else(|| {
-            let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
-            // If the user's limit for pipes is reached, this fails and the pipe stays smaller.
-            _ = fcntl_setpipe_size(&writer, PIECE_BYTES);
-            Ok(Pipe { reader, writer, _descriptors: [(); 2].map(|()| ConnectionDescriptor::acquire()) })
-        })
+        if let Some(idle) = self.0.lock().pop() {
+            return Ok(idle);
+        }
+
+        let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
+        // If the user's limit for pipes is reached, this fails and the pipe stays smaller.
+        _ = fcntl_setpipe_size(&writer, PIECE_BYTES);
+        Ok(Pipe { reader, writer, _descriptors: [ConnectionDescriptor::acquire(), ConnectionDescriptor::acquire()] })
     }
 
     fn put_back(&self, pipe: Pipe) {

@@ -28,7 +28,8 @@ const CLIENT_ID_CHARACTERS: usize = 128;
 
 #[derive(Default)]
 pub(super) struct LagRound {
-    /// One table for all groups would take megabytes from the system in each round, and as much again while it grows.
+    /// The progress by group and partition. One table for all groups would take megabytes from the system in each round,
+    /// and as much again while it grows.
     groups: HashMap<Arc<str>, HashMap<PartitionId, Progress>>,
     /// Lost records by group and topic.
     lost: HashMap<(Arc<str>, Arc<str>), i64>,
@@ -80,11 +81,12 @@ fn partition_id(committed: &CommittedOffset) -> PartitionId {
 }
 
 impl ServerObserver {
-    /// Never returns.
+    /// Measures the lags in regular rounds. Never returns.
     pub(super) async fn follow_lags(&self) {
         loop {
             sleep(ROUND_INTERVAL).await;
             self.services.note_arrivals();
+
             // The log starts are read before the offsets, because Kafka Streams deletes records as soon as it has committed them.
             if let Some(cluster) = &self.cluster {
                 cluster.refresh_readable(&self.services).await;
@@ -127,6 +129,7 @@ impl ServerObserver {
     fn advance_group<'a>(&self, series: &'a GroupSeries, round: &mut NewRound<'a>) {
         let group = &series.group;
         let is_watched = self.exemption(series, round.image) != Some(Exemption::All);
+
         let mut partitions = HashMap::with_capacity(series.offsets.len() + series.uncommitted.len());
         for offsets in by_topic(&series.offsets).chain(by_topic(&series.uncommitted)) {
             let topic = &offsets[0].topic;
@@ -164,13 +167,16 @@ impl ServerObserver {
 
             // A partition that is not open has the bounds 0..0.
             let earlier_start = progress.as_ref().map_or(0, |progress| progress.readable.start);
-            if let Some(readable) = self.readable(committed).filter(|it| it.end >= earlier_start) {
+            if let Some(readable) = self.readable(committed)
+                && readable.end >= earlier_start
+            {
                 let progress = progress.get_or_insert_with(|| Progress::new(committed, &readable, series.members > 0));
                 let records = progress.newly_lost(committed, readable.start);
                 if records > 0 {
                     loss.get_or_insert(Loss { first_partition: committed.partition, records: 0 }).records += records;
                 }
 
+                // For a group without members, the leader's last answer is reused where possible.
                 let is_due = progress.advance(committed, readable, owner(series, committed).is_some());
                 if is_due && (series.members > 0 || !progress.extrapolate(retention)) {
                     round.questions.push(Question { group: &series.group, committed, retention });
@@ -189,7 +195,7 @@ impl ServerObserver {
         image.topic(topic).map(|topic| Retention::of(&topic.log_config(&defaults))).unwrap_or_default()
     }
 
-    /// `None` if the partition is not open and its leader has not reported the high watermark yet.
+    /// Returns the partition's readable offsets, or `None` if it is not open here and its leader has not reported them.
     fn readable(&self, committed: &CommittedOffset) -> Option<Range<Offset>> {
         let id = partition_id(committed);
         match self.services.cluster.logs.get(id) {
@@ -198,7 +204,7 @@ impl ServerObserver {
         }
     }
 
-    /// A group whose owner has stated its greatest lag is never exempt.
+    /// Says from which alerts a group is exempt. A group whose owner has stated its greatest lag never is.
     fn exemption(&self, series: &GroupSeries, image: &CatalogImage) -> Option<Exemption> {
         let settings = &self.services.config.groups;
         if group_config::max_lag(&series.group, image).is_some() {
@@ -236,7 +242,14 @@ impl ServerObserver {
             let progress = round.progress(&series.group, partition_id(committed));
             let lag = committed.lag(&readable);
             let owner = owner(series, committed);
-            let stall = owner.zip(progress.and_then(|progress| progress.stall(committed.offset)));
+            let stall = if let Some(owner) = owner
+                && let Some(progress) = progress
+                && let Some(time) = progress.stall(committed.offset)
+            {
+                Some(Stall { member: member_name(owner), seconds: time.as_secs() })
+            } else {
+                None
+            };
             let is_shared = committed.snapshot.is_some() && series.members > 0;
 
             lags.push(PartitionLag {
@@ -249,9 +262,10 @@ impl ServerObserver {
                 lost: round.lost.get(&(series.group.clone(), committed.topic.clone())).copied(),
                 has_member: owner.is_some() || is_shared,
                 is_catching_up: progress.is_some_and(Progress::is_catching_up),
-                stall: stall.map(|(owner, time)| Stall { member: member_name(owner), seconds: time.as_secs() }),
+                stall,
             });
         }
+
         lags.sort_by(|a, b| a.topic.cmp(&b.topic));
         lags
     }

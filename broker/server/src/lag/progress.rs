@@ -14,7 +14,7 @@ use tokio::time::Instant;
 const READ_INTERVAL: Duration = Duration::from_secs(60);
 /// Clients commit every 5 s by default, and Kafka Streams every 30 s. A group whose offset stays for longer makes no progress.
 const LONGEST_COMMIT_INTERVAL: Duration = Duration::from_secs(50);
-/// The leader gives a record that has just arrived a lower age than its timestamp has, but only below this (seconds).
+/// Below this age (seconds), the leader may report a new record as younger than its timestamp says.
 const SETTLED_AGE: u64 = 30;
 /// A partition that grows is asked about a stopped group this often, because the group's next record may have been aborted.
 const STOPPED_INTERVAL: Duration = Duration::from_secs(300);
@@ -39,7 +39,7 @@ impl Retention {
 pub(super) struct Progress {
     /// The partition's bounds in the last round.
     pub(super) readable: Range<Offset>,
-    /// Most groups never fall behind, and need no memory for this.
+    /// The details of a group that has fallen behind. They are boxed, because most groups never need them.
     delay: Option<Box<Delay>>,
 }
 
@@ -62,10 +62,11 @@ struct Delay {
 #[derive(Clone, Copy)]
 struct Measurement {
     offset: Offset,
-    /// When it first did, and the used share of the retention at that time.
+    /// When the leader first answered for this offset.
     at: Instant,
+    /// The used share of the retention at that time.
     retention_used: f64,
-    /// That share was lower at the offset that was measured before.
+    /// Whether the used share has risen since the offset that was measured before.
     has_lost_ground: bool,
     /// Between `offset` and this one, there are only markers and aborted records.
     next_offset: Option<Offset>,
@@ -81,8 +82,9 @@ struct Answer {
 }
 
 impl Progress {
-    /// Begins to follow a group. What was deleted before counts as lost, unless it is probably the end of a transaction: one offset is
-    /// a marker, and a running member has passed aborted records without a commit. Its earlier coordinator has counted real losses.
+    /// Begins to follow a group. Unread offsets that were deleted earlier count as lost, with two exceptions. A single
+    /// offset is probably a transaction's marker. A group with a member has probably passed aborted records without a
+    /// commit, and its earlier coordinator has counted any real loss.
     pub(super) fn new(committed: &CommittedOffset, readable: &Range<Offset>, has_member: bool) -> Self {
         let start = if has_member || committed.offset == readable.start - 1 { readable.start } else { 0 };
         Self { readable: start..readable.end, delay: None }
@@ -141,6 +143,7 @@ impl Progress {
         let keeps_up = committed.lag(&(readable.start..self.readable.end)) == 0;
         let had_record = self.next_record(committed.offset) < self.readable.end;
         self.readable = readable;
+
         let now = Instant::now();
         if keeps_up {
             if let Some(delay) = &mut self.delay {
@@ -154,21 +157,24 @@ impl Progress {
         }
 
         let delay = self.delay.get_or_insert_with(|| Box::new(Delay::at(committed, now)));
+        // A leader of an earlier release tells only by the age that nothing but a marker is left.
+        let has_only_marker =
+            delay.seconds == Some(0) && delay.measured.is_some_and(|measured| measured.next_offset.is_none());
         if committed.offset != delay.committed.offset {
             delay.moved = Some(now);
             delay.answer = None;
             delay.stalled = Duration::ZERO;
-        } else if !had_record || delay.seconds == Some(0) && delay.measured.is_some_and(|it| it.next_offset.is_none()) {
-            // A leader of an earlier release tells only by the age that nothing but a marker is left.
+        } else if !had_record || has_only_marker {
             delay.stalled = Duration::ZERO;
         } else if has_member && committed.offset >= 0 {
             delay.stalled += now - delay.seen;
         }
+
         delay.committed = committed.clone();
         delay.seen = now;
-        delay
-            .measured
-            .is_none_or(|measured| measured.offset == committed.offset || measured.at.elapsed() >= READ_INTERVAL)
+
+        let Some(measured) = delay.measured else { return true };
+        measured.offset == committed.offset || measured.at.elapsed() >= READ_INTERVAL
     }
 
     /// Lets the leader's last answer age, if only time has changed it. Returns false if the leader has to be asked.
@@ -184,6 +190,7 @@ impl Progress {
             let has_only_markers = delay.measured.is_some_and(|it| it.next_offset == Some(self.readable.end));
             return has_only_markers && !has_grown;
         }
+
         let elapsed = delay.seen - answer.at;
         if has_grown && (retention.bytes.is_some() || elapsed >= STOPPED_INTERVAL) {
             return false;
@@ -210,6 +217,7 @@ impl Progress {
         // Without a commit the position is the log start, which is always about to be deleted.
         let offset = delay.committed.offset;
         delay.retention_used = if offset < 0 { 0.0 } else { retention_used };
+
         // The leader has also skipped what was deleted a moment ago, which the next round has to count as lost.
         let next_offset = if log_start > offset.max(self.readable.start) { None } else { next_offset };
         match &mut delay.measured {

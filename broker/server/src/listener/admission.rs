@@ -1,43 +1,36 @@
-//! A listener for clients: accepts connections, applies limits, does the TLS handshake, and passes them to
-//! [`connection`].
+//! Accepts the connections of a listener, applies limits, does the TLS handshake, and passes them to [`connection`].
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use futures_util::future::OptionFuture;
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::Principal;
 use lockgate_auth::Session;
 use lockgate_auth::quota::ConnectionRateLimiter;
-use lockgate_auth::sasl;
-use lockgate_cluster_state::ListenerAddress;
-use lockgate_common::clock::Clock;
 use lockgate_common::limits;
-use lockgate_config::{ListenerSettings, SaslMechanism, SecurityProtocol, Subnet};
+use lockgate_config::{SaslMechanism, Subnet};
 use lockgate_connection as connection;
 use lockgate_connection::{ConnectionInfo, ConnectionSlot, MemoryBudget, TcpSocket, TlsSocket, Transport};
 use lockgate_monitoring::http::read_proxy_header;
 use lockgate_schema_registry::SchemaRegistry;
 use lockgate_services::Services;
-use lockgate_trust::ClusterTrust;
-use lockgate_trust::tls::{ListenerTls, ListenerTlsSettings, subject_rfc2253, with_refusal_reason};
-use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+use lockgate_trust::tls::{ListenerTls, subject_rfc2253, with_refusal_reason};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::catalog_wait::CatalogWait;
-use super::connection_limiter::{ConnectionLimit, ConnectionLimiter, ConnectionPermit};
-use super::forwarding::{Forwarder, Route, header};
-use super::problems::explain_refusal;
+use super::BoundListener;
+use crate::catalog_wait::CatalogWait;
+use crate::connection_limiter::{ConnectionLimit, ConnectionLimiter, ConnectionPermit};
+use crate::forwarding::{Forwarder, Route, header};
+use crate::problems::explain_refusal;
 
-/// Size of the kernel's queue of connections that are not accepted yet.
-const BACKLOG: i32 = 1024;
 /// Pause after a failed accept, for example without free file descriptors.
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Time for the handshake and the first request of a connection that is refused.
@@ -45,150 +38,30 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// With this interval, a vanished client is detected within a few minutes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A listener with its bound socket.
-pub(super) struct BoundListener {
-    pub(super) name: Arc<str>,
-    pub(super) address: SocketAddr,
-    pub(super) advertised: (StrBytes, i32),
-    socket: TcpListener,
-    settings: ListenerSettings,
-}
-
-pub(super) fn bind_all(listeners: &[ListenerSettings]) -> anyhow::Result<Vec<BoundListener>> {
-    listeners.iter().map(|listener| bind(listener).with_context(|| failure(listener))).collect()
-}
-
-fn failure(listener: &ListenerSettings) -> String {
-    format!("cannot bind listener `{}` to {}", listener.name, listener.bind)
-}
-
-fn bind(listener: &ListenerSettings) -> anyhow::Result<BoundListener> {
-    let socket = Socket::new(Domain::for_address(listener.bind), Type::STREAM, Some(Protocol::TCP))?;
-    socket.set_reuse_address(true)?;
-    socket.set_nonblocking(true)?;
-    socket.bind(&listener.bind.into())?;
-    socket.listen(BACKLOG)?;
-    let socket = TcpListener::from_std(socket.into())?;
-    let address = socket.local_addr()?;
-    Ok(BoundListener {
-        name: listener.name.as_str().into(),
-        address,
-        advertised: advertised(listener, address),
-        socket,
-        settings: listener.clone(),
-    })
-}
-
-/// Host and port for clients. By default the bound address, or this machine's name if the listener is bound to all
-/// addresses.
-fn advertised(listener: &ListenerSettings, bound: SocketAddr) -> (StrBytes, i32) {
-    let (host, port) = match listener.advertised.as_deref().and_then(|text| text.rsplit_once(':')) {
-        Some((host, port)) => (host.trim_matches(['[', ']']).to_owned(), port.parse().unwrap_or(0)),
-        None if bound.ip().is_unspecified() => (machine_name(), 0),
-        None => (bound.ip().to_string(), 0),
-    };
-    let port = if port == 0 { bound.port() } else { port };
-    (StrBytes::from_string(host), i32::from(port))
-}
-
-fn machine_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
-}
-
-/// The listeners for the first connection of clients: those with TLS and SASL, or all if there are none. Those with
-/// one address are for other networks, and come last.
-pub(super) fn bootstrap_listeners<'a>(
-    bound: impl Iterator<Item = &'a BoundListener> + Clone,
-) -> Vec<&'a BoundListener> {
-    let secured: Vec<_> = bound.clone().filter(|listener| listener.is_secured()).collect();
-    let all = if secured.is_empty() { bound.collect() } else { secured };
-    let direct: Vec<_> = all.iter().copied().filter(|listener| listener.domain().is_none()).collect();
-    if direct.is_empty() { all } else { direct }
-}
-
-impl BoundListener {
-    pub(super) fn host(&self) -> &str {
-        self.domain().unwrap_or(&self.advertised.0)
-    }
-
-    pub(super) fn domain(&self) -> Option<&str> {
-        self.settings.domain()
-    }
-
-    /// Whether the listener uses TLS and SASL, as the credentials of the first users require.
-    pub(super) fn is_secured(&self) -> bool {
-        self.settings.protocol == SecurityProtocol::SaslSsl
-    }
-
-    /// The listener's address in the cluster's view.
-    pub(super) fn listener_address(&self) -> ListenerAddress {
-        let (host, port) = &self.advertised;
-        ListenerAddress {
-            name: self.name.clone(),
-            host: Arc::from(host.as_str()),
-            port: u16::try_from(*port).unwrap_or_default(),
-        }
-    }
-
-    /// `host:port`, with brackets around IPv6 addresses.
-    pub(super) fn advertised_text(&self) -> String {
-        let host = self.host();
-        let port = self.advertised.1;
-        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-    }
-
-    /// Sets up the listener's TLS. Returns `None` for plaintext protocols.
-    pub(super) fn tls(
-        &self,
-        trust: &Arc<ClusterTrust>,
-        min_version: lockgate_config::TlsVersion,
-        clock: Arc<dyn Clock>,
-    ) -> anyhow::Result<Option<Arc<ListenerTls>>> {
-        if !self.settings.protocol.tls() {
-            return Ok(None);
-        }
-        let settings =
-            ListenerTlsSettings::from_listener(&self.settings).with_context(|| format!("listener `{}`", self.name))?;
-        let tls = ListenerTls::new(ListenerTlsSettings { min_version, ..settings }, trust.clone(), clock);
-        Ok(Some(tls.with_context(|| format!("listener `{}`", self.name))?))
-    }
-
-    pub(super) fn rate_limiter(&self, clock: Arc<dyn Clock>) -> Option<Arc<ConnectionRateLimiter>> {
-        ConnectionRateLimiter::new(self.settings.connection_creation_rate, clock)
-    }
-
-    /// SASL mechanisms of the listener; `None` without SASL.
-    fn mechanisms(&self) -> Option<Arc<[SaslMechanism]>> {
-        let tls = self.settings.protocol.tls();
-        let by_name = self.settings.protocol == SecurityProtocol::SaslPlaintext;
-        self.settings.protocol.sasl().then(|| sasl::offered_mechanisms(&self.settings.mechanisms, tls, by_name))
-    }
-}
-
 /// What clients speak on a listener.
-pub(super) enum ListenerApi {
+pub(crate) enum ListenerApi {
     Kafka,
     SchemaRegistry(Arc<SchemaRegistry>),
 }
 
 /// Accepts connections of one listener.
-pub(super) struct ListenerTask {
-    pub(super) api: ListenerApi,
-    pub(super) bound: BoundListener,
+pub(crate) struct ListenerTask {
+    pub(crate) api: ListenerApi,
+    pub(crate) bound: BoundListener,
     /// Limits for new connections per second, of the broker and of the listener.
-    pub(super) rate_limiters: [Option<Arc<ConnectionRateLimiter>>; 2],
-    pub(super) tls: Option<Arc<ListenerTls>>,
+    pub(crate) rate_limiters: [Option<Arc<ConnectionRateLimiter>>; 2],
+    pub(crate) tls: Option<Arc<ListenerTls>>,
     /// The listener has a forwarder only if all brokers share one address.
-    pub(super) forwarder: Option<Forwarder>,
-    pub(super) services: Arc<Services>,
-    pub(super) limiter: ConnectionLimiter,
-    pub(super) budget: Arc<MemoryBudget>,
-    pub(super) stop: CancellationToken,
-    pub(super) connections: TaskTracker,
+    pub(crate) forwarder: Option<Forwarder>,
+    pub(crate) services: Arc<Services>,
+    pub(crate) limiter: ConnectionLimiter,
+    pub(crate) budget: Arc<MemoryBudget>,
+    pub(crate) stop: CancellationToken,
+    pub(crate) connections: TaskTracker,
 }
 
 impl ListenerTask {
-    pub(super) async fn run(self) {
+    pub(crate) async fn run(self) {
         let catalog = CatalogWait::new(self.services.cluster.membership.clone());
         let mechanisms = self.bound.mechanisms();
         let Self { api, bound, rate_limiters, tls, forwarder, services, limiter, budget, stop, connections } = self;
@@ -209,6 +82,7 @@ impl ListenerTask {
             stop,
         };
         let admission = Arc::new(admission);
+
         let accepting = async {
             loop {
                 match socket.accept().await {
@@ -225,6 +99,7 @@ impl ListenerTask {
                 }
             }
         };
+
         tokio::select! {
             biased;
             () = admission.stop.cancelled() => {}
@@ -251,6 +126,13 @@ struct Admission {
     stop: CancellationToken,
 }
 
+/// A connection whose client and target broker are known.
+struct OpenedConnection {
+    host: IpAddr,
+    route: Route,
+    permit: ConnectionPermit,
+}
+
 impl Admission {
     fn admit(self: &Arc<Self>, stream: TcpStream, peer: IpAddr, connections: &TaskTracker) {
         let is_proxy = self.proxies.iter().any(|subnet| subnet.contains(peer));
@@ -258,6 +140,7 @@ impl Admission {
         let is_broker = self.forwarder.as_ref().is_some_and(|forwarder| forwarder.is_broker(peer));
         let admitted = if is_proxy || is_broker { self.limiter.admit_unknown() } else { self.limiter.admit(peer) };
         let Some(permit) = self.permit(admitted, peer) else { return };
+
         let admission = self.clone();
         connections.spawn(async move {
             lockgate_common::tasks::panic_in_test("connection");
@@ -284,25 +167,23 @@ impl Admission {
         permit: ConnectionPermit,
     ) -> io::Result<()> {
         set_socket_options(&stream)?;
-        let mut host = peer;
-        let mut route = Route::default();
-        let mut permit = permit;
-        if self.forwarder.is_some() || !self.proxies.is_empty() {
+
+        let may_have_header = self.forwarder.is_some() || !self.proxies.is_empty();
+        let OpenedConnection { host, route, permit } = if may_have_header {
             let deadline = Instant::now() + Duration::from_secs(limits::AUTHENTICATION_SECONDS);
             let opening = Box::pin(timeout_at(deadline, self.open(&mut stream, peer, is_proxy, permit)));
             let Some(opened) = self.stop.run_until_cancelled(opening).await else { return Ok(()) };
-            let opened = opened?.inspect_err(|error| {
-                if error.kind() == io::ErrorKind::InvalidData {
-                    let audit = self.services.audit();
-                    audit.log_authentication_failure(None, peer, &self.name, &error.to_string());
-                }
-            });
-            let Some(opened) = opened? else { return Ok(()) };
-            (host, route, permit) = opened;
-        }
+            let opened = opened?.inspect_err(|error| self.audit_if_invalid(peer, error))?;
+            let Some(opened) = opened else { return Ok(()) };
+            opened
+        } else {
+            OpenedConnection { host: peer, route: Route::default(), permit }
+        };
+
         let holding = self.services.clients.connections.take(None, 1);
         let slot =
             Some(ConnectionSlot { holding, most_held: permit.most_held, names_no_broker: route.names_no_broker });
+
         // The quota is for the whole cluster, and the first broker has charged it.
         if !route.is_forwarded
             && let Err(delay) = self.services.clients.quotas.admit_connection(host)
@@ -312,9 +193,13 @@ impl Admission {
             self.stop.run_until_cancelled(tokio::time::sleep(delay)).await;
             return Ok(());
         }
-        if let Some((forwarder, target)) = self.forwarder.as_ref().zip(route.target) {
+
+        if let Some(forwarder) = &self.forwarder
+            && let Some(target) = route.target
+        {
             return Box::pin(forwarder.forward(stream, host, (target, route.hello), &self.stop)).await;
         }
+
         // The registry lets requests wait for the catalog instead.
         let must_wait =
             matches!(self.api, ListenerApi::Kafka) && !self.services.cluster.membership.has_current_catalog();
@@ -324,14 +209,12 @@ impl Admission {
             self.stop.run_until_cancelled(refusal).await;
             return Ok(());
         }
-        let listener = self.name.clone();
-        let advertised = self.advertised.clone();
-        let sasl = self.mechanisms.clone();
+
         let info = ConnectionInfo {
             host,
-            listener,
-            advertised,
-            sasl,
+            listener: self.name.clone(),
+            advertised: self.advertised.clone(),
+            sasl: self.mechanisms.clone(),
             principal: Principal::anonymous(),
             is_revoked: None,
             slot,
@@ -343,6 +226,14 @@ impl Admission {
         Ok(())
     }
 
+    /// Logs an invalid PROXY header or server name as a failed authentication.
+    fn audit_if_invalid(&self, peer: IpAddr, error: &io::Error) {
+        if error.kind() == io::ErrorKind::InvalidData {
+            let audit = self.services.audit();
+            audit.log_authentication_failure(None, peer, &self.name, &error.to_string());
+        }
+    }
+
     /// Closes a connection that cannot be served. If the bucket is the cause, the client is told first.
     async fn refuse(&self, socket: TcpSocket, hello: Vec<u8>) -> io::Result<()> {
         let Some(problem) = self.services.admin.health.bucket_problem() else { return Ok(()) };
@@ -351,28 +242,33 @@ impl Admission {
         explain_refusal(socket, &problem).await
     }
 
-    /// Learns who the client is, and which broker it wants. `None` if it is beyond a limit.
+    /// Learns who the client is, and which broker it wants. Returns `None` if the client is beyond a limit.
     async fn open(
         &self,
         stream: &mut TcpStream,
         peer: IpAddr,
         is_proxy: bool,
         permit: ConnectionPermit,
-    ) -> io::Result<Option<(IpAddr, Route, ConnectionPermit)>> {
+    ) -> io::Result<Option<OpenedConnection>> {
         let (host, signature) = header::client_of(read_proxy_header(stream).await?.as_deref(), peer, is_proxy)?;
         let verified = match (signature, &self.forwarder) {
             (Some(signature), Some(forwarder)) => Some(forwarder.verify(stream, host, signature).await?),
             (Some(_), None) => return Err(io::Error::new(io::ErrorKind::InvalidData, "the listener has no domain")),
             (None, _) => None,
         };
+
+        // From here on, the connection counts for the client's address instead of the peer's.
         drop(permit);
         let Some(permit) = self.permit(self.limiter.admit(host), host) else { return Ok(None) };
-        let route = match (verified, &self.forwarder) {
-            (Some(route), _) => route,
-            (None, Some(forwarder)) => forwarder.route(stream).await?,
-            (None, None) => Route::default(),
+
+        let route = if let Some(route) = verified {
+            route
+        } else if let Some(forwarder) = &self.forwarder {
+            forwarder.route(stream).await?
+        } else {
+            Route::default()
         };
-        Ok(Some((host, route, permit)))
+        Ok(Some(OpenedConnection { host, route, permit }))
     }
 
     async fn serve_api(&self, stream: impl Transport, info: ConnectionInfo, stop: CancellationToken) {
@@ -392,6 +288,7 @@ impl Admission {
         let host = peer.host;
         let listener = peer.listener.clone();
         let refuse = |reason: &str| self.services.audit().log_authentication_failure(None, host, &listener, reason);
+
         let time_limit = Duration::from_secs(limits::AUTHENTICATION_SECONDS);
         let (accepted, refusal) =
             with_refusal_reason(timeout(time_limit, TlsSocket::accept(tls.config(), stream, hello))).await;
@@ -408,6 +305,7 @@ impl Admission {
             }
             Err(_) => return refuse("TLS handshake timed out"),
         };
+
         // With SASL, the certificate only allows the connection, and SASL determines the principal.
         if peer.sasl.is_none() {
             match tls.principal(stream.peer_certificates()) {
@@ -415,8 +313,9 @@ impl Admission {
                 None => return refuse("no mapping rule matches the client certificate's subject"),
             }
         }
-        let chain: Arc<[_]> =
-            stream.peer_certificates().into_iter().flatten().map(|it| it.clone().into_owned()).collect();
+
+        let certificates = stream.peer_certificates().unwrap_or_default();
+        let chain: Arc<[_]> = certificates.iter().map(|certificate| certificate.clone().into_owned()).collect();
         if !chain.is_empty() {
             if peer.sasl.is_none() {
                 let session = Session { principal: peer.principal.clone(), host, listener: listener.clone() };
@@ -426,6 +325,7 @@ impl Admission {
             let chain = chain.clone();
             peer.is_revoked = Some(Arc::new(move || tls.is_revoked(&chain)));
         }
+
         let stop = self.stop.child_token();
         let revoked = async {
             tls.wait_until_revoked(&chain).await;
@@ -437,6 +337,7 @@ impl Admission {
                 std::future::pending::<()>().await;
             }
         };
+
         tokio::select! {
             () = self.serve_api(stream, peer, stop.clone()) => {}
             () = revoked, if !chain.is_empty() => {}
@@ -444,7 +345,7 @@ impl Admission {
     }
 }
 
-pub(super) fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
+pub(crate) fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     SockRef::from(stream)
         .set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL))

@@ -1,0 +1,149 @@
+//! A listener for clients: its socket, its advertised address and its TLS. [`admission`] accepts its connections.
+
+mod admission;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::quota::ConnectionRateLimiter;
+use lockgate_auth::sasl;
+use lockgate_cluster_state::ListenerAddress;
+use lockgate_common::clock::Clock;
+use lockgate_config::{ListenerSettings, SaslMechanism, SecurityProtocol};
+use lockgate_trust::ClusterTrust;
+use lockgate_trust::tls::{ListenerTls, ListenerTlsSettings};
+use socket2::{Domain, Protocol, Socket, Type};
+use tokio::net::TcpListener;
+
+pub(super) use self::admission::{ListenerApi, ListenerTask, set_socket_options};
+
+/// Size of the kernel's queue of connections that are not accepted yet.
+const BACKLOG: i32 = 1024;
+
+/// A listener with its bound socket.
+pub(super) struct BoundListener {
+    pub(super) name: Arc<str>,
+    pub(super) address: SocketAddr,
+    pub(super) advertised: (StrBytes, i32),
+    socket: TcpListener,
+    settings: ListenerSettings,
+}
+
+pub(super) fn bind_all(listeners: &[ListenerSettings]) -> anyhow::Result<Vec<BoundListener>> {
+    listeners.iter().map(|listener| bind(listener).with_context(|| failure(listener))).collect()
+}
+
+fn failure(listener: &ListenerSettings) -> String {
+    format!("cannot bind listener `{}` to {}", listener.name, listener.bind)
+}
+
+fn bind(listener: &ListenerSettings) -> anyhow::Result<BoundListener> {
+    let socket = Socket::new(Domain::for_address(listener.bind), Type::STREAM, Some(Protocol::TCP))?;
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&listener.bind.into())?;
+    socket.listen(BACKLOG)?;
+
+    let socket = TcpListener::from_std(socket.into())?;
+    let address = socket.local_addr()?;
+    Ok(BoundListener {
+        name: listener.name.as_str().into(),
+        address,
+        advertised: advertised(listener, address),
+        socket,
+        settings: listener.clone(),
+    })
+}
+
+/// Host and port for clients. By default the bound address, or this machine's name if the listener is bound to all
+/// addresses.
+fn advertised(listener: &ListenerSettings, bound: SocketAddr) -> (StrBytes, i32) {
+    let (host, port) = match listener.advertised.as_deref().and_then(|text| text.rsplit_once(':')) {
+        Some((host, port)) => (host.trim_matches(['[', ']']).to_owned(), port.parse().unwrap_or(0)),
+        None if bound.ip().is_unspecified() => (machine_name(), 0),
+        None => (bound.ip().to_string(), 0),
+    };
+    let port = if port == 0 { bound.port() } else { port };
+    (StrBytes::from_string(host), i32::from(port))
+}
+
+fn machine_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+/// The listeners for the first connection of clients: those with TLS and SASL, or all if there are none. Listeners on
+/// which all brokers share one address are meant for other networks, and are used only if no others are left.
+pub(super) fn bootstrap_listeners<'a>(
+    bound: impl Iterator<Item = &'a BoundListener> + Clone,
+) -> Vec<&'a BoundListener> {
+    let secured: Vec<_> = bound.clone().filter(|listener| listener.is_secured()).collect();
+    let all = if secured.is_empty() { bound.collect() } else { secured };
+    let direct: Vec<_> = all.iter().copied().filter(|listener| listener.domain().is_none()).collect();
+    if direct.is_empty() { all } else { direct }
+}
+
+impl BoundListener {
+    pub(super) fn host(&self) -> &str {
+        self.domain().unwrap_or(&self.advertised.0)
+    }
+
+    pub(super) fn domain(&self) -> Option<&str> {
+        self.settings.domain()
+    }
+
+    /// Whether the listener uses TLS and SASL, as the credentials of the first users require.
+    pub(super) fn is_secured(&self) -> bool {
+        self.settings.protocol == SecurityProtocol::SaslSsl
+    }
+
+    /// The listener's address in the cluster's view.
+    pub(super) fn listener_address(&self) -> ListenerAddress {
+        let (host, port) = &self.advertised;
+        ListenerAddress {
+            name: self.name.clone(),
+            host: Arc::from(host.as_str()),
+            port: u16::try_from(*port).unwrap_or_default(),
+        }
+    }
+
+    /// `host:port`, with brackets around IPv6 addresses.
+    pub(super) fn advertised_text(&self) -> String {
+        let host = self.host();
+        let port = self.advertised.1;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+
+    /// Sets up the listener's TLS. Returns `None` for plaintext protocols.
+    pub(super) fn tls(
+        &self,
+        trust: &Arc<ClusterTrust>,
+        min_version: lockgate_config::TlsVersion,
+        clock: Arc<dyn Clock>,
+    ) -> anyhow::Result<Option<Arc<ListenerTls>>> {
+        if !self.settings.protocol.tls() {
+            return Ok(None);
+        }
+
+        let settings =
+            ListenerTlsSettings::from_listener(&self.settings).with_context(|| format!("listener `{}`", self.name))?;
+        let tls = ListenerTls::new(ListenerTlsSettings { min_version, ..settings }, trust.clone(), clock);
+        Ok(Some(tls.with_context(|| format!("listener `{}`", self.name))?))
+    }
+
+    pub(super) fn rate_limiter(&self, clock: Arc<dyn Clock>) -> Option<Arc<ConnectionRateLimiter>> {
+        ConnectionRateLimiter::new(self.settings.connection_creation_rate, clock)
+    }
+
+    /// SASL mechanisms of the listener; `None` without SASL.
+    fn mechanisms(&self) -> Option<Arc<[SaslMechanism]>> {
+        let protocol = &self.settings.protocol;
+        if !protocol.sasl() {
+            return None;
+        }
+
+        let by_name = *protocol == SecurityProtocol::SaslPlaintext;
+        Some(sasl::offered_mechanisms(&self.settings.mechanisms, protocol.tls(), by_name))
+    }
+}
