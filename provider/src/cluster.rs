@@ -56,7 +56,7 @@ pub struct NewCredential {
 /// the provider made; all others ask the cluster.
 #[async_trait]
 pub trait ClusterAdmin: Send + Sync {
-    /// The client itself, which lists and warnings need. A cluster in memory has none.
+    /// The underlying client, which list resources and warnings need. A cluster in memory has none.
     fn client(&self) -> Option<&Admin> {
         None
     }
@@ -75,7 +75,7 @@ pub trait ClusterAdmin: Send + Sync {
 
     async fn describe_cluster(&self) -> Result<Cluster>;
 
-    /// Brokers and shards of a Lockgate cluster.
+    /// Describes the brokers and shards of a Lockgate cluster.
     async fn cluster_status(&self) -> Result<ClusterStatus>;
 
     async fn mirror_request(&self, request: &MirrorRequest) -> Result<Vec<MirrorStatus>>;
@@ -114,7 +114,7 @@ pub trait ClusterAdmin: Send + Sync {
     /// The configs of all brokers or of a group. Unlike those of topics, they are few, and share no requests.
     async fn describe_configs_of(&self, resource: &ConfigResource) -> Result<Vec<ConfigEntry>>;
 
-    /// Changes such configs, all or nothing.
+    /// Changes the configs of all brokers or of a group, all or nothing.
     async fn alter_configs_of(&self, alteration: Alteration, validate_only: bool) -> Result<()>;
 
     /// Warnings about share groups whose dead letters wait after this alteration.
@@ -137,10 +137,10 @@ pub trait ClusterAdmin: Send + Sync {
     /// The ACLs that match a filter, in order.
     async fn list_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>>;
 
-    /// One result per operation, in order. An ACL that exists already counts as created.
+    /// Returns one result per operation, in order. An ACL that exists already counts as created.
     async fn create_acls(&self, scope: &AclScope, operations: &[AclOperation]) -> Result<Vec<Result<()>>>;
 
-    /// One result per operation, in order. An ACL that does not exist counts as deleted.
+    /// Returns one result per operation, in order. An ACL that does not exist counts as deleted.
     async fn delete_acls(&self, scope: &AclScope, operations: &[AclOperation]) -> Result<Vec<Result<()>>>;
 
     /// A user's credentials; none for a user that does not exist.
@@ -190,8 +190,10 @@ pub(crate) async fn describe_topic_with_configs<A: ClusterAdmin + ?Sized>(
     }
 }
 
-/// The calls over a connection to brokers. Concurrent calls share requests. On Lockgate `cached_` calls share whole lists,
-/// since one broker answers for its cluster; elsewhere a list may be long, and mostly about objects of other owners.
+/// Implements [`ClusterAdmin`] over a connection to brokers. Concurrent calls share requests.
+///
+/// On Lockgate the `cached_` calls share whole lists, since one broker answers for its cluster. On other clusters they
+/// do not, because a list may be long, and mostly about objects of other owners.
 pub struct BrokerAdmin {
     client: Admin,
     is_lockgate: bool,
@@ -230,8 +232,10 @@ impl BrokerAdmin {
     }
 
     async fn identity(&self) -> Option<&Identity> {
-        let ask = async || if self.is_lockgate { self.client.identity().await.ok() } else { None };
-        self.identity.get_or_init(ask).await.as_ref()
+        self.identity
+            .get_or_init(async || if self.is_lockgate { self.client.identity().await.ok() } else { None })
+            .await
+            .as_ref()
     }
 
     async fn has_namespaces(&self) -> bool {
@@ -243,6 +247,7 @@ impl BrokerAdmin {
     async fn validate_topic(&self, topic: &NewTopic) -> Result<()> {
         let without_name = NewTopic { name: String::new(), ..topic.clone() };
         let validations = || self.validations.lock().expect("the lock is not poisoned");
+
         let known = validations().get(&without_name).cloned();
         if let Some(validation) = known {
             // The stored result was for another name, so this one is checked for a collision here.
@@ -253,7 +258,9 @@ impl BrokerAdmin {
                 None => Ok(()),
             };
         }
+
         let validation = self.requests.validate_topics.call(topic.clone()).await;
+
         // Only a success and an invalid config are sure to hold for other names, too.
         let is_about_name = matches!(&validation, Err(error) if error.code() != Some(ErrorCode::InvalidConfig));
         if self.is_lockgate && !is_about_name && !self.has_namespaces().await {
@@ -265,13 +272,18 @@ impl BrokerAdmin {
 
 /// Converts and checks credentials before they are sent: an invalid one would fail the request for the other users in it.
 fn checked_upserts(user: &str, set: &[NewCredential]) -> Result<Vec<ScramUpsert>> {
-    let upserts = set.iter().map(|new| ScramUpsert {
-        user: user.to_owned(),
-        mechanism: new.mechanism,
-        iterations: new.iterations,
-        password: new.password.clone(),
-    });
-    upserts.map(|upsert| upsert.check().map(|()| upsert)).collect()
+    let mut upserts = Vec::new();
+    for new in set {
+        let upsert = ScramUpsert {
+            user: user.to_owned(),
+            mechanism: new.mechanism,
+            iterations: new.iterations,
+            password: new.password.clone(),
+        };
+        upsert.check()?;
+        upserts.push(upsert);
+    }
+    Ok(upserts)
 }
 
 fn collision_error(name: &str, other: &str) -> Error {
@@ -286,8 +298,12 @@ impl ClusterAdmin for BrokerAdmin {
     }
 
     async fn deleted_topic(&self, name: &str) -> Option<DeletedTopicStatus> {
-        let list = async || if self.is_lockgate { self.client.list_deleted_topics().await.ok() } else { None };
-        let deleted = self.deleted_topics.get_or_init(list).await.as_ref()?;
+        if !self.is_lockgate {
+            return None;
+        }
+
+        let deleted =
+            self.deleted_topics.get_or_init(async || self.client.list_deleted_topics().await.ok()).await.as_ref()?;
         // Topics of one name are sorted by the time of their deletion, so this finds the latest.
         deleted.iter().rfind(|topic| topic.name == name).cloned()
     }
@@ -324,6 +340,7 @@ impl ClusterAdmin for BrokerAdmin {
         if !self.has_namespaces().await {
             return Ok(());
         }
+
         let wanted = [NewPartitions { topic: topic.to_owned(), total }];
         self.client.create_partitions(&wanted, true).await?.into_values().collect()
     }
@@ -346,6 +363,7 @@ impl ClusterAdmin for BrokerAdmin {
         {
             return Ok(Some(found));
         }
+
         // A topic that is missing in the list may still exist. Only a request by its name proves that it does not.
         describe_topic_with_configs(self, name).await.map_err(|error| self.read_error(error))
     }

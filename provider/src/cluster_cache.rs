@@ -14,7 +14,7 @@ use crate::cluster::{TopicInfo, TopicWithConfigs};
 use crate::requests::{missing_answer, topic_configs};
 use crate::shared_read::{ReadError, SharedRead};
 
-/// Topics whose configs are read in one request: the response has some megabytes, of which little is kept.
+/// How many topics' configs are read in one request. The response has some megabytes, of which little is kept.
 const TOPICS_PER_PAGE: usize = 1_000;
 
 /// The lists, each read when it is first needed and again after a change.
@@ -28,9 +28,10 @@ pub(crate) struct ClusterCache {
     page_lock: Mutex<()>,
 }
 
-/// All topics by name, each with its position in the list, and the configs of every [`TOPICS_PER_PAGE`] of them.
 struct TopicList {
+    /// All topics by name, each with its position in the list.
     topics: BTreeMap<String, (usize, TopicInfo)>,
+    /// The topics' configs, in pages of [`TOPICS_PER_PAGE`] topics.
     pages: Vec<SharedRead<ConfigPage>>,
 }
 
@@ -68,6 +69,7 @@ impl ClusterCache {
     pub(crate) async fn topic(&self, client: &Admin, name: &str) -> Result<Option<TopicWithConfigs>, ReadError> {
         let list = self.topics.get(|| TopicList::read(client)).await?;
         let Some((position, info)) = list.topics.get(name) else { return Ok(None) };
+
         let page = position / TOPICS_PER_PAGE;
         let configs = list.pages[page].get(|| async {
             let _guard = self.page_lock.lock().await;
@@ -75,6 +77,7 @@ impl ClusterCache {
             let names: Vec<_> = names.map(|(name, _)| name.clone()).collect();
             Ok(ConfigPage::new(topic_configs(client, &names).await?))
         });
+
         match configs.await?.configs_of(name) {
             Ok(configs) => Ok(Some((info.clone(), configs))),
             // It was deleted between the two requests.
@@ -88,6 +91,7 @@ impl ClusterCache {
         if !name.contains(['.', '_']) {
             return None;
         }
+
         let names = self.names_by_collision_key.get(|| async {
             let topics = client.list_topics().await?.into_iter();
             Ok(topics.map(|topic| (collision_key(&topic.name), topic.name)).collect())
@@ -133,9 +137,11 @@ fn collision_key(name: &str) -> String {
 
 impl TopicList {
     async fn read(client: &Admin) -> Result<Self> {
-        let topics = client.list_topics().await?.into_iter().enumerate();
-        let topics: BTreeMap<_, _> =
-            topics.map(|(position, topic)| (topic.name.clone(), (position, TopicInfo::from(topic)))).collect();
+        let mut topics = BTreeMap::new();
+        for (position, topic) in client.list_topics().await?.into_iter().enumerate() {
+            topics.insert(topic.name.clone(), (position, TopicInfo::from(topic)));
+        }
+
         let pages = (0..topics.len().div_ceil(TOPICS_PER_PAGE)).map(|_| SharedRead::new("the configs of topics"));
         Ok(Self { pages: pages.collect(), topics })
     }
@@ -169,12 +175,17 @@ impl ConfigPage {
 
     /// All configs of a topic of this page.
     fn configs_of(&self, topic: &str) -> Result<Vec<ConfigEntry>> {
-        let own = self.by_topic.get(topic).cloned();
-        let own = own.unwrap_or_else(|| Err(missing_answer("DescribeConfigs", topic)))?;
-        let is_own = |name: &str| own.iter().any(|entry| entry.name == name);
-        let inherited = self.inherited.iter().filter(|(name, _)| !is_own(name)).map(|(_, entry)| entry.clone());
-        let inherited: Vec<_> = inherited.collect();
-        Ok(own.into_iter().chain(inherited).collect())
+        let Some(own) = self.by_topic.get(topic) else {
+            return Err(missing_answer("DescribeConfigs", topic));
+        };
+
+        let mut configs = own.clone()?;
+        for (name, inherited) in &self.inherited {
+            if !configs.iter().any(|entry| entry.name == *name) {
+                configs.push(inherited.clone());
+            }
+        }
+        Ok(configs)
     }
 }
 

@@ -65,27 +65,36 @@ impl Function for AclId {
     }
 
     fn call(&self, arguments: &[Value]) -> Result<Value, FunctionError> {
+        // The numbers are the positions of the parameters in the signature above.
         check_principal(arguments, 0)?;
-        for (index, name) in [(1, "host"), (5, "resource_name")] {
-            check_not_empty(arguments, index, name)?;
-        }
+        check_not_empty(arguments, 1, "host")?;
+        check_not_empty(arguments, 5, "resource_name")?;
+
         let operations = parse_operations(&arguments[2])?;
         let permission = parse_argument::<AclPermission>(arguments, 3)?;
         let resource_type = parse_argument::<AclResourceType>(arguments, 4)?;
         let pattern_type = parse_argument::<AclPatternType>(arguments, 6)?;
-        let text = |index: usize| arguments[index].as_str().map(str::to_owned);
-        let scope = || {
-            Some(AclScope {
-                principal: text(0)?,
-                host: text(1)?,
-                resource_type: resource_type?,
-                resource_name: text(5)?,
-                pattern_type: pattern_type?,
-                permission: permission?,
-            })
-        };
-        let id = scope().zip(operations).map(|(scope, operations)| scope.import_id(&operations));
-        Ok(id.map_or(Value::Unknown, Value::from))
+
+        // The id is known only if all of its parts are.
+        if let Some(principal) = arguments[0].as_str()
+            && let Some(host) = arguments[1].as_str()
+            && let Some(operations) = operations
+            && let Some(permission) = permission
+            && let Some(resource_type) = resource_type
+            && let Some(resource_name) = arguments[5].as_str()
+            && let Some(pattern_type) = pattern_type
+        {
+            let scope = AclScope {
+                principal: principal.to_owned(),
+                host: host.to_owned(),
+                resource_type,
+                resource_name: resource_name.to_owned(),
+                pattern_type,
+                permission,
+            };
+            return Ok(scope.import_id(&operations).into());
+        }
+        Ok(Value::Unknown)
     }
 }
 
@@ -110,6 +119,7 @@ impl Function for ProducerAcls {
     fn call(&self, arguments: &[Value]) -> Result<Value, FunctionError> {
         check_principal(arguments, 0)?;
         check_not_empty(arguments, 1, "topic")?;
+
         let write =
             allow(&arguments[0], AclResourceType::Topic, &arguments[1], &[AclOperation::Write, AclOperation::Describe]);
         Ok(Value::object([("topic", write)]))
@@ -138,6 +148,7 @@ impl Function for ConsumerAcls {
         check_principal(arguments, 0)?;
         check_not_empty(arguments, 1, "topic")?;
         check_not_empty(arguments, 2, "group")?;
+
         let [principal, topic, group] = arguments else { unreachable!("the server counts the arguments") };
         let read = allow(principal, AclResourceType::Topic, topic, &[AclOperation::Read, AclOperation::Describe]);
         let join = allow(principal, AclResourceType::Group, group, &[AclOperation::Read]);
@@ -163,25 +174,35 @@ fn argument_error(argument: usize, text: impl Display) -> FunctionError {
 }
 
 fn check_principal(arguments: &[Value], index: usize) -> Result<(), FunctionError> {
-    let problem = arguments[index].as_str().and_then(principal_problem);
-    problem.map_or(Ok(()), |problem| Err(argument_error(index, problem)))
+    match arguments[index].as_str().and_then(principal_problem) {
+        Some(problem) => Err(argument_error(index, problem)),
+        None => Ok(()),
+    }
 }
 
 fn check_not_empty(arguments: &[Value], index: usize, name: &str) -> Result<(), FunctionError> {
-    let empty = arguments[index].as_str() == Some("");
-    if empty { Err(argument_error(index, format!("{name} must not be empty; * stands for all."))) } else { Ok(()) }
+    if arguments[index].as_str() == Some("") {
+        return Err(argument_error(index, format!("{name} must not be empty; * stands for all.")));
+    }
+    Ok(())
 }
 
 /// The parsed argument; `None` when it is not known yet.
 fn parse_argument<T: FromStr<Err = String>>(arguments: &[Value], index: usize) -> Result<Option<T>, FunctionError> {
-    arguments[index]
-        .as_str()
-        .map(|text| text.parse().map_err(|problem| argument_error(index, format!("{problem}."))))
-        .transpose()
+    parse_value(&arguments[index], index)
 }
 
+/// Parses a value that is, or is an element of, the argument at `index`.
+fn parse_value<T: FromStr<Err = String>>(value: &Value, index: usize) -> Result<Option<T>, FunctionError> {
+    let Some(text) = value.as_str() else { return Ok(None) };
+    text.parse().map(Some).map_err(|problem| argument_error(index, format!("{problem}.")))
+}
+
+/// Parses the operations of `acl_id`. Returns `None` if one of them is not known yet.
 fn parse_operations(argument: &Value) -> Result<Option<BTreeSet<AclOperation>>, FunctionError> {
+    /// The position of `operations` among the arguments.
     const INDEX: usize = 2;
+
     let Some(listed) = argument.as_list() else { return Ok(None) };
     if listed.is_empty() || listed.contains(&Value::Null) {
         return Err(argument_error(
@@ -189,10 +210,13 @@ fn parse_operations(argument: &Value) -> Result<Option<BTreeSet<AclOperation>>, 
             "operations must name at least one operation, and none of them may be null.",
         ));
     }
-    let each = listed.iter().enumerate().map(|(at, _)| {
-        parse_argument::<AclOperation>(listed, at).map_err(|problem| FunctionError { argument: Some(INDEX), ..problem })
-    });
-    each.collect()
+
+    let mut operations = BTreeSet::new();
+    for element in listed {
+        let Some(operation) = parse_value(element, INDEX)? else { return Ok(None) };
+        operations.insert(operation);
+    }
+    Ok(Some(operations))
 }
 
 #[cfg(test)]

@@ -24,21 +24,22 @@ mod terminal;
 #[cfg(target_os = "linux")]
 mod terraform_output;
 
+use std::error::Error;
 use std::process::ExitCode;
 
 /// Serves Terraform, which has started this process, until it is done.
 pub fn run() -> ExitCode {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let served = runtime.map_err(|error| error.to_string()).and_then(|runtime| {
-        runtime
-            .block_on(lockgate_tfplugin::serve(provider::LockgateProvider::default()))
-            .map_err(|error| error.to_string())
-    });
-    match served {
+    match serve() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error}");
             ExitCode::FAILURE
         }
     }
+}
+
+fn serve() -> Result<(), Box<dyn Error>> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    runtime.block_on(lockgate_tfplugin::serve(provider::LockgateProvider::default()))?;
+    Ok(())
 }

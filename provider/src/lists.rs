@@ -1,5 +1,6 @@
-//! Identities and lists of the resources that are objects of a cluster or of Kafka Connect. A list of the cluster has what
-//! `lockgate export terraform` writes.
+//! Resource identities and list resources, for the objects of a cluster and of Kafka Connect.
+//!
+//! A list of a cluster's objects has the same ones that `lockgate export terraform` writes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,9 +31,11 @@ const IDENTITIES: [(&str, &[&str]); 10] = [
 ];
 
 pub(crate) fn lists(session: &Session) -> Vec<Arc<dyn ListResource>> {
-    IDENTITIES
-        .map(|(type_name, identity)| Arc::new(ExportList { session: session.clone(), type_name, identity }) as _)
-        .into()
+    let mut lists: Vec<Arc<dyn ListResource>> = Vec::new();
+    for (type_name, identity) in IDENTITIES {
+        lists.push(Arc::new(ExportList { session: session.clone(), type_name, identity }));
+    }
+    lists
 }
 
 struct ExportList {
@@ -48,16 +51,20 @@ impl ListResource for ExportList {
     }
 
     fn identity_attributes(&self) -> Vec<Attribute> {
-        let attribute = |name: &&'static str| match name.strip_suffix('?') {
-            Some(name) => Attribute::optional(name, Type::String, "As in the resource."),
-            None => Attribute::required(name, Type::String, "As in the resource."),
-        };
-        self.identity.iter().map(attribute).collect()
+        self.identity
+            .iter()
+            .map(|name| match name.strip_suffix('?') {
+                Some(name) => Attribute::optional(name, Type::String, "As in the resource."),
+                None => Attribute::required(name, Type::String, "As in the resource."),
+            })
+            .collect()
     }
 
     fn identity(&self, state: &Value) -> Value {
-        let value = |name| if name == "id" { "cluster".into() } else { state.attr(name).clone() };
-        Value::object(self.identity.iter().map(|name| name.trim_end_matches('?')).map(|name| (name, value(name))))
+        Value::object(self.identity.iter().map(|name| match name.trim_end_matches('?') {
+            "id" => ("id", "cluster".into()),
+            name => (name, state.attr(name).clone()),
+        }))
     }
 
     async fn import_id(&self, identity: &Value) -> Result<String, Diagnostic> {
@@ -65,26 +72,39 @@ impl ListResource for ExportList {
         match self.type_name {
             "lockgate_acl" => self.acl_id(identity).await,
             "lockgate_quota" => {
-                let [user, client_id, ip] = ["user", "client_id", "ip"].map(|name| text(name).map(quota_id::name));
-                Ok(export::quota_import_id(&QuotaEntity { user, client_id, ip }))
+                let entity = QuotaEntity {
+                    user: text("user").map(quota_id::name),
+                    client_id: text("client_id").map(quota_id::name),
+                    ip: text("ip").map(quota_id::name),
+                };
+                Ok(export::quota_import_id(&entity))
             }
+            // All other types have one identifying attribute, which is their import id.
             _ => Ok(text(self.identity[0]).unwrap_or_default().to_owned()),
         }
     }
 
     async fn list(&self) -> Result<(Vec<String>, Option<Diagnostic>), Diagnostic> {
         let subject = format!("the list of {}", self.type_name);
+        let failed = |problem: String| Diagnostic::error(format!("Could not read {subject}"), problem);
         if self.type_name == "lockgate_connector" {
-            let failed = |problem| Diagnostic::error(format!("Could not read {subject}"), problem);
-            return Ok((connector_names(&self.session).await.map_err(failed)?, None));
+            let names = connector_names(&self.session).await.map_err(failed)?;
+            return Ok((names, None));
         }
+
         let connection = connection_for_query(&self.session, &subject).await?;
         let Some(admin) = connection.admin.client() else { return Ok((Vec::new(), None)) };
-        let failed = |error: Error| Diagnostic::error(format!("Could not read {subject}"), error.to_string());
-        let Some(page) = self.export(admin).await.map_err(failed)? else { return Ok((Vec::new(), None)) };
+        let exported = self.export(admin).await.map_err(|error| failed(error.to_string()))?;
+        let Some(page) = exported else { return Ok((Vec::new(), None)) };
+
         let notes: Vec<_> = page.left_out.iter().map(|note| export::one_line(note)).collect();
-        let warning = (!notes.is_empty()).then(|| Diagnostic::warning(format!("Not in {subject}"), notes.join("\n")));
-        Ok((page.blocks.into_iter().filter(|it| it.kind == self.type_name).map(|it| it.id).collect(), warning))
+        let warning = if notes.is_empty() {
+            None
+        } else {
+            Some(Diagnostic::warning(format!("Not in {subject}"), notes.join("\n")))
+        };
+        let ids = page.blocks.into_iter().filter(|block| block.kind == self.type_name).map(|block| block.id).collect();
+        Ok((ids, warning))
     }
 }
 
@@ -102,21 +122,23 @@ impl ExportList {
         }))
     }
 
-    /// The id with all operations that the cluster has for an identity.
+    /// Builds an ACL's import id, with all operations that the cluster has for the identity.
     async fn acl_id(&self, identity: &Value) -> Result<String, Diagnostic> {
-        let part =
-            |name, default| identity.attr(name).as_str().unwrap_or(default).replace('%', "%25").replace('|', "%7C");
-        let parts = [
-            ("principal", ""),
-            ("host", "*"),
-            ("permission", "Allow"),
-            ("resource_type", ""),
-            ("resource_name", ""),
-            ("pattern_type", "Literal"),
-        ];
-        let [principal, host, rest @ ..] = parts.map(|(name, default)| part(name, default));
         let failed = |detail: String| Diagnostic::error("Could not import the ACL", detail);
-        let (scope, _) = acl_id::parse(&format!("{principal}|{host}|All|{}", rest.join("|"))).map_err(failed)?;
+
+        // The identity is parsed as an import id, in which `All` stands in for the operations.
+        let part = |name, default| acl_id::encode(identity.attr(name).as_str().unwrap_or(default));
+        let parts = [
+            part("principal", ""),
+            part("host", "*"),
+            "All".to_owned(),
+            part("permission", "Allow"),
+            part("resource_type", ""),
+            part("resource_name", ""),
+            part("pattern_type", "Literal"),
+        ];
+        let (scope, _) = acl_id::parse(&parts.join("|")).map_err(failed)?;
+
         let connection = connection_for_query(&self.session, "the ACLs").await?;
         let operations = connection.admin.acl_operations(&scope).await.map_err(|error| failed(error.to_string()))?;
         if operations.is_empty() {

@@ -5,6 +5,9 @@ use lockgate_client::export::quota_import_id;
 use lockgate_tfplugin::Diagnostic;
 use serde_json::Value;
 
+use crate::resources::acl_id;
+
+/// Each resource type of Mongey/kafka that can be moved, with the type that it becomes.
 const TYPES: [(&str, &str); 4] = [
     ("kafka_topic", "lockgate_topic"),
     ("kafka_acl", "lockgate_acl"),
@@ -12,6 +15,11 @@ const TYPES: [(&str, &str); 4] = [
     ("kafka_quota", "lockgate_quota"),
 ];
 
+/// The required attributes of a `kafka_acl`, in the order of an import id's parts.
+const ACL_ATTRIBUTES: [&str; 6] =
+    ["acl_principal", "acl_host", "acl_operation", "acl_permission_type", "resource_type", "resource_name"];
+
+/// Builds the import id for a resource of type `target` from the state of one of type `source`.
 pub(crate) fn import_id(source: &str, target: &str, state: &Value) -> Result<String, Diagnostic> {
     let refusal = |detail: String| Diagnostic::error(format!("Could not move {source} to {target}"), detail);
     if !TYPES.contains(&(source, target)) {
@@ -20,23 +28,39 @@ pub(crate) fn import_id(source: &str, target: &str, state: &Value) -> Result<Str
             "The provider moves only these resources of Mongey/kafka: {moves}. Import others."
         )));
     }
+
     let text = |name: &str| state[name].as_str().filter(|text| !text.is_empty());
     let required =
         |name: &str| text(name).ok_or_else(|| refusal(format!("Its state has no {name}. Import it instead.")));
+
     match source {
         "kafka_topic" => required("name").map(str::to_owned),
         "kafka_user_scram_credential" => Ok(format!("{}|{}", required("username")?, required("scram_mechanism")?)),
         "kafka_acl" => {
-            let names =
-                ["acl_principal", "acl_host", "acl_operation", "acl_permission_type", "resource_type", "resource_name"];
-            let parts = names.into_iter().map(|name| Ok(required(name)?.replace('%', "%25").replace('|', "%7C") + "|"));
-            Ok(parts.collect::<Result<String, _>>()? + text("resource_pattern_type_filter").unwrap_or("Literal"))
+            let mut parts = Vec::new();
+            for name in ACL_ATTRIBUTES {
+                parts.push(acl_id::encode(required(name)?));
+            }
+            parts.push(text("resource_pattern_type_filter").unwrap_or("Literal").to_owned());
+            Ok(parts.join("|"))
         }
-        _ => {
-            let kind = required("entity_type")?;
-            let name = text("entity_name").map_or(QuotaName::Default, |name| QuotaName::Named(name.to_owned()));
-            let [user, client_id, ip] = ["user", "client-id", "ip"].map(|it| (it == kind).then(|| name.clone()));
-            Ok(quota_import_id(&QuotaEntity { user, client_id, ip }))
-        }
+        // Only `kafka_quota` is left.
+        _ => Ok(quota_import_id(&quota_entity(required("entity_type")?, text("entity_name")))),
     }
+}
+
+fn quota_entity(kind: &str, name: Option<&str>) -> QuotaEntity {
+    let name = match name {
+        Some(name) => QuotaName::Named(name.to_owned()),
+        None => QuotaName::Default,
+    };
+
+    let mut entity = QuotaEntity { user: None, client_id: None, ip: None };
+    match kind {
+        "user" => entity.user = Some(name),
+        "client-id" => entity.client_id = Some(name),
+        "ip" => entity.ip = Some(name),
+        _ => {}
+    }
+    entity
 }

@@ -89,10 +89,13 @@ impl Ownership {
     /// create them again.
     pub(crate) fn register_holder(&self, objects: &ObjectNames) -> ObjectNames {
         let mut state = self.lock_state();
-        let (lost, held): (ObjectNames, ObjectNames) =
-            objects.iter().cloned().partition(|object| state.planned_removals.contains(object));
-        for object in held {
-            *state.holders.entry(object).or_default() += 1;
+        let mut lost = ObjectNames::new();
+        for object in objects {
+            if state.planned_removals.contains(object) {
+                lost.insert(object.clone());
+            } else {
+                *state.holders.entry(object.clone()).or_default() += 1;
+            }
         }
         lost
     }
@@ -107,6 +110,7 @@ impl Ownership {
         for object in after.difference(before) {
             *state.holders.entry(object.clone()).or_default() += 1;
         }
+
         let mut shared = ObjectNames::new();
         for object in before.difference(after) {
             let holders = state.holders.entry(object.clone()).or_default();
@@ -132,8 +136,7 @@ impl Ownership {
         if state.has_applied || state.is_reused {
             return None;
         }
-        let mut passwords = credentials.iter().filter_map(|name| state.planned_passwords.get(name));
-        passwords.next().cloned()
+        credentials.iter().find_map(|name| state.planned_passwords.get(name)).cloned()
     }
 
     /// Whether one of these objects is planned to be removed.
@@ -149,8 +152,7 @@ impl Ownership {
         state.planned_removals.contains(object)
     }
 
-    /// Registers that a plan removes an object which cannot be created again. Returns whether another plan needs it. (A
-    /// replacement that creates first plans its removal again during the apply, when it is too late for an error.)
+    /// Registers that a plan removes an object which cannot be created again. Returns whether another plan needs it.
     pub(crate) fn plan_removal(&self, object: &str) -> bool {
         let mut state = self.lock_state();
         if state.is_reused {
@@ -158,6 +160,7 @@ impl Ownership {
         }
 
         state.planned_removals.insert(object.to_owned());
+        // A replacement that creates first plans its removal again during the apply, when it is too late for an error.
         state.holders.contains_key(object) && !state.has_applied
     }
 
@@ -191,10 +194,14 @@ impl Ownership {
         let mut state = self.lock_state();
         state.has_applied = true;
         state.released.extend(objects.iter().cloned());
+
         if state.is_reused {
             for object in objects {
-                if let Some(holders @ 2..) = state.needed.remove(object) {
-                    state.needed.insert(object.clone(), holders - 1);
+                match state.needed.get_mut(object) {
+                    Some(holders) if *holders > 1 => *holders -= 1,
+                    _ => {
+                        state.needed.remove(object);
+                    }
                 }
             }
         }

@@ -25,6 +25,12 @@ pub struct LockgateProvider {
     session: Session,
 }
 
+impl LockgateProvider {
+    fn data_source<Q: Query>(&self) -> Arc<dyn DynDataSource> {
+        Arc::new(QueryDataSource::<Q>::new(self.session.clone()))
+    }
+}
+
 #[async_trait]
 impl Provider for LockgateProvider {
     type Config = ProviderConfig;
@@ -69,26 +75,21 @@ impl Provider for LockgateProvider {
     }
 
     fn data_sources(&self) -> Vec<Arc<dyn DynDataSource>> {
-        fn data_source<Q: Query>(session: &Session) -> Arc<dyn DynDataSource> {
-            Arc::new(QueryDataSource::<Q>::new(session.clone()))
-        }
-        [
-            data_source::<ClusterQuery>,
-            data_source::<TopicQuery>,
-            data_source::<TopicsQuery>,
-            data_source::<AclsQuery>,
-            data_source::<UsersQuery>,
-            data_source::<QuotasQuery>,
-            data_source::<ConsumerGroupQuery>,
-            data_source::<SchemaQuery>,
-            data_source::<SubjectsQuery>,
+        vec![
+            self.data_source::<ClusterQuery>(),
+            self.data_source::<TopicQuery>(),
+            self.data_source::<TopicsQuery>(),
+            self.data_source::<AclsQuery>(),
+            self.data_source::<UsersQuery>(),
+            self.data_source::<QuotasQuery>(),
+            self.data_source::<ConsumerGroupQuery>(),
+            self.data_source::<SchemaQuery>(),
+            self.data_source::<SubjectsQuery>(),
         ]
-        .map(|data_source| data_source(&self.session))
-        .into()
     }
 
     fn ephemeral_resources(&self) -> Vec<Arc<dyn DynDataSource>> {
-        vec![Arc::new(QueryDataSource::<ClientConfigQuery>::new(self.session.clone()))]
+        vec![self.data_source::<ClientConfigQuery>()]
     }
 
     fn lists(&self) -> Vec<Arc<dyn ListResource>> {

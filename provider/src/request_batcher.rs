@@ -33,12 +33,12 @@ pub(crate) type BatchResults<A> = Result<Vec<Result<A>>>;
 
 type SendBatch<I, A> = dyn Fn(Vec<I>) -> Pin<Box<dyn Future<Output = BatchResults<A>> + Send>> + Send + Sync;
 
-/// Batches the calls of one kind of request.
+/// Batches the calls of one kind of request. Each call sends an item `I` and gets an answer `A`.
 pub(crate) struct RequestBatcher<I, A>(Arc<BatcherState<I, A>>);
 
 struct BatcherState<I, A> {
     send: Box<SendBatch<I, A>>,
-    /// Greatest weight of a request. A single item may be heavier, and goes alone.
+    /// The greatest weight of a request. An item that is heavier by itself is sent alone.
     limit: usize,
     queue: Mutex<CallQueue<I, A>>,
 }
@@ -65,7 +65,7 @@ impl<I: BatchItem, A: Send + 'static> RequestBatcher<I, A> {
         Self(Arc::new(BatcherState { send: Box::new(move |items| Box::pin(send(items))), limit, queue }))
     }
 
-    /// The result for one item. The request is made even when this call is cancelled: other calls may share it.
+    /// Sends one item and waits for its result. It is sent even if this call is cancelled: others may share the request.
     pub(crate) async fn call(&self, item: I) -> Result<A> {
         let (sender, result) = oneshot::channel();
         let was_sending = {
@@ -76,6 +76,7 @@ impl<I: BatchItem, A: Send + 'static> RequestBatcher<I, A> {
         if !was_sending {
             spawn(Box::pin(Arc::clone(&self.0).send_queued_calls()));
         }
+
         result.await.unwrap_or_else(|_| Err(interrupted_error()))
     }
 }
@@ -89,6 +90,7 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
     async fn send_queued_calls(self: Arc<Self>) {
         // Calls of tasks that are ready to run get into the first request.
         tokio::task::yield_now().await;
+
         while let Some(batch) = self.take_batch() {
             let (items, callers) = batch.into_iter().map(|call| (call.item, call.result)).unzip();
             let request = (self.send)(items);
@@ -98,19 +100,21 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
         }
     }
 
-    /// The calls of the next request, in the order in which they came; `None` when the queue is empty.
+    /// Takes the calls for the next request, in the order in which they came. Returns `None` if the queue is empty.
     fn take_batch(&self) -> Option<Vec<QueuedCall<I, A>>> {
         let mut queue = self.lock_queue();
         let mut batch = Vec::new();
         let mut later = VecDeque::new();
         let mut weight = 0;
         let mut keys = HashSet::new();
+
         while let Some(call) = queue.calls.pop_front() {
             let new_weight = weight + call.item.weight();
             if !batch.is_empty() && new_weight > self.limit {
                 later.push_back(call);
                 break;
             }
+
             // A second change of the same object waits for a later request.
             if let Some(key) = call.item.key()
                 && !keys.insert(key.to_owned())
@@ -118,9 +122,11 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
                 later.push_back(call);
                 continue;
             }
+
             weight = new_weight;
             batch.push(call);
         }
+
         later.append(&mut queue.calls);
         queue.calls = later;
         // This is cleared under the same lock, so the next call that is queued starts a new task.
@@ -136,7 +142,10 @@ fn spawn(task: Pin<Box<dyn Future<Output = ()> + Send>>) -> JoinHandle<()> {
 
 /// Gives each caller the result of its item, or all of them the error of the whole request.
 fn deliver_results<A>(results: BatchResults<A>, callers: Vec<oneshot::Sender<Result<A>>>) {
-    let results = results.unwrap_or_else(|error| callers.iter().map(|_| Err(error.clone())).collect());
+    let results = match results {
+        Ok(results) => results,
+        Err(error) => callers.iter().map(|_| Err(error.clone())).collect(),
+    };
     for (caller, result) in callers.into_iter().zip(results) {
         // Sending fails when the call was cancelled.
         let _ = caller.send(result);

@@ -14,15 +14,15 @@ use crate::cluster::TopicInfo;
 use crate::cluster_cache::ClusterCache;
 use crate::request_batcher::{BatchItem, BatchResults, RequestBatcher};
 
-/// Names in a request that looks up or deletes: a second's work for any cluster.
+/// The most names in a request that looks up or deletes. That is a second's work for any cluster.
 const MAX_NAMES: usize = 500;
-/// Topics in a request for configs: the response has some hundred kilobytes.
+/// The most topics in a request for configs. The response then has some hundred kilobytes.
 const MAX_CONFIG_TOPICS: usize = 100;
-/// Partitions that a request creates: each is files on a broker, and all must be there before the request times out.
+/// The most partitions that a request creates. A broker must create the files of all before the request times out.
 const MAX_NEW_PARTITIONS: usize = 2_000;
-/// ACLs in a request. Lockgate takes a thousand filters.
+/// The most ACLs in a request. Lockgate accepts up to a thousand filters.
 const MAX_ACLS: usize = 500;
-/// Users in a request: each password is hashed first, which takes some milliseconds.
+/// The most users in a request. Each password is hashed first, which takes some milliseconds.
 const MAX_USERS: usize = 50;
 
 /// A batcher for each kind of request.
@@ -76,7 +76,10 @@ impl BatchItem for NewTopic {
     }
 
     fn weight(&self) -> usize {
-        self.partitions.and_then(|count| usize::try_from(count).ok()).unwrap_or(1).max(1)
+        match self.partitions {
+            Some(count) if count > 0 => count as usize,
+            _ => 1,
+        }
     }
 }
 
@@ -121,29 +124,30 @@ impl AclOperations {
 
 impl BatchedRequests {
     pub(crate) fn new(client: &Admin, cache: &Arc<ClusterCache>) -> Self {
-        let topics = ClusterCache::invalidate_topics;
-        let acls = ClusterCache::invalidate_acls;
-        let users = ClusterCache::invalidate_users;
+        let invalidate_topics = ClusterCache::invalidate_topics;
+        let invalidate_acls = ClusterCache::invalidate_acls;
+        let invalidate_users = ClusterCache::invalidate_users;
+
         Self {
             describe_topics: read_batcher(client, MAX_NAMES, describe_topics),
             describe_configs: read_batcher(client, MAX_CONFIG_TOPICS, describe_configs),
             validate_topics: read_batcher(client, MAX_NAMES, validate_topics),
-            create_topics: change_batcher(client, cache, MAX_NEW_PARTITIONS, create_topics, topics),
-            delete_topics: change_batcher(client, cache, MAX_NAMES, delete_topics, topics),
-            create_partitions: change_batcher(client, cache, MAX_NAMES, create_partitions, topics),
+            create_topics: change_batcher(client, cache, MAX_NEW_PARTITIONS, create_topics, invalidate_topics),
+            delete_topics: change_batcher(client, cache, MAX_NAMES, delete_topics, invalidate_topics),
+            create_partitions: change_batcher(client, cache, MAX_NAMES, create_partitions, invalidate_topics),
             validate_configs: read_batcher(client, MAX_NAMES, |client, batch| alter_configs(client, batch, true)),
             alter_configs: change_batcher(
                 client,
                 cache,
                 MAX_NAMES,
                 |client, batch| alter_configs(client, batch, false),
-                topics,
+                invalidate_topics,
             ),
-            create_acls: change_batcher(client, cache, MAX_ACLS, create_acls, acls),
-            delete_acls: change_batcher(client, cache, MAX_ACLS, delete_acls, acls),
+            create_acls: change_batcher(client, cache, MAX_ACLS, create_acls, invalidate_acls),
+            delete_acls: change_batcher(client, cache, MAX_ACLS, delete_acls, invalidate_acls),
             describe_users: read_batcher(client, MAX_NAMES, describe_users),
-            create_users: change_batcher(client, cache, MAX_USERS, create_users, users),
-            alter_users: change_batcher(client, cache, MAX_USERS, alter_users, users),
+            create_users: change_batcher(client, cache, MAX_USERS, create_users, invalidate_users),
+            alter_users: change_batcher(client, cache, MAX_USERS, alter_users, invalidate_users),
         }
     }
 }
@@ -203,8 +207,13 @@ fn results_in_order<'a, T: Clone>(
     results: &BTreeMap<String, Result<T>>,
     request: &str,
 ) -> Vec<Result<T>> {
-    let result = |name: &str| results.get(name).cloned().unwrap_or_else(|| Err(missing_answer(request, name)));
-    names.into_iter().map(result).collect()
+    names
+        .into_iter()
+        .map(|name| match results.get(name) {
+            Some(result) => result.clone(),
+            None => Err(missing_answer(request, name)),
+        })
+        .collect()
 }
 
 fn as_strs(names: &[String]) -> Vec<&str> {
@@ -213,6 +222,7 @@ fn as_strs(names: &[String]) -> Vec<&str> {
 
 async fn describe_topics(client: Admin, names: Vec<String>) -> BatchResults<Option<TopicInfo>> {
     let described = client.describe_topics(&as_strs(&names)).await?;
+
     let mut results = BTreeMap::new();
     for (name, result) in described {
         let info = match result {
@@ -222,6 +232,7 @@ async fn describe_topics(client: Admin, names: Vec<String>) -> BatchResults<Opti
         };
         results.insert(name, info);
     }
+
     Ok(results_in_order(as_strs(&names), &results, "Metadata"))
 }
 
@@ -265,6 +276,7 @@ async fn create_topics(client: Admin, topics: Vec<NewTopic>) -> BatchResults<Opt
     let names: Vec<_> = created.iter().filter(|(_, result)| result.is_ok()).map(|(name, _)| name.as_str()).collect();
     // The topics exist even when they cannot be described.
     let mut described = client.describe_topics(&names).await.unwrap_or_default();
+
     let mut results = BTreeMap::new();
     for (name, result) in created {
         let info = described.remove(&name).and_then(Result::ok).map(TopicInfo::from);
@@ -305,7 +317,12 @@ async fn delete_acls(client: Admin, changes: Vec<AclOperations>) -> BatchResults
 /// Gives each scope the results of its own operations.
 fn split_acl_results(changes: &[AclOperations], results: Vec<Result<()>>) -> Vec<Result<Vec<Result<()>>>> {
     let mut results = results.into_iter();
-    changes.iter().map(|change| Ok(results.by_ref().take(change.operations.len()).collect())).collect()
+    let mut by_scope = Vec::new();
+    for change in changes {
+        let own = results.by_ref().take(change.operations.len()).collect();
+        by_scope.push(Ok(own));
+    }
+    by_scope
 }
 
 async fn describe_users(client: Admin, names: Vec<String>) -> BatchResults<Vec<ScramCredential>> {
@@ -324,10 +341,13 @@ async fn create_users(client: Admin, creations: Vec<UserCreation>) -> BatchResul
 
 async fn alter_users(client: Admin, alterations: Vec<UserAlteration>) -> BatchResults<()> {
     let upserts = alterations.iter().flat_map(|alteration| alteration.set.clone()).collect();
-    let deletions = alterations
-        .iter()
-        .flat_map(|alteration| alteration.delete.iter().map(|mechanism| (alteration.user.as_str(), *mechanism)));
-    let deletions: Vec<_> = deletions.collect();
+    let mut deletions = Vec::new();
+    for alteration in &alterations {
+        for mechanism in &alteration.delete {
+            deletions.push((alteration.user.as_str(), *mechanism));
+        }
+    }
+
     let results = client.alter_users(upserts, &deletions).await?;
     Ok(results_in_order(alterations.iter().map(|change| change.user.as_str()), &results, "AlterUserScramCredentials"))
 }

@@ -30,12 +30,13 @@ use crate::terminal;
 
 /// Time between log messages of an apply that waits.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// The pauses between attempts to connect grow from 250 ms to 5 s.
 type Backoff = lockgate_common::Backoff<250, 5_000>;
-/// Time in which a new jump host publishes its key, after it has answered for the first time.
+/// How long a new jump host may take to publish its key, after it has answered for the first time.
 const HOST_KEY_DELAY: Duration = Duration::from_secs(60);
-/// Failed starts stay in the bucket. One from this long before a wait has nothing to do with it.
+/// Reports of failed starts stay in the bucket. One that is this much older than a wait has nothing to do with it.
 const START_FAILURE_AGE: Duration = Duration::from_secs(3600);
-/// Time until AWS applies a permission that was granted in the same apply.
+/// How long AWS may take to apply a permission that was granted in the same apply.
 const PERMISSION_DELAY: Duration = Duration::from_secs(30);
 /// Google Cloud and Azure take minutes, up to ten: <https://cloud.google.com/iam/docs/access-change-propagation>.
 const SLOW_PERMISSION_SCHEMES: [&str; 2] = ["gs://", "az://"];
@@ -269,6 +270,7 @@ impl Session {
             }
             SessionConfig::Known(configured) => Arc::clone(configured),
         };
+
         let mut state = configured.state.lock().await;
         if let Some(connection) = &state.connection {
             return PlanConnection::Ready(connection.clone());
@@ -276,6 +278,7 @@ impl Session {
         if let Some(failure) = &state.plan_failure {
             return PlanConnection::Failed(Arc::clone(failure));
         }
+
         match configured.connect().await {
             Ok(connection) => {
                 state.connection = Some(connection.clone());
@@ -299,10 +302,12 @@ impl Session {
             }
             SessionConfig::WithoutCluster(_) => return Err(Arc::new(ConnectionFailure::new(no_cluster_error()))),
         };
+
         if change == ChangeKind::CreateOrUpdate {
             // This is stored before the lock is taken, so that a deletion that holds the lock already gets the longer limit.
             configured.creates_or_updates.store(true, Ordering::SeqCst);
         }
+
         // The lock is held during the wait, so that one resource tries to connect and the others get its outcome.
         let mut state = configured.state.lock().await;
         if let Some(connection) = &state.connection {
@@ -314,6 +319,7 @@ impl Session {
         {
             return Err(Arc::clone(failure));
         }
+
         let since = *state.waiting_since.get_or_insert_with(Instant::now);
         match self.wait_until_ready(&configured, since).await {
             Ok(connection) => {
@@ -355,18 +361,22 @@ impl Session {
         let mut backoff = Backoff::default();
         let mut logged: Option<Instant> = None;
         let mut unknown_host_since: Option<Instant> = None;
+
         loop {
             let error = match configured.connect().await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => error,
             };
-            let is_transient = error.is_transient()
-                || may_become_allowed(&error, since.elapsed())
-                || (may_publish_key(&error, &configured.connector.cluster_name())
-                    && unknown_host_since.get_or_insert_with(Instant::now).elapsed() < HOST_KEY_DELAY);
-            if !is_transient {
+
+            let mut may_pass = error.is_transient() || may_become_allowed(&error, since.elapsed());
+            if !may_pass && may_publish_key(&error, &configured.connector.cluster_name()) {
+                let first_seen = unknown_host_since.get_or_insert_with(Instant::now);
+                may_pass = first_seen.elapsed() < HOST_KEY_DELAY;
+            }
+            if !may_pass {
                 return Err(ConnectionFailure::new(error));
             }
+
             let limit = configured.wait_limit();
             let pause = backoff.next_delay();
             if since.elapsed() + pause >= limit {
@@ -374,6 +384,7 @@ impl Session {
                 let advice = if cluster_existed { TimeoutAdvice::default() } else { configured.timeout_advice().await };
                 return Err(ConnectionFailure { error, waited: Some(limit), cluster_existed, advice });
             }
+
             if logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
                 let cluster = configured.connector.cluster_name();
                 let waited_seconds = since.elapsed().as_secs();
@@ -381,6 +392,7 @@ impl Session {
                 terminal::print(&format!("lockgate: waiting for {cluster} ({waited_seconds} s elapsed): {error}"));
                 logged = Some(Instant::now());
             }
+
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 () = self.stop.cancelled() => return Err(ConnectionFailure::new(error)),
@@ -396,7 +408,10 @@ impl Session {
     /// The error for a failed connection, the first time only. On `None` the caller may return its state unchanged: the first
     /// error fails the whole operation.
     pub fn connection_error_once(&self, failure: &ConnectionFailure) -> Option<Diagnostic> {
-        self.is_first_report("failure").then(|| Diagnostic::error(failure.summary(), failure.to_string()))
+        if !self.is_first_report("failure") {
+            return None;
+        }
+        Some(Diagnostic::error(failure.summary(), failure.to_string()))
     }
 
     /// The warning of a plan without a connection, the first time only. It is not an error, because the apply may create the
@@ -408,6 +423,7 @@ impl Session {
         if !self.is_first_report("silence") {
             return None;
         }
+
         let cluster_name = configured.connector.cluster_name();
         let error = &failure.error;
         let ready = configured.timeouts.ready;
@@ -429,13 +445,14 @@ impl Session {
 
     /// The warning that nothing was refreshed, the first time only.
     pub fn unknown_config_warning_once(&self) -> Option<Diagnostic> {
-        self.is_first_report("unknown").then(|| {
-            Diagnostic::warning(
-                "The provider's configuration is not known yet",
-                "Something in the lockgate provider block is known only after apply, so the state of topics, ACLs, users \
-                 and quotas was not refreshed, and plans were not checked against the cluster.",
-            )
-        })
+        if !self.is_first_report("unknown") {
+            return None;
+        }
+        Some(Diagnostic::warning(
+            "The provider's configuration is not known yet",
+            "Something in the lockgate provider block is known only after apply, so the state of topics, ACLs, users \
+             and quotas was not refreshed, and plans were not checked against the cluster.",
+        ))
     }
 
     /// The error for a change without a connection: the first time with the cause, then short.
@@ -473,11 +490,11 @@ impl ConfiguredCluster {
     }
 
     async fn timeout_advice(&self) -> TimeoutAdvice {
-        let is_recent = |failure: &StartFailure| {
+        let max_age = self.timeouts.ready.saturating_add(START_FAILURE_AGE);
+        let newest = self.connector.start_failures().await.into_iter().find(|failure| {
             let age = Duration::from_millis(SystemClock.now_ms().abs_diff(failure.time_ms));
-            age < self.timeouts.ready.saturating_add(START_FAILURE_AGE)
-        };
-        let newest = self.connector.start_failures().await.into_iter().find(is_recent);
+            age < max_age
+        });
         TimeoutAdvice::new(&self.connector.cluster_name(), newest)
     }
 

@@ -50,13 +50,14 @@ impl<T> SharedRead<T> {
         Self { what, current: Mutex::new(ReadAttempt::new()) }
     }
 
-    /// The shared result. The first caller reads; when it is cancelled, the next one that waits reads instead.
+    /// Returns the shared result. The first caller reads; if it is cancelled, the next one that waits reads instead.
     pub(crate) async fn get<Fut>(&self, read: impl FnOnce() -> Fut) -> Result<Arc<T>, ReadError>
     where
         Fut: Future<Output = Result<T>>,
     {
         let attempt = Arc::clone(&self.current.lock().expect("the lock is not poisoned"));
         let result = attempt.result.get_or_init(|| async { read().await.map(Arc::new) }).await;
+
         result.clone().map_err(|error| {
             if attempt.is_reported.swap(true, Ordering::SeqCst) {
                 ReadError::AlreadyReported

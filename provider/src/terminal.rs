@@ -9,19 +9,23 @@ use rustix::fs::OFlags;
 
 const TERMINAL: &str = "/dev/tty";
 
-/// Writes a line to the terminal from which Terraform was started. Without one, and in automation, to Terraform's output.
+/// Writes a line to the terminal from which Terraform was started. Without a terminal, and in automation, the line goes
+/// to Terraform's output.
 pub(crate) fn print(text: &str) {
     if cfg!(test) {
         return;
     }
+
     let line: String = text.chars().map(|character| if character.is_control() { ' ' } else { character }).collect();
     let in_automation = std::env::var_os("TF_IN_AUTOMATION").is_some_and(|value| !value.is_empty());
-    let printed = match (!in_automation).then(|| open(TERMINAL)) {
-        Some(Ok(mut terminal)) => terminal.write_all(format!("{line}\n").as_bytes()),
+    let terminal = if in_automation { None } else { open(TERMINAL).ok() };
+
+    let printed = match terminal {
+        Some(mut terminal) => terminal.write_all(format!("{line}\n").as_bytes()),
         #[cfg(target_os = "linux")]
-        _ => crate::terraform_output::print(&line),
+        None => crate::terraform_output::print(&line),
         #[cfg(not(target_os = "linux"))]
-        _ => Ok(()),
+        None => Ok(()),
     };
     if let Err(error) = printed {
         tracing::debug!(%error, "progress not printed");

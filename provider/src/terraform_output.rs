@@ -23,6 +23,7 @@ pub(crate) fn print(text: &str) -> io::Result<()> {
     write_to_stdout_of(terraform, format!("{line}\n").as_bytes())
 }
 
+/// Whether Terraform runs with `-json`, so that each line of its output has to be JSON.
 fn prints_json(terraform: Pid) -> io::Result<bool> {
     let mut arguments = String::from_utf8_lossy(&fs::read(format!("/proc/{terraform}/cmdline"))?).into_owned();
     for name in ["TF_CLI_ARGS", "TF_CLI_ARGS_apply", "TF_CLI_ARGS_destroy", "TF_CLI_ARGS_test"] {
@@ -54,11 +55,12 @@ fn write_to_stdout_of(process: Pid, line: &[u8]) -> io::Result<()> {
     }
 }
 
-/// A duplicate of the descriptor. Yama and the seccomp filters of containers may deny it.
+/// Duplicates the process's standard output. Yama and the seccomp filters of containers may deny that.
 fn stdout_of(process: Pid) -> io::Result<OwnedFd> {
     Ok(pidfd_getfd(pidfd_open(process, PidfdFlags::empty())?, STDOUT, PidfdGetfdFlags::empty())?)
 }
 
+/// Whether the process's standard output was opened for appending. `fdinfo` shows the flags in octal.
 fn appends(process: Pid) -> io::Result<bool> {
     let info = fs::read_to_string(format!("/proc/{process}/fdinfo/{STDOUT}"))?;
     let flags = info.lines().find_map(|line| u32::from_str_radix(line.strip_prefix("flags:")?.trim(), 8).ok());

@@ -44,25 +44,28 @@ impl AwsConfig {
     }
 
     pub(super) fn errors(&self) -> Vec<Diagnostic> {
-        let invalid = |name: &str, problem: &str| {
-            let path = AttributePath::root("aws").attribute(name);
-            Diagnostic::error(format!("Invalid {path}"), problem).at(path)
-        };
-        match non_empty(&self.role_arn) {
-            Some(arn) if !arn.starts_with("arn:") || !arn.contains(":role/") => {
-                vec![invalid(
+        let mut errors = Vec::new();
+        if let Some(arn) = non_empty(&self.role_arn) {
+            if !arn.starts_with("arn:") || !arn.contains(":role/") {
+                errors.push(invalid(
                     "role_arn",
                     "It must be the ARN of a role, such as arn:aws:iam::123456789012:role/deploy.",
-                )]
+                ));
             }
-            None if !matches!(self.role_arn, Field::Unknown) => {
-                let options = [("external_id", &self.external_id), ("session_name", &self.session_name)];
-                let set = options.into_iter().filter(|(_, field)| non_empty(field).is_some());
-                set.map(|(name, _)| invalid(name, "It needs aws.role_arn.")).collect()
+        } else if !matches!(self.role_arn, Field::Unknown) {
+            for (name, field) in [("external_id", &self.external_id), ("session_name", &self.session_name)] {
+                if non_empty(field).is_some() {
+                    errors.push(invalid(name, "It needs aws.role_arn."));
+                }
             }
-            _ => Vec::new(),
         }
+        errors
     }
+}
+
+fn invalid(name: &str, problem: &str) -> Diagnostic {
+    let path = AttributePath::root("aws").attribute(name);
+    Diagnostic::error(format!("Invalid {path}"), problem).at(path)
 }
 
 /// An empty text counts as not set, as for the provider `aws`, so that both can take the same variable.

@@ -42,6 +42,7 @@ pub(super) fn attribute() -> Attribute {
             "Allows `http://` to another machine without `ssh`, which shows the login and all secrets to the network.",
         ),
     ];
+
     Attribute::nested(
         "connect",
         attributes,
@@ -49,35 +50,43 @@ pub(super) fn attribute() -> Attribute {
     )
 }
 
-/// The client, or why there is none. `Ok(None)` while its settings are unknown.
+/// The Kafka Connect client, or the reason why there is none. It is `Ok(None)` while its settings are unknown.
 pub(crate) type ConnectSetup = Result<Option<ConnectClient>, String>;
 
+/// Creates the client from the provider block. Settings that the block leaves out are taken from the environment.
 pub(crate) fn connect_setup(config: &ProviderConfig, env: impl Fn(&str) -> Option<String>) -> ConnectSetup {
     if !(config.connect.is_wholly_known() && config.ssh.is_wholly_known() && config.cluster.is_wholly_known()) {
         return Ok(None);
     }
+
     let block = config.connect.known().cloned().unwrap_or_default();
     let text =
         |field: &Field<String>, variable| field.known().cloned().or_else(|| env(variable).filter(|it| !it.is_empty()));
+
     let password = text(&block.password, "LOCKGATE_CONNECT_PASSWORD").unwrap_or_default();
     let certificate = text(&block.client_cert_pem, "LOCKGATE_CONNECT_CLIENT_CERT_PEM");
     let key = text(&block.client_key_pem, "LOCKGATE_CONNECT_CLIENT_KEY_PEM");
     if certificate.is_some() != key.is_some() {
         return Err("Set both connect.client_cert_pem and connect.client_key_pem, or neither.".to_owned());
     }
+
+    let urls = match block.urls.known() {
+        Some(urls) => urls.iter().filter_map(Field::known).cloned().collect(),
+        None => {
+            let list = env("LOCKGATE_CONNECT_URLS").unwrap_or_default();
+            list.split(',').map(str::trim).filter(|url| !url.is_empty()).map(str::to_owned).collect()
+        }
+    };
     let settings = ConnectSettings {
-        urls: match block.urls.known() {
-            Some(urls) => urls.iter().filter_map(Field::known).cloned().collect(),
-            None => {
-                let list = env("LOCKGATE_CONNECT_URLS").unwrap_or_default();
-                list.split(',').map(str::trim).filter(|url| !url.is_empty()).map(str::to_owned).collect()
-            }
-        },
+        urls,
         login: text(&block.username, "LOCKGATE_CONNECT_USERNAME").map(|user| (user, password.into())),
         ca_pem: text(&block.ca_pem, "LOCKGATE_CONNECT_CA_PEM"),
         client: certificate.zip(key.map(Into::into)),
         allow_plain_http: block.allow_plain_http.is_true(),
     };
-    let cluster = Settings::from_env(&env).and_then(|from_env| block_settings(config).or(from_env));
-    cluster.and_then(|cluster| ConnectClient::new(settings, &cluster)).map(Some).map_err(|error| error.to_string())
+
+    let from_env = Settings::from_env(&env).map_err(|error| error.to_string())?;
+    let cluster = block_settings(config).or(from_env).map_err(|error| error.to_string())?;
+    let client = ConnectClient::new(settings, &cluster).map_err(|error| error.to_string())?;
+    Ok(Some(client))
 }

@@ -19,7 +19,7 @@ use crate::cluster::BrokerAdmin;
 use crate::password::password_from_file_warning;
 use crate::session::{ClusterConnection, ClusterConnector, ConnectionTimeouts};
 
-/// Longest time for one server, whatever the limit for the connection to the cluster.
+/// The longest time for connecting to one server, even if `timeouts.connect` allows more for the whole cluster.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 model! {
@@ -215,20 +215,24 @@ pub(crate) fn validate(config: &ProviderConfig) -> Diagnostics {
             }
         }
     }
-    for error in config.sasl.known().into_iter().flat_map(SaslConfig::errors) {
-        diagnostics.push(error);
-    }
+
     if let Some(sasl) = config.sasl.known() {
+        for error in sasl.errors() {
+            diagnostics.push(error);
+        }
         let path = AttributePath::root("sasl").attribute("password");
         diagnostics.extend(password_from_file_warning(&sasl.password, path));
     }
     for error in invalid_ssh_hosts(config) {
         diagnostics.push(error);
     }
-    for error in config.aws.known().into_iter().flat_map(AwsConfig::errors) {
-        diagnostics.push(error);
+    if let Some(aws) = config.aws.known() {
+        for error in aws.errors() {
+            diagnostics.push(error);
+        }
     }
-    // `Settings` checks which of them exclude each other.
+
+    // Merging fails if the block has settings that exclude each other.
     if let Err(error) = block_settings(config).or(Settings::default()) {
         let path = AttributePath::root("cluster");
         diagnostics.push(Diagnostic::error("Conflicting settings in the provider block", error.to_string()).at(path));
@@ -243,6 +247,7 @@ pub(crate) fn settings(
 ) -> Result<ProviderSettings, Diagnostic> {
     let invalid = |sentence: String| Diagnostic::error("Invalid provider configuration", sentence);
     let timeouts = timeouts(config, &env)?;
+
     let ProviderConfig { cluster, bootstrap_servers, tls, sasl, ssh, aws, connect: _, timeouts: _ } = config;
     let is_known = cluster.is_wholly_known()
         && bootstrap_servers.is_wholly_known()
@@ -251,21 +256,26 @@ pub(crate) fn settings(
         && ssh.is_wholly_known()
         && aws.is_wholly_known();
     if !is_known {
-        // The environment might name another cluster.
+        // The environment is no substitute for unknown values: it might name another cluster.
         return Ok(ProviderSettings::Unknown);
     }
-    // Without its host, the connections would be direct ones.
+
+    // An invalid SSH host must not be ignored, or the connections would bypass the tunnel.
     if let Some(error) = invalid_ssh_hosts(config).into_iter().next() {
         return Err(error);
     }
-    if let Some(error) = sasl.known().into_iter().flat_map(SaslConfig::errors).next() {
+    if let Some(sasl) = sasl.known()
+        && let Some(error) = sasl.errors().into_iter().next()
+    {
         return Err(error);
     }
+
     let from_env = Settings::from_env(env).map_err(|e| invalid(e.to_string()))?;
     let settings = block_settings(config).or(from_env).map_err(|e| invalid(e.to_string()))?;
     if settings.is_empty() {
         return Ok(ProviderSettings::WithoutCluster(timeouts));
     }
+
     let settings = Settings {
         admin_user: AdminUser::Terraform,
         connect_timeout: Some(timeouts.connect.min(SERVER_TIMEOUT)),
@@ -274,6 +284,7 @@ pub(crate) fn settings(
     Ok(ProviderSettings::Known(Box::new(settings), timeouts))
 }
 
+/// Converts the provider block to the client's settings, and leaves out unknown values.
 fn block_settings(config: &ProviderConfig) -> Settings {
     let text = |field: &Field<String>| field.known().cloned();
     let servers = config.bootstrap_servers.known();
@@ -283,7 +294,7 @@ fn block_settings(config: &ProviderConfig) -> Settings {
         tls: config.tls.known().map(|tls| TlsSettings {
             ca_pem: text(&tls.ca_pem),
             ca_file: text(&tls.ca_file).map(Into::into),
-            system_ca: tls.system_ca.known() == Some(&true),
+            system_ca: tls.system_ca.is_true(),
             client_cert_pem: text(&tls.client_cert_pem),
             client_cert_file: text(&tls.client_cert_file).map(Into::into),
             client_key_pem: text(&tls.client_key_pem).map(Secret::from),
@@ -314,19 +325,27 @@ fn ssh_tunnel(ssh: &SshConfig) -> SshTunnel {
     }
 }
 
-/// An error for each SSH host that is not written as one.
+/// Returns an error for each SSH host or jump host whose address cannot be parsed.
 fn invalid_ssh_hosts(config: &ProviderConfig) -> Vec<Diagnostic> {
     let Some(ssh) = config.ssh.known() else { return Vec::new() };
+
     let path = AttributePath::root("ssh");
     let mut hosts = vec![(path.clone().attribute("host"), &ssh.host)];
-    for (index, host) in (0..).zip(ssh.jump_hosts.known().into_iter().flatten()) {
-        hosts.push((path.clone().attribute("jump_hosts").index(index), host));
+    if let Some(jump_hosts) = ssh.jump_hosts.known() {
+        for (index, host) in (0..).zip(jump_hosts) {
+            hosts.push((path.clone().attribute("jump_hosts").index(index), host));
+        }
     }
-    let invalid = hosts.into_iter().filter_map(|(path, host)| {
-        let reason = host.as_str()?.parse::<SshAddress>().err()?;
-        Some(Diagnostic::error(format!("Invalid {path}"), format!("{reason}.")).at(path))
-    });
-    invalid.collect()
+
+    let mut errors = Vec::new();
+    for (path, host) in hosts {
+        if let Some(host) = host.as_str()
+            && let Err(reason) = host.parse::<SshAddress>()
+        {
+            errors.push(Diagnostic::error(format!("Invalid {path}"), format!("{reason}.")).at(path));
+        }
+    }
+    errors
 }
 
 fn timeouts(config: &ProviderConfig, env: &impl Fn(&str) -> Option<String>) -> Result<ConnectionTimeouts, Diagnostic> {
@@ -335,14 +354,16 @@ fn timeouts(config: &ProviderConfig, env: &impl Fn(&str) -> Option<String>) -> R
         Field::Unknown => TimeoutConfig { connect: Field::Unknown, ready: Field::Unknown },
         Field::Known(block) => block.clone(),
     };
-    let timeout = |name: &str, field: Field<String>, variable: &str, default: Duration| {
-        let text = match field {
-            Field::Known(text) => Some(text),
-            Field::Unknown => None,
-            Field::Null => env(variable).filter(|text| !text.is_empty()),
-        };
-        text.map_or(Ok(default), |text| parse_timeout(name, &text))
+
+    let timeout = |name: &str, field: Field<String>, variable: &str, default: Duration| match field {
+        Field::Known(text) => parse_timeout(name, &text),
+        Field::Unknown => Ok(default),
+        Field::Null => match env(variable) {
+            Some(text) if !text.is_empty() => parse_timeout(name, &text),
+            _ => Ok(default),
+        },
     };
+
     let default = ConnectionTimeouts::default();
     Ok(ConnectionTimeouts {
         connect: timeout("connect", block.connect, "LOCKGATE_TIMEOUT_CONNECT", default.connect)?,
@@ -367,8 +388,10 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
         "s" => 1000,
         "m" => 60_000,
         "h" => 3_600_000,
+        // An unknown unit gives a duration of zero, which is refused below.
         _ => 0,
     };
+
     match digits.parse::<u64>().ok().and_then(|count| count.checked_mul(unit_ms)) {
         Some(duration_ms) if duration_ms > 0 => Ok(Duration::from_millis(duration_ms)),
         _ => Err(format!("{text:?} is not a valid duration; write it as 500ms, 30s, 10m or 1h.")),
@@ -393,7 +416,10 @@ impl ClusterConnector for SettingsConnector {
         let admin = lockgate_client::Admin::open(self.settings.clone()).await?;
         let profile = admin.profile().clone();
         let cluster = admin.describe_cluster().await?;
-        if let Some(expected) = profile.cluster_id().filter(|id| *id != cluster.cluster_id) {
+
+        if let Some(expected) = profile.cluster_id()
+            && expected != cluster.cluster_id
+        {
             return Err(lockgate_client::Error::Settings(format!(
                 "{} is the cluster {expected}, but the servers {} are the cluster {}. Check bootstrap_servers and the \
                  cluster's URL.",
@@ -402,6 +428,7 @@ impl ClusterConnector for SettingsConnector {
                 cluster.cluster_id
             )));
         }
+
         Ok(ClusterConnection {
             bootstrap_servers: profile.servers().to_vec(),
             ca_pem: profile.ca_pem().map(str::to_owned),
@@ -411,8 +438,10 @@ impl ClusterConnector for SettingsConnector {
     }
 
     fn cluster_name(&self) -> String {
-        let servers = || self.settings.bootstrap_servers.clone().unwrap_or_default().join(", ");
-        self.settings.cluster.clone().unwrap_or_else(servers)
+        match &self.settings.cluster {
+            Some(url) => url.clone(),
+            None => self.settings.bootstrap_servers.clone().unwrap_or_default().join(", "),
+        }
     }
 
     async fn start_failures(&self) -> Vec<StartFailure> {

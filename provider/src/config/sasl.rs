@@ -1,6 +1,7 @@
 //! The attribute `sasl` of the provider block.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use lockgate_client::{Cloud, LoginMechanism, SaslSettings, Secret};
 use lockgate_tfplugin::{Attribute, AttributePath, Diagnostic, Field, Type, TypedValue, model};
@@ -81,6 +82,7 @@ pub(super) fn attribute() -> Attribute {
             "Kerberos service name of the brokers (`LOCKGATE_SASL_SERVICE_NAME`). Default `kafka`.",
         ),
     ];
+
     Attribute::nested(
         "sasl",
         attributes,
@@ -112,15 +114,19 @@ impl SaslConfig {
     }
 
     pub(super) fn errors(&self) -> Vec<Diagnostic> {
-        let problems = [
-            ("mechanism", self.mechanism.as_str().and_then(|text| text.parse::<LoginMechanism>().err())),
-            ("cloud_identity", self.cloud_identity.as_str().and_then(|text| text.parse::<Cloud>().err())),
-        ];
-        let invalid = problems.into_iter().filter_map(|(name, problem)| {
-            let path = AttributePath::root("sasl").attribute(name);
-            Some(Diagnostic::error(format!("Invalid {path}"), format!("{}.", problem?)).at(path))
-        });
-        let mut errors: Vec<_> = invalid.collect();
+        let mut errors = Vec::new();
+        if let Some(text) = self.mechanism.as_str()
+            && let Err(problem) = text.parse::<LoginMechanism>()
+        {
+            errors.push(invalid("mechanism", problem));
+        }
+        if let Some(text) = self.cloud_identity.as_str()
+            && let Err(problem) = text.parse::<Cloud>()
+        {
+            errors.push(invalid("cloud_identity", problem));
+        }
+
+        // The combination of the values can be checked only if each of them is valid and known.
         if errors.is_empty()
             && self.is_wholly_known()
             && let Err(error) = self.settings().check()
@@ -129,4 +135,9 @@ impl SaslConfig {
         }
         errors
     }
+}
+
+fn invalid(name: &str, problem: impl Display) -> Diagnostic {
+    let path = AttributePath::root("sasl").attribute(name);
+    Diagnostic::error(format!("Invalid {path}"), format!("{problem}.")).at(path)
 }

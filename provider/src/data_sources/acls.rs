@@ -67,8 +67,9 @@ impl Query for AclsQuery {
 
     fn validate(config: &AclsModel) -> Diagnostics {
         let mut diagnostics = enum_errors(&config.resource_type, &config.pattern_type, &config.permission);
-        let operation = config.operation.as_str();
-        diagnostics.extend(operation.and_then(|found| operation_error("operation", found)));
+        if let Some(operation) = config.operation.as_str() {
+            diagnostics.extend(operation_error("operation", operation));
+        }
         diagnostics
     }
 
@@ -96,10 +97,12 @@ impl From<Acl> for FoundAcl {
     }
 }
 
+/// Parses a part of the filter, if it is set.
+fn parse<T: FromStr<Err = String>>(field: &Field<String>) -> Result<Option<T>, Error> {
+    field.as_str().map(|text| text.parse().map_err(Error::Settings)).transpose()
+}
+
 fn filter(config: &AclsModel) -> Result<AclFilter, Error> {
-    fn parse<T: FromStr<Err = String>>(field: &Field<String>) -> Result<Option<T>, Error> {
-        field.as_str().map(|text| text.parse().map_err(Error::Settings)).transpose()
-    }
     let text = |field: &Field<String>| field.known().cloned();
     Ok(AclFilter {
         principal: text(&config.principal),

@@ -57,31 +57,40 @@ impl Query for ClientConfigQuery {
         connection: &ClusterConnection,
         config: ClientConfigModel,
     ) -> lockgate_client::Result<Option<ClientConfigModel>> {
-        let name = config.mechanism.as_str().unwrap_or(SaslMechanism::ScramSha512.name());
-        let invalid =
-            || Error::Settings(format!("mechanism is {name:?}, and must be SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN."));
+        let mechanism = match config.mechanism.as_str() {
+            Some(name) => parse_mechanism(name)?,
+            None => SaslMechanism::ScramSha512,
+        };
         let has_tls = connection.admin.client().is_some_and(|client| client.profile().has_tls());
+        let trust = match &connection.ca_pem {
+            Some(pem) => ClientTrust::Pem(pem.clone()),
+            None if has_tls => ClientTrust::System,
+            None => ClientTrust::Plaintext,
+        };
+
         let client = ClientConfig {
             servers: connection.bootstrap_servers.clone(),
-            trust: match &connection.ca_pem {
-                Some(pem) => ClientTrust::Pem(pem.clone()),
-                None if has_tls => ClientTrust::System,
-                None => ClientTrust::Plaintext,
-            },
-            mechanism: SaslMechanism::BY_STRENGTH.into_iter().find(|it| it.name() == name).ok_or_else(invalid)?,
+            trust,
+            mechanism,
             user: config.username.text().to_owned(),
             password: Some(config.password.text().into()),
         };
-        let [java, librdkafka] = [ClientFormat::Java, ClientFormat::Librdkafka].map(|format| {
-            Field::Known(
-                client.properties(format).into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect(),
-            )
-        });
+
         Ok(Some(ClientConfigModel {
-            java,
-            librdkafka,
+            java: properties(&client, ClientFormat::Java),
+            librdkafka: properties(&client, ClientFormat::Librdkafka),
             java_properties: client.text(ClientFormat::Java)?.into(),
             ..config
         }))
     }
+}
+
+fn parse_mechanism(name: &str) -> Result<SaslMechanism, Error> {
+    SaslMechanism::BY_STRENGTH.into_iter().find(|mechanism| mechanism.name() == name).ok_or_else(|| {
+        Error::Settings(format!("mechanism is {name:?}, and must be SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN."))
+    })
+}
+
+fn properties(client: &ClientConfig, format: ClientFormat) -> Field<BTreeMap<String, Field<String>>> {
+    Field::Known(client.properties(format).into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect())
 }

@@ -41,6 +41,7 @@ impl Query for ClusterQuery {
             Attribute::computed("port", Type::Number, "The port that the broker advertises."),
             Attribute::computed("rack", Type::String, "The broker's rack or zone. Null when it has none."),
         ];
+
         Schema::new(
             "The cluster that the provider is connected to.",
             vec![
@@ -76,7 +77,7 @@ impl Query for ClusterQuery {
         let cluster = connection.admin.describe_cluster().await?;
         Ok(Some(ClusterModel {
             id: cluster.cluster_id.into(),
-            controller_id: Some(cluster.controller_id).filter(|id| *id >= 0).into(),
+            controller_id: if cluster.controller_id >= 0 { cluster.controller_id.into() } else { Field::Null },
             brokers: cluster.brokers.into_iter().map(BrokerModel::from).collect(),
             bootstrap_servers: connection.bootstrap_servers.iter().cloned().map(Field::from).collect(),
             ca_pem: connection.ca_pem.clone().into(),

@@ -66,6 +66,7 @@ impl Query for ConsumerGroupQuery {
             Attribute::computed("host", Type::String, "The host of the member's client."),
             Attribute::computed_list("assignment", assignment, "The partitions assigned to the member, by topic."),
         ];
+
         let offset = vec![
             Attribute::computed("topic", Type::String, "Name of the topic."),
             Attribute::computed("partition", Type::Number, "Index of the partition."),
@@ -86,6 +87,7 @@ impl Query for ConsumerGroupQuery {
                  without an end offset.",
             ),
         ];
+
         Schema::new(
             "The current state, members and offsets of a consumer group or a share group.",
             vec![
@@ -119,6 +121,7 @@ impl Query for ConsumerGroupQuery {
         let name = config.group_id.text();
         let Some(group) = connection.admin.describe_group(name).await? else { return Ok(None) };
         let offsets = connection.admin.group_lag(name, group.kind()).await?;
+
         Ok(Some(ConsumerGroupModel {
             state: group.state.into(),
             group_type: group.group_type.into(),

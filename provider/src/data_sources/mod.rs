@@ -42,13 +42,14 @@ pub(crate) trait Query: Send + Sync + 'static {
         Diagnostics::new()
     }
 
-    /// What is read, for messages: `the topic "orders"`.
+    /// Names what is read, for messages, such as `the topic "orders"`.
     fn subject(config: &Self::Model) -> String;
 
     /// The configuration with its computed attributes, or `None` when the broker says that the object does not exist.
     async fn read(connection: &ClusterConnection, config: Self::Model) -> lockgate_client::Result<Option<Self::Model>>;
 }
 
+/// Makes a data source of a [`Query`]: connects to the cluster, runs the query and reports its errors.
 pub(crate) struct QueryDataSource<Q> {
     session: Session,
     query: PhantomData<fn() -> Q>,

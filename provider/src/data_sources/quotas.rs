@@ -42,11 +42,13 @@ impl Query for QuotasQuery {
             "Whether to leave out quotas of entities with more parts than the filter, such as those of a user together with a \
              client id when only `user` is set. Default `false`.",
         );
+
         let parts = PARTS.map(|(name, description)| Attribute::computed(name, Type::String, description));
         let rates = rate_descriptions().map(|(name, description)| Attribute::computed(name, Type::Number, description));
         let quota = parts.into_iter().chain(rates).collect();
         let found =
             Attribute::computed_list("quotas", quota, "The quotas, sorted by entity. Rates that are not set are null.");
+
         Schema::new(
             "The quotas that match a filter. Attributes that are not set match any value.",
             filter.into_iter().chain([exact, found]).collect(),
@@ -55,11 +57,10 @@ impl Query for QuotasQuery {
 
     fn validate(config: &QuotasModel) -> Diagnostics {
         let entity = entity(config);
-        if entity.ip.is_none() || (entity.user.is_none() && entity.client_id.is_none()) {
-            return Diagnostics::new();
+        if entity.ip.is_some() && (entity.user.is_some() || entity.client_id.is_some()) {
+            return invalid_attribute("ip", "ip cannot be combined with user or client_id.").into();
         }
-        let detail = "ip cannot be combined with user or client_id.";
-        invalid_attribute("ip", detail).into()
+        Diagnostics::new()
     }
 
     fn subject(_config: &QuotasModel) -> String {

@@ -1,4 +1,4 @@
-//! `lockgate_schema` and `lockgate_subjects`.
+//! `lockgate_schema` and `lockgate_subjects`: one version of a subject in the schema registry, and the subjects' names.
 
 use lockgate_client::Result;
 use lockgate_client::registry::optional;
@@ -48,9 +48,11 @@ impl Query for SchemaQuery {
     }
 
     fn subject(config: &SchemaDataModel) -> String {
-        let version =
-            version_number(&config.version).map(|version| format!("version {version} of ")).unwrap_or_default();
-        format!("{version}the subject {:?}", config.subject.text())
+        let subject = config.subject.text();
+        match version_number(&config.version) {
+            Some(version) => format!("version {version} of the subject {subject:?}"),
+            None => format!("the subject {subject:?}"),
+        }
     }
 
     async fn read(connection: &ClusterConnection, config: SchemaDataModel) -> Result<Option<SchemaDataModel>> {
@@ -59,6 +61,7 @@ impl Query for SchemaQuery {
         let Some(found) = optional(registry.version(subject, version_number(&config.version)).await)? else {
             return Ok(None);
         };
+
         Ok(Some(SchemaDataModel {
             version: found.version.into(),
             schema_id: found.id.into(),

@@ -60,8 +60,10 @@ impl Query for TopicQuery {
     ) -> lockgate_client::Result<Option<TopicDataModel>> {
         let described = describe_topic_with_configs(&*connection.admin, config.name.text()).await?;
         let Some((info, entries)) = described else { return Ok(None) };
+
         let own = topic_configs(&entries);
         let effective = entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?.into())));
+
         Ok(Some(TopicDataModel {
             id: config.name.clone(),
             topic_id: info.id.into(),

@@ -41,6 +41,7 @@ impl Query for TopicsQuery {
     fn schema() -> Schema {
         let mut topic = vec![Attribute::computed("name", Type::String, "Name of the topic.")];
         topic.extend(info_attributes());
+
         Schema::new(
             "The topics that match a filter. Kafka leaves out topics that the provider's user may not describe, without an \
              error.",
@@ -63,9 +64,13 @@ impl Query for TopicsQuery {
     }
 
     fn validate(config: &TopicsModel) -> Diagnostics {
-        let Some(Err(error)) = config.name_regex.as_str().map(Regex::new) else { return Diagnostics::new() };
-        let detail = format!("name_regex is not a valid regular expression: {error}");
-        invalid_attribute("name_regex", detail).into()
+        if let Some(pattern) = config.name_regex.as_str()
+            && let Err(error) = Regex::new(pattern)
+        {
+            let detail = format!("name_regex is not a valid regular expression: {error}");
+            return invalid_attribute("name_regex", detail).into();
+        }
+        Diagnostics::new()
     }
 
     fn subject(_config: &TopicsModel) -> String {
@@ -73,14 +78,17 @@ impl Query for TopicsQuery {
     }
 
     async fn read(connection: &ClusterConnection, config: TopicsModel) -> lockgate_client::Result<Option<TopicsModel>> {
-        let regex = Regex::new(config.name_regex.text());
-        let regex = regex.map_err(|error| lockgate_client::Error::Settings(format!("name_regex: {error}")))?;
+        // A pattern or prefix that is not set is empty, and so matches every name.
+        let regex = Regex::new(config.name_regex.text())
+            .map_err(|error| lockgate_client::Error::Settings(format!("name_regex: {error}")))?;
+
         let mut topics = connection.admin.list_topics().await?;
         topics.retain(|name, info| {
             name.starts_with(config.name_prefix.text())
                 && regex.is_match(name)
                 && config.internal.known().is_none_or(|internal| *internal == info.internal)
         });
+
         let names = topics.keys().cloned().map(Field::from).collect();
         let topics = topics.into_iter().map(FoundTopic::from).collect();
         Ok(Some(TopicsModel { names, topics, ..config }))

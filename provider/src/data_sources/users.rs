@@ -45,6 +45,7 @@ impl Query for UsersQuery {
             Attribute::computed("username", Type::String, "Name of the user."),
             Attribute::computed_list("credentials", credential, "The user's credentials, by mechanism."),
         ];
+
         Schema::new(
             "The users that have credentials for SASL/SCRAM.",
             vec![

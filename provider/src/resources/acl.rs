@@ -107,12 +107,14 @@ impl Resource for AclResource {
     fn validate(&self, config: &AclModel) -> Diagnostics {
         let mut diagnostics = enum_errors(&config.resource_type, &config.pattern_type, &config.permission);
         diagnostics.extend(operations_errors(&config.operations));
+
         if let Some(problem) = config.principal.as_str().and_then(principal_problem) {
             diagnostics.push(invalid_attribute("principal", problem));
         }
         if config.host.as_str() == Some("") {
             diagnostics.push(invalid_attribute("host", "host must be an address, or * for any."));
         }
+
         if let Some(name) = config.resource_name.as_str() {
             let is_cluster = config.resource_type.text().parse() == Ok(AclResourceType::Cluster);
             if name.is_empty() {
@@ -123,6 +125,7 @@ impl Resource for AclResource {
                 diagnostics.push(invalid_attribute("resource_name", detail));
             }
         }
+
         diagnostics.extend(star_warnings(config));
         diagnostics
     }
@@ -153,13 +156,14 @@ impl Resource for AclResource {
             Ok(parsed) => parsed,
             Err(error) => return ResourceOutcome::new(Some(state), private).with(error),
         };
+
         match connection.admin.cached_acl_operations(&scope).await {
             Ok(present) => {
                 let held: BTreeSet<_> = present.into_iter().filter(|operation| listed.contains(operation)).collect();
                 // A state without operations has lost them to the removal of another resource, and will create them again.
                 let exists = !held.is_empty() || listed.is_empty();
-                let state = state.with_operations(&held);
-                ResourceOutcome::new(exists.then_some(state), private_state(&connection, private))
+                let state = if exists { Some(state.with_operations(&held)) } else { None };
+                ResourceOutcome::new(state, private_state(&connection, private))
             }
             Err(error) => {
                 let error = read_error(&describe_scope(&scope), &error);
@@ -231,18 +235,19 @@ impl AclResource {
             Ok((scope, _)) => scope,
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
         };
+
         let what = format!("{verb} {}", describe_scope(&scope));
         let connection = match connection_for_change(&self.session, change, &what, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
         };
+
         let kept = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
-        let operations =
-            |acl: Option<AclModel>| acl.and_then(|acl| acl.parse().ok()).map_or(BTreeSet::new(), |parsed| parsed.1);
-        let before = operations(prior);
-        let after = operations(planned);
+        let before = listed_operations(prior.as_ref());
+        let after = listed_operations(planned.as_ref());
         let (held, failures) = self.change_operations(&connection, &scope, &before, &after, &kept).await;
-        let state = (!held.is_empty()).then(|| acl.with_operations(&held));
+
+        let state = if held.is_empty() { None } else { Some(acl.with_operations(&held)) };
         ResourceOutcome::new(state, private_state(&connection, private)).with(failures.into_error(&what))
     }
 
@@ -258,25 +263,33 @@ impl AclResource {
     ) -> (BTreeSet<AclOperation>, AclFailures) {
         let ownership = self.session.ownership();
         let name = |operation: &AclOperation| object_name(scope, *operation);
+        // The name of the operation `All` serves as the lock for the whole scope.
         let _guard = ownership.lock_object(name(&AclOperation::All)).await;
+
+        // The ACLs that other resources have given up in this apply have to be created again.
         let lost = ownership.register_needed(&before.iter().map(name).collect(), &after.iter().map(name).collect());
-        let mut held: BTreeSet<_> = before.iter().filter(|o| !lost.contains(&name(o))).copied().collect();
+        let mut held: BTreeSet<_> =
+            before.iter().filter(|operation| !lost.contains(&name(operation))).copied().collect();
+
         let mut failures = AclFailures::default();
         let new: Vec<_> = after.difference(&held).copied().collect();
         if !new.is_empty() {
             let results = connection.admin.create_acls(scope, &new).await;
             held.extend(failures.take_successes(&new, results));
         }
-        if failures.0.is_empty() {
-            // An ACL that another resource needs stays, and is no longer part of this one.
-            let still_needed = ownership.release(&held.difference(after).map(name).collect(), kept);
-            held.retain(|operation| !still_needed.contains(&name(operation)));
-            let old: Vec<_> = held.difference(after).copied().collect();
-            if !old.is_empty() {
-                let results = connection.admin.delete_acls(scope, &old).await;
-                let deleted = failures.take_successes(&old, results);
-                held.retain(|operation| !deleted.contains(operation));
-            }
+        if !failures.0.is_empty() {
+            return (held, failures);
+        }
+
+        // An ACL that another resource needs stays, and is no longer part of this one.
+        let still_needed = ownership.release(&held.difference(after).map(name).collect(), kept);
+        held.retain(|operation| !still_needed.contains(&name(operation)));
+
+        let old: Vec<_> = held.difference(after).copied().collect();
+        if !old.is_empty() {
+            let results = connection.admin.delete_acls(scope, &old).await;
+            let deleted = failures.take_successes(&old, results);
+            held.retain(|operation| !deleted.contains(operation));
         }
         (held, failures)
     }
@@ -316,9 +329,11 @@ impl AclModel {
             pattern_type: self.pattern_type.text().parse().map_err(invalid)?,
             permission: self.permission.text().parse().map_err(invalid)?,
         };
-        let operations = self.operations.known_elements();
-        let operations =
-            operations.map(|name| name.parse::<AclOperation>().map_err(invalid)).collect::<Result<_, _>>()?;
+
+        let mut operations = BTreeSet::new();
+        for name in self.operations.known_elements() {
+            operations.insert(name.parse::<AclOperation>().map_err(invalid)?);
+        }
         Ok((scope, operations))
     }
 
@@ -334,9 +349,18 @@ impl AclModel {
     }
 }
 
+/// The operations that a state lists. One that is missing or cannot be parsed has none.
+fn listed_operations(state: Option<&AclModel>) -> BTreeSet<AclOperation> {
+    match state.map(AclModel::parse) {
+        Some(Ok((_, operations))) => operations,
+        _ => BTreeSet::new(),
+    }
+}
+
 /// Plans no change for a value that is only spelled differently, as `TOPIC` is after an import.
 fn keep_prior_spelling(plan: &mut ResourcePlan<AclModel>) {
     let ResourcePlan { prior: Some(prior), state, requires_replace, .. } = plan else { return };
+
     if is_same::<AclResourceType>(&prior.resource_type, &state.resource_type) {
         state.resource_type = prior.resource_type.clone();
         requires_replace.retain(|path| *path != AttributePath::root("resource_type"));
@@ -349,23 +373,32 @@ fn keep_prior_spelling(plan: &mut ResourcePlan<AclModel>) {
         state.permission = prior.permission.clone();
         requires_replace.retain(|path| *path != AttributePath::root("permission"));
     }
+
     if state.known_operations().is_some() && state.known_operations() == prior.known_operations() {
         state.operations = prior.operations.clone();
     }
 }
 
+/// Whether both texts are spellings of the same value of `T`.
 fn is_same<T: FromStr + PartialEq>(one: &Field<String>, other: &Field<String>) -> bool {
-    matches!((one.text().parse::<T>(), other.text().parse::<T>()), (Ok(one), Ok(other)) if one == other)
+    match (one.text().parse::<T>(), other.text().parse::<T>()) {
+        (Ok(one), Ok(other)) => one == other,
+        _ => false,
+    }
 }
 
 /// A warning for each attribute with a `*` that is not a wildcard.
 fn star_warnings(config: &AclModel) -> Diagnostics {
     let pattern_type =
         if config.pattern_type.is_null() { Ok(AclPatternType::Literal) } else { config.pattern_type.text().parse() };
-    let pattern = config.resource_name.as_str().zip(pattern_type.ok());
+    let star_in_name = match (config.resource_name.as_str(), pattern_type) {
+        (Some(name), Ok(pattern_type)) => LiteralStar::in_name(name, pattern_type),
+        _ => None,
+    };
+
     let mut warnings = Diagnostics::new();
     for (attribute, star) in [
-        ("resource_name", pattern.and_then(|(name, pattern_type)| LiteralStar::in_name(name, pattern_type))),
+        ("resource_name", star_in_name),
         ("principal", config.principal.as_str().and_then(LiteralStar::in_principal)),
         ("host", config.host.as_str().and_then(LiteralStar::in_host)),
     ] {
@@ -385,7 +418,7 @@ fn operation_names(operations: &BTreeSet<AclOperation>) -> Field<StringSet> {
     operations.iter().map(|operation| operation.name()).collect()
 }
 
-/// The errors of requests for several operations, each with the operations that it is the same for.
+/// The operations that have failed, grouped by their error.
 #[derive(Default)]
 struct AclFailures(Vec<(Vec<AclOperation>, Error)>);
 
@@ -403,6 +436,7 @@ impl AclFailures {
                 return Vec::new();
             }
         };
+
         let mut succeeded = Vec::new();
         for (operation, result) in operations.iter().zip(results) {
             let Err(error) = result else {
@@ -418,12 +452,15 @@ impl AclFailures {
     }
 
     fn into_error(self, what: &str) -> Option<Diagnostic> {
-        let sentences = self.0.iter().map(|(operations, error)| {
-            let names: Vec<_> = operations.iter().map(|operation| operation.name()).collect();
-            format!("{}: {error}", names.join(", "))
-        });
-        let detail = sentences.collect::<Vec<_>>().join("\n");
-        (!self.0.is_empty()).then(|| Diagnostic::error(format!("Could not {what}"), detail))
+        if self.0.is_empty() {
+            return None;
+        }
+
+        let mut lines = Vec::new();
+        for (operations, error) in &self.0 {
+            lines.push(format!("{}: {error}", names(operations, AclOperation::name).join(", ")));
+        }
+        Some(Diagnostic::error(format!("Could not {what}"), lines.join("\n")))
     }
 }
 
@@ -468,27 +505,34 @@ fn check_enum<T: Copy + FromStr>(
     all: &[T],
     name: fn(T) -> &'static str,
 ) -> Option<Diagnostic> {
-    found.parse::<T>().is_err().then(|| enum_error(attribute, found, &names(all, name)))
+    match found.parse::<T>() {
+        Ok(_) => None,
+        Err(_) => Some(enum_error(attribute, found, &names(all, name))),
+    }
 }
 
 fn operations_errors(operations: &Field<StringSet>) -> Diagnostics {
     let mut diagnostics = Diagnostics::new();
     let Some(operations) = operations.known() else { return diagnostics };
+
     if operations.is_empty() {
         let allowed = names(AclOperation::ALL, AclOperation::name).join(", ");
         let detail = format!("operations must name at least one of: {allowed}.");
         diagnostics.push(invalid_attribute("operations", detail));
     }
+
     for operation in operations.iter().filter(|operation| !operation.is_unknown()) {
         diagnostics.extend(operation_error("operations", operation.as_str().unwrap_or("null")));
     }
     diagnostics
 }
 
-/// Why a principal is invalid.
+/// Explains why a principal is invalid, if it is.
 pub(crate) fn principal_problem(principal: &str) -> Option<String> {
-    let is_valid = principal.split_once(':').is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty());
-    (!is_valid).then(|| format!("{principal:?} has no type before its name; a user is written User:name."))
+    match principal.split_once(':') {
+        Some((kind, name)) if !kind.is_empty() && !name.is_empty() => None,
+        _ => Some(format!("{principal:?} has no type before its name; a user is written User:name.")),
+    }
 }
 
 fn names<T: Copy>(values: &[T], name: impl Fn(T) -> &'static str) -> Vec<&'static str> {

@@ -13,7 +13,9 @@ const FORM: &str = "principal|host|operation[,operation]|permission|resource typ
 /// Parses an id. The error is a message for the user.
 pub(crate) fn parse(id: &str) -> Result<(AclScope, BTreeSet<AclOperation>), String> {
     let parts: Vec<&str> = id.split('|').collect();
+    // The operations may be at any position after the principal and the host.
     let readings: Vec<_> = (2..parts.len()).filter_map(|position| parse_at(&parts, position)).collect();
+
     match readings.as_slice() {
         [reading] => Ok(reading.clone()),
         [] => Err(format!(
@@ -33,22 +35,32 @@ fn parse_at(parts: &[&str], position: usize) -> Option<(AclScope, BTreeSet<AclOp
     if name.is_empty() {
         return None;
     }
+
     let operations: BTreeSet<_> =
         parts[position].split(',').map(|text| text.trim().parse()).collect::<Result<_, _>>().ok()?;
-    // A part with a bare | comes from the other provider, which encodes nothing.
-    let text = |parts: &[&str]| match parts {
-        [one] => percent_decode_str(one).decode_utf8_lossy().into_owned(),
-        several => several.join("|"),
-    };
     let scope = AclScope {
-        principal: text(&parts[..position - 1]),
-        host: text(&parts[position - 1..position]),
+        principal: decode(&parts[..position - 1]),
+        host: decode(&parts[position - 1..position]),
         resource_type: resource_type.parse::<AclResourceType>().ok()?,
-        resource_name: text(name),
+        resource_name: decode(name),
         pattern_type: pattern_type.parse::<AclPatternType>().ok()?,
         permission: permission.parse::<AclPermission>().ok()?,
     };
     Some((scope, operations))
+}
+
+/// Encodes a text as one part of an id.
+pub(crate) fn encode(text: &str) -> String {
+    text.replace('%', "%25").replace('|', "%7C")
+}
+
+/// Restores the text of one part from the pieces that splitting the id at `|` has made of it.
+fn decode(pieces: &[&str]) -> String {
+    match pieces {
+        [one] => percent_decode_str(one).decode_utf8_lossy().into_owned(),
+        // A part with a bare | comes from the other provider, which encodes nothing.
+        several => several.join("|"),
+    }
 }
 
 #[cfg(test)]

@@ -56,12 +56,13 @@ struct ClusterMismatch {
 }
 
 impl ClusterMismatch {
-    /// The error, the first time only: it is the same for all resources of that cluster, and fails the whole plan.
+    /// Returns the error only the first time: it is the same for all resources of that cluster, and fails the whole plan.
     fn error_once(&self, session: &Session) -> Option<Diagnostic> {
         let Self { expected, actual, servers } = self;
         if !session.is_first_report(expected) {
             return None;
         }
+
         let detail = format!(
             "This resource is in the cluster {expected}, and the provider is connected to the cluster {actual} at \
              {servers}. The same holds for every other resource that was created in {expected}; they are not listed \
@@ -124,12 +125,16 @@ fn plan_objects<M: PartialEq>(
         // In a replacement, the plan of the removal has stored the objects to keep.
         return;
     }
-    // Only a removal gets the private state of the plan, so the update becomes a replacement.
+
+    // The apply must not delete a shared object that this update gives up. It learns that from the plan's private
+    // state, which Terraform passes only to a removal. So the update becomes a replacement.
     if !shared.is_empty() && plan.requires_replace.is_empty() && ownership.is_planning() {
         let changed = changes.iter().filter(|(_, is_changed)| *is_changed);
         plan.requires_replace = changed.map(|(name, _)| AttributePath::root(name)).collect();
     }
-    store_kept_objects(private, &before.intersection(&after).chain(&shared).cloned().collect());
+
+    let kept = before.intersection(&after).chain(&shared).cloned().collect();
+    store_kept_objects(private, &kept);
 }
 
 /// The connection for a read, or the outcome of a read without one: the state stays as it is.
@@ -141,6 +146,7 @@ async fn connection_for_read<M: Clone>(
     if session.ownership().set_refreshed() {
         session.records.reset();
     }
+
     let diagnostic = match session.plan_connection().await {
         PlanConnection::Ready(connection) => match check_cluster(&connection, private) {
             Ok(()) => return Ok(connection),
@@ -186,8 +192,12 @@ fn dead_letter_warning(warnings: Vec<String>) -> Option<Diagnostic> {
 }
 
 /// The warning for values that a resource has overwritten, if there are any.
-fn replaced_warning(what: &str, replaced: impl Iterator<Item = String>) -> Option<Diagnostic> {
-    let replaced = replaced.reduce(|list, next| format!("{list}, {next}"))?;
+fn replaced_warning(what: &str, replaced: &[String]) -> Option<Diagnostic> {
+    if replaced.is_empty() {
+        return None;
+    }
+
+    let replaced = replaced.join(", ");
     let detail = format!(
         "Before this resource set it, {replaced}. If another configuration also manages it, each apply undoes the other's: keep \
          it in one of them."

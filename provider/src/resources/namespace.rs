@@ -14,7 +14,7 @@ use super::refusals::Cause;
 use super::{connection_for_change, connection_for_read, invalid_attribute, private_state, unreachable_warning};
 use crate::session::{ChangeKind, PlanConnection, Session};
 
-/// Lines of a list in a warning.
+/// The most lines of a list that a warning shows.
 const LISTED_LINES: usize = 20;
 
 model! {
@@ -61,71 +61,114 @@ fn set_field(values: &BTreeSet<String>) -> Field<StringSet> {
     if values.is_empty() { Field::Null } else { values.iter().map(String::as_str).collect() }
 }
 
-impl NamespaceModel {
-    fn spec(&self) -> Namespace {
-        let limits = self.limits.known().cloned().unwrap_or_default();
-        let topics = self.topics.known().cloned().unwrap_or_default();
+/// Whether the field is known, and is not a whole number of at least `least`.
+fn is_invalid_number(field: &Field<Number>, least: i64) -> bool {
+    field.known().is_some() && field.as_i64().is_none_or(|number| number < least)
+}
+
+impl LimitsModel {
+    fn spec(&self) -> NamespaceLimits {
         let count = |field: &Field<Number>| field.as_i64().and_then(|number| u64::try_from(number).ok());
-        let rule =
-            |it: &RuleModel| ConfigRule { min: it.min.as_i64(), max: it.max.as_i64(), one_of: strings(&it.one_of) };
-        let configs = topics.configs.known().into_iter().flatten();
-        Namespace {
-            prefix: self.prefix.text().to_owned(),
-            owners: strings(&self.owners),
-            limits: NamespaceLimits {
-                partitions: count(&limits.partitions),
-                groups: count(&limits.groups),
-                transactional_ids: count(&limits.transactional_ids),
-                acls: count(&limits.acls),
-            },
-            topics: TopicRules {
-                name_pattern: topics.name_pattern.known().cloned(),
-                exempt: strings(&topics.exempt),
-                configs: configs.filter_map(|(name, it)| Some((name.clone(), rule(it.known()?)))).collect(),
-            },
-            report_only: self.report_only.is_true(),
-            owners_may_purge: self.owners_may_purge.is_true().then_some(true),
+        NamespaceLimits {
+            partitions: count(&self.partitions),
+            groups: count(&self.groups),
+            transactional_ids: count(&self.transactional_ids),
+            acls: count(&self.acls),
         }
     }
 
-    /// Keeps each attribute that means what the cluster has, such as an empty list for none.
-    fn refreshed(self, stored: &Namespace) -> Self {
-        let own = self.spec();
-        let Namespace { limits, topics, .. } = stored;
+    fn from_spec(limits: &NamespaceLimits) -> Self {
         let count = |limit: Option<u64>| limit.and_then(|limit| i64::try_from(limit).ok()).into();
-        let limits_model = LimitsModel {
+        Self {
             partitions: count(limits.partitions),
             groups: count(limits.groups),
             transactional_ids: count(limits.transactional_ids),
             acls: count(limits.acls),
-        };
-        let rule =
-            |it: &ConfigRule| RuleModel { min: it.min.into(), max: it.max.into(), one_of: set_field(&it.one_of) };
-        let configs: BTreeMap<_, _> =
-            topics.configs.iter().map(|(name, it)| (name.clone(), Field::Known(rule(it)))).collect();
-        let topics_model = TopicsModel {
+        }
+    }
+
+    fn has_invalid_limit(&self) -> bool {
+        let limits = [&self.partitions, &self.groups, &self.transactional_ids, &self.acls];
+        limits.into_iter().any(|limit| is_invalid_number(limit, 0))
+    }
+}
+
+impl TopicsModel {
+    fn spec(&self) -> TopicRules {
+        let mut configs = BTreeMap::new();
+        if let Some(rules) = self.configs.known() {
+            for (name, rule) in rules {
+                let Some(rule) = rule.known() else { continue };
+                let rule = ConfigRule { min: rule.min.as_i64(), max: rule.max.as_i64(), one_of: strings(&rule.one_of) };
+                configs.insert(name.clone(), rule);
+            }
+        }
+
+        TopicRules { name_pattern: self.name_pattern.known().cloned(), exempt: strings(&self.exempt), configs }
+    }
+
+    fn from_spec(topics: &TopicRules) -> Self {
+        let mut configs = BTreeMap::new();
+        for (name, rule) in &topics.configs {
+            let rule = RuleModel { min: rule.min.into(), max: rule.max.into(), one_of: set_field(&rule.one_of) };
+            configs.insert(name.clone(), Field::Known(rule));
+        }
+
+        Self {
             name_pattern: topics.name_pattern.clone().into(),
             exempt: set_field(&topics.exempt),
-            configs: Some(configs).filter(|configs| !configs.is_empty()).into(),
-        };
-        let keeps_owners = own.owners == stored.owners && !self.owners.is_null();
-        Self {
-            prefix: self.prefix,
-            owners: if keeps_owners { self.owners } else { stored.owners.iter().map(String::as_str).collect() },
-            limits: if own.limits == *limits { self.limits } else { Field::Known(limits_model) },
-            topics: if own.topics == *topics { self.topics } else { Field::Known(topics_model) },
-            report_only: stored.report_only.into(),
-            owners_may_purge: if own.owners_may_purge == stored.owners_may_purge {
-                self.owners_may_purge
-            } else {
-                stored.owners_may_purge.into()
-            },
+            configs: if configs.is_empty() { Field::Null } else { Field::Known(configs) },
         }
+    }
+
+    fn has_invalid_bound(&self) -> bool {
+        let Some(rules) = self.configs.known() else { return false };
+        rules
+            .values()
+            .filter_map(Field::known)
+            .any(|rule| is_invalid_number(&rule.min, i64::MIN) || is_invalid_number(&rule.max, i64::MIN))
+    }
+}
+
+impl NamespaceModel {
+    fn spec(&self) -> Namespace {
+        let limits = self.limits.known().cloned().unwrap_or_default();
+        let topics = self.topics.known().cloned().unwrap_or_default();
+        Namespace {
+            prefix: self.prefix.text().to_owned(),
+            owners: strings(&self.owners),
+            limits: limits.spec(),
+            topics: topics.spec(),
+            report_only: self.report_only.is_true(),
+            owners_may_purge: if self.owners_may_purge.is_true() { Some(true) } else { None },
+        }
+    }
+
+    /// Takes over the cluster's values. An attribute that already means the same stays as it is written, such as an
+    /// empty list for none.
+    fn refreshed(mut self, stored: &Namespace) -> Self {
+        let own = self.spec();
+        if own.owners != stored.owners || self.owners.is_null() {
+            self.owners = stored.owners.iter().map(String::as_str).collect();
+        }
+        if own.limits != stored.limits {
+            self.limits = Field::Known(LimitsModel::from_spec(&stored.limits));
+        }
+        if own.topics != stored.topics {
+            self.topics = Field::Known(TopicsModel::from_spec(&stored.topics));
+        }
+        if own.owners_may_purge != stored.owners_may_purge {
+            self.owners_may_purge = stored.owners_may_purge.into();
+        }
+
+        self.report_only = stored.report_only.into();
+        self
     }
 
     fn request(&self, prior: Option<&Self>, dry_run: bool) -> NamespaceRequest {
         let mut namespace = self.spec();
         let Some(prior) = prior else { return NamespaceRequest::Create { namespace, dry_run } };
+
         // Brokers of 0.3.0 refuse the field, so `false` is sent only to switch it off.
         if prior.owners_may_purge.is_true() {
             namespace.owners_may_purge.get_or_insert(false);
@@ -155,6 +198,7 @@ impl Resource for NamespaceResource {
             number("transactional_ids", "Transactional ids."),
             number("acls", "ACLs inside it beyond which its owners create none. By default 1,000."),
         ];
+
         let rule = vec![
             number("min", "The lowest value."),
             number("max", "The highest value. -1 counts as unlimited, and so exceeds it."),
@@ -169,6 +213,7 @@ impl Resource for NamespaceResource {
             Attribute::optional("exempt", strings(), "Regular expressions of names to which these rules do not apply."),
             Attribute::optional_map("configs", rule, "Rules for the effective values of topic configs, by name."),
         ];
+
         Schema::new(
             "The topics, groups, transactional ids and subjects that begin with one prefix. Its owners have all rights inside it and \
              grant access with ACLs, and the brokers enforce its limits and rules. Destroying it deletes no topic and no ACL.",
@@ -193,34 +238,28 @@ impl Resource for NamespaceResource {
     }
 
     fn validate(&self, config: &NamespaceModel) -> Diagnostics {
-        let is_invalid =
-            |field: &Field<Number>, least| field.known().is_some() && field.as_i64().is_none_or(|it| it < least);
-        let limits = config
-            .limits
-            .known()
-            .into_iter()
-            .flat_map(|it| [&it.partitions, &it.groups, &it.transactional_ids, &it.acls]);
-        let rules =
-            config.topics.known().and_then(|topics| topics.configs.known()).into_iter().flat_map(BTreeMap::values);
-        let bounds = rules.filter_map(Field::known).flat_map(|rule| [&rule.min, &rule.max]);
         let mut diagnostics = Diagnostics::new();
-        if limits.into_iter().any(|limit| is_invalid(limit, 0)) {
+        if config.limits.known().is_some_and(LimitsModel::has_invalid_limit) {
             diagnostics.push(invalid_attribute("limits", "A limit must be a whole number from 0."));
         }
-        if bounds.into_iter().any(|bound| is_invalid(bound, i64::MIN)) {
+        if config.topics.known().is_some_and(TopicsModel::has_invalid_bound) {
             diagnostics.push(invalid_attribute("topics", "min and max must be whole numbers."));
         }
         diagnostics
     }
 
     async fn plan(&self, plan: &mut ResourcePlan<NamespaceModel>, _: &mut PrivateState) -> Diagnostics {
-        if let Some(prior) = plan.prior.as_ref().filter(|_| plan.has_changes()) {
+        if let Some(prior) = &plan.prior
+            && plan.has_changes()
+        {
             self.session.refusals.plan_change(Cause::Namespace(prior.prefix.text()));
         }
+
         // A replacement is planned again as a creation.
         if !plan.has_changes() || !plan.requires_replace.is_empty() || !plan.state.is_wholly_known() {
             return Diagnostics::new();
         }
+
         let mut diagnostics = unreachable_warning(&self.session, plan).await;
         diagnostics.extend(self.preview(&plan.state.request(plan.prior.as_ref(), true)).await);
         diagnostics
@@ -236,6 +275,7 @@ impl Resource for NamespaceResource {
             Ok(connection) => connection,
             Err(outcome) => return *outcome,
         };
+
         let request = NamespaceRequest::List { prefix: Some(state.prefix.text().to_owned()), with_violations: false };
         match connection.admin.namespaces(&request).await {
             Ok(mut found) => {
@@ -252,7 +292,7 @@ impl Resource for NamespaceResource {
     }
 
     async fn create(&self, planned: NamespaceModel, _config: NamespaceModel) -> ResourceOutcome<NamespaceModel> {
-        self.change("create", planned.request(None, false), [None, Some(planned)], PrivateState::default()).await
+        self.change("create", planned.request(None, false), None, Some(planned), PrivateState::default()).await
     }
 
     async fn update(
@@ -262,12 +302,12 @@ impl Resource for NamespaceResource {
         _config: NamespaceModel,
         private: PrivateState,
     ) -> ResourceOutcome<NamespaceModel> {
-        self.change("update", planned.request(Some(&prior), false), [Some(prior), Some(planned)], private).await
+        self.change("update", planned.request(Some(&prior), false), Some(prior), Some(planned), private).await
     }
 
     async fn delete(&self, prior: NamespaceModel, private: PrivateState) -> ResourceOutcome<NamespaceModel> {
         let request = NamespaceRequest::Delete { prefix: prior.prefix.text().to_owned(), dry_run: false };
-        self.change("delete", request, [Some(prior), None], private).await
+        self.change("delete", request, Some(prior), None, private).await
     }
 
     async fn import(&self, id: &str) -> Result<NamespaceModel, Diagnostic> {
@@ -280,7 +320,7 @@ impl NamespaceResource {
         Self { session }
     }
 
-    /// What a dry run says about a change.
+    /// Sends the dry run of a change, and reports its warnings or its error.
     async fn preview(&self, request: &NamespaceRequest) -> Diagnostics {
         let PlanConnection::Ready(connection) = self.session.plan_connection().await else { return Diagnostics::new() };
         match connection.admin.namespaces(request).await {
@@ -301,7 +341,8 @@ impl NamespaceResource {
         &self,
         verb: &str,
         request: NamespaceRequest,
-        [prior, planned]: [Option<NamespaceModel>; 2],
+        prior: Option<NamespaceModel>,
+        planned: Option<NamespaceModel>,
         private: PrivateState,
     ) -> ResourceOutcome<NamespaceModel> {
         let prefix = planned.as_ref().or(prior.as_ref()).map_or("", |model| model.prefix.text()).to_owned();
@@ -311,7 +352,9 @@ impl NamespaceResource {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
         };
+
         match connection.admin.namespaces(&request).await {
+            // Only a deletion may find the namespace missing.
             Err(error) if planned.is_some() || !error.is_not_found() => {
                 let exists = error.code() == Some(ErrorCode::DuplicateResource);
                 let advice = if exists {
@@ -335,13 +378,15 @@ fn warnings(status: &NamespaceStatus) -> Diagnostics {
         (format!("Namespace {prefix:?} has violations of its rules"), &status.violations),
         (format!("ACLs in {prefix:?} stay, also those that a former owner has created"), &status.remaining_acls),
     ];
-    let warning = |(summary, lines): (String, &Vec<String>)| {
-        let rest = if lines.len() > LISTED_LINES { "\n… `lockgate namespace` lists more." } else { "" };
-        Diagnostic::warning(summary, lines[..lines.len().min(LISTED_LINES)].join("\n") + rest)
-    };
+
     let mut diagnostics = Diagnostics::new();
-    for list in lists.into_iter().filter(|(_, lines)| !lines.is_empty()) {
-        diagnostics.push(warning(list));
+    for (summary, lines) in lists {
+        if lines.is_empty() {
+            continue;
+        }
+        let shown = &lines[..lines.len().min(LISTED_LINES)];
+        let rest = if lines.len() > LISTED_LINES { "\n… `lockgate namespace` lists more." } else { "" };
+        diagnostics.push(Diagnostic::warning(summary, shown.join("\n") + rest));
     }
     diagnostics
 }

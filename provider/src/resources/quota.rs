@@ -24,6 +24,7 @@ use crate::session::{ChangeKind, ClusterConnection, Session};
 struct QuotaRate {
     name: &'static str,
     description: &'static str,
+    /// The allowed values, in the words of an error message.
     allowed: &'static str,
     /// The largest whole number; `None` where fractions are allowed.
     largest: Option<i64>,
@@ -118,6 +119,7 @@ impl Resource for QuotaResource {
             ),
         ];
         let rates = rate_descriptions().map(|(name, description)| Attribute::optional(name, Type::Number, description));
+
         Schema::new(
             "Limits for a user, a client id, both together, or an IP address. The resource owns the rates that it sets, and no \
              others: a rate that is taken out of the configuration is removed, and one that was never in it stays.",
@@ -132,9 +134,13 @@ impl Resource for QuotaResource {
             let detail = format!("A quota needs at least one of: {}.", names.join(", "));
             diagnostics.push(invalid_attribute(names[0], detail));
         }
+
         for (rate, field) in config.rates() {
-            let problem = field.known().and_then(|number| rate_problem(rate, number, config));
-            diagnostics.extend(problem.map(|detail| invalid_attribute(rate.name, detail)));
+            if let Some(number) = field.known()
+                && let Some(problem) = rate_problem(rate, number, config)
+            {
+                diagnostics.push(invalid_attribute(rate.name, problem));
+            }
         }
         diagnostics
     }
@@ -145,8 +151,11 @@ impl Resource for QuotaResource {
 
     async fn plan(&self, plan: &mut ResourcePlan<QuotaModel>, private: &mut PrivateState) -> Diagnostics {
         let prior = plan.prior.clone().unwrap_or_default();
-        let rates = prior.rates().into_iter().zip(plan.state.rates());
-        let changes: Vec<_> = rates.map(|((rate, before), (_, after))| (rate.name, before != after)).collect();
+        let mut changes = Vec::new();
+        for RateChange { name, before, after } in compare_rates(&prior, &plan.state) {
+            changes.push((name, before != after));
+        }
+
         plan_objects(&self.session, plan, private, QuotaModel::object_names, &changes);
         unreachable_warning(&self.session, plan).await
     }
@@ -162,6 +171,7 @@ impl Resource for QuotaResource {
             Ok(connection) => connection,
             Err(outcome) => return *outcome,
         };
+
         let entity = state.entity();
         let quotas = match connection.admin.list_quotas(&entity, true).await {
             Ok(quotas) => quotas,
@@ -170,13 +180,17 @@ impl Resource for QuotaResource {
                 return ResourceOutcome::new(Some(state), private).with(error);
             }
         };
-        let rates = quotas.into_iter().find(|quota| quota.entity == entity).map(|quota| quota.values);
+
+        let rates =
+            quotas.into_iter().find(|quota| quota.entity == entity).map(|quota| quota.values).unwrap_or_default();
         let is_import = !state.has_rates() && private.get(CLUSTER_ID).is_none();
-        let state = match rates {
-            Some(rates) if is_import => state.refreshed(&rates, true).map(|state| self.without_removed_rates(state)),
+        let state = if is_import {
+            state.refreshed(&rates, true).map(|state| self.without_removed_rates(state))
+        } else if state.has_rates() {
+            state.refreshed(&rates, false)
+        } else {
             // A state without rates has lost them to the removal of another resource, and will set them again.
-            _ if !state.has_rates() && !is_import => Some(state),
-            rates => rates.and_then(|rates| state.refreshed(&rates, false)),
+            Some(state)
         };
         ResourceOutcome::new(state, private_state(&connection, private))
     }
@@ -227,7 +241,9 @@ impl QuotaResource {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
         };
+
         let ownership = self.session.ownership();
+        // The name of the empty rate serves as the lock for all rates of the entity.
         let _guard = ownership.lock_object(object_name(&entity, "")).await;
         let old = prior.clone().unwrap_or_default();
         let new = planned.clone().unwrap_or_default();
@@ -237,6 +253,7 @@ impl QuotaResource {
         let kept = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
         // A rate that another resource needs stays, and is no longer part of this one.
         let still_needed = ownership.release(&before.difference(&after).cloned().collect(), &kept);
+
         let overwritten = overwrite_warning(&connection, &old, &new).await;
         let changes = rate_changes(&old.without_rates(&lost).without_rates(&still_needed), &new);
         let result = if changes.is_empty() { Ok(()) } else { connection.admin.alter_quota(&entity, &changes).await };
@@ -313,14 +330,31 @@ impl QuotaModel {
     /// The state with the present values of its rates, or `None` when none of them is set any more. An import takes all rates.
     fn refreshed(mut self, values: &BTreeMap<String, f64>, is_import: bool) -> Option<Self> {
         for (rate, field) in self.rates_mut() {
-            let present = values.get(rate.name).copied().filter(|_| is_import || !field.is_null());
+            let is_managed = is_import || !field.is_null();
+            let present = if is_managed { values.get(rate.name).copied() } else { None };
             // A configured number may have more digits than the float that the broker stores.
-            if field.known().and_then(Number::as_f64) != present {
+            if rate_value(field) != present {
                 *field = present.into();
             }
         }
-        self.has_rates().then_some(self)
+        if self.has_rates() { Some(self) } else { None }
     }
+}
+
+/// One rate in the prior and in the planned state.
+struct RateChange<'a> {
+    name: &'static str,
+    before: &'a Field<Number>,
+    after: &'a Field<Number>,
+}
+
+fn compare_rates<'a>(prior: &'a QuotaModel, planned: &'a QuotaModel) -> impl Iterator<Item = RateChange<'a>> {
+    let pairs = prior.rates().into_iter().zip(planned.rates());
+    pairs.map(|((rate, before), (_, after))| RateChange { name: rate.name, before, after })
+}
+
+fn rate_value(field: &Field<Number>) -> Option<f64> {
+    field.known().and_then(Number::as_f64)
 }
 
 pub(crate) fn entity_of(user: &Field<String>, client_id: &Field<String>, ip: &Field<String>) -> QuotaEntity {
@@ -339,28 +373,42 @@ async fn overwrite_warning(
     prior: &QuotaModel,
     planned: &QuotaModel,
 ) -> Option<Diagnostic> {
-    let rates = prior.rates().into_iter().zip(planned.rates());
-    let added = rates.filter(|((_, before), _)| before.is_null());
-    let added: Vec<_> = added.filter_map(|(_, (rate, after))| Some((rate.name, after.known()?.as_f64()?))).collect();
+    let mut added = Vec::new();
+    for RateChange { name, before, after } in compare_rates(prior, planned) {
+        if before.is_null()
+            && let Some(value) = rate_value(after)
+        {
+            added.push((name, value));
+        }
+    }
     if added.is_empty() {
         return None;
     }
+
     let entity = planned.entity();
     let quotas = connection.admin.list_quotas(&entity, true).await.ok()?;
     let present = quotas.into_iter().find(|quota| quota.entity == entity)?.values;
-    let replaced = added.into_iter().filter_map(|(name, value)| {
-        let before = present.get(name).filter(|before| **before != value)?;
-        Some(format!("{name} was {before}"))
-    });
-    replaced_warning(&format!("quota of {entity}"), replaced)
+
+    let mut replaced = Vec::new();
+    for (name, value) in added {
+        if let Some(before) = present.get(name)
+            && *before != value
+        {
+            replaced.push(format!("{name} was {before}"));
+        }
+    }
+    replaced_warning(&format!("quota of {entity}"), &replaced)
 }
 
 /// The changes from one state to another; `None` removes a rate.
 fn rate_changes(prior: &QuotaModel, planned: &QuotaModel) -> BTreeMap<String, Option<f64>> {
-    let value = |field: &Field<Number>| field.known().and_then(Number::as_f64);
-    let rates = prior.rates().into_iter().zip(planned.rates());
-    let changed = rates.filter(|((_, before), (_, after))| value(before) != value(after));
-    changed.map(|(_, (rate, after))| (rate.name.to_owned(), value(after))).collect()
+    let mut changes = BTreeMap::new();
+    for RateChange { name, before, after } in compare_rates(prior, planned) {
+        if rate_value(before) != rate_value(after) {
+            changes.insert(name.to_owned(), rate_value(after));
+        }
+    }
+    changes
 }
 
 /// The error for an entity that can have no quota.
@@ -369,13 +417,16 @@ fn entity_error(config: &QuotaModel) -> Option<Diagnostic> {
         let detail = "A quota needs an entity: set user, client_id, both, or ip.";
         return Some(invalid_attribute("user", detail));
     }
+
     let ip = config.ip.as_str();
     for (attribute, field) in [("user", &config.user), ("client_id", &config.client_id)] {
         if field.as_str() == Some("") {
             let detail = format!("{attribute} is \"\", and must be a name, or \"<default>\" for the default.");
             return Some(invalid_attribute(attribute, detail));
         }
-        if let (Some(ip), Some(name)) = (ip, field.as_str()) {
+        if let Some(ip) = ip
+            && let Some(name) = field.as_str()
+        {
             let detail = format!(
                 "ip is {ip:?}, and {attribute} is {name:?}: ip cannot be combined with user or client_id. Remove one of \
                  them; a quota can name user, client_id, both, or ip."
@@ -383,13 +434,17 @@ fn entity_error(config: &QuotaModel) -> Option<Diagnostic> {
             return Some(invalid_attribute("ip", detail));
         }
     }
-    let ip = ip.filter(|ip| *ip != quota_id::DEFAULT && ip.parse::<IpAddr>().is_err())?;
+
+    let ip = ip?;
+    if ip == quota_id::DEFAULT || ip.parse::<IpAddr>().is_ok() {
+        return None;
+    }
     let detail =
         format!("ip is {ip:?}, and must be an address such as 10.0.0.1 or ::1, or \"<default>\" for the default.");
     Some(invalid_attribute("ip", detail))
 }
 
-/// Why the value of a rate is invalid for the entity of the configuration.
+/// Explains why the value of a rate is invalid for the configuration's entity, if it is.
 fn rate_problem(rate: &QuotaRate, number: &Number, config: &QuotaModel) -> Option<String> {
     let name = rate.name;
     let has_user_or_client = config.user.known().is_some() || config.client_id.known().is_some();
@@ -401,11 +456,12 @@ fn rate_problem(rate: &QuotaRate, number: &Number, config: &QuotaModel) -> Optio
     if !rate.is_for_ip && config.ip.known().is_some() && !has_user_or_client {
         return Some(format!("{name} is {number}, and ip is allowed only with connection_creation_rate."));
     }
+
     let is_valid = match rate.largest {
-        Some(largest) => number.as_i64().is_some_and(|n| (1..=largest).contains(&n)),
-        None => number.as_f64().is_some_and(|f| f > 0.0),
+        Some(largest) => number.as_i64().is_some_and(|value| (1..=largest).contains(&value)),
+        None => number.as_f64().is_some_and(|value| value > 0.0),
     };
-    (!is_valid).then(|| format!("{name} is {number}, and must be {}.", rate.allowed))
+    if is_valid { None } else { Some(format!("{name} is {number}, and must be {}.", rate.allowed)) }
 }
 
 #[cfg(test)]

@@ -40,13 +40,17 @@ fn parse_parts(id: &str) -> Option<QuotaEntity> {
             "ip" => &mut entity.ip,
             _ => return None,
         };
-        let value = percent_decode_str(value).decode_utf8().ok().filter(|value| !value.is_empty())?;
-        if field.replace(name(&value)).is_some() {
+
+        let value = percent_decode_str(value).decode_utf8().ok()?;
+        let is_repeated = field.is_some();
+        if value.is_empty() || is_repeated {
             return None;
         }
+        *field = Some(name(&value));
     }
+
     let is_mixed = entity.ip.is_some() && (entity.user.is_some() || entity.client_id.is_some());
-    (!is_mixed).then_some(entity)
+    if is_mixed { None } else { Some(entity) }
 }
 
 #[cfg(test)]

@@ -1,8 +1,11 @@
-//! Changes that shorten the life of records, combined over all resources of a run.
+//! Warns of changes that shorten the life of records, and stops an apply whose plan has not warned of them.
 //!
-//! Terraform plans a topic and the cluster's defaults in any order, so the second of them names what both do together.
-//! An apply plans each resource again in a new process, and tells it nothing of the first plan. But it stops if a value that
-//! was known has become unknown. So the attribute `record_loss` is unknown where a plan names a loss, and null elsewhere.
+//! A topic's own configs and the cluster's defaults act together, and Terraform plans them in any order. So the one
+//! that is planned second reports what both do together.
+//!
+//! An apply plans each resource again in a new process, and tells it nothing of the first plan. But Terraform stops if
+//! a value that was known has become unknown. So the attribute `record_loss` is unknown where a plan warns of a loss,
+//! and null elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
@@ -31,6 +34,7 @@ pub(super) fn attribute() -> Attribute {
     )
 }
 
+/// Checks the config changes of all resources of one plan or apply for a loss of records.
 #[derive(Default)]
 pub(crate) struct RecordGuard {
     /// Topics share this lock and the defaults take it alone, so that each sees all or nothing of the other's change.
@@ -38,16 +42,21 @@ pub(crate) struct RecordGuard {
     run: Mutex<Run>,
 }
 
+/// What the resources of this plan or apply have registered so far.
 #[derive(Default)]
 struct Run {
     planned: CombinedChanges,
+    /// A planned default for retention or cleanup is known only after apply.
     has_unknown_defaults: bool,
+    /// The topics with deletion protection.
     protected: BTreeSet<String>,
-    /// What each topic loses through a removed value.
+    /// By topic, the description of the records that it loses because a config is removed.
     reset_losses: BTreeMap<String, String>,
+    /// The topics and defaults that this run has already changed or created.
     applied: BTreeSet<ConfigResource>,
 }
 
+/// The warnings about a change, and the planned value of the attribute `record_loss`.
 #[derive(Default)]
 pub(super) struct LossPlan {
     pub(super) diagnostics: Diagnostics,
@@ -80,16 +89,20 @@ impl RecordGuard {
         run.protection_error(Some(topic))
     }
 
-    /// Names what an alteration deletes. `config` is the planned one, whose unknown values the alteration lacks.
+    /// Warns of the records that an alteration deletes. The alteration lacks the unknown values of the planned `config`.
     pub(super) async fn plan(&self, session: &Session, alteration: &Alteration, config: &ConfigField) -> LossPlan {
-        let is_unknown = config.is_unknown()
-            || config.known().into_iter().flatten().any(|(key, value)| value.is_unknown() && is_cleanup_config(key));
+        let is_unknown = match config {
+            Field::Null => false,
+            Field::Unknown => true,
+            Field::Known(entries) => entries.iter().any(|(key, value)| value.is_unknown() && is_cleanup_config(key)),
+        };
         let resource = &alteration.resource;
         let mut changes = alteration.changes.clone();
         changes.retain(|(key, _)| is_cleanup_config(key));
         if matches!(resource, ConfigResource::Group(_)) || (changes.is_empty() && !is_unknown) {
             return LossPlan::default();
         }
+
         let alteration = Alteration { resource: resource.clone(), changes };
         let mut plan = LossPlan::default();
         let connection = session.plan_connection().await;
@@ -97,6 +110,7 @@ impl RecordGuard {
             let may_be_apply = !session.ownership().is_planning();
             plan = self.in_order(resource, self.combine(admin, &alteration, is_unknown, may_be_apply)).await;
         }
+
         if is_unknown || !matches!(connection, PlanConnection::Ready(_)) {
             let detail = "The retention or cleanup policy cannot be compared with the cluster's before the apply.";
             plan.diagnostics.push(Diagnostic::warning(format!("The change of {resource} may delete records"), detail));
@@ -105,25 +119,33 @@ impl RecordGuard {
         plan
     }
 
+    /// Asks the cluster what the alteration deletes, both alone and together with the changes planned before it.
     async fn combine(&self, admin: &Admin, alteration: &Alteration, is_unknown: bool, may_be_apply: bool) -> LossPlan {
         let resource = &alteration.resource;
         let others = self.run().register(alteration, is_unknown);
         let alone = admin.record_losses(alteration).await;
         let is_alone = others == CombinedChanges::default();
         let combined = if is_alone { alone.clone() } else { admin.combined_losses(alteration, others).await };
+
         let mut lines = loss_warnings(&combined);
         let mut run = self.run();
-        for loss in combined.iter().flatten().filter(|loss| loss.is_by_reset()) {
-            run.reset_losses.insert(loss.topic.clone(), loss.to_string());
+        if let Ok(losses) = &combined {
+            for loss in losses.iter().filter(|loss| loss.is_by_reset()) {
+                run.reset_losses.insert(loss.topic.clone(), loss.to_string());
+            }
         }
         let topic = if let ConfigResource::Topic(name) = resource { Some(name.as_str()) } else { None };
-        if let Some(topic) = topic.filter(|_| reset_loses_records(alteration, &combined)) {
+        if let Some(topic) = topic
+            && reset_loses_records(alteration, &combined)
+        {
             run.reset_losses.insert(topic.to_owned(), lines.join(" "));
         }
+
         let mut plan = LossPlan { diagnostics: run.protection_error(topic).into(), record_loss: Field::Null };
         if lines.is_empty() || plan.diagnostics.has_errors() {
             return plan;
         }
+
         // The apply cannot learn which topics and values the plan saw, so the plan names all that the change can reach.
         if topic.is_none() {
             lines.push(
@@ -132,8 +154,13 @@ impl RecordGuard {
         } else if reset_loses_records(alteration, &combined) {
             lines.push("If the cluster's default is lower at the time of the apply, the topic gets that.".to_owned());
         }
+
         // A loss that takes two changes is not marked, because the apply may plan them in the other order.
-        if alone.as_ref().map_or(true, |losses| losses.iter().any(|loss| !run.was_combined(&loss.topic))) {
+        let may_lose_alone = match &alone {
+            Ok(losses) => losses.iter().any(|loss| !run.was_combined(&loss.topic)),
+            Err(_) => true,
+        };
+        if may_lose_alone {
             plan.record_loss = Field::Unknown;
             let earlier: Vec<_> = loss_warnings(&alone).into_iter().filter(|line| !lines.contains(line)).collect();
             if !earlier.is_empty() {
@@ -143,6 +170,7 @@ impl RecordGuard {
                 lines.push(STOP_NOTE.to_owned());
             }
         }
+
         plan.diagnostics
             .push(Diagnostic::warning(format!("The change of {resource} deletes records"), lines.join("\n")));
         plan
@@ -157,29 +185,39 @@ impl RecordGuard {
         request: impl Future<Output = Result<(), Diagnostic>>,
     ) -> Result<(), Diagnostic> {
         let resource = &alteration.resource;
-        let Some(admin) = admin.filter(|_| alteration.changes.iter().any(|(key, _)| is_cleanup_config(key))) else {
+        let Some(admin) = admin else { return request.await };
+        let changes_cleanup = alteration.changes.iter().any(|(key, _)| is_cleanup_config(key));
+        if !changes_cleanup {
             return request.await;
-        };
+        }
+
         let checked = async {
-            let mut losses = admin.record_losses(alteration).await;
-            if let Ok(losses) = &mut losses {
-                let run = self.run();
-                if let Some(loss) = losses.iter().find(|loss| loss.is_by_reset() && run.protected.contains(&loss.topic))
-                {
-                    return Err(protection_error(&loss.to_string()));
-                }
-                losses.retain(|loss| !run.was_combined(&loss.topic));
-            }
-            let lines = loss_warnings(&losses).join("\n");
-            if !is_named && !lines.is_empty() {
-                let detail = format!("{lines}\nThe configs of {resource} were not changed. Plan again. {ORDER_ADVICE}");
-                return Err(Diagnostic::error("The plan did not name this loss of records", detail));
-            }
+            self.check_losses(admin, alteration, is_named).await?;
             request.await?;
             self.set_applied(resource.clone());
             Ok(())
         };
         self.in_order(resource, checked).await
+    }
+
+    /// Fails if a protected topic loses records through a removed value, or if the plan has not named a loss.
+    async fn check_losses(&self, admin: &Admin, alteration: &Alteration, is_named: bool) -> Result<(), Diagnostic> {
+        let mut losses = admin.record_losses(alteration).await;
+        if let Ok(losses) = &mut losses {
+            let run = self.run();
+            if let Some(loss) = losses.iter().find(|loss| loss.is_by_reset() && run.protected.contains(&loss.topic)) {
+                return Err(protection_error(&loss.to_string()));
+            }
+            losses.retain(|loss| !run.was_combined(&loss.topic));
+        }
+
+        let lines = loss_warnings(&losses).join("\n");
+        if !is_named && !lines.is_empty() {
+            let resource = &alteration.resource;
+            let detail = format!("{lines}\nThe configs of {resource} were not changed. Plan again. {ORDER_ADVICE}");
+            return Err(Diagnostic::error("The plan did not name this loss of records", detail));
+        }
+        Ok(())
     }
 
     /// Notes that this run has changed the configs of a resource, or creates it.
@@ -195,6 +233,7 @@ impl Run {
             self.planned.topics.insert(name.clone(), alteration.changes.clone());
             return CombinedChanges { defaults: self.planned.defaults.clone(), topics: BTreeMap::new() };
         }
+
         let others = self.planned.clone();
         self.planned.defaults = [alteration.changes.as_slice(), &others.defaults].concat();
         self.has_unknown_defaults |= is_unknown;
@@ -207,20 +246,25 @@ impl Run {
             || self.applied.contains(&ConfigResource::Topic(topic.to_owned()))
     }
 
-    /// The error if this topic, or else any one, is protected and loses records through a removed value.
+    /// The error if a protected topic loses records through a removed value. Without `topic`, all of them are checked.
     fn protection_error(&self, topic: Option<&str>) -> Option<Diagnostic> {
-        let error = |name: &String| {
-            if let Some(loss) = self.reset_losses.get(name) {
-                return Some(protection_error(loss));
-            }
-            let resets = self.planned.topics.get(name)?.iter().any(|(_, change)| *change == ConfigChange::Delete);
-            (resets && self.has_unknown_defaults)
-                .then(|| protection_error(&format!("The default for topic {name} is known only after apply.")))
-        };
         match topic {
-            Some(topic) => self.protected.get(topic).and_then(error),
-            None => self.protected.iter().find_map(error),
+            Some(topic) if self.protected.contains(topic) => self.reset_error(topic),
+            Some(_) => None,
+            None => self.protected.iter().find_map(|topic| self.reset_error(topic)),
         }
+    }
+
+    fn reset_error(&self, name: &str) -> Option<Diagnostic> {
+        if let Some(loss) = self.reset_losses.get(name) {
+            return Some(protection_error(loss));
+        }
+
+        let resets = self.planned.topics.get(name)?.iter().any(|(_, change)| *change == ConfigChange::Delete);
+        if resets && self.has_unknown_defaults {
+            return Some(protection_error(&format!("The default for topic {name} is known only after apply.")));
+        }
+        None
     }
 }
 

@@ -1,4 +1,4 @@
-//! Refusals during a plan whose cause another resource of the same run may remove.
+//! Turns a broker's refusal during a plan into a warning, if another resource of the same run may remove its cause.
 //!
 //! A broker validates against the present cluster, and only its message says which other object is in the way.
 
@@ -6,6 +6,7 @@ use std::sync::Mutex;
 
 use lockgate_tfplugin::Diagnostic;
 
+/// An object that this run changes, and that may be the reason why a broker refuses another change.
 pub(super) enum Cause<'a> {
     Namespace(&'a str),
     Defaults,
@@ -14,7 +15,7 @@ pub(super) enum Cause<'a> {
     DeletedTopic(&'a str),
 }
 
-/// The words by which brokers name the objects that this run changes.
+/// The phrases by which the brokers' error messages refer to the objects that this run changes.
 #[derive(Default)]
 pub(crate) struct Refusals(Mutex<Vec<String>>);
 
@@ -35,11 +36,14 @@ impl Refusals {
 
     /// Turns the error into a warning if a change that was planned before concerns its cause.
     pub(super) fn review(&self, mut error: Diagnostic) -> Diagnostic {
-        if self.0.lock().expect("the lock is not poisoned").iter().any(|phrase| error.detail.contains(phrase)) {
+        let may_be_resolved =
+            self.0.lock().expect("the lock is not poisoned").iter().any(|phrase| error.detail.contains(phrase));
+        if may_be_resolved {
             let detail =
                 format!("{} Another change of this run may resolve that. If not, the apply fails.", error.detail);
             return Diagnostic::warning("The change is checked during the apply", detail);
         }
+
         if error.detail.contains("rule of namespace") {
             error.detail.push_str(" If this run changes the namespace, name it in depends_on.");
         }

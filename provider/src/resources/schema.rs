@@ -1,10 +1,10 @@
-//! `lockgate_schema`.
+//! `lockgate_schema`: a subject of the schema registry, with one of its versions and its compatibility level.
 
 use std::collections::HashSet;
 use std::sync::Mutex;
 
 use lockgate_client::Error;
-use lockgate_client::registry::{Registry, RegistryError, optional};
+use lockgate_client::registry::{Registry, RegistryError, SchemaDefinition, optional};
 use lockgate_schema_formats::{CompatibilityLevel, SchemaType};
 use lockgate_tfplugin::{
     Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
@@ -46,13 +46,17 @@ impl Resource for SchemaResource {
         let types = SchemaType::ALL.map(SchemaType::name);
         let levels = CompatibilityLevel::ALL.map(CompatibilityLevel::name);
         let mut diagnostics = Diagnostics::new();
-        for (name, field, allowed) in
-            [("type", &config.r#type, &types[..]), ("compatibility", &config.compatibility, &levels)]
+        if let Some(found) = config.r#type.as_str()
+            && !types.contains(&found)
         {
-            diagnostics.extend(
-                field.as_str().filter(|found| !allowed.contains(found)).map(|found| enum_error(name, found, allowed)),
-            );
+            diagnostics.push(enum_error("type", found, &types));
         }
+        if let Some(found) = config.compatibility.as_str()
+            && !levels.contains(&found)
+        {
+            diagnostics.push(enum_error("compatibility", found, &levels));
+        }
+
         if config.subject.as_str() == Some("") {
             diagnostics.push(invalid_attribute("subject", "The subject needs a name."));
         }
@@ -70,12 +74,15 @@ impl Resource for SchemaResource {
     }
 
     async fn plan(&self, plan: &mut ResourcePlan<SchemaModel>, private: &mut PrivateState) -> Diagnostics {
-        if let Some(replaced) = plan.prior.as_ref().filter(|_| !plan.requires_replace.is_empty()) {
+        if let Some(replaced) = &plan.prior
+            && !plan.requires_replace.is_empty()
+        {
             return self.plan_destroy(replaced, private).await;
         }
         if plan.state.subject.known().is_some() && self.session.ownership().plan_need(&object_name(&plan.state)) {
             return two_resources_error(&plan.state).into();
         }
+
         let Some(definition) = plan.state.definition() else { return Diagnostics::new() };
         let before = plan.prior.as_ref().and_then(SchemaModel::definition);
         let is_unchanged = before.is_some_and(|before| schema_plan::is_same_schema(&before, &definition));
@@ -86,6 +93,7 @@ impl Resource for SchemaResource {
                 return Diagnostics::new();
             }
         }
+
         let connection = match self.session.plan_connection().await {
             PlanConnection::Ready(connection) => connection,
             _ if is_unchanged => return Diagnostics::new(),
@@ -98,6 +106,7 @@ impl Resource for SchemaResource {
         if let Err(mismatch) = check_cluster(&connection, private) {
             return mismatch.error_once(&self.session).into();
         }
+
         if is_unchanged {
             return schema_plan::check_unchanged(&connection, &plan.state).await.into();
         }
@@ -107,8 +116,11 @@ impl Resource for SchemaResource {
     }
 
     async fn plan_destroy(&self, prior: &SchemaModel, _private: &mut PrivateState) -> Diagnostics {
-        let is_needed = || self.session.ownership().plan_removal(&object_name(prior));
-        protection_error(prior).or_else(|| is_needed().then(|| two_resources_error(prior))).into()
+        if let Some(error) = protection_error(prior) {
+            return error.into();
+        }
+        let is_needed = self.session.ownership().plan_removal(&object_name(prior));
+        if is_needed { two_resources_error(prior).into() } else { Diagnostics::new() }
     }
 
     async fn read(&self, state: SchemaModel, private: PrivateState) -> ResourceOutcome<SchemaModel> {
@@ -140,22 +152,7 @@ impl Resource for SchemaResource {
     }
 
     async fn delete(&self, prior: SchemaModel, private: PrivateState) -> ResourceOutcome<SchemaModel> {
-        let name = object_name(&prior);
-        let ownership = self.session.ownership();
-        let what = format!("delete {name}");
-        let deletion = async {
-            // The plan's check is repeated here: a replacement that the user asks for plans no destroy.
-            protection_error(&prior).map_or(Ok(()), Err)?;
-            let connection = connection_for_change(&self.session, ChangeKind::Delete, &what, &private).await?;
-            let _guard = ownership.lock_object(name.clone()).await;
-            if ownership.release(&ObjectNames::from([name.clone()]), &ObjectNames::new()).is_empty() {
-                let deleted =
-                    async { connection.admin.schema_registry()?.delete(prior.subject.text(), None, false).await };
-                optional(deleted.await).map_err(|error| request_error(&what, &error))?;
-            }
-            Ok::<_, Diagnostic>(())
-        };
-        match deletion.await {
+        match self.delete_subject(&prior, &private).await {
             Ok(()) => ResourceOutcome::deleted(),
             Err(error) => ResourceOutcome::new(Some(prior), private).with(error),
         }
@@ -174,6 +171,27 @@ impl SchemaResource {
         Self { session, unprotected: Mutex::default() }
     }
 
+    /// Deletes the subject, unless another resource of this apply needs it.
+    async fn delete_subject(&self, prior: &SchemaModel, private: &PrivateState) -> Result<(), Diagnostic> {
+        // The plan's check is repeated here: a replacement that the user asks for plans no destroy.
+        if let Some(error) = protection_error(prior) {
+            return Err(error);
+        }
+
+        let name = object_name(prior);
+        let what = format!("delete {name}");
+        let connection = connection_for_change(&self.session, ChangeKind::Delete, &what, private).await?;
+
+        let ownership = self.session.ownership();
+        let _guard = ownership.lock_object(name.clone()).await;
+        let still_needed = ownership.release(&ObjectNames::from([name]), &ObjectNames::new());
+        if still_needed.is_empty() {
+            let deleted = async { connection.admin.schema_registry()?.delete(prior.subject.text(), None, false).await };
+            optional(deleted.await).map_err(|error| request_error(&what, &error))?;
+        }
+        Ok(())
+    }
+
     async fn apply(
         &self,
         prior: Option<SchemaModel>,
@@ -187,8 +205,14 @@ impl SchemaResource {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
         };
+
         let _guard = ownership.lock_object(name.clone()).await;
-        ownership.register_needed(&prior.iter().map(object_name).collect(), &ObjectNames::from([name]));
+        let before = match &prior {
+            Some(prior) => ObjectNames::from([object_name(prior)]),
+            None => ObjectNames::new(),
+        };
+        ownership.register_needed(&before, &ObjectNames::from([name]));
+
         let stored = async { store(&connection.admin.schema_registry()?, prior.as_ref(), planned, &mut private).await };
         match stored.await {
             Ok(state) => ResourceOutcome::new(Some(state), private_state(&connection, private)),
@@ -197,7 +221,8 @@ impl SchemaResource {
     }
 }
 
-/// The level comes first, because it applies to the new version. It is removed only if the plan has shown that.
+/// Sets the compatibility level and then registers the schema, because the level applies to the new version. The level
+/// is removed only if the plan has shown that.
 async fn store(
     registry: &Registry,
     prior: Option<&SchemaModel>,
@@ -205,20 +230,16 @@ async fn store(
     private: &mut PrivateState,
 ) -> Result<SchemaModel, Error> {
     let subject = planned.subject.text();
-    let definition = planned.definition().filter(|_| planned.version.is_unknown());
+    // If the plan knows the version, there is nothing to register.
+    let definition = if planned.version.is_unknown() { planned.definition() } else { None };
+
     let present = registry.compatibility(subject).await?;
-    if planned.level().or(prior.and_then(SchemaModel::level)).is_some() {
+    let manages_level = planned.level().is_some() || prior.and_then(SchemaModel::level).is_some();
+    if manages_level {
         if present != planned.level() {
             // A refused schema must not change the level.
-            if let Some(definition) = &definition
-                && registry.look_up(subject, definition).await?.is_none()
-            {
-                let level = schema_plan::planned_level(registry, prior, &planned).await?;
-                let problems = registry.incompatibilities(subject, definition, level).await?;
-                if !problems.is_empty() {
-                    let message = format!("The schema is incompatible: {}", problems.join("; "));
-                    return Err(Error::Registry(RegistryError { error_code: RegistryError::INCOMPATIBLE, message }));
-                }
+            if let Some(definition) = &definition {
+                check_compatibility(registry, prior, &planned, definition).await?;
             }
             registry.set_compatibility(subject, planned.level()).await?;
         }
@@ -226,12 +247,34 @@ async fn store(
     } else if prior.is_none() && present.is_some() {
         private.set(KEEPS_LEVEL, "true");
     }
+
     let Some(definition) = definition else { return Ok(planned) };
     let registered = registry.register(subject, &definition).await?;
     Ok(SchemaModel { schema_id: registered.id.into(), version: registered.version.into(), ..planned })
 }
 
-/// If the resource's version is gone, the state gets the latest one.
+/// Fails if the schema is new to the subject and incompatible under the planned level.
+async fn check_compatibility(
+    registry: &Registry,
+    prior: Option<&SchemaModel>,
+    planned: &SchemaModel,
+    definition: &SchemaDefinition,
+) -> Result<(), Error> {
+    let subject = planned.subject.text();
+    if registry.look_up(subject, definition).await?.is_some() {
+        return Ok(());
+    }
+
+    let level = schema_plan::planned_level(registry, prior, planned).await?;
+    let problems = registry.incompatibilities(subject, definition, level).await?;
+    if !problems.is_empty() {
+        let message = format!("The schema is incompatible: {}", problems.join("; "));
+        return Err(Error::Registry(RegistryError { error_code: RegistryError::INCOMPATIBLE, message }));
+    }
+    Ok(())
+}
+
+/// Reads the resource's version from the registry, or the latest one if that is gone.
 async fn refresh(
     connection: &ClusterConnection,
     state: &SchemaModel,
@@ -249,12 +292,12 @@ async fn refresh(
 }
 
 fn protection_error(prior: &SchemaModel) -> Option<Diagnostic> {
+    if !prior.deletion_protection.is_true() {
+        return None;
+    }
     let detail =
         "Producers that need it would fail. To destroy or replace it, first apply with deletion_protection = false.";
-    prior
-        .deletion_protection
-        .is_true()
-        .then(|| Diagnostic::error(format!("The {} is protected", object_name(prior)), detail))
+    Some(Diagnostic::error(format!("The {} is protected", object_name(prior)), detail))
 }
 
 fn two_resources_error(model: &SchemaModel) -> Diagnostic {

@@ -31,7 +31,12 @@ pub(super) fn schema() -> Schema {
          plan fails if the change is incompatible. A subject that exists already is taken over. The plan warns if the schema is \
          not the subject's latest version.",
         vec![
-            Attribute::required("subject", Type::String, "Name of the subject, such as `orders-value`. A change replaces the subject.").replaces(),
+            Attribute::required(
+                "subject",
+                Type::String,
+                "Name of the subject, such as `orders-value`. A change replaces the subject.",
+            )
+            .replaces(),
             Attribute::optional("type", Type::String, "`AVRO`, `JSON` or `PROTOBUF`. Default `AVRO`.").default("AVRO"),
             Attribute::required(
                 "schema",
@@ -39,8 +44,11 @@ pub(super) fn schema() -> Schema {
                 "The schema's text, for example from `file()` or `jsonencode()`. Differences in whitespace, comments, \
                  key order or the spelling of a number in JSON are ignored.",
             ),
-            Attribute::optional_list("references", reference_attributes(Attribute::required), "Schemas that this one \
-                 references."),
+            Attribute::optional_list(
+                "references",
+                reference_attributes(Attribute::required),
+                "Schemas that this one references.",
+            ),
             Attribute::optional(
                 "compatibility",
                 Type::String,
@@ -55,7 +63,11 @@ pub(super) fn schema() -> Schema {
             )
             .default(true),
             Attribute::computed("schema_id", Type::Number, "The schema id, as written in records."),
-            Attribute::computed("version", Type::Number, "The version with this schema. Others may have registered later ones."),
+            Attribute::computed(
+                "version",
+                Type::Number,
+                "The version with this schema. Others may have registered later ones.",
+            ),
         ],
     )
 }
@@ -73,35 +85,35 @@ pub(crate) fn reference_attributes(attribute: fn(&'static str, Type, &'static st
 }
 
 pub(crate) fn reference_models(references: Vec<SchemaReference>) -> Vec<Field<ReferenceModel>> {
-    let model = |SchemaReference { name, subject, version }| ReferenceModel {
-        name: name.into(),
-        subject: subject.into(),
-        version: version.into(),
-    };
-    references.into_iter().map(model).map(Field::Known).collect()
+    let mut models = Vec::new();
+    for SchemaReference { name, subject, version } in references {
+        let model = ReferenceModel { name: name.into(), subject: subject.into(), version: version.into() };
+        models.push(Field::Known(model));
+    }
+    models
 }
 
-/// Numbers that are no version become 0, which the registry refuses with a sentence.
+/// Converts a known version. A fraction or a number out of range becomes 0, which the registry refuses with a message.
 pub(crate) fn version_number(version: &Field<Number>) -> Option<i32> {
-    version.known().map(|number| number.as_i64().and_then(|number| number.try_into().ok()).unwrap_or(0))
+    let number = version.known()?.as_i64().unwrap_or(0);
+    Some(i32::try_from(number).unwrap_or(0))
 }
 
 impl SchemaModel {
     /// The schema as the registry takes it. `None` while a part of it is unknown.
     pub(super) fn definition(&self) -> Option<SchemaDefinition> {
-        let reference = |model: &Field<ReferenceModel>| {
-            let ReferenceModel { name, subject, version } = model.known()?;
-            Some(SchemaReference {
-                name: name.known()?.clone(),
-                subject: subject.known()?.clone(),
-                version: version_number(version)?,
-            })
-        };
-        let references = if self.references.is_null() {
-            Vec::new()
-        } else {
-            self.references.known()?.iter().map(reference).collect::<Option<_>>()?
-        };
+        let mut references = Vec::new();
+        if !self.references.is_null() {
+            for model in self.references.known()? {
+                let ReferenceModel { name, subject, version } = model.known()?;
+                references.push(SchemaReference {
+                    name: name.known()?.clone(),
+                    subject: subject.known()?.clone(),
+                    version: version_number(version)?,
+                });
+            }
+        }
+
         Some(SchemaDefinition {
             schema_type: self.r#type.as_str()?.parse().ok()?,
             schema: self.schema.known()?.clone(),
@@ -113,13 +125,14 @@ impl SchemaModel {
         self.compatibility.as_str()?.parse().ok()
     }
 
-    /// The configured text stays for as long as the registry has its schema.
+    /// Takes over what the registry has. The configured text stays as long as the schema's id is the same.
     pub(super) fn refreshed(self, found: RegisteredSchema, level: Option<CompatibilityLevel>) -> Self {
         let state =
             Self { compatibility: level.map(CompatibilityLevel::name).into(), version: found.version.into(), ..self };
         if state.schema_id == found.id.into() {
             return state;
         }
+
         let SchemaDefinition { schema_type, schema, references } = found.definition;
         let references = if references.is_empty() { Field::Null } else { reference_models(references).into() };
         Self {

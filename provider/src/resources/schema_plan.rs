@@ -13,10 +13,11 @@ use crate::session::ClusterConnection;
 const HOW_TO_REPLACE: &str = "To start the subject again with this schema, apply deletion_protection = false with the previous \
                               schema, and then run terraform apply -replace=ADDRESS.";
 
+/// What the registry says about a planned schema.
 enum Finding {
-    /// The subject has the schema. The text is a warning if it also has later ones.
+    /// The subject already has the schema. The text is a warning that it also has later versions.
     Stored(Option<String>),
-    /// Why a new version would be refused.
+    /// The schema would be a new version. The list has the reasons why it would be refused, if any.
     New(Vec<String>),
 }
 
@@ -24,7 +25,7 @@ pub(super) fn object_name(model: &SchemaModel) -> String {
     format!("subject {:?}", model.subject.text())
 }
 
-/// Terraform accepts the prior text in place of the configured one, and then shows no difference.
+/// Plans the prior version. Terraform accepts the prior text in place of the configured one, and shows no difference.
 pub(super) fn keep_version(plan: &mut ResourcePlan<SchemaModel>) {
     if let Some(SchemaModel { schema, schema_id, version, .. }) = plan.prior.clone() {
         plan.state = SchemaModel { schema, schema_id, version, ..plan.state.clone() };
@@ -36,15 +37,17 @@ pub(super) fn syntax_error(plan: &ResourcePlan<SchemaModel>, definition: &Schema
     if !definition.references.is_empty() {
         return None;
     }
+
     // The budget depends on the subject's latest version, so only the registry can refuse a schema for its cost.
     let parsed = Schema::parse(definition.schema_type, &definition.schema, &[], &Budget::for_request());
-    let error = parsed.err().filter(|error| matches!(error, SchemaError::Invalid(_)))?;
+    let Err(error @ SchemaError::Invalid(_)) = parsed else { return None };
     unless_destroyed(plan, invalid_attribute("schema", format!("As {}: {error}.", definition.schema_type.name())))
 }
 
 /// Returns the error unless this run destroys the resource. Terraform plans an update before that, and applies nothing of it.
 fn unless_destroyed(plan: &ResourcePlan<SchemaModel>, error: Diagnostic) -> Option<Diagnostic> {
-    (plan.is_create() || RunKind::of_terraform() != RunKind::Destroy).then_some(error)
+    let is_destroyed = !plan.is_create() && RunKind::of_terraform() == RunKind::Destroy;
+    if is_destroyed { None } else { Some(error) }
 }
 
 /// Warns if the subject has a later version than the state. Errors of the registry are ignored: the refresh has reported them.
@@ -66,9 +69,10 @@ pub(super) async fn check_change(
     let finding = compare(connection, plan, definition, is_replacement).await;
     // A stored version is not checked again.
     let is_stored = matches!(finding, Ok(Finding::Stored(_)));
-    if let Some(error) = (!is_stored).then(|| syntax_error(plan, definition)).flatten() {
+    if !is_stored && let Some(error) = syntax_error(plan, definition) {
         return error.into();
     }
+
     let diagnostic = match finding {
         Ok(Finding::Stored(warning)) => warning.map(|detail| older_version_warning(&plan.state, detail)),
         Ok(Finding::New(problems)) if problems.is_empty() => None,
@@ -88,6 +92,7 @@ pub(super) async fn check_change(
             Some(Diagnostic::warning(format!("The schema of {name} could not be checked"), error.to_string()))
         }
     };
+
     let mut diagnostics: Diagnostics = diagnostic.map(|diagnostic| diagnostic.at(AttributePath::root("schema"))).into();
     if plan.is_create() && !is_replacement {
         diagnostics.extend(level_warning(connection, &plan.state).await);
@@ -95,6 +100,7 @@ pub(super) async fn check_change(
     diagnostics
 }
 
+/// Looks for the schema in its subject. Plans its version and id if it is there, and otherwise checks its compatibility.
 async fn compare(
     connection: &ClusterConnection,
     plan: &mut ResourcePlan<SchemaModel>,
@@ -103,6 +109,7 @@ async fn compare(
 ) -> Result<Finding, Error> {
     let Some(subject) = plan.state.subject.known().cloned() else { return Ok(Finding::New(Vec::new())) };
     let registry = connection.admin.schema_registry()?;
+
     let level = match find_version(&registry, &subject, definition).await? {
         Some(_) if is_replacement => return Ok(Finding::Stored(None)),
         Some(known) => {
@@ -117,6 +124,7 @@ async fn compare(
         None if plan.state.compatibility.is_unknown() => return Ok(Finding::New(Vec::new())),
         None => planned_level(&registry, plan.prior.as_ref(), &plan.state).await?,
     };
+
     registry.incompatibilities(&subject, definition, level).await.map(Finding::New)
 }
 
@@ -147,6 +155,7 @@ pub(super) async fn planned_level(
     planned: &SchemaModel,
 ) -> Result<Option<CompatibilityLevel>, Error> {
     match planned.level() {
+        // The subject's own level is removed, so the registry's applies, which the empty subject stands for.
         None if prior.and_then(SchemaModel::level).is_some() => registry.compatibility("").await,
         level => Ok(level),
     }
@@ -164,6 +173,7 @@ fn incompatibility(plan: &ResourcePlan<SchemaModel>, problems: &str) -> Option<D
         let detail = format!("{problems}\n\nA replacement deletes the earlier versions. An update in place will fail.");
         return Some(Diagnostic::warning(summary, detail));
     }
+
     let detail = if plan.is_create() { problems.to_owned() } else { format!("{problems}\n\n{HOW_TO_REPLACE}") };
     unless_destroyed(plan, Diagnostic::error(summary, detail))
 }
@@ -178,15 +188,17 @@ async fn level_warning(connection: &ClusterConnection, planned: &SchemaModel) ->
     let subject = planned.subject.known()?;
     let level = planned.level()?;
     let present = connection.admin.schema_registry().ok()?.compatibility(subject).await.ok()??;
-    (present != level).then(|| {
-        let detail = format!(
-            "The subject has the level {}, which the apply changes to {}. To keep it, remove the attribute compatibility.",
-            present.name(),
-            level.name()
-        );
-        Diagnostic::warning(format!("The compatibility level of {} changes", object_name(planned)), detail)
-            .at(AttributePath::root("compatibility"))
-    })
+    if present == level {
+        return None;
+    }
+
+    let detail = format!(
+        "The subject has the level {}, which the apply changes to {}. To keep it, remove the attribute compatibility.",
+        present.name(),
+        level.name()
+    );
+    let summary = format!("The compatibility level of {} changes", object_name(planned));
+    Some(Diagnostic::warning(summary, detail).at(AttributePath::root("compatibility")))
 }
 
 #[cfg(test)]

@@ -16,34 +16,55 @@ pub(super) enum RunKind {
 impl RunKind {
     /// The kind of run of the Terraform process that has started the provider. `Normal` if its command line cannot be read.
     pub(super) fn of_terraform() -> Self {
-        let variables = ["TF_CLI_ARGS", "TF_CLI_ARGS_plan", "TF_CLI_ARGS_apply"];
-        let added = variables.into_iter().filter_map(|name| std::env::var(name).ok());
-        let line = parent_command_line().into_iter().chain(added).collect::<Vec<_>>().join(" ");
+        let mut parts = Vec::new();
+        if let Some(command_line) = parent_command_line() {
+            parts.push(command_line);
+        }
+        for name in ["TF_CLI_ARGS", "TF_CLI_ARGS_plan", "TF_CLI_ARGS_apply"] {
+            if let Ok(arguments) = std::env::var(name) {
+                parts.push(arguments);
+            }
+        }
+
+        // `/proc` separates arguments with NUL bytes. The first one is the program's name.
+        let line = parts.join(" ");
         Self::of_arguments(line.split(['\0', ' ']).skip(1))
     }
 
     fn of_arguments<'a>(arguments: impl Iterator<Item = &'a str>) -> Self {
         let arguments: Vec<_> = arguments.collect();
         let command = arguments.iter().find(|argument| !argument.starts_with('-'));
-        let option = |argument: &'a str| argument.strip_prefix('-').map_or("", |rest| rest.trim_start_matches('-'));
-        let is_destroy = |argument: &&'a str| matches!(option(argument), "destroy" | "destroy=true");
-        if command == Some(&"destroy") || arguments.iter().any(is_destroy) {
+        let has_destroy_option =
+            arguments.iter().any(|argument| matches!(option_name(argument), "destroy" | "destroy=true"));
+        if command == Some(&"destroy") || has_destroy_option {
             return Self::Destroy;
         }
-        let mut replaced = arguments.iter().enumerate().filter_map(|(index, argument)| match option(argument) {
-            "replace" => arguments.get(index + 1).copied(),
-            option => option.strip_prefix("replace="),
-        });
-        if replaced.any(|address| address.contains("lockgate_schema.")) { Self::Replace } else { Self::Normal }
+
+        for (index, argument) in arguments.iter().enumerate() {
+            let address = match option_name(argument) {
+                "replace" => arguments.get(index + 1).copied(),
+                option => option.strip_prefix("replace="),
+            };
+            if address.is_some_and(|address| address.contains("lockgate_schema.")) {
+                return Self::Replace;
+            }
+        }
+        Self::Normal
     }
+}
+
+/// An option without its leading dashes. For any other argument, the result is empty.
+fn option_name(argument: &str) -> &str {
+    if argument.starts_with('-') { argument.trim_start_matches('-') } else { "" }
 }
 
 fn parent_command_line() -> Option<String> {
     let parent = std::os::unix::process::parent_id().to_string();
-    // macOS has no /proc.
-    let ask_ps =
-        |_| Command::new("ps").args(["-ww", "-o", "args=", "-p", &parent]).output().map(|output| output.stdout);
-    let line = std::fs::read(format!("/proc/{parent}/cmdline")).or_else(ask_ps).ok()?;
+    let line = match std::fs::read(format!("/proc/{parent}/cmdline")) {
+        Ok(line) => line,
+        // macOS has no /proc.
+        Err(_) => Command::new("ps").args(["-ww", "-o", "args=", "-p", &parent]).output().ok()?.stdout,
+    };
     Some(String::from_utf8_lossy(&line).trim_end().to_owned())
 }
 

@@ -30,7 +30,7 @@ use crate::cluster::{ClusterAdmin, TopicInfo};
 use crate::ownership::ObjectNames;
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
 
-/// Longest time until all brokers describe a topic as it was changed.
+/// How long to wait until the brokers describe a topic as it was changed.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(30);
 const VISIBILITY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -94,7 +94,7 @@ fn schema() -> Schema {
                 "Whether to take over a topic of this name that exists already. Otherwise the apply fails. Default `false`.",
             )
             .default(false),
-Attribute::computed("id", Type::String, "The name of the topic, as in Mongey/kafka."),
+            Attribute::computed("id", Type::String, "The name of the topic, as in Mongey/kafka."),
             Attribute::computed(
                 "topic_id",
                 Type::String,
@@ -153,6 +153,7 @@ impl Resource for TopicResource {
         if errors.has_errors() {
             return errors;
         }
+
         let replaced = if plan.requires_replace.is_empty() { None } else { plan.prior.as_ref() };
         if let Some(conflict) = self.conflict_error(replaced, Some(&plan.state)) {
             return conflict.into();
@@ -162,6 +163,7 @@ impl Resource for TopicResource {
         {
             return error.into();
         }
+
         // Terraform plans a replacement again as a creation, which the broker validates then. But it shows only the
         // warnings of this first plan.
         if replaced.is_some() {
@@ -170,6 +172,7 @@ impl Resource for TopicResource {
         if !plan.has_changes() {
             return Diagnostics::new();
         }
+
         let mut diagnostics = self.validate_with_broker(plan, private).await;
         if !diagnostics.has_errors() {
             diagnostics.extend(self.check_records(plan).await);
@@ -190,6 +193,7 @@ impl Resource for TopicResource {
             Ok(connection) => connection,
             Err(outcome) => return *outcome,
         };
+
         match connection.admin.cached_topic(state.name.text()).await {
             // The broker has said that the topic does not exist, so it leaves the state. After an error it stays.
             Ok(None) => ResourceOutcome::new(None, private),
@@ -216,11 +220,13 @@ impl Resource for TopicResource {
             Ok(connection) => connection,
             Err(error) => return failed(error),
         };
+
         // Another resource may delete a topic of this name in the same apply. It either finishes first, or sees that
         // the topic is needed and keeps it.
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(name)).await;
         ownership.register_needed(&ObjectNames::new(), &ObjectNames::from([object_name(name)]));
+
         let described = match connection.admin.create_topic(&new_topic(&planned), false).await {
             Ok(described) => {
                 self.session.records.set_applied(ConfigResource::Topic(name.to_owned()));
@@ -237,6 +243,7 @@ impl Resource for TopicResource {
             }
             Err(error) => return failed(request_error(&what, &error)),
         };
+
         // A broker may describe a new topic, or its new partitions, only a moment later.
         let has_partitions = has_partitions(&planned);
         let visible = if has_partitions(described.as_ref()) {
@@ -244,22 +251,13 @@ impl Resource for TopicResource {
         } else {
             wait_for_topic(&*connection.admin, name, has_partitions).await
         };
+
         let private = private_state(&connection, PrivateState::default());
-        let cause = match visible {
-            Ok(Some(info)) => return created_state(planned, &info, private),
-            Ok(None) => String::new(),
-            Err(error) => format!(" Last error: {error}"),
-        };
-        let detail = format!("It was created, but the brokers do not show it yet.{cause}");
-        let warning = Diagnostic::warning(format!("Topic {name:?} is not visible yet"), detail);
-        // The topic exists, so it has to be in the state. The next refresh sets what is unknown.
-        let state = TopicModel {
-            partitions: planned.partitions.known_or_null(),
-            replication_factor: planned.replication_factor.known_or_null(),
-            topic_id: planned.topic_id.known_or_null(),
-            ..planned
-        };
-        ResourceOutcome::new(Some(state), private).with(warning)
+        match visible {
+            Ok(Some(info)) => created_state(planned, &info, private),
+            Ok(None) => invisible_outcome(planned, "", private),
+            Err(error) => invisible_outcome(planned, &format!(" Last error: {error}"), private),
+        }
     }
 
     async fn update(
@@ -274,6 +272,7 @@ impl Resource for TopicResource {
         let what = format!("update topic {name:?}");
         let objects = ObjectNames::from([object_name(name)]);
         self.session.ownership().register_needed(&objects, &objects);
+
         let new_partitions = if planned.partitions == prior.partitions { None } else { planned.partitions.as_i64() };
         let changes = config_changes(&prior.config, &planned.config);
         let replication_error = replication_error(&prior, &planned, &private);
@@ -281,6 +280,7 @@ impl Resource for TopicResource {
             // The changed attributes are only in the state.
             return ResourceOutcome::new(Some(planned), private);
         }
+
         let change = ChangeKind::CreateOrUpdate;
         let connection = match connection_for_change(&self.session, change, &what, &private).await {
             Ok(connection) => connection,
@@ -291,6 +291,7 @@ impl Resource for TopicResource {
         if replication_error.is_some() && !connection.admin.is_lockgate() {
             return ResourceOutcome::new(Some(prior), private).with(replication_error);
         }
+
         // Partitions and configs are two requests. If the second fails, the state has to show that the first succeeded.
         let mut state = prior;
         if let Some(total) = new_partitions {
@@ -302,12 +303,14 @@ impl Resource for TopicResource {
         if let Err(error) = self.alter(&connection, name, &alteration, is_loss_named).await {
             return ResourceOutcome::new(Some(state), private).with(error);
         }
+
         let visible = wait_for_topic(&*connection.admin, name, has_partitions(&planned)).await;
         if replication_error.is_some()
             && let Ok(Some(info)) = &visible
         {
             private.set(REPORTED_REPLICATION_FACTOR, info.replication_factor.to_string());
         }
+
         let mut warnings = Diagnostics::new();
         if !matches!(visible, Ok(Some(_))) {
             let detail = "The change was made, but the brokers do not show it yet.";
@@ -322,12 +325,14 @@ impl Resource for TopicResource {
         if let Some(error) = deletion_protection_error(&prior, "destroy or replace it") {
             return ResourceOutcome::new(Some(prior), private).with(error);
         }
+
         let name = prior.name.text().to_owned();
         let what = format!("delete topic {name:?}");
         let connection = match connection_for_change(&self.session, ChangeKind::Delete, &what, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
+
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(&name)).await;
         let still_needed = ownership.release(&ObjectNames::from([object_name(&name)]), &ObjectNames::new());
@@ -336,11 +341,13 @@ impl Resource for TopicResource {
             let warning = Diagnostic::warning(format!("Topic {name:?} was not deleted"), detail);
             return ResourceOutcome::deleted().with(warning);
         }
+
         match connection.admin.delete_topic(&name).await {
             Ok(()) => {}
             Err(error) if error.is_not_found() => {}
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(request_error(&what, &error)),
         }
+
         // A topic of the same name can be created only when the brokers no longer have this one.
         let deleted = wait_for_topic(&*connection.admin, &name, |info| info.is_none()).await;
         if !matches!(deleted, Ok(None)) {
@@ -353,6 +360,7 @@ impl Resource for TopicResource {
         if let Some(problem) = name_problem(id) {
             return Err(Diagnostic::invalid_import_id(format!("The id of a topic is its name. {problem}")));
         }
+
         // The read that follows sets the rest. These two have their defaults, or the next plan would show a change.
         Ok(TopicModel {
             name: id.into(),
@@ -377,16 +385,20 @@ impl TopicResource {
         if let Err(mismatch) = check_cluster(&connection, private) {
             return mismatch.error_once(&self.session).into();
         }
+
         if !connection.admin.is_lockgate()
-            && let Some(error) = plan.prior.as_ref().and_then(|prior| replication_error(prior, &plan.state, private))
+            && let Some(prior) = &plan.prior
+            && let Some(error) = replication_error(prior, &plan.state, private)
         {
             return error.into();
         }
+
         // Values that are known only after apply cannot be sent to the broker.
         let Some(name) = plan.state.name.as_str() else { return Diagnostics::new() };
         if !plan.state.config.is_wholly_known() {
             return Diagnostics::new();
         }
+
         let validated = match &plan.prior {
             Some(prior) => validate_update(&connection, name, prior, &plan.state).await,
             None => connection.admin.create_topic(&new_topic(&plan.state), true).await.map(drop),
@@ -397,6 +409,7 @@ impl TopicResource {
         {
             return self.session.refusals.review(request_error(&format!("plan topic {name:?}"), error)).into();
         }
+
         if plan.is_create() {
             return connection.admin.deleted_topic(name).await.as_ref().map(restorable_warning).into();
         }
@@ -420,7 +433,7 @@ impl TopicResource {
         Some(Diagnostic::warning("A single broker has no tiered storage", detail).at(AttributePath::root("config")))
     }
 
-    /// Says if the plan deletes records or moves their keys.
+    /// Warns if the plan deletes records, or moves their keys to other partitions.
     async fn check_records(&self, plan: &mut ResourcePlan<TopicModel>) -> Diagnostics {
         let connection = self.session.plan_connection().await;
         let name = plan.state.name.text();
@@ -436,16 +449,21 @@ impl TopicResource {
                 return Diagnostics::new();
             }
         }
+
         let changes = config_changes(&prior.config, &plan.state.config);
         let alteration = Alteration { resource: ConfigResource::Topic(name.to_owned()), changes };
         let mut loss = self.session.records.plan(&self.session, &alteration, &plan.state.config).await;
-        if (plan.config.partitions.is_unknown() || plan.state.partitions.as_i64() > prior.partitions.as_i64())
+
+        let may_add_partitions =
+            plan.config.partitions.is_unknown() || raised_partitions(&prior, &plan.state).is_some();
+        if may_add_partitions
             && let Some(client) = connection.client()
             && let Some(detail) = client.moved_keys_warning(name, &alteration.changes).await
         {
             loss.diagnostics
                 .push(Diagnostic::warning(format!("More partitions move the keys of topic {name}"), detail));
         }
+
         plan.state.record_loss = loss.record_loss;
         loss.diagnostics
     }
@@ -460,6 +478,7 @@ impl TopicResource {
         if alteration.changes.is_empty() {
             return Ok(());
         }
+
         let request = async {
             let altered = connection.admin.alter_configs(name, &alteration.changes, false).await;
             altered.map_err(|error| request_error(&format!("update topic {name:?}"), &error))
@@ -484,6 +503,7 @@ impl TopicResource {
                 "It was deleted during the apply. Apply again.",
             ));
         };
+
         if let Some(partitions) = planned.partitions.as_i64() {
             if partitions < existing.partitions {
                 return Err(fewer_partitions_error(name, existing.partitions, partitions));
@@ -493,6 +513,7 @@ impl TopicResource {
                 created.map_err(|error| request_error(&what, &error))?;
             }
         }
+
         // No key is reset, because the resource owns only the keys that it sets.
         let changes = config_changes(&Field::Null, &planned.config);
         let alteration = Alteration { resource: ConfigResource::Topic(name.to_owned()), changes };
@@ -519,6 +540,31 @@ impl TopicResource {
     }
 }
 
+/// The outcome for a topic that was created, but that the brokers do not describe yet.
+fn invisible_outcome(planned: TopicModel, cause: &str, private: PrivateState) -> ResourceOutcome<TopicModel> {
+    let name = planned.name.text();
+    let detail = format!("It was created, but the brokers do not show it yet.{cause}");
+    let warning = Diagnostic::warning(format!("Topic {name:?} is not visible yet"), detail);
+
+    // The topic exists, so it has to be in the state. The next refresh sets what is unknown.
+    let state = TopicModel {
+        partitions: planned.partitions.known_or_null(),
+        replication_factor: planned.replication_factor.known_or_null(),
+        topic_id: planned.topic_id.known_or_null(),
+        ..planned
+    };
+    ResourceOutcome::new(Some(state), private).with(warning)
+}
+
+/// The planned number of partitions, if it is greater than the prior one or there is no prior one.
+fn raised_partitions(prior: &TopicModel, planned: &TopicModel) -> Option<i64> {
+    let total = planned.partitions.as_i64()?;
+    match prior.partitions.as_i64() {
+        Some(present) if total <= present => None,
+        _ => Some(total),
+    }
+}
+
 /// Lets the broker validate added partitions and changed configs. If both fail, it returns the error of the partitions.
 async fn validate_update(
     connection: &ClusterConnection,
@@ -527,11 +573,10 @@ async fn validate_update(
     planned: &TopicModel,
 ) -> Result<(), Error> {
     let mut partitions_result = Ok(());
-    if let Some(total) = planned.partitions.as_i64()
-        && prior.partitions.as_i64().is_none_or(|present| total > present)
-    {
+    if let Some(total) = raised_partitions(prior, planned) {
         partitions_result = connection.admin.validate_partitions(name, to_i32(total)).await;
     }
+
     let mut configs_result = Ok(());
     let changes = config_changes(&prior.config, &planned.config);
     if !changes.is_empty() {

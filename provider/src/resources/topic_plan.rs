@@ -17,14 +17,14 @@ pub(super) fn update_errors(plan: &ResourcePlan<TopicModel>) -> Diagnostics {
         let error = deletion_protection_error(prior, "replace it, which a new name requires");
         return error.map(|error| error.at(AttributePath::root("name"))).into();
     }
-    let mut diagnostics = Diagnostics::new();
-    let name = prior.name.text();
-    if let (Some(present), Some(planned)) = (prior.partitions.as_i64(), plan.state.partitions.as_i64())
+
+    if let Some(present) = prior.partitions.as_i64()
+        && let Some(planned) = plan.state.partitions.as_i64()
         && planned < present
     {
-        diagnostics.push(fewer_partitions_error(name, present, planned));
+        return fewer_partitions_error(prior.name.text(), present, planned).into();
     }
-    diagnostics
+    Diagnostics::new()
 }
 
 /// The error for another replication factor, which applies to clusters that have replicas.
@@ -65,6 +65,7 @@ pub(super) fn deletion_protection_error(prior: &TopicModel, action: &str) -> Opt
     if prior.deletion_protection.known() == Some(&false) {
         return None;
     }
+
     let detail = format!(
         "Topic {:?} has deletion_protection on, so nothing may {action}: its records would be lost. If only its address \
          in the configuration has changed, add a moved block. To keep the topic and only stop managing it, use a removed \
@@ -105,7 +106,7 @@ pub(super) fn restorable_warning(DeletedTopicStatus { name, deleted_by, .. }: &D
     Diagnostic::warning(format!("The deleted topic {name:?} can be restored"), detail)
 }
 
-/// Why a topic name is invalid, by Kafka's rules.
+/// Explains why a topic name is invalid by Kafka's rules, if it is.
 pub(super) fn name_problem(name: &str) -> Option<String> {
     let invalid = name.chars().find(|c| !(c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-')));
     if name.is_empty() {

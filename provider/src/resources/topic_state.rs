@@ -19,23 +19,29 @@ pub(crate) type ConfigField = Field<BTreeMap<String, Field<String>>>;
 
 /// The changes from one `config` to another. Keys in neither stay as they are, and unknown values are left out.
 pub(super) fn config_changes(prior: &ConfigField, planned: &ConfigField) -> Vec<(String, ConfigChange)> {
-    let is_unknown = |key: &String| {
-        planned.is_unknown() || planned.known().and_then(|all| all.get(key)).is_some_and(Field::is_unknown)
-    };
-    let prior = prior.entries();
-    let planned = planned.entries();
+    let before = prior.entries();
+    let after = planned.entries();
+
     let mut changes = Vec::new();
-    for (key, value) in &planned {
-        if prior.get(key) != Some(value) {
+    for (key, value) in &after {
+        if before.get(key) != Some(value) {
             changes.push((key.clone(), ConfigChange::Set(value.clone())));
         }
     }
-    for key in prior.keys() {
-        if !planned.contains_key(key) && !is_unknown(key) {
+    for key in before.keys() {
+        if !after.contains_key(key) && !has_unknown_value(planned, key) {
             changes.push((key.clone(), ConfigChange::Delete));
         }
     }
     changes
+}
+
+fn has_unknown_value(config: &ConfigField, key: &str) -> bool {
+    match config {
+        Field::Null => false,
+        Field::Unknown => true,
+        Field::Known(entries) => entries.get(key).is_some_and(Field::is_unknown),
+    }
 }
 
 /// The outcome of a creation: the planned state with its computed attributes.
@@ -48,6 +54,7 @@ pub(super) fn created_state(
     if state.partitions.is_unknown() {
         state.partitions = info.partitions.into();
     }
+
     match state.replication_factor.as_i64() {
         None => state.replication_factor = info.replication_factor.into(),
         // The state keeps the planned factor. The reported one is noted, so that a refresh does not take it for a change.
@@ -66,6 +73,7 @@ pub(super) fn recreation_warning(state: &TopicModel, info: &TopicInfo) -> Option
     if known == present {
         return None;
     }
+
     let detail = format!(
         "Its id changed from {known} to {present}: it was deleted and created again, so its earlier records are \
          gone. The state now tracks the new topic."
@@ -85,6 +93,7 @@ pub(super) fn refreshed_state(
     // While the cluster reports the factor that was noted at the creation, the state keeps the configured one.
     let reported = info.replication_factor.to_string();
     let is_factor_reported = private.get(REPORTED_REPLICATION_FACTOR) == Some(reported.as_str());
+
     TopicModel {
         config: if is_import {
             topic_configs(entries)
@@ -137,6 +146,7 @@ fn refreshed_value(value: Field<String>, entry: Option<&ConfigEntry>, own: Confi
     if value.is_null() {
         return Some(value);
     }
+
     let entry = entry?;
     match &entry.value {
         // An equal value is not a change, even when it is inherited.

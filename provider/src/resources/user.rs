@@ -132,13 +132,16 @@ impl Resource for UserResource {
         for (attribute, field) in [("password", &config.password), ("password_wo", &config.password_wo)] {
             diagnostics.extend(password_from_file_warning(field, AttributePath::root(attribute)));
         }
-        let is_out_of_bounds = |number: &Number| number.as_i64().is_none_or(|n| !ITERATIONS.contains(&n));
-        if config.iterations.known().is_some_and(is_out_of_bounds) {
+
+        if let Some(number) = config.iterations.known()
+            && number.as_i64().is_none_or(|count| !ITERATIONS.contains(&count))
+        {
             let least = ITERATIONS.start();
             let most = ITERATIONS.end();
             let detail = format!("iterations must be a whole number from {least} to {most}.");
             diagnostics.push(invalid_attribute("iterations", detail));
         }
+
         if !config.password.is_null() && !config.password_wo.is_null() {
             let detail = "password and password_wo are mutually exclusive. Keep password_wo.";
             diagnostics.push(invalid_attribute("password", detail));
@@ -147,6 +150,7 @@ impl Resource for UserResource {
             let detail = "password_wo_version requires password_wo.";
             diagnostics.push(invalid_attribute("password_wo_version", detail));
         }
+
         let Some(mechanisms) = config.mechanisms.known() else { return diagnostics };
         if mechanisms.is_empty() {
             let detail = "mechanisms must name at least one of: SCRAM-SHA-256, SCRAM-SHA-512.";
@@ -173,34 +177,20 @@ impl Resource for UserResource {
         }
         let mut diagnostics = Diagnostics::from(missing_password_error(plan));
         diagnostics.extend(unreachable_warning(&self.session, plan).await);
-        let prior = plan.prior.clone();
-        if let Some(prior) = prior.as_ref().filter(|_| !plan.requires_replace.is_empty()) {
+
+        if let Some(prior) = &plan.prior
+            && !plan.requires_replace.is_empty()
+        {
             let error = self.deletion_protection_error(prior).await;
             diagnostics.extend(error.map(|error| error.at(AttributePath::root("username"))));
             diagnostics.extend(self.own_login_warning(prior).await);
         } else {
             diagnostics.extend(self.check_restored_password(plan, private).await);
         }
+
         let changes = [("mechanisms", plan.changes(|user| &user.mechanisms))];
         plan_objects(&self.session, plan, private, UserModel::object_names, &changes);
-        let ownership = self.session.ownership();
-        let after = plan.state.object_names();
-        let is_removed = ownership.is_removal_planned(&after);
-        if plan.is_create() {
-            let password = plan.state.password(&plan.config);
-            ownership.plan_password(&after, password.as_ref());
-            if is_removed {
-                diagnostics.extend(self.takeover_error(&plan.state, password).await);
-            }
-        } else if is_removed && !plan.has_changes() {
-            diagnostics.push(removed_elsewhere_error(plan.state.username.text()));
-        }
-        if let Some(prior) = prior {
-            let given_up = prior.object_names().difference(&after).cloned().collect();
-            if let Some(password) = ownership.planned_password(&given_up) {
-                diagnostics.extend(self.takeover_error(&prior, password).await);
-            }
-        }
+        diagnostics.extend(self.conflict_errors(plan).await);
         diagnostics
     }
 
@@ -208,6 +198,7 @@ impl Resource for UserResource {
         if let Some(error) = self.deletion_protection_error(prior).await {
             return error.into();
         }
+
         let ownership = self.session.ownership();
         let given_up = prior.object_names();
         store_kept_objects(private, &ownership.plan_change(&given_up, &ObjectNames::new()));
@@ -223,6 +214,7 @@ impl Resource for UserResource {
             Ok(connection) => connection,
             Err(outcome) => return *outcome,
         };
+
         match connection.admin.cached_credentials(state.username.text()).await {
             Ok(present) => {
                 let is_import = state.mechanisms.is_null();
@@ -246,10 +238,12 @@ impl Resource for UserResource {
             Ok(connection) => connection,
             Err(error) => return failed(error),
         };
+
         let new = match new_credentials(&planned, &config, &planned.parsed_mechanisms()) {
             Ok(new) => new,
             Err(error) => return failed(error),
         };
+
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(username, None)).await;
         let released = ownership.register_needed(&ObjectNames::new(), &planned.object_names());
@@ -258,6 +252,7 @@ impl Resource for UserResource {
             // Another apply has just created the user, perhaps with the same password.
             created = create_credentials(&*connection.admin, username, &new, &released).await;
         }
+
         match created {
             Ok(Creation::Done) => {
                 let private = private_state(&connection, PrivateState::default());
@@ -280,17 +275,30 @@ impl Resource for UserResource {
         let credential = |mechanism: &ScramMechanism| object_name(username, Some(*mechanism));
         let before = prior.parsed_mechanisms();
         let after = planned.parsed_mechanisms();
+
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(username, None)).await;
         let lost = ownership.register_needed(&prior.object_names(), &planned.object_names());
+
         let hash_changes = planned.changes_hash(&prior);
-        let exists = |mechanism: &ScramMechanism| before.contains(mechanism) && !lost.contains(&credential(mechanism));
-        let to_set: BTreeSet<_> = after.iter().filter(|m| hash_changes || !exists(m)).copied().collect();
+        let mut to_set = BTreeSet::new();
+        for mechanism in &after {
+            let exists = before.contains(mechanism) && !lost.contains(&credential(mechanism));
+            if hash_changes || !exists {
+                to_set.insert(*mechanism);
+            }
+        }
+
+        // A credential that another resource needs is not deleted.
         let given_up = prior.object_names().difference(&planned.object_names()).cloned().collect();
         let still_needed = ownership.release(&given_up, &ObjectNames::new());
         store_kept_objects(&mut private, &ObjectNames::new());
-        let to_delete: Vec<_> =
-            before.difference(&after).filter(|m| !still_needed.contains(&credential(m))).copied().collect();
+        let to_delete: Vec<_> = before
+            .difference(&after)
+            .filter(|mechanism| !still_needed.contains(&credential(mechanism)))
+            .copied()
+            .collect();
+
         // The configuration no longer names a password, and nothing else has changed.
         let only_forgets_password = lost.is_empty()
             && planned.password(&config).is_none()
@@ -299,6 +307,7 @@ impl Resource for UserResource {
         if to_delete.is_empty() && (to_set.is_empty() || only_forgets_password) {
             return ResourceOutcome::new(Some(planned), private);
         }
+
         let change = ChangeKind::CreateOrUpdate;
         let connection = match connection_for_change(&self.session, change, &what, &private).await {
             Ok(connection) => connection,
@@ -308,6 +317,7 @@ impl Resource for UserResource {
             Ok(new) => new,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
+
         match connection.admin.alter_credentials(username, &new, &to_delete).await {
             Ok(()) if hash_changes => {
                 ResourceOutcome::new(Some(planned), with_last_restore(&*connection.admin, private).await)
@@ -324,10 +334,12 @@ impl Resource for UserResource {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
+
         // The plan's check is repeated here: a replacement that the user asks for plans no destroy.
         if let Some(error) = self.deletion_protection_error(&prior).await {
             return ResourceOutcome::new(Some(prior), private).with(error);
         }
+
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(&username, None)).await;
         // Deleting a credential that does not exist fails the whole request.
@@ -335,16 +347,20 @@ impl Resource for UserResource {
             Ok(present) => present,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(request_error(&what, &error)),
         };
+
         let owned = prior.object_names();
         let still_needed = ownership.release(&owned, &kept_objects(&private));
-        let is_deleted = |mechanism: &ScramMechanism| {
-            let credential = object_name(&username, Some(*mechanism));
-            owned.contains(&credential) && !still_needed.contains(&credential)
-        };
-        let deleted: Vec<_> = present.iter().map(|credential| credential.mechanism).filter(is_deleted).collect();
+        let mut deleted = Vec::new();
+        for credential in &present {
+            let name = object_name(&username, Some(credential.mechanism));
+            if owned.contains(&name) && !still_needed.contains(&name) {
+                deleted.push(credential.mechanism);
+            }
+        }
         if deleted.is_empty() {
             return ResourceOutcome::deleted();
         }
+
         match connection.admin.alter_credentials(&username, &[], &deleted).await {
             Ok(()) => ResourceOutcome::deleted(),
             Err(error) if error.is_not_found() => ResourceOutcome::deleted(),
@@ -353,17 +369,20 @@ impl Resource for UserResource {
     }
 
     async fn import(&self, id: &str) -> Result<UserModel, Diagnostic> {
+        let mut username = id;
+        let mut mechanisms = Field::Null;
         // A | that is not followed by a mechanism is part of the name.
-        let with_mechanism = id.rsplit_once('|').and_then(|(username, mechanism)| {
-            let mechanism = mechanism.parse::<ScramMechanism>().ok()?;
-            Some((username, Some(mechanism)))
-        });
-        let (username, mechanism) = with_mechanism.unwrap_or((id, None));
+        if let Some((name, suffix)) = id.rsplit_once('|')
+            && let Ok(mechanism) = suffix.parse::<ScramMechanism>()
+        {
+            username = name;
+            mechanisms = [mechanism.name()].into_iter().collect();
+        }
+
         if username.is_empty() {
             let detail = "The id of a user is its name, or name|MECHANISM for one of its mechanisms.";
             return Err(Diagnostic::invalid_import_id(detail));
         }
-        let mechanisms = mechanism.map_or(Field::Null, |mechanism| [mechanism.name()].into_iter().collect());
         Ok(UserModel { username: username.into(), mechanisms, ..UserModel::default() })
     }
 }
@@ -373,6 +392,34 @@ impl UserResource {
         Self { session }
     }
 
+    /// Registers a new user's password, and reports conflicts with the resources of the same user that were planned before.
+    async fn conflict_errors(&self, plan: &ResourcePlan<UserModel>) -> Diagnostics {
+        let mut diagnostics = Diagnostics::new();
+        let ownership = self.session.ownership();
+        let after = plan.state.object_names();
+
+        // Another resource may remove the credentials that this one needs.
+        let is_removed = ownership.is_removal_planned(&after);
+        if plan.is_create() {
+            let password = plan.state.password(&plan.config);
+            ownership.plan_password(&after, password.as_ref());
+            if is_removed {
+                diagnostics.extend(self.takeover_error(&plan.state, password).await);
+            }
+        } else if is_removed && !plan.has_changes() {
+            diagnostics.push(removed_elsewhere_error(plan.state.username.text()));
+        }
+
+        // Another resource may create the credentials that this one gives up.
+        if let Some(prior) = &plan.prior {
+            let given_up = prior.object_names().difference(&after).cloned().collect();
+            if let Some(password) = ownership.planned_password(&given_up) {
+                diagnostics.extend(self.takeover_error(prior, password).await);
+            }
+        }
+        diagnostics
+    }
+
     /// Tries the password if the cluster was restored since it was set. Other plans must not, because an ephemeral
     /// password may differ in each run.
     async fn check_restored_password(
@@ -380,14 +427,19 @@ impl UserResource {
         plan: &ResourcePlan<UserModel>,
         private: &PrivateState,
     ) -> Option<Diagnostic> {
+        let prior = plan.prior.as_ref()?;
         // Without a refresh, an unchanged user needs no cluster.
-        let prior = plan.prior.as_ref().filter(|_| self.session.ownership().is_planning())?;
+        if !self.session.ownership().is_planning() {
+            return None;
+        }
         let password = plan.state.password(&plan.config)?;
+
         let PlanConnection::Ready(connection) = self.session.plan_connection().await else { return None };
         let restored_ms = connection.admin.restored_ms().await?.to_string();
         if plan.state.changes_hash(prior) || private.get(RESTORED_MS) == Some(&restored_ms) {
             return None;
         }
+
         // A listener may offer only one of the mechanisms.
         for mechanism in prior.parsed_mechanisms() {
             if connection.admin.can_log_in(prior.username.text(), mechanism, &password).await {
@@ -422,6 +474,7 @@ impl UserResource {
                 _ => return None,
             },
         };
+
         let detail = format!(
             "User {username:?} has deletion protection, so nothing may destroy or replace it.{made_by} To keep the user and only \
              stop managing it, use a removed block with lifecycle {{ destroy = false }}. If you really want to delete it, set \
@@ -437,10 +490,15 @@ impl UserResource {
         let PlanConnection::Ready(connection) = self.session.plan_connection().await else { return None };
         let present = connection.admin.credentials(username).await.ok()?;
         let mechanisms = user.parsed_mechanisms();
-        let present: Vec<_> = present.iter().map(|c| c.mechanism).filter(|m| mechanisms.contains(m)).collect();
+        let present: Vec<_> = present
+            .iter()
+            .map(|credential| credential.mechanism)
+            .filter(|mechanism| mechanisms.contains(mechanism))
+            .collect();
         if has_password(&*connection.admin, username, &present, password).await {
             return None;
         }
+
         let detail = format!(
             "One resource of the configuration deletes the user {username:?}, and another one creates it. Terraform may \
              do both in any order, so both need the same password, and a login with the new one failed, as it always \
@@ -475,6 +533,7 @@ impl UserModel {
     }
 }
 
+/// Notes in the private state that the password was set after the cluster's last restore.
 async fn with_last_restore(admin: &dyn ClusterAdmin, mut private: PrivateState) -> PrivateState {
     if let Some(restored_ms) = admin.restored_ms().await {
         private.set(RESTORED_MS, restored_ms.to_string());
@@ -499,12 +558,14 @@ async fn create_credentials(
     let present = admin.credentials(username).await?;
     let (existing, missing): (Vec<_>, Vec<_>) =
         new.iter().cloned().partition(|new| present.iter().any(|present| present.mechanism == new.mechanism));
+
     for NewCredential { mechanism, password, .. } in &existing {
         let is_released = released.contains(&object_name(username, Some(*mechanism)));
         if !is_released && !admin.can_log_in(username, *mechanism, password).await {
             return Ok(Creation::OtherPassword);
         }
     }
+
     if !missing.is_empty() {
         admin.create_credentials(username, &missing).await?;
     }
@@ -543,25 +604,32 @@ fn new_credentials(
     if mechanisms.is_empty() {
         return Ok(Vec::new());
     }
+
     let password = planned.password(config).ok_or_else(|| {
         let detail = "password_wo is null at apply time, but a password is needed to make this change.";
         Diagnostic::error("A password is needed", detail).at(AttributePath::root("password_wo"))
     })?;
     let iterations = planned.iterations.as_i64().and_then(|n| i32::try_from(n).ok()).unwrap_or(DEFAULT_ITERATIONS);
-    let credential = |m: &ScramMechanism| NewCredential { mechanism: *m, iterations, password: password.clone() };
-    Ok(mechanisms.iter().map(credential).collect())
+    Ok(mechanisms
+        .iter()
+        .map(|&mechanism| NewCredential { mechanism, iterations, password: password.clone() })
+        .collect())
 }
 
 /// The state with the listed mechanisms that still exist, or `None` without any. An import without a mechanism takes all.
 fn refreshed_state(state: UserModel, present: &[ScramCredential]) -> Option<UserModel> {
     let listed = state.parsed_mechanisms();
-    let held = present.iter().filter(|c| state.mechanisms.is_null() || listed.contains(&c.mechanism));
-    let held: Vec<_> = held.collect();
+    let held: Vec<_> = present
+        .iter()
+        .filter(|credential| state.mechanisms.is_null() || listed.contains(&credential.mechanism))
+        .collect();
     if held.is_empty() {
         return None;
     }
+
+    // The state has one number of iterations for all credentials, so it shows the first one that differs.
     let known = state.iterations.as_i64();
-    let changed = held.iter().map(|credential| i64::from(credential.iterations)).find(|n| Some(*n) != known);
+    let changed = held.iter().map(|credential| i64::from(credential.iterations)).find(|count| known != Some(*count));
     Some(UserModel {
         mechanisms: held.iter().map(|credential| credential.mechanism.name()).collect(),
         iterations: changed.map_or(state.iterations, Field::from),

@@ -7,7 +7,7 @@ use super::user::UserModel;
 
 const DEFAULT_MECHANISM: ScramMechanism = ScramMechanism::Sha512;
 
-/// Twice Kafka's minimum, as in Kafka's own tool.
+/// This is twice Kafka's minimum, as in Kafka's own tool.
 pub(super) const DEFAULT_ITERATIONS: i32 = 8192;
 
 pub(super) fn set_defaults(plan: &mut ResourcePlan<UserModel>) {
@@ -25,6 +25,7 @@ pub(super) fn missing_password_error(plan: &ResourcePlan<UserModel>) -> Option<D
     if has_password || !plan.has_changes() || !plan.requires_replace.is_empty() {
         return None;
     }
+
     let reason = match &plan.prior {
         None => "A new user needs a password.",
         // An import without a connection knows nothing of the user. Another error says why.
@@ -35,6 +36,7 @@ pub(super) fn missing_password_error(plan: &ResourcePlan<UserModel>) -> Option<D
         Some(prior) if plan.state.iterations != prior.iterations => "Changing iterations needs the password.",
         Some(_) => return None,
     };
+
     let detail = format!("{reason} Set password_wo (and password_wo_version).");
     Some(Diagnostic::error("A password is needed", detail).at(AttributePath::root("password_wo")))
 }

@@ -28,7 +28,8 @@ use super::{
 use crate::ownership::{ObjectNames, kept_objects, store_kept_objects};
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
 
-/// The key in the private state of a removal whose plan has named a loss of records. A removal has no planned attributes.
+/// The key in the private state which says that the plan has warned of a loss of records. A removal needs it, because
+/// it has no planned attribute `record_loss`.
 const NAMED_LOSS: &str = "named_loss";
 
 pub(crate) type ClusterConfigResource = ConfigsResource<ClusterConfigModel>;
@@ -65,6 +66,7 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
         if !plan.has_changes() {
             return Diagnostics::new();
         }
+
         let mut diagnostics = self.validate_with_broker(plan, private).await;
         if !diagnostics.has_errors() {
             let loss = self.plan_change(plan.prior.as_ref(), &plan.state, private).await;
@@ -77,7 +79,9 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
     async fn plan_destroy(&self, prior: &M, private: &mut PrivateState) -> Diagnostics {
         let shared = self.session.ownership().plan_change(&object_names(prior), &ObjectNames::new());
         store_kept_objects(private, &shared);
-        self.plan_change(Some(prior), &prior.clone().with_config(Field::Null), private).await.diagnostics
+
+        let emptied = prior.clone().with_config(Field::Null);
+        self.plan_change(Some(prior), &emptied, private).await.diagnostics
     }
 
     async fn read(&self, state: M, private: PrivateState) -> ResourceOutcome<M> {
@@ -85,6 +89,7 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
             Ok(connection) => connection,
             Err(outcome) => return *outcome,
         };
+
         let owner = state.owner().expect("a state has no unknown values");
         let entries = match connection.admin.describe_configs_of(&owner).await {
             Ok(entries) => entries,
@@ -93,6 +98,7 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
                 return ResourceOutcome::new(Some(state), private).with(error);
             }
         };
+
         let state = match state.config().clone() {
             // An import takes all keys that are set.
             Field::Null => match configs_from(&entries, M::SOURCE) {
@@ -132,21 +138,25 @@ impl<M: ConfigModel> ConfigsResource<M> {
         without_keys(state, &removed)
     }
 
-    /// Registers a change for the resources that are planned later, and names the records that it deletes.
+    /// Registers a change for the resources that are planned later, and warns of the records that it deletes.
     async fn plan_change(&self, prior: Option<&M>, planned: &M, private: &mut PrivateState) -> LossPlan {
         let Some(resource) = planned.owner() else { return LossPlan::default() };
         self.session.refusals.plan_change(match &resource {
             ConfigResource::Group(group) => Cause::GroupConfig(group),
             _ => Cause::Defaults,
         });
+
         let connection = self.session.plan_connection().await;
         if prior.is_none() && connection.client().is_none() {
-            // The same apply may create the cluster. If there are records after all, it stops.
+            // The same apply may create the cluster. If it finds records to lose after all, the apply stops.
             return LossPlan::default();
         }
+
+        // A key that another resource also sets is not reset.
         let kept = kept_objects(private);
         let mut changes = config_changes(&config_of(prior), planned.config());
         changes.retain(|(key, change)| *change != ConfigChange::Delete || !kept.contains(&object_name(&resource, key)));
+
         let loss = self.session.records.plan(&self.session, &Alteration { resource, changes }, planned.config()).await;
         if loss.record_loss.is_unknown() {
             private.set(NAMED_LOSS, "true");
@@ -161,13 +171,17 @@ impl<M: ConfigModel> ConfigsResource<M> {
         if let Err(mismatch) = check_cluster(&connection, private) {
             return mismatch.error_once(&self.session).into();
         }
-        let Some(owner) = plan.state.owner().filter(|_| plan.state.config().is_wholly_known()) else {
+
+        let Some(owner) = plan.state.owner() else { return Diagnostics::new() };
+        if !plan.state.config().is_wholly_known() {
             return Diagnostics::new();
-        };
+        }
+
         let prior = plan.prior.as_ref().filter(|prior| prior.owner() == plan.state.owner());
         let changes = config_changes(&config_of(prior), plan.state.config());
         let what = format!("plan the configs of {owner}");
         let alteration = Alteration { resource: owner, changes };
+
         match alter(&connection, alteration, true).await {
             // A config that only the brokers' file can set is an invalid request.
             Err(error) if is_configuration_error(&error) || error.code() == Some(ErrorCode::InvalidRequest) => {
@@ -185,6 +199,7 @@ impl<M: ConfigModel> ConfigsResource<M> {
             None => private.get(NAMED_LOSS).is_some(),
         };
         private.remove(NAMED_LOSS);
+
         let owner = planned.as_ref().or(prior.as_ref()).and_then(M::owner).expect("an apply has no unknown values");
         let (verb, kind) =
             if planned.is_none() { ("reset", ChangeKind::Delete) } else { ("set", ChangeKind::CreateOrUpdate) };
@@ -193,18 +208,23 @@ impl<M: ConfigModel> ConfigsResource<M> {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
         };
+
         let ownership = self.session.ownership();
+        // The name of the empty key serves as the lock for all configs of the owner.
         let _guard = ownership.lock_object(object_name(&owner, "")).await;
-        let [before, after] = [&prior, &planned].map(|state| state.as_ref().map(object_names).unwrap_or_default());
+        let before = prior.as_ref().map(object_names).unwrap_or_default();
+        let after = planned.as_ref().map(object_names).unwrap_or_default();
         let lost = ownership.register_needed(&before, &after);
         let kept = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
         // A key that another resource needs stays, and is no longer part of this one.
         let still_needed = ownership.release(&before.difference(&after).cloned().collect(), &kept);
+
         let old = prior.clone().map(|prior| without_keys(without_keys(prior, &lost), &still_needed));
         let old = config_of(old.as_ref());
         let new = config_of(planned.as_ref());
         let overwritten = Self::overwrite_warning(&connection, &owner, &old, &new).await;
         let alteration = Alteration { resource: owner, changes: config_changes(&old, &new) };
+
         let request =
             async { alter(&connection, alteration.clone(), false).await.map_err(|error| request_error(&what, &error)) };
         match self.session.records.apply(connection.admin.client(), &alteration, is_loss_named, request).await {
@@ -229,13 +249,19 @@ impl<M: ConfigModel> ConfigsResource<M> {
         if added.is_empty() {
             return None;
         }
+
         let entries = connection.admin.describe_configs_of(owner).await.ok()?;
-        let replaced = entries.iter().filter(|entry| entry.source == M::SOURCE).filter_map(|entry| {
-            let value = added.get(&entry.name)?;
-            let before = entry.value.as_ref()?;
-            (!entry.has_value(value)).then(|| format!("{} was {before:?}", entry.name))
-        });
-        replaced_warning(&format!("config of {owner}"), replaced)
+        let mut replaced = Vec::new();
+        for entry in &entries {
+            if entry.source == M::SOURCE
+                && let Some(value) = added.get(&entry.name)
+                && let Some(before) = &entry.value
+                && !entry.has_value(value)
+            {
+                replaced.push(format!("{} was {before:?}", entry.name));
+            }
+        }
+        replaced_warning(&format!("config of {owner}"), &replaced)
     }
 }
 
@@ -257,12 +283,14 @@ fn object_name(owner: &ConfigResource, key: &str) -> String {
 
 /// The names of the keys of a state or plan; none while its owner is unknown.
 fn object_names<M: ConfigModel>(state: &M) -> ObjectNames {
-    let (Some(owner), Some(config)) = (state.owner(), state.config().known()) else { return ObjectNames::new() };
+    let Some(owner) = state.owner() else { return ObjectNames::new() };
+    let Some(config) = state.config().known() else { return ObjectNames::new() };
     config.iter().filter(|(_, value)| !value.is_null()).map(|(key, _)| object_name(&owner, key)).collect()
 }
 
 fn without_keys<M: ConfigModel>(state: M, removed: &ObjectNames) -> M {
-    let (Some(owner), Field::Known(mut config)) = (state.owner(), state.config().clone()) else { return state };
+    let Some(owner) = state.owner() else { return state };
+    let Field::Known(mut config) = state.config().clone() else { return state };
     config.retain(|key, _| !removed.contains(&object_name(&owner, key)));
     state.with_config(Field::Known(config))
 }

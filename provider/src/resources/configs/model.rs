@@ -1,4 +1,4 @@
-//! The attributes of the two resources, and all else in which they differ.
+//! The attributes of `lockgate_cluster_config` and `lockgate_group_config`, and all else in which the two differ.
 
 use lockgate_client::admin::{ConfigResource, ConfigSource};
 use lockgate_tfplugin::{Attribute, Diagnostic, Field, Schema, Type, TypedValue, model};
@@ -16,7 +16,7 @@ pub(crate) trait ConfigModel: TypedValue + Clone + PartialEq + Send + Sync + 'st
 
     fn schema() -> Schema;
 
-    /// What has the configs; `None` while that is unknown.
+    /// The brokers or the group that the configs belong to; `None` while that is unknown.
     fn owner(&self) -> Option<ConfigResource>;
 
     fn owner_error(&self) -> Option<Diagnostic> {
@@ -119,8 +119,10 @@ impl ConfigModel for GroupConfigModel {
     }
 
     fn owner_error(&self) -> Option<Diagnostic> {
-        (self.group.as_str() == Some(""))
-            .then(|| invalid_attribute("group", "group is \"\", and must be the id of a group."))
+        if self.group.as_str() == Some("") {
+            return Some(invalid_attribute("group", "group is \"\", and must be the id of a group."));
+        }
+        None
     }
 
     fn config(&self) -> &ConfigField {

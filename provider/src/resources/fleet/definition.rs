@@ -1,4 +1,4 @@
-//! What the engine gets: the definition of the fleet and its secrets, made from the attributes.
+//! Converts the attributes of `lockgate_fleet` to the definition and the secrets that the engine takes.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -36,6 +36,7 @@ pub(super) fn known_definition(model: &FleetModel, host_keys: &BTreeMap<String, 
         config,
         ..
     } = model;
+
     let is_known = [cluster, version, package, data].iter().all(|field| !field.is_unknown())
         && [port, peer_port, http_port, ready_seconds].iter().all(|field| !field.is_unknown())
         && ssh.is_wholly_known()
@@ -44,10 +45,16 @@ pub(super) fn known_definition(model: &FleetModel, host_keys: &BTreeMap<String, 
     if !is_known {
         return None;
     }
-    let known_hosts = hosts.known()?.iter().filter_map(|(name, host)| {
-        let host = host.known().filter(|host| host.is_wholly_known())?;
-        Some((name.clone(), host_definition(host, host_keys.get(name))))
-    });
+
+    let mut known_hosts = BTreeMap::new();
+    for (name, host) in hosts.known()? {
+        if let Some(host) = host.known()
+            && host.is_wholly_known()
+        {
+            known_hosts.insert(name.clone(), host_definition(host, host_keys.get(name)));
+        }
+    }
+
     Some(FleetDefinition {
         cluster: optional_text(cluster),
         version: optional_text(version),
@@ -60,16 +67,18 @@ pub(super) fn known_definition(model: &FleetModel, host_keys: &BTreeMap<String, 
         ssh: ssh.known().map(ssh_definition).unwrap_or_default(),
         backup: model.backup.known().map(backup_definition),
         config: settings(config),
-        hosts: known_hosts.collect(),
+        hosts: known_hosts,
         ..FleetDefinition::default()
     })
 }
 
-/// The secrets. `config` has the write-only ones; a stored state has none of them.
+/// Collects the fleet's secrets. The write-only ones come from `config`, since a stored state has none of them.
 pub(super) fn secrets(model: &FleetModel, config: Option<&FleetModel>) -> FleetSecrets {
     let secret = |field: &Field<String>| field.as_str().map(Secret::from);
     let ssh = model.ssh.known();
-    let (keytabs, files) = config.map(|config| (config.keytabs.entries(), config.files.entries())).unwrap_or_default();
+    let keytabs = config.map(|config| config.keytabs.entries()).unwrap_or_default();
+    let files = config.map(|config| config.files.entries()).unwrap_or_default();
+
     FleetSecrets {
         private_key: ssh.and_then(|ssh| secret(&ssh.private_key)),
         passphrase: ssh.and_then(|ssh| secret(&ssh.passphrase)),
@@ -96,7 +105,10 @@ pub(super) fn address_of(name: &str, host: &Field<HostModel>) -> String {
 
 /// The host that an SSH address names.
 pub(super) fn host_in(address: &str) -> String {
-    address.parse::<SshAddress>().map_or_else(|_| address.to_owned(), |address| address.host).to_ascii_lowercase()
+    match address.parse::<SshAddress>() {
+        Ok(parsed) => parsed.host.to_ascii_lowercase(),
+        Err(_) => address.to_ascii_lowercase(),
+    }
 }
 
 fn host_definition(host: &HostModel, pinned_key: Option<&String>) -> HostDefinition {
@@ -134,7 +146,7 @@ fn optional_text(field: &Field<String>) -> Option<String> {
     field.known().cloned()
 }
 
-/// A number that fits; `validate` has refused others.
+/// Converts a number that fits `T`. The validation has already refused those that do not.
 fn optional_number<T: TryFrom<i64>>(field: &Field<Number>) -> Option<T> {
     field.as_i64().and_then(|number| T::try_from(number).ok())
 }
@@ -143,30 +155,28 @@ fn optional_path(field: &Field<String>) -> Option<PathBuf> {
     field.as_str().map(PathBuf::from)
 }
 
-/// `config` as a table: `limits.connections` is the key `connections` of the section `limits`.
+/// Converts `config` to a table, in which `limits.connections` is the key `connections` of the section `limits`.
 pub(super) fn settings(config: &TextMap) -> toml::Table {
     let mut table = toml::Table::new();
     for (name, text) in config.entries() {
-        let (section, value) = match name.split_once('.') {
-            Some((TOPIC_DEFAULTS, _)) => (Some(TOPIC_DEFAULTS), toml::Value::String(text)),
-            split => (split.map(|(section, _)| section), setting_value(text)),
-        };
-        let Some(section) = section else {
-            table.insert(name, value);
+        let Some((section, key)) = name.split_once('.') else {
+            table.insert(name, setting_value(text));
             continue;
         };
-        let key = name[section.len() + 1..].to_owned();
+
+        let value = if section == TOPIC_DEFAULTS { toml::Value::String(text) } else { setting_value(text) };
         let inner = table.entry(section).or_insert_with(|| toml::Value::Table(toml::Table::new()));
-        match inner.as_table_mut() {
-            Some(inner) => drop(inner.insert(key, value)),
+        if let Some(inner) = inner.as_table_mut() {
+            inner.insert(key.to_owned(), value);
+        } else {
             // `limits` and `limits.connections` are both set. The engine refuses the key with the dot.
-            None => drop(table.insert(name, value)),
+            table.insert(name, value);
         }
     }
     table
 }
 
-/// The value that a text means. Terraform makes texts of numbers and bools, and `jsonencode` of lists.
+/// Parses the text of a setting. Terraform turns numbers and bools into text, and users write lists with `jsonencode`.
 pub(super) fn setting_value(text: String) -> toml::Value {
     if let Ok(number) = text.parse::<i64>() {
         return toml::Value::Integer(number);

@@ -1,4 +1,4 @@
-//! The engine as the resource needs it: two traits, so that the resource can be tested against hosts in memory.
+//! The engine, `lockgate_fleet`, behind two traits, so that the resource can be tested against hosts in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -22,10 +22,10 @@ pub(super) enum Purpose {
 /// Opens fleets.
 #[async_trait]
 pub(super) trait FleetEngine: Send + Sync + 'static {
-    /// Reports everything that is wrong without a connection.
+    /// Reports all problems that can be found without a connection.
     fn validate(&self, definition: &FleetDefinition) -> Result<(), FleetError>;
 
-    /// The `lockgate` on this machine to upload to hosts that must run this version, or why there is none.
+    /// Finds the `lockgate` on this machine to upload to hosts that must run this version, or says why there is none.
     async fn find_program(&self, version: Option<&str>) -> Result<Program, String>;
 
     async fn open(
@@ -75,11 +75,11 @@ impl FleetEngine for SshEngine {
         secrets: FleetSecrets,
         purpose: Purpose,
     ) -> Result<Box<dyn OpenFleet>, FleetError> {
-        let program = match &definition.package {
-            None if purpose == Purpose::Install => {
-                program::find().await.map_err(|problem| FleetError::Definition(vec![problem]))?.path
-            }
-            _ => PathBuf::new(),
+        let needs_program = purpose == Purpose::Install && definition.package.is_none();
+        let program = if needs_program {
+            program::find().await.map_err(|problem| FleetError::Definition(vec![problem]))?.path
+        } else {
+            PathBuf::new()
         };
         Ok(Box::new(Fleet::new(definition, secrets, program)?))
     }
@@ -134,10 +134,12 @@ impl Progress for LoggedProgress {
         | Step::WaitingUntilBalanced { reason } = &event.step
         {
             let line = format!("lockgate_fleet: waiting for {host}: {reason}");
-            if self.printed.lock().is_ok_and(|mut printed| printed.insert(line.clone())) {
+            let is_new = self.printed.lock().is_ok_and(|mut printed| printed.insert(line.clone()));
+            if is_new {
                 crate::terminal::print(&line);
             }
         }
+
         match event.step {
             Step::Uploading { bytes, total } => tracing::debug!(host, bytes, total, "program uploading"),
             step => tracing::info!(host, ?step, "fleet step reached"),

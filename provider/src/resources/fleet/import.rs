@@ -20,7 +20,8 @@ const FORM: &str = "The id of a fleet is the cluster's URL and the addresses of 
 pub(super) fn parse_id(id: &str) -> Result<FleetModel, String> {
     let mut parts: Vec<_> = id.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
     let has_cluster = parts.first().is_some_and(|first| first.contains("://") && !first.starts_with("ssh://"));
-    let cluster = has_cluster.then(|| parts.remove(0));
+    let cluster = if has_cluster { Some(parts.remove(0)) } else { None };
+
     let mut hosts = BTreeMap::new();
     for part in parts {
         let (name, address) = match part.split_once('=') {
@@ -36,6 +37,7 @@ pub(super) fn parse_id(id: &str) -> Result<FleetModel, String> {
     if hosts.is_empty() {
         return Err(format!("{id:?} names no host. {FORM}"));
     }
+
     Ok(FleetModel {
         cluster: cluster.into(),
         hosts: Field::Known(hosts),
@@ -56,6 +58,7 @@ impl FleetResource {
         let definition = known_definition(&state, &BTreeMap::new()).expect("an import has known values only");
         let wanted = definition.cluster.clone();
         let fleet = self.engine.open(definition, FleetSecrets::default(), Purpose::Operate).await.map_err(errors)?;
+
         let found = fleet.read_definition().await.map_err(errors)?;
         if let (Some(wanted), Some(found)) = (&wanted, &found.cluster)
             && !is_same_cluster(wanted, found)
@@ -63,11 +66,13 @@ impl FleetResource {
             let detail = format!("The brokers of these hosts belong to {found}, and not to {wanted}.");
             return Err(Diagnostic::error("The hosts belong to another cluster", detail).into());
         }
+
         let statuses = fleet.status().await.map_err(errors)?;
         if let Some(problem) = connection_problems(&statuses).first() {
             let detail = format!("{}: {}", problem.host, problem.message);
             return Err(Diagnostic::error("Could not import the fleet", detail).into());
         }
+
         let versions = statuses.iter().filter_map(|(host, status)| Some((host.clone(), running_version(status)?)));
         Ok(FleetModel { versions: text_map(versions), host_keys: text_map([]), ..with_definition(state, found) })
     }
@@ -75,14 +80,17 @@ impl FleetResource {
 
 /// The state with the settings that were read from the hosts.
 fn with_definition(state: FleetModel, found: FleetDefinition) -> FleetModel {
-    let port = |port: Option<u16>| port.map(i64::from).into();
     let mut hosts = state.hosts.known().cloned().unwrap_or_default();
     for (name, host) in &mut hosts {
-        if let (Field::Known(host), Some(found)) = (host, found.hosts.get(name)) {
+        if let Field::Known(host) = host
+            && let Some(found) = found.hosts.get(name)
+        {
             host.advertised = found.advertised.clone().into();
             host.zone = found.zone.clone().into();
         }
     }
+
+    let port = |port: Option<u16>| port.map(i64::from).into();
     FleetModel {
         cluster: found.cluster.into(),
         hosts: Field::Known(hosts),
@@ -95,23 +103,30 @@ fn with_definition(state: FleetModel, found: FleetDefinition) -> FleetModel {
     }
 }
 
-/// Settings in the form of the attribute `config`.
+/// Converts settings to the form of the attribute `config`.
 fn config_map(settings: toml::Table) -> TextMap {
     let mut map = BTreeMap::new();
     for (section, value) in settings {
         match value {
-            Value::Table(inner) => map.extend(inner.into_iter().map(|(key, value)| {
-                let text = if section == TOPIC_DEFAULTS { plain_text(&value) } else { setting_text(value) };
-                (format!("{section}.{key}"), text.into())
-            })),
-            value => drop(map.insert(section, setting_text(value).into())),
+            Value::Table(inner) => {
+                for (key, value) in inner {
+                    let text = if section == TOPIC_DEFAULTS { plain_text(&value) } else { setting_text(value) };
+                    map.insert(format!("{section}.{key}"), text.into());
+                }
+            }
+            value => {
+                map.insert(section, setting_text(value).into());
+            }
         }
     }
     if map.is_empty() { Field::Null } else { Field::Known(map) }
 }
 
 fn plain_text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+    match value {
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
 }
 
 /// The text from which [`setting_value`] makes this value.

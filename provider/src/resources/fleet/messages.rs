@@ -43,8 +43,9 @@ pub(super) fn unreachable_warning(problems: &[HostProblem], total: usize, conseq
     if problems.is_empty() {
         return None;
     }
-    let summary = match (problems, total) {
-        ([only], _) => format!("Host {} is unreachable", only.host),
+
+    let summary = match problems {
+        [only] => format!("Host {} is unreachable", only.host),
         _ => format!("{} of {total} hosts are unreachable", problems.len()),
     };
     let lines = problems.iter().map(|problem| format!("{}: {}\n", problem.host, problem.message));
@@ -56,6 +57,7 @@ pub(super) fn deletion_protection_error(prior: &FleetModel, action: &str) -> Opt
     if prior.deletion_protection.known() == Some(&false) {
         return None;
     }
+
     let detail = format!(
         "The fleet has deletion_protection on, so nothing may {action}: that stops its brokers. If only its address in \
          the configuration has changed, add a moved block. To keep the brokers and only stop managing them, use a \
@@ -89,22 +91,31 @@ pub(super) fn replaced_machine_error(hosts: &[&str]) -> Diagnostic {
 
 /// The warning for a plan that does not show whether single brokers of a protected fleet keep their machines.
 pub(super) fn unknown_machines_warning(hosts: &[&str]) -> Option<Diagnostic> {
-    (!hosts.is_empty()).then(|| {
-        let detail = format!(
-            "The attributes of {} are known only after apply. Each of these hosts is a single broker, and has the only copy of its \
-             records. Check that this plan does not delete their machines.",
-            hosts.join(", ")
-        );
-        Diagnostic::warning("deletion_protection cannot check the machines", detail).at(AttributePath::root("hosts"))
-    })
+    if hosts.is_empty() {
+        return None;
+    }
+
+    let detail = format!(
+        "The attributes of {} are known only after apply. Each of these hosts is a single broker, and has the only copy of its \
+         records. Check that this plan does not delete their machines.",
+        hosts.join(", ")
+    );
+    Some(Diagnostic::warning("deletion_protection cannot check the machines", detail).at(AttributePath::root("hosts")))
 }
 
-/// What an apply does to the hosts. Terraform itself shows only the attributes.
+/// Lists what an apply does to the hosts, since Terraform itself shows only the attributes.
 pub(super) fn changes_warning(plan: &FleetPlan, removed: &[&str]) -> Option<Diagnostic> {
-    let changed = plan.hosts.iter().map(|(name, host)| (name.as_str(), host_changes(host)));
-    let changed = changed.filter(|(_, changes)| !changes.is_empty());
-    let removed = removed.iter().map(|name| (*name, "hand over its shards, and stop permanently".to_owned()));
-    let lines: Vec<_> = changed.chain(removed).map(|(name, changes)| format!("{name}: {changes}")).collect();
+    let mut lines = Vec::new();
+    for (name, host) in &plan.hosts {
+        let changes = host_changes(host);
+        if !changes.is_empty() {
+            lines.push(format!("{name}: {changes}"));
+        }
+    }
+    for name in removed {
+        lines.push(format!("{name}: hand over its shards, and stop permanently"));
+    }
+
     let summary = match lines.len() {
         0 => return None,
         1 => "The apply changes 1 host".to_owned(),
@@ -115,35 +126,37 @@ pub(super) fn changes_warning(plan: &FleetPlan, removed: &[&str]) -> Option<Diag
 
 /// The warning before a development build is uploaded to hosts.
 pub(super) fn development_warning(program: &Program) -> Option<Diagnostic> {
-    program.is_development.then(|| {
-        let detail = format!("{}: {DEVELOPMENT_WARNING}", program.path.display());
-        Diagnostic::warning("The apply installs a development build", detail)
-    })
+    if !program.is_development {
+        return None;
+    }
+    let detail = format!("{}: {DEVELOPMENT_WARNING}", program.path.display());
+    Some(Diagnostic::warning("The apply installs a development build", detail))
 }
 
 /// The warning about brokers that `hosts` does not name.
 pub(super) fn unlisted_warning(plan: &FleetPlan) -> Option<Diagnostic> {
-    (!plan.unlisted_brokers.is_empty()).then(|| {
-        let detail = format!(
-            "{}. They are left as they are. Add them to hosts, or stop them if they are no longer needed.",
-            plan.unlisted_brokers.join(", ")
-        );
-        Diagnostic::warning("The cluster has brokers on hosts that are not in the fleet", detail)
-    })
+    if plan.unlisted_brokers.is_empty() {
+        return None;
+    }
+
+    let detail = format!(
+        "{}. They are left as they are. Add them to hosts, or stop them if they are no longer needed.",
+        plan.unlisted_brokers.join(", ")
+    );
+    Some(Diagnostic::warning("The cluster has brokers on hosts that are not in the fleet", detail))
 }
 
 /// The changes of a host in a few words: `version 0.1.0 -> 0.2.0, restart`.
 pub(super) fn host_changes(plan: &HostPlan) -> String {
-    let mut words: Vec<String> = match plan.state {
-        HostState::New => {
-            let version = plan.changes.iter().find_map(|change| match change {
-                Change::Version { to, .. } => Some(format!("new broker, version {to}")),
-                _ => None,
-            });
-            return version.unwrap_or_else(|| "new broker".to_owned());
-        }
-        HostState::Stopped | HostState::Running => plan.changes.iter().map(change).collect(),
-    };
+    if plan.state == HostState::New {
+        let version = plan.changes.iter().find_map(|change| match change {
+            Change::Version { to, .. } => Some(format!("new broker, version {to}")),
+            _ => None,
+        });
+        return version.unwrap_or_else(|| "new broker".to_owned());
+    }
+
+    let mut words: Vec<String> = plan.changes.iter().map(change).collect();
     if plan.restart {
         words.push("restart".to_owned());
     }

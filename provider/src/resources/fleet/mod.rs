@@ -80,27 +80,30 @@ impl Resource for FleetResource {
                 Err(errors) => ResourceOutcome::new(None, private).with(errors),
             };
         }
-        match self.read_status(&state).await {
-            Ok((fleet, statuses)) => {
-                let problems = connection_problems(&statuses);
-                let names: Vec<_> = problems.iter().map(|problem| problem.host.as_str()).collect();
-                private.remove(UNREACHABLE);
-                if !names.is_empty() {
-                    private.set(UNREACHABLE, names.join(","));
-                }
-                let mut consequence = "The state of their brokers was not refreshed.".to_owned();
-                if problems.len() == statuses.len() && !state.cluster.is_null() {
-                    consequence = format!("{consequence} {RECOVERY_ADVICE}");
-                }
-                let warning = unreachable_warning(&problems, statuses.len(), &consequence);
-                let state = refreshed_state(state, &statuses, &fleet.host_keys());
-                ResourceOutcome::new(Some(state), private).with(warning)
-            }
+
+        let (fleet, statuses) = match self.read_status(&state).await {
+            Ok(found) => found,
             Err(error) => {
                 let warning = Diagnostic::warning("The hosts of the fleet were not refreshed", error.to_string());
-                ResourceOutcome::new(Some(state), private).with(warning)
+                return ResourceOutcome::new(Some(state), private).with(warning);
             }
+        };
+
+        let problems = connection_problems(&statuses);
+        let names: Vec<_> = problems.iter().map(|problem| problem.host.as_str()).collect();
+        private.remove(UNREACHABLE);
+        if !names.is_empty() {
+            private.set(UNREACHABLE, names.join(","));
         }
+
+        let mut consequence = "The state of their brokers was not refreshed.".to_owned();
+        if problems.len() == statuses.len() && !state.cluster.is_null() {
+            consequence = format!("{consequence} {RECOVERY_ADVICE}");
+        }
+        let warning = unreachable_warning(&problems, statuses.len(), &consequence);
+
+        let state = refreshed_state(state, &statuses, &fleet.host_keys());
+        ResourceOutcome::new(Some(state), private).with(warning)
     }
 
     /// A failed creation leaves no state: Terraform would destroy what is in it, and the next creation continues on the hosts.
@@ -122,6 +125,7 @@ impl Resource for FleetResource {
             // The changed attributes are only in the state.
             return ResourceOutcome::new(Some(planned), private);
         }
+
         match self.roll_out("update the fleet", Some(&prior), &planned, &config).await {
             Ok((state, warnings)) => {
                 private.remove(UNFINISHED);
@@ -130,10 +134,7 @@ impl Resource for FleetResource {
             }
             Err(errors) => {
                 private.set(UNFINISHED, "true");
-                let is_added = |name: &&String| prior.hosts.known().is_some_and(|hosts| !hosts.contains_key(*name));
-                let added = planned.hosts.known().into_iter().flat_map(BTreeMap::keys).filter(is_added);
-                let added = [listed_hosts(&private, ADDED), added.map(String::as_str).collect()].concat().join(",");
-                private.set(ADDED, added);
+                store_added_hosts(&mut private, &prior, &planned);
                 ResourceOutcome::new(Some(unfinished_state(prior, &planned)), private).with(errors)
             }
         }
@@ -144,6 +145,7 @@ impl Resource for FleetResource {
         if let Some(error) = deletion_protection_error(&prior, "destroy or replace it") {
             return ResourceOutcome::new(Some(prior), private).with(error);
         }
+
         match self.interruptible("stop the fleet", self.stop_brokers(&prior)).await {
             Ok(warning) => ResourceOutcome::deleted().with(warning),
             Err(errors) => ResourceOutcome::new(Some(prior), private).with(errors),
@@ -201,6 +203,7 @@ impl FleetResource {
         let errors = |error: FleetError| fleet_errors(what, &error);
         let (_, statuses) = self.read_status(state).await.map_err(errors)?;
         let problems = connection_problems(&statuses);
+
         if problems.len() == statuses.len() {
             let lines = problems.iter().map(|problem| format!("{}: {}\n", problem.host, problem.message));
             let mut detail = lines.collect::<String>();
@@ -210,11 +213,13 @@ impl FleetResource {
             detail.push_str("If the machines no longer exist and you want no new ones, remove the fleet from the state with terraform state rm.");
             return Err(Diagnostic::error(format!("Could not {what}: all hosts are unreachable"), detail).into());
         }
+
         let mut definition =
             known_definition(state, &state.host_keys.entries()).expect("a state has known values only");
         definition.hosts.retain(|name, _| problems.iter().all(|problem| problem.host != *name));
         let fleet = self.engine.open(definition, secrets(state, None), Purpose::Operate).await.map_err(errors)?;
         fleet.stop().await.map_err(errors)?;
+
         let consequence =
             "Their brokers were not stopped. If these machines still exist, stop the service lockgate there.";
         Ok(unreachable_warning(&problems, statuses.len(), consequence))
@@ -223,15 +228,31 @@ impl FleetResource {
 
 /// The hosts under a key of the private state.
 fn listed_hosts<'a>(private: &'a PrivateState, key: &str) -> Vec<&'a str> {
-    private.get(key).into_iter().flat_map(|names| names.split(',')).filter(|name| !name.is_empty()).collect()
+    let names = private.get(key).unwrap_or_default();
+    names.split(',').filter(|name| !name.is_empty()).collect()
+}
+
+/// Appends the hosts that a failed update has added to the list under [`ADDED`].
+fn store_added_hosts(private: &mut PrivateState, prior: &FleetModel, planned: &FleetModel) {
+    let mut added = listed_hosts(private, ADDED);
+    if let Some(before) = prior.hosts.known()
+        && let Some(after) = planned.hosts.known()
+    {
+        added.extend(after.keys().filter(|name| !before.contains_key(*name)).map(String::as_str));
+    }
+    let added = added.join(",");
+    private.set(ADDED, added);
 }
 
 /// The hosts that could not be reached.
 fn connection_problems(statuses: &BTreeMap<String, HostStatus>) -> Vec<HostProblem> {
-    let problems = statuses.iter().filter_map(|(host, status)| {
-        Some(HostProblem { host: host.clone(), message: status.problem.clone()?, log: Vec::new() })
-    });
-    problems.collect()
+    let mut problems = Vec::new();
+    for (host, status) in statuses {
+        if let Some(message) = &status.problem {
+            problems.push(HostProblem { host: host.clone(), message: message.clone(), log: Vec::new() });
+        }
+    }
+    problems
 }
 
 /// The state with the versions and keys of the hosts that answered.
@@ -253,7 +274,7 @@ fn refreshed_state(
 }
 
 fn running_version(status: &HostStatus) -> Option<String> {
-    status.version.clone().filter(|_| status.state == HostState::Running)
+    if status.state == HostState::Running { status.version.clone() } else { None }
 }
 
 fn text_map(entries: impl IntoIterator<Item = (String, String)>) -> TextMap {

@@ -98,10 +98,12 @@ pub(super) fn schema() -> Schema {
              has `cluster.create = true`.",
         ),
     ];
+
     attributes.extend(program_attributes());
     attributes.extend(broker_attributes());
     attributes.extend(secret_attributes());
     attributes.extend(state_attributes());
+
     Schema::new(
         "Brokers on machines of any provider: installs them over SSH, and restarts them one after the other when their version \
          or settings change. The provider block of this resource needs no cluster; a second block for topics and users can \

@@ -11,7 +11,7 @@ use super::messages::{
     changes_warning, deletion_protection_error, development_warning, fleet_errors, single_broker_error,
     unlisted_warning,
 };
-use super::model::{FleetModel, HostModel, TextMap};
+use super::model::{FleetModel, HostModel, SshModel, TextMap};
 use super::{FleetResource, UNFINISHED, UNREACHABLE, listed_hosts, text_map};
 use crate::resources::{check_count, enum_error, invalid_attribute};
 
@@ -19,7 +19,10 @@ use crate::resources::{check_count, enum_error, invalid_attribute};
 const ENVIRONMENT_FILE: &str = "/etc/lockgate/environment";
 const METRICS_TOKEN_FILE: &str = "/etc/lockgate/secrets/metrics.token";
 
-/// Everything that is wrong with a configuration, without a connection.
+/// The greatest value of `ready_seconds`, which is one day.
+const MAX_READY_SECONDS: i64 = 86_400;
+
+/// Finds the errors of a configuration that show without a connection.
 pub(super) fn configuration_errors(config: &FleetModel, engine: &dyn FleetEngine) -> Diagnostics {
     let mut diagnostics = attribute_errors(config);
     if !diagnostics.has_errors()
@@ -36,27 +39,36 @@ fn attribute_errors(config: &FleetModel) -> Diagnostics {
     if config.hosts.known().is_some_and(BTreeMap::is_empty) {
         diagnostics.push(invalid_attribute("hosts", "hosts must name at least one host."));
     }
+
     let ports = [("port", &config.port), ("peer_port", &config.peer_port), ("http_port", &config.http_port)];
     for (name, field) in ports {
         check_count(name, field, i64::from(u16::MAX), &mut diagnostics);
     }
-    check_count("ready_seconds", &config.ready_seconds, 86_400, &mut diagnostics);
-    let version_attributes = [
-        ("environment_version", &config.environment_version, "environment", config.environment.is_null()),
-        ("metrics_token_version", &config.metrics_token_version, "metrics_token", config.metrics_token.is_null()),
-    ];
-    for (name, version, value, is_missing) in version_attributes {
-        if !version.is_null() && is_missing {
-            let detail = format!("{name} requires {value}.");
-            diagnostics.push(invalid_attribute(name, detail));
-        }
+    check_count("ready_seconds", &config.ready_seconds, MAX_READY_SECONDS, &mut diagnostics);
+
+    if !config.environment_version.is_null() && config.environment.is_null() {
+        diagnostics.push(invalid_attribute("environment_version", "environment_version requires environment."));
     }
+    if !config.metrics_token_version.is_null() && config.metrics_token.is_null() {
+        diagnostics.push(invalid_attribute("metrics_token_version", "metrics_token_version requires metrics_token."));
+    }
+
     diagnostics.extend(keytabs_error(config));
     diagnostics.extend(backup_error(config));
-    let Some(ssh) = config.ssh.known() else { return diagnostics };
-    if let Some(found) = ssh.new_hosts.as_str().filter(|found| NEW_HOSTS.iter().all(|(name, _)| name != found)) {
+    if let Some(ssh) = config.ssh.known() {
+        diagnostics.extend(ssh_errors(ssh));
+    }
+    diagnostics
+}
+
+fn ssh_errors(ssh: &SshModel) -> Diagnostics {
+    let mut diagnostics = Diagnostics::new();
+    let allowed = NEW_HOSTS.map(|(name, _)| name);
+    if let Some(found) = ssh.new_hosts.as_str()
+        && !allowed.contains(&found)
+    {
         let path = AttributePath::root("ssh").attribute("new_hosts");
-        diagnostics.push(enum_error("ssh.new_hosts", found, &NEW_HOSTS.map(|(name, _)| name)).at(path));
+        diagnostics.push(enum_error("ssh.new_hosts", found, &allowed).at(path));
     }
     if !ssh.private_key.is_null() && !ssh.private_key_file.is_null() {
         let detail = "private_key and private_key_file are mutually exclusive.";
@@ -68,7 +80,7 @@ fn attribute_errors(config: &FleetModel) -> Diagnostics {
 
 fn backup_error(config: &FleetModel) -> Option<Diagnostic> {
     let backup = config.backup.known()?;
-    let is_invalid = |number: &Number| number.as_i64().is_none_or(|n| !(1..=i64::from(u32::MAX)).contains(&n));
+    let is_invalid = |number: &Number| number.as_i64().is_none_or(|value| value < 1 || value > i64::from(u32::MAX));
     let detail = if config.backup_environment.is_null() {
         "backup requires backup_environment: the copy needs its own credentials."
     } else if backup.copy_seconds.known().is_some_and(is_invalid) || backup.keep.known().is_some_and(is_invalid) {
@@ -93,7 +105,8 @@ fn keeps_fleet(prior: &FleetModel, planned: &FleetModel) -> bool {
     is_same_cluster(before, after) || !may_create
 }
 
-/// A client has to log in at every broker. Keytabs of other names are accepted, so that a host can be removed first.
+/// Checks that every host has a keytab, since a client has to log in at every broker. Keytabs for other names are
+/// accepted, so that a host can be removed before its keytab.
 fn keytabs_error(config: &FleetModel) -> Option<Diagnostic> {
     let keytabs = config.keytabs.known().filter(|keytabs| !keytabs.is_empty())?;
     let mut hosts = config.hosts.known()?.keys();
@@ -106,7 +119,7 @@ fn checkable_definition(config: &FleetModel) -> Option<FleetDefinition> {
     let mut config = config.clone();
     if let Field::Known(hosts) = &mut config.hosts {
         for host in hosts.values_mut() {
-            let HostModel { address, advertised, zone, host_key, machine_id } = std::mem::take(host).known()?.clone();
+            let HostModel { address, advertised, zone, host_key, machine_id } = host.known()?.clone();
             *host = Field::Known(HostModel {
                 address: address.known_or_null(),
                 advertised: advertised.known_or_null(),
@@ -139,12 +152,19 @@ pub(super) fn kept_keys(prior: Option<&FleetModel>, planned: &FleetModel) -> BTr
 
 /// Whether a host is the same machine as before, as far as the configuration says.
 pub(super) fn is_same_machine(name: &str, prior: Option<&FleetModel>, planned: &FleetModel) -> bool {
-    let machine = |fleet: &FleetModel| {
-        let host = fleet.hosts.known()?.get(name)?;
-        let HostModel { address, machine_id, .. } = host.known()?;
-        (!address.is_unknown()).then(|| (address_of(name, host), machine_id.clone()))
-    };
-    prior.and_then(machine).is_some_and(|before| machine(planned) == Some(before))
+    let Some(prior) = prior else { return false };
+    let before = machine(name, prior);
+    before.is_some() && before == machine(name, planned)
+}
+
+/// The address and the `machine_id` that identify a host's machine, if the address is known.
+fn machine(name: &str, fleet: &FleetModel) -> Option<(String, Field<String>)> {
+    let host = fleet.hosts.known()?.get(name)?;
+    let HostModel { address, machine_id, .. } = host.known()?;
+    if address.is_unknown() {
+        return None;
+    }
+    Some((address_of(name, host), machine_id.clone()))
 }
 
 /// The pinned keys after the apply, or unknown when one is still to be learned.
@@ -160,13 +180,16 @@ fn planned_keys(prior: Option<&FleetModel>, planned: &FleetModel) -> TextMap {
         Field::Known(new_hosts) if new_hosts == "pin" => {}
         _ => return text_map([]),
     }
+
     let kept = kept_keys(prior, planned);
     let mut keys = BTreeMap::new();
     for (name, host) in hosts {
         let Field::Known(host) = host else { return Field::Unknown };
         match (&host.host_key, kept.get(name)) {
             (Field::Known(_), _) => {}
-            (Field::Null, Some(key)) => drop(keys.insert(name.clone(), key.clone())),
+            (Field::Null, Some(key)) => {
+                keys.insert(name.clone(), key.clone());
+            }
             _ => return Field::Unknown,
         }
     }
@@ -175,7 +198,9 @@ fn planned_keys(prior: Option<&FleetModel>, planned: &FleetModel) -> TextMap {
 
 /// The names of hosts that a plan removes.
 fn removed_hosts<'a>(prior: &'a FleetModel, planned: &FleetModel) -> Vec<&'a str> {
-    let (Some(before), Some(after)) = (prior.hosts.known(), planned.hosts.known()) else { return Vec::new() };
+    let Some(before) = prior.hosts.known() else { return Vec::new() };
+    let Some(after) = planned.hosts.known() else { return Vec::new() };
+
     let addresses: Vec<_> = after.iter().map(|(name, host)| address_of(name, host)).collect();
     let removed = before.iter().filter(|(name, host)| {
         // Under another name it is still the same machine.
@@ -184,23 +209,32 @@ fn removed_hosts<'a>(prior: &'a FleetModel, planned: &FleetModel) -> Vec<&'a str
     removed.map(|(name, _)| name.as_str()).collect()
 }
 
-/// Whether an apply has to change the host. A write-only value may be another one in every run.
+/// Whether an apply has to change the host.
 fn has_drifted(host: &HostPlan, config: &FleetModel) -> bool {
-    let is_ignored = |change: &Change| match change {
-        Change::File { path } if path == ENVIRONMENT_FILE => !config.environment.is_null(),
-        Change::File { path } if path == METRICS_TOKEN_FILE => !config.metrics_token.is_null(),
-        _ => false,
-    };
-    if host.changes.is_empty() { host.restart } else { !host.changes.iter().all(is_ignored) }
+    if host.changes.is_empty() {
+        return host.restart;
+    }
+
+    // A write-only value may differ in every run, so a file that is made from one does not count.
+    host.changes.iter().any(|change| match change {
+        Change::File { path } if path == ENVIRONMENT_FILE => config.environment.is_null(),
+        Change::File { path } if path == METRICS_TOKEN_FILE => config.metrics_token.is_null(),
+        _ => true,
+    })
 }
 
 /// Whether an update uploads the program: to a host of the preview, or to a new machine, which may not exist yet.
 fn installs_program(preview: &FleetPlan, prior: &FleetModel, planned: &FleetModel) -> bool {
-    let mut changes = preview.hosts.values().flat_map(|host| &host.changes);
-    let is_new = |name: &String| !preview.hosts.contains_key(name) && !is_same_machine(name, Some(prior), planned);
-    planned.package.is_null()
-        && (changes.any(|change| matches!(change, Change::Version { .. }))
-            || planned.hosts.known().is_none_or(|hosts| hosts.keys().any(is_new)))
+    if !planned.package.is_null() {
+        return false;
+    }
+    let Some(hosts) = planned.hosts.known() else { return true };
+
+    let changes_version =
+        preview.hosts.values().flat_map(|host| &host.changes).any(|change| matches!(change, Change::Version { .. }));
+    let has_new_machine =
+        hosts.keys().any(|name| !preview.hosts.contains_key(name) && !is_same_machine(name, Some(prior), planned));
+    changes_version || has_new_machine
 }
 
 impl FleetResource {
@@ -210,31 +244,39 @@ impl FleetResource {
             plan.state.host_keys = planned_keys(None, &plan.state);
             return self.check_program(&plan.state).await.into();
         };
+
         if keeps_fleet(prior, &plan.state) {
             plan.requires_replace.retain(|path| *path != AttributePath::root("cluster"));
         }
         if !plan.requires_replace.is_empty() {
             return deletion_protection_error(prior, "replace it").into();
         }
+
         let removed = removed_hosts(prior, &plan.state);
-        if !removed.is_empty() && prior.cluster.is_null() && prior.deletion_protection.known() != Some(&false) {
+        let is_protected = prior.deletion_protection.known() != Some(&false);
+        if !removed.is_empty() && prior.cluster.is_null() && is_protected {
             return single_broker_error(&removed).into();
         }
         let mut diagnostics = Diagnostics::from(self.check_machines(prior, &plan.state, private).await);
         if diagnostics.has_errors() {
             return diagnostics;
         }
+
         let changes_hosts = affects_hosts(prior, &plan.state) || private.get(UNFINISHED).is_some();
-        (plan.state.versions, plan.state.host_keys) = if changes_hosts {
-            (Field::Unknown, planned_keys(Some(prior), &plan.state))
+        if changes_hosts {
+            plan.state.host_keys = planned_keys(Some(prior), &plan.state);
+            plan.state.versions = Field::Unknown;
         } else {
-            (prior.versions.clone(), prior.host_keys.clone())
-        };
+            plan.state.host_keys = prior.host_keys.clone();
+            plan.state.versions = prior.versions.clone();
+        }
+
         let is_planning = self.session.ownership().is_planning();
         if changes_hosts && !is_planning {
             // Terraform plans again before it applies. Its user has seen the changes.
             return Diagnostics::new();
         }
+
         let preview = match self.preview(plan, private).await {
             Ok(preview) => preview,
             Err(_) if !is_planning => {
@@ -248,22 +290,32 @@ impl FleetResource {
                 return diagnostics;
             }
         };
+
         if preview.hosts.values().any(|host| has_drifted(host, &plan.config)) {
             plan.state.versions = Field::Unknown;
         }
         if !is_planning {
             return Diagnostics::new();
         }
-        diagnostics.extend(unlisted_warning(&preview));
+
+        diagnostics.extend(self.preview_warnings(&preview, prior, &plan.state).await);
+        diagnostics
+    }
+
+    /// Tells the user what the preview has found, and what the apply will do.
+    async fn preview_warnings(&self, preview: &FleetPlan, prior: &FleetModel, planned: &FleetModel) -> Diagnostics {
+        let mut diagnostics = Diagnostics::from(unlisted_warning(preview));
         for warning in &preview.warnings {
             diagnostics.push(Diagnostic::warning("Clients may not reach a broker", warning));
         }
-        if plan.state.versions.is_unknown() {
-            diagnostics.extend(changes_warning(&preview, &removed));
-            if installs_program(&preview, prior, &plan.state) {
-                // A missing program has already failed the preview, or fails the apply before any change.
-                let program = self.engine.find_program(plan.state.version.as_str()).await;
-                diagnostics.extend(program.ok().as_ref().and_then(development_warning));
+
+        if planned.versions.is_unknown() {
+            diagnostics.extend(changes_warning(preview, &removed_hosts(prior, planned)));
+            // A missing program has already failed the preview, or fails the apply before any change.
+            if installs_program(preview, prior, planned)
+                && let Ok(program) = self.engine.find_program(planned.version.as_str()).await
+            {
+                diagnostics.extend(development_warning(&program));
             }
         }
         diagnostics
@@ -291,9 +343,11 @@ impl FleetResource {
         if definition.hosts.is_empty() {
             return Ok(FleetPlan::default());
         }
+
         let is_complete = plan.state.hosts.known().is_some_and(|hosts| hosts.len() == definition.hosts.len());
         let fleet = self.engine.open(definition, secrets(&plan.state, Some(&plan.config)), Purpose::Install).await?;
         let mut preview = fleet.plan().await?;
+
         let removed = plan.prior.as_ref().is_some_and(|prior| !removed_hosts(prior, &plan.state).is_empty());
         if !is_complete || removed {
             // They may be the brokers of hosts that were left out, or that the apply removes.

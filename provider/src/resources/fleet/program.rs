@@ -20,18 +20,28 @@ pub(super) struct Program {
     pub(super) is_development: bool,
 }
 
-/// The provider's own binary, which is `lockgate` in releases, or the program beside it or in `PATH`.
+/// What `lockgate --version` prints.
+struct ReportedVersion {
+    version: String,
+    is_development: bool,
+}
+
+/// Tries the provider's own binary, which is `lockgate` in releases, then the provider's folder, and then `PATH`.
 pub(super) async fn find() -> Result<Program, String> {
     let own = std::env::current_exe().ok();
     if let Some(own) = &own
-        && let Some((version, is_development)) = version(own).await
-        && version == VERSION
+        && let Some(reported) = version(own).await
+        && reported.version == VERSION
     {
-        return Ok(Program { path: own.clone(), is_development });
+        return Ok(Program { path: own.clone(), is_development: reported.is_development });
     }
-    let beside = own.as_deref().and_then(Path::parent).map(Path::to_owned);
+
+    let mut folders = Vec::new();
+    if let Some(folder) = own.as_deref().and_then(Path::parent) {
+        folders.push(folder.to_owned());
+    }
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders: Vec<_> = beside.into_iter().chain(std::env::split_paths(&path)).collect();
+    folders.extend(std::env::split_paths(&path));
     find_in(&folders).await
 }
 
@@ -43,13 +53,14 @@ async fn find_in(folders: &[PathBuf]) -> Result<Program, String> {
             continue;
         }
         match version(&program).await {
-            Some((version, is_development)) if version == VERSION => {
-                return Ok(Program { path: program, is_development });
+            Some(reported) if reported.version == VERSION => {
+                return Ok(Program { path: program, is_development: reported.is_development });
             }
-            Some((version, _)) => others.push(format!("{} has version {version}", program.display())),
+            Some(reported) => others.push(format!("{} has version {}", program.display(), reported.version)),
             None => others.push(format!("{} does not report its version", program.display())),
         }
     }
+
     let found = if others.is_empty() {
         "The program lockgate was not found in the provider's folder or in PATH".to_owned()
     } else {
@@ -62,13 +73,15 @@ async fn find_in(folders: &[PathBuf]) -> Result<Program, String> {
     ))
 }
 
-/// The version that `lockgate --version` prints, and whether it is a development build.
-async fn version(program: &Path) -> Option<(String, bool)> {
+/// Asks a program for its version. Returns `None` if it does not answer in time as `lockgate` does.
+async fn version(program: &Path) -> Option<ReportedVersion> {
     let mut command = Command::new(program);
     command.arg("--version").stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(VERSION_TIMEOUT, command.output()).await.ok()?.ok()?;
+
     let text = String::from_utf8(output.stdout).ok()?;
-    ProgramVersion::parse(&text).map(|parsed| (parsed.version.to_owned(), parsed.is_development))
+    let parsed = ProgramVersion::parse(&text)?;
+    Some(ReportedVersion { version: parsed.version.to_owned(), is_development: parsed.is_development })
 }
 
 #[cfg(test)]

@@ -22,17 +22,16 @@ enum Machine {
     Unknown,
 }
 
+/// Compares a host of the prior state with the planned `hosts`.
 fn compare(name: &str, before: &Field<HostModel>, hosts: &BTreeMap<String, Field<HostModel>>) -> Machine {
     // Under another name it is still the same machine.
-    let has_address = |(other, host): &(&String, &Field<HostModel>)| {
-        host.known().is_some_and(|host| !host.address.is_unknown())
-            && address_of(other, host) == address_of(name, before)
-    };
-    let at_address = hosts.iter().find(has_address).map(|(_, host)| host);
+    let at_address = host_at(&address_of(name, before), hosts);
     // The removal of a host has its own check.
     let Some(host) = at_address.or_else(|| hosts.get(name)) else { return Machine::Same };
     let Some(host) = host.known() else { return Machine::Unknown };
-    match (before.known().and_then(|before| before.machine_id.known()), &host.machine_id) {
+
+    let prior_id = before.known().and_then(|before| before.machine_id.known());
+    match (prior_id, &host.machine_id) {
         (Some(before), Field::Known(after)) if before == after => Machine::Same,
         (Some(_), Field::Known(_) | Field::Unknown) => Machine::Replaced,
         _ if at_address.is_some() => Machine::Same,
@@ -42,7 +41,19 @@ fn compare(name: &str, before: &Field<HostModel>, hosts: &BTreeMap<String, Field
     }
 }
 
+fn host_at<'a>(address: &str, hosts: &'a BTreeMap<String, Field<HostModel>>) -> Option<&'a Field<HostModel>> {
+    for (name, host) in hosts {
+        let is_known = host.known().is_some_and(|host| !host.address.is_unknown());
+        if is_known && address_of(name, host) == address {
+            return Some(host);
+        }
+    }
+    None
+}
+
 impl FleetResource {
+    /// Refuses a plan that replaces the machine of a protected single broker, or warns if that is not known yet.
+    ///
     /// Protection may be turned off in the same plan: after the loss of a machine, there is no plan without its replacement.
     pub(super) async fn check_machines(
         &self,
@@ -54,19 +65,29 @@ impl FleetResource {
         if !prior.cluster.is_null() || is_unprotected(prior) || is_unprotected(planned) {
             return None;
         }
+
         let added = listed_hosts(private, ADDED);
         let running = prior.versions.entries();
-        let has_records = |name: &String| running.contains_key(name) || !added.contains(&name.as_str());
         let mut replaced = Vec::new();
         let mut unknown = Vec::new();
-        for (name, before) in prior.hosts.known()?.iter().filter(|(name, _)| has_records(name)) {
-            match planned.hosts.known().map_or(Machine::Unknown, |hosts| compare(name, before, hosts)) {
+        for (name, before) in prior.hosts.known()? {
+            let has_records = running.contains_key(name) || !added.contains(&name.as_str());
+            if !has_records {
+                continue;
+            }
+
+            let machine = match planned.hosts.known() {
+                Some(hosts) => compare(name, before, hosts),
+                None => Machine::Unknown,
+            };
+            match machine {
                 Machine::Same => {}
                 Machine::Moved if self.has_moved(name, prior, planned).await => {}
                 Machine::Moved | Machine::Replaced => replaced.push(name.as_str()),
                 Machine::Unknown => unknown.push(name.as_str()),
             }
         }
+
         if replaced.is_empty() { unknown_machines_warning(&unknown) } else { Some(replaced_machine_error(&replaced)) }
     }
 
@@ -86,7 +107,11 @@ impl FleetResource {
         let mut definition = known_definition(fleet, &BTreeMap::new())?;
         definition.hosts.retain(|host, _| host == name);
         let open = self.engine.open(definition, secrets(fleet, None), Purpose::Operate).await.ok()?;
+
         let status = open.status().await.ok()?.remove(name)?;
-        open.host_keys().remove(name).filter(|_| status.problem.is_none() && status.state != HostState::New)
+        if status.problem.is_some() || status.state == HostState::New {
+            return None;
+        }
+        open.host_keys().remove(name)
     }
 }

@@ -16,7 +16,7 @@ use super::{connection_problems, running_version, text_map};
 
 /// A machine that answers later than this has just been started.
 const START_DELAY: Duration = Duration::from_secs(2);
-/// Time until such a machine has the keys of its users: some clouds add them when sshd runs already.
+/// How long such a machine may still refuse logins: some clouds add the users' keys when sshd is already running.
 const LOGIN_DELAY: Duration = Duration::from_secs(30);
 
 pub(super) struct Rollout<'a> {
@@ -38,11 +38,14 @@ impl Rollout<'_> {
         let mut definition = definition(self.planned, &kept_keys(self.prior, self.planned));
         let secrets = secrets(self.planned, Some(self.config));
         self.wait_for_new_machines(&mut definition, &secrets).await.map_err(errors)?;
+
         let fleet = self.engine.open(definition, secrets, Purpose::Install).await.map_err(errors)?;
         fleet.apply().await.map_err(errors)?;
+
         let statuses = fleet.status().await.map_err(errors)?;
         let keys = fleet.host_keys();
         let warnings = self.stop_left_machines(&statuses, &keys).await.map_err(errors)?;
+
         let versions = statuses.iter().filter_map(|(host, status)| Some((host.clone(), running_version(status)?)));
         let host_keys = match &self.planned.host_keys {
             Field::Known(_) => self.planned.host_keys.clone(),
@@ -51,8 +54,8 @@ impl Rollout<'_> {
         Ok((FleetModel { versions: text_map(versions), host_keys, ..self.planned.clone() }, warnings))
     }
 
-    /// Waits until the machines that are new in the state accept a login, because the same apply may have created them. The keys
-    /// that they show are those that the definition then asks for.
+    /// Waits until the machines that are new in the state accept a login, because the same apply may have created them.
+    /// Adds the keys that they show to the definition, so that later connections must find the same ones.
     async fn wait_for_new_machines(
         &self,
         definition: &mut FleetDefinition,
@@ -63,16 +66,20 @@ impl Rollout<'_> {
         if new.hosts.is_empty() {
             return Ok(());
         }
+
         let fleet = self.engine.open(new, secrets.clone(), Purpose::Operate).await?;
         let began = Instant::now();
         let mut result = fleet.wait_until_reachable(self.ready).await;
         let waited = began.elapsed();
+
+        // A machine that has just been started gets more time to accept the login.
         let has_started = (START_DELAY..self.ready).contains(&waited);
         while has_started && result.is_err() && began.elapsed() < waited + LOGIN_DELAY {
             tokio::time::sleep(START_DELAY).await;
             result = fleet.wait_until_reachable(Duration::ZERO).await;
         }
         result?;
+
         for (name, key) in fleet.host_keys() {
             if let Some(host) = definition.hosts.get_mut(&name) {
                 host.host_key.get_or_insert(key);
@@ -88,23 +95,32 @@ impl Rollout<'_> {
         present: &BTreeMap<String, HostStatus>,
         present_keys: &BTreeMap<String, String>,
     ) -> Result<Diagnostics, FleetError> {
-        let Some((mut definition, left)) = self.prior.and_then(|prior| self.left_machines(prior, present_keys)) else {
+        let Some(prior) = self.prior else { return Ok(Diagnostics::new()) };
+        let Some((mut definition, left)) = self.left_machines(prior, present_keys) else {
             return Ok(Diagnostics::new());
         };
+
         let secrets = secrets(self.planned, Some(self.config));
         let fleet = self.engine.open(definition.clone(), secrets.clone(), Purpose::Operate).await?;
         let mut statuses = fleet.status().await?;
         statuses.retain(|host, _| left.contains(host));
+
         let found_keys = fleet.host_keys();
         let is_cluster = self.planned.cluster.known().is_some();
-        // The machine may only have another name or address now. Ids of single brokers are all the same.
-        let is_present = |host: &str, status: &HostStatus| {
-            found_keys.get(host).is_some_and(|key| present_keys.values().any(|present| present == key))
-                || is_cluster && status.broker.is_some() && present.values().any(|other| other.broker == status.broker)
-        };
-        let has_broker = |status: &HostStatus| status.problem.is_none() && status.state != HostState::New;
-        let stopping = statuses.iter().filter(|(host, status)| has_broker(status) && !is_present(host, status));
-        let stopping: BTreeSet<_> = stopping.map(|(host, _)| host.clone()).collect();
+        let mut stopping = BTreeSet::new();
+        for (host, status) in &statuses {
+            let has_broker = status.problem.is_none() && status.state != HostState::New;
+            // The machine may only have another name or address now, which its key or its broker's id shows. Single
+            // brokers all have the same id.
+            let has_present_key =
+                found_keys.get(host).is_some_and(|key| present_keys.values().any(|other| other == key));
+            let has_present_id =
+                is_cluster && status.broker.is_some() && present.values().any(|other| other.broker == status.broker);
+            if has_broker && !has_present_key && !has_present_id {
+                stopping.insert(host.clone());
+            }
+        }
+
         if is_cluster {
             for host in &stopping {
                 fleet.remove(host).await?;
@@ -113,13 +129,13 @@ impl Rollout<'_> {
             definition.hosts.retain(|host, _| stopping.contains(host));
             self.engine.open(definition, secrets, Purpose::Operate).await?.stop().await?;
         }
+
         let consequence = "If a machine no longer exists, there is nothing to do: the other brokers have taken over. Otherwise \
                            stop the service lockgate there.";
         Ok(unreachable_warning(&connection_problems(&statuses), statuses.len(), consequence).into())
     }
 
-    /// The machines whose addresses are no longer in the fleet, by their former names, and a definition to reach them. It has the
-    /// other hosts as well if they go together, so that no other run restarts one of them meanwhile.
+    /// Returns a definition that reaches the machines whose addresses are no longer in the fleet, and their former names.
     fn left_machines(
         &self,
         prior: &FleetModel,
@@ -133,14 +149,18 @@ impl Rollout<'_> {
         if left.is_empty() {
             return None;
         }
+
         let mut all = present_hosts.clone();
         all.extend(hosts.clone());
         let mut keys = present_keys.clone();
         keys.retain(|name, _| !left.contains(name));
         keys.extend(prior.host_keys.entries().into_iter().filter(|(name, _)| left.contains(name)));
+
         let with_hosts = |hosts| definition(&FleetModel { hosts: Field::Known(hosts), ..self.planned.clone() }, &keys);
+        // The other hosts are included if that is valid, so that no other run restarts one of them meanwhile.
         let all = with_hosts(all);
-        Some((if self.engine.validate(&all).is_ok() { all } else { with_hosts(hosts) }, left))
+        let definition = if self.engine.validate(&all).is_ok() { all } else { with_hosts(hosts) };
+        Some((definition, left))
     }
 }
 
@@ -151,10 +171,20 @@ fn definition(fleet: &FleetModel, keys: &BTreeMap<String, String>) -> FleetDefin
 /// The keys that belong into the state: those of hosts for which the configuration has none, if new hosts are pinned.
 pub(super) fn pinned_keys(fleet: &FleetModel, found: &BTreeMap<String, String>) -> TextMap {
     let pins = fleet.ssh.known().is_some_and(|ssh| ssh.new_hosts.as_str() == Some("pin"));
-    let hosts = fleet.hosts.known().into_iter().flatten().filter(|_| pins);
-    let unnamed = hosts.filter(|(_, host)| host.known().is_some_and(|host| host.host_key.is_null()));
+    if !pins {
+        return text_map([]);
+    }
+    let Some(hosts) = fleet.hosts.known() else { return text_map([]) };
+
     let before = fleet.host_keys.entries();
-    text_map(unnamed.filter_map(|(name, _)| Some((name.clone(), before.get(name).or(found.get(name))?.clone()))))
+    let mut keys = Vec::new();
+    for (name, host) in hosts {
+        let needs_pin = host.known().is_some_and(|host| host.host_key.is_null());
+        if needs_pin && let Some(key) = before.get(name).or(found.get(name)) {
+            keys.push((name.clone(), key.clone()));
+        }
+    }
+    text_map(keys)
 }
 
 /// The state after a failed update: as before, and with the new hosts, which may have got a broker.

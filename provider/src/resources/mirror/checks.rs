@@ -8,7 +8,7 @@ use super::model::{MirrorModel, OAUTH, parse_time};
 use crate::password::password_from_file_warning;
 use crate::resources::invalid_attribute;
 
-/// Lines of a warning about a mirror's topics.
+/// The most problems that a warning about a mirror lists.
 const SHOWN_PROBLEMS: usize = 10;
 
 fn source_path(block: &str, attribute: &str) -> AttributePath {
@@ -32,6 +32,7 @@ pub(super) fn validate(config: &MirrorModel) -> Diagnostics {
         let detail = "max_bytes_per_second must be a whole number of at least 1.";
         diagnostics.push(invalid_attribute("max_bytes_per_second", detail));
     }
+
     let Some(source) = config.source.known() else { return diagnostics };
     let is_direct = source.bootstrap_servers.known().is_some() || config.tls().is_some() || config.sasl().is_some();
     if source.credential.known().is_some() && is_direct {
@@ -39,6 +40,24 @@ pub(super) fn validate(config: &MirrorModel) -> Diagnostics {
     } else if source.credential.is_null() && source.bootstrap_servers.is_null() {
         diagnostics.push(invalid_attribute("source", "source needs bootstrap_servers or credential."));
     }
+
+    if let Some(sasl) = config.sasl() {
+        if sasl.mechanism.as_str().is_some_and(|name| !is_known_mechanism(name)) {
+            let problem = "must be one of: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER";
+            diagnostics.push(invalid_at(source_path("sasl", "mechanism"), problem));
+        }
+        diagnostics.extend(password_from_file_warning(&sasl.password_wo, source_path("sasl", "password_wo")));
+    }
+    diagnostics.extend(private_key_errors(config));
+    diagnostics
+}
+
+fn is_known_mechanism(name: &str) -> bool {
+    name == OAUTH || name.parse::<SaslMechanism>().is_ok_and(|mechanism| mechanism.name() == name)
+}
+
+/// The errors for certificates whose PEM text also has a private key.
+fn private_key_errors(config: &MirrorModel) -> Diagnostics {
     let mut certificates: Vec<(AttributePath, &Field<String>)> = Vec::new();
     if let Some(tls) = config.tls() {
         certificates.push((source_path("tls", "ca_pem"), &tls.ca_pem));
@@ -46,16 +65,14 @@ pub(super) fn validate(config: &MirrorModel) -> Diagnostics {
     }
     if let Some(sasl) = config.sasl() {
         certificates.push((source_path("sasl", "token_endpoint_ca_pem"), &sasl.token_endpoint_ca_pem));
-        let is_known = |name: &str| name == OAUTH || name.parse().is_ok_and(|it: SaslMechanism| it.name() == name);
-        if sasl.mechanism.as_str().is_some_and(|name| !is_known(name)) {
-            let problem = "must be one of: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER";
-            diagnostics.push(invalid_at(source_path("sasl", "mechanism"), problem));
-        }
-        diagnostics.extend(password_from_file_warning(&sasl.password_wo, source_path("sasl", "password_wo")));
     }
-    for (path, _) in certificates.into_iter().filter(|(_, pem)| pem.text().contains("PRIVATE KEY")) {
-        let problem = "contains a private key, which would be stored in the state; only client_key_wo may have one";
-        diagnostics.push(invalid_at(path, problem));
+
+    let mut diagnostics = Diagnostics::new();
+    for (path, pem) in certificates {
+        if pem.text().contains("PRIVATE KEY") {
+            let problem = "contains a private key, which would be stored in the state; only client_key_wo may have one";
+            diagnostics.push(invalid_at(path, problem));
+        }
     }
     diagnostics
 }
@@ -69,6 +86,7 @@ pub(super) fn missing_secret_error(plan: &ResourcePlan<MirrorModel>) -> Option<D
             return None;
         }
     }
+
     let config = &plan.config;
     let path = if config.sasl().is_some_and(|sasl| sasl.password_wo.is_null()) {
         source_path("sasl", "password_wo")
@@ -77,32 +95,44 @@ pub(super) fn missing_secret_error(plan: &ResourcePlan<MirrorModel>) -> Option<D
     } else {
         return None;
     };
+
     let detail = format!("A new or changed source needs its secret. Set {path}.");
     Some(Diagnostic::error("A secret is needed", detail).at(path))
 }
 
 pub(super) fn deletion_protection_error(prior: &MirrorModel) -> Option<Diagnostic> {
-    (prior.deletion_protection.is_true() && !prior.is_deleted()).then(|| {
-        let detail = format!(
-            "Mirror {:?} has deletion_protection on, so nothing may destroy or replace it: its topics would become \
-             writable as they are, and could not be mirrored again. To delete it, set deletion_protection = false, \
-             apply, and then remove it.",
-            prior.name.text()
-        );
-        Diagnostic::error("The mirror is protected from deletion", detail)
-    })
+    if !prior.deletion_protection.is_true() || prior.is_deleted() {
+        return None;
+    }
+
+    let detail = format!(
+        "Mirror {:?} has deletion_protection on, so nothing may destroy or replace it: its topics would become \
+         writable as they are, and could not be mirrored again. To delete it, set deletion_protection = false, \
+         apply, and then remove it.",
+        prior.name.text()
+    );
+    Some(Diagnostic::error("The mirror is protected from deletion", detail))
 }
 
 /// The warning for a change of what a mirror copies, after it has ended.
 pub(super) fn ended_warning(plan: &ResourcePlan<MirrorModel>) -> Option<Diagnostic> {
-    let prior = plan.prior.as_ref().filter(|prior| prior.has_ended() && plan.requires_replace.is_empty())?;
+    let prior = plan.prior.as_ref()?;
+    if !prior.has_ended() || !plan.requires_replace.is_empty() {
+        return None;
+    }
+
+    // A change of the protection alone needs no warning.
     let planned = MirrorModel { deletion_protection: prior.deletion_protection.clone(), ..plan.state.clone() };
-    (planned.spec() != prior.spec() || planned.paused != prior.paused).then(|| {
-        let name = prior.name.text();
-        let state = prior.state.text();
-        let detail = format!("The state of mirror {name:?} is {state}, so this change copies nothing. To copy again, create a new mirror.");
-        Diagnostic::warning("The mirror has ended", detail)
-    })
+    if planned.spec() == prior.spec() && planned.paused == prior.paused {
+        return None;
+    }
+
+    let name = prior.name.text();
+    let state = prior.state.text();
+    let detail = format!(
+        "The state of mirror {name:?} is {state}, so this change copies nothing. To copy again, create a new mirror."
+    );
+    Some(Diagnostic::warning("The mirror has ended", detail))
 }
 
 pub(super) fn deleted_warning(name: &str) -> Diagnostic {
@@ -113,13 +143,18 @@ pub(super) fn deleted_warning(name: &str) -> Diagnostic {
     Diagnostic::warning("The mirror was deleted outside Terraform", detail)
 }
 
-/// What keeps a mirror from copying everything that it should.
+/// The warning about whatever keeps a mirror from copying everything that it should.
 pub(super) fn status_warning(status: &MirrorStatus) -> Option<Diagnostic> {
-    let topics = status.topics.iter().filter_map(topic_problem);
-    let mut problems: Vec<_> = status.error.iter().chain(&status.warnings).cloned().chain(topics).collect();
+    let mut problems = Vec::new();
+    if let Some(error) = &status.error {
+        problems.push(error.clone());
+    }
+    problems.extend(status.warnings.iter().cloned());
+    problems.extend(status.topics.iter().filter_map(topic_problem));
     if problems.is_empty() || status.state.is_final() {
         return None;
     }
+
     problems.truncate(SHOWN_PROBLEMS);
     let detail = format!("{}\n\nSee `lockgate mirror status {}`.", problems.join("\n"), status.name);
     Some(Diagnostic::warning(format!("Mirror {:?} needs attention", status.name), detail))

@@ -48,8 +48,11 @@ impl Resource for MirrorResource {
 
     async fn plan(&self, plan: &mut ResourcePlan<MirrorModel>, _: &mut PrivateState) -> Diagnostics {
         let mut diagnostics = Diagnostics::from(missing_secret_error(plan));
-        if let Some(prior) = plan.prior.as_ref().filter(|_| !plan.requires_replace.is_empty()) {
-            diagnostics.extend(deletion_protection_error(prior).map(|it| it.at(AttributePath::root("name"))));
+        if let Some(prior) = &plan.prior
+            && !plan.requires_replace.is_empty()
+            && let Some(error) = deletion_protection_error(prior)
+        {
+            diagnostics.push(error.at(AttributePath::root("name")));
         }
         diagnostics.extend(ended_warning(plan));
         diagnostics.extend(unreachable_warning(&self.session, plan).await);
@@ -65,6 +68,7 @@ impl Resource for MirrorResource {
             Ok(connection) => connection,
             Err(outcome) => return *outcome,
         };
+
         match refresh(&*connection.admin, state.clone()).await {
             Ok((state, warning)) => ResourceOutcome::new(state, private_state(&connection, private)).with(warning),
             Err(error) => {
@@ -83,6 +87,7 @@ impl Resource for MirrorResource {
             Ok(connection) => connection,
             Err(error) => return failed(error),
         };
+
         let spec = Box::new(planned.spec());
         let secrets = config.secrets();
         let request = MirrorRequest::Create { name: name.clone(), spec, secrets, dry_run: false };
@@ -94,6 +99,7 @@ impl Resource for MirrorResource {
             }
             Err(error) => return failed(mirror_error(&what, &error)),
         };
+
         let private = private_state(&connection, PrivateState::default());
         let (status, warning) = match set_paused(&*connection.admin, &planned.paused, created.clone()).await {
             Ok(status) => (status, status_warning(&created)),
@@ -119,12 +125,14 @@ impl Resource for MirrorResource {
                 private,
             );
         }
+
         let name = planned.name.text().to_owned();
         let what = format!("update mirror {name:?}");
         let connection = match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &what, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
+
         // An ephemeral secret may differ in each run, so other changes must not send it.
         let secrets = if planned.source == prior.source { MirrorSecrets::default() } else { config.secrets() };
         let request = MirrorRequest::Update { name, spec: Box::new(planned.spec()), secrets };
@@ -132,6 +140,7 @@ impl Resource for MirrorResource {
             Ok(status) => set_paused(&*connection.admin, &planned.paused, status).await,
             Err(error) => Err(error),
         };
+
         match updated {
             Ok(status) => ResourceOutcome::new(Some(planned.with_status(&status)), private),
             Err(error) => ResourceOutcome::new(Some(prior), private).with(mirror_error(&what, &error)),
@@ -146,12 +155,14 @@ impl Resource for MirrorResource {
         if let Some(error) = deletion_protection_error(&prior) {
             return ResourceOutcome::new(Some(prior), private).with(error);
         }
+
         let name = prior.name.text().to_owned();
         let what = format!("delete mirror {name:?}");
         let connection = match connection_for_change(&self.session, ChangeKind::Delete, &what, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
+
         match connection.admin.mirror_request(&MirrorRequest::Delete { name }).await {
             Err(error) if !error.is_not_found() => {
                 ResourceOutcome::new(Some(prior), private).with(mirror_error(&what, &error))
@@ -179,11 +190,14 @@ async fn refresh(
         Err(error) if error.is_not_found() => {}
         Err(error) => return Err(error),
     }
-    // A deletion is a failover too. A new mirror could take the topics back from the applications that have moved to them.
-    let is_origin = |origin: &MirrorStatus| {
-        origin.name == name && origin.source_cluster_id.as_ref() == state.source_cluster_id.known()
-    };
-    if !admin.mirror_request(&MirrorRequest::Origins).await?.iter().any(is_origin) {
+
+    // A deletion is a failover too, so a mirror whose topics remain stays in the state. If it were created again, it
+    // could take the topics back from the applications that have moved to them.
+    let origins = admin.mirror_request(&MirrorRequest::Origins).await?;
+    let has_left_topics = origins
+        .iter()
+        .any(|origin| origin.name == name && origin.source_cluster_id.as_ref() == state.source_cluster_id.known());
+    if !has_left_topics {
         return Ok((None, None));
     }
     Ok((Some(MirrorModel { state: DELETED.into(), ..state }), Some(deleted_warning(&name))))

@@ -96,6 +96,12 @@ impl MirrorModel {
     }
 
     pub(super) fn spec(&self) -> MirrorSpec {
+        let mut stop_at_offsets = BTreeMap::new();
+        for (partition, offset) in self.stop_at_offsets.entries() {
+            // A text that is not a number becomes -1, which the brokers refuse.
+            stop_at_offsets.insert(partition, offset.parse().unwrap_or(-1));
+        }
+
         let list = |set: &Field<StringSet>| set.known_elements().map(Into::into).collect();
         MirrorSpec {
             source: self.source.known().map(SourceModel::source).unwrap_or_default(),
@@ -110,13 +116,7 @@ impl MirrorModel {
             stop_at_ms: self.stop_at.as_str().and_then(parse_time),
             max_bytes_per_second: self.max_bytes_per_second.as_i64().and_then(|limit| limit.try_into().ok()),
             deletion_protection: self.deletion_protection.is_true(),
-            // The brokers refuse -1.
-            stop_at_offsets: self
-                .stop_at_offsets
-                .entries()
-                .into_iter()
-                .map(|(key, at)| (key, at.parse().unwrap_or(-1)))
-                .collect(),
+            stop_at_offsets,
             acls: self.acls.is_true(),
             cluster_acls: self.cluster_acls.is_true(),
             quotas: self.quotas.is_true(),
@@ -145,36 +145,36 @@ impl MirrorModel {
 
     /// The state with what has changed in the cluster.
     pub(super) fn refreshed(self, status: &MirrorStatus) -> Self {
-        let [expected, actual] = [&self.spec(), &status.spec].map(|spec| Self::from_spec(spec).into_value());
+        let expected = Self::from_spec(&self.spec()).into_value();
+        let actual = Self::from_spec(&status.spec).into_value();
         let mut state = Self::from_value(with_differences(&self.into_value(), &expected, &actual));
+
         if !state.paused.is_null() && matches!(status.state, MirrorState::Mirroring | MirrorState::Paused) {
             state.paused = (status.state == MirrorState::Paused).into();
         }
         state.with_status(status)
     }
 
-    /// Empty and default values are null, unless the schema has a default.
+    /// Converts the brokers' settings. Empty and default values become null, unless the schema has a default.
     pub(super) fn from_spec(spec: &MirrorSpec) -> Self {
-        let set = |list: &[String]| -> Field<StringSet> {
-            if list.is_empty() { Field::Null } else { list.iter().map(String::as_str).collect() }
-        };
+        let stop_at_offsets =
+            spec.stop_at_offsets.iter().map(|(partition, offset)| (partition.clone(), offset.to_string())).collect();
+
         Self {
             source: Field::Known(SourceModel::from_source(&spec.source)),
             topics: spec.topics.iter().map(String::as_str).collect(),
-            exclude_topics: set(&spec.exclude_topics),
-            groups: set(&spec.groups),
+            exclude_topics: set_field(&spec.exclude_topics),
+            groups: set_field(&spec.groups),
             schemas: spec.schemas.into(),
             rename: map_field(&spec.rename),
-            topic_prefix: Some(spec.topic_prefix.as_str()).filter(|prefix| !prefix.is_empty()).into(),
+            topic_prefix: if spec.topic_prefix.is_empty() { Field::Null } else { spec.topic_prefix.as_str().into() },
             follow_retention: spec.follow_retention.into(),
             topic_configs: map_field(&spec.topic_configs),
-            acls: spec.acls.then_some(true).into(),
-            cluster_acls: spec.cluster_acls.then_some(true).into(),
-            quotas: spec.quotas.then_some(true).into(),
-            users: spec.users.then_some(true).into(),
-            stop_at_offsets: map_field(
-                &spec.stop_at_offsets.iter().map(|(key, at)| (key.clone(), at.to_string())).collect(),
-            ),
+            acls: true_or_null(spec.acls),
+            cluster_acls: true_or_null(spec.cluster_acls),
+            quotas: true_or_null(spec.quotas),
+            users: true_or_null(spec.users),
+            stop_at_offsets: map_field(&stop_at_offsets),
             stop_at: spec.stop_at_ms.map(format_time).into(),
             max_bytes_per_second: spec
                 .max_bytes_per_second
@@ -188,10 +188,16 @@ impl MirrorModel {
 
 impl SourceModel {
     fn source(&self) -> MirrorSource {
-        let servers = self.bootstrap_servers.known().into_iter().flatten();
+        let bootstrap_servers = match self.bootstrap_servers.known() {
+            Some(servers) => {
+                servers.iter().filter_map(Field::as_str).flat_map(lockgate_client::split_servers).collect()
+            }
+            None => Vec::new(),
+        };
+
         MirrorSource {
             credential: self.credential.known().cloned(),
-            bootstrap_servers: servers.filter_map(Field::as_str).flat_map(lockgate_client::split_servers).collect(),
+            bootstrap_servers,
             tls: self.tls.known().map(|tls| MirrorTls {
                 ca_certificate: tls.ca_pem.known().cloned(),
                 client_certificate: tls.client_cert_pem.known().cloned(),
@@ -215,7 +221,11 @@ impl SourceModel {
             ..TlsModel::default()
         });
         let sasl = source.sasl.clone().map(|sasl| SaslModel {
-            mechanism: Some(sasl.mechanism).filter(|it| it != default_mechanism(sasl.token_endpoint.as_ref())).into(),
+            mechanism: if sasl.mechanism == default_mechanism(sasl.token_endpoint.as_ref()) {
+                Field::Null
+            } else {
+                sasl.mechanism.into()
+            },
             username: sasl.username.into(),
             token_endpoint: sasl.token_endpoint.into(),
             token_endpoint_ca_pem: sasl.token_endpoint_ca_certificate.into(),
@@ -223,6 +233,7 @@ impl SourceModel {
             extensions: map_field(&sasl.extensions),
             ..SaslModel::default()
         });
+
         Self {
             bootstrap_servers: if servers.is_empty() { Field::Null } else { Field::Known(servers) },
             tls: tls.into(),
@@ -236,6 +247,14 @@ fn default_mechanism(token_endpoint: Option<&String>) -> &'static str {
     if token_endpoint.is_some() { OAUTH } else { SaslMechanism::ScramSha512.name() }
 }
 
+fn true_or_null(value: bool) -> Field<bool> {
+    if value { Field::Known(true) } else { Field::Null }
+}
+
+fn set_field(list: &[String]) -> Field<StringSet> {
+    if list.is_empty() { Field::Null } else { list.iter().map(String::as_str).collect() }
+}
+
 fn map_field(map: &BTreeMap<String, String>) -> Field<StringMap> {
     let entries = map.iter().map(|(key, value)| (key.clone(), Field::Known(value.clone())));
     if map.is_empty() { Field::Null } else { Field::Known(entries.collect()) }
@@ -244,8 +263,10 @@ fn map_field(map: &BTreeMap<String, String>) -> Field<StringMap> {
 /// Takes from `actual` only what differs from `expected`. So the state keeps what the cluster does not know: versions of
 /// secrets, and the spelling of a time, a default or an empty list.
 fn with_differences(state: &Value, expected: &Value, actual: &Value) -> Value {
+    if expected == actual {
+        return state.clone();
+    }
     match (state, actual) {
-        _ if expected == actual => state.clone(),
         (Value::Map(_), Value::Map(entries)) => Value::object(
             entries
                 .iter()
@@ -255,9 +276,10 @@ fn with_differences(state: &Value, expected: &Value, actual: &Value) -> Value {
     }
 }
 
-/// Milliseconds since 1970.
+/// Parses a time in the form of RFC 3339 to milliseconds since 1970.
 pub(super) fn parse_time(text: &str) -> Option<i64> {
-    (OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos() / NANOS_PER_MILLI).try_into().ok()
+    let time = OffsetDateTime::parse(text, &Rfc3339).ok()?;
+    i64::try_from(time.unix_timestamp_nanos() / NANOS_PER_MILLI).ok()
 }
 
 fn format_time(time_ms: i64) -> String {

@@ -132,24 +132,27 @@ impl Resource for RolloutResource {
 
     async fn plan(&self, plan: &mut ResourcePlan<RolloutModel>, _: &mut PrivateState) -> Diagnostics {
         plan.state.status = COMPLETE.to_owned().into();
-        let is_replaced =
-            |prior: &&RolloutModel| !plan.state.protection.is_null() && plan.state.protection != prior.protection;
-        match plan.prior.as_ref().filter(is_replaced).and_then(protection_error) {
-            Some(error) => Some(error).into(),
-            None => unreachable_warning(&self.session, plan).await,
+        if let Some(prior) = &plan.prior
+            && !plan.state.protection.is_null()
+            && plan.state.protection != prior.protection
+            && let Some(error) = protection_error(prior)
+        {
+            return error.into();
         }
+        unreachable_warning(&self.session, plan).await
     }
 
     async fn plan_destroy(&self, prior: &RolloutModel, _: &mut PrivateState) -> Diagnostics {
         protection_error(prior).into()
     }
 
-    /// An unreachable cluster is no error: the apply may repair or destroy it. Neither are the number of brokers and the balance,
-    /// which change with autoscaling.
+    /// An unreachable cluster is not an error, since the apply may repair or destroy it. The number of brokers and the
+    /// balance are not checked, since they change with autoscaling.
     async fn read(&self, state: RolloutModel, mut private: PrivateState) -> ResourceOutcome<RolloutModel> {
         if state.status.as_str() == Some(INCOMPLETE) {
             return ResourceOutcome::new(Some(state), private);
         }
+
         let status = match self.session.plan_connection().await {
             PlanConnection::Ready(connection) => connection.admin.cluster_status().await,
             PlanConnection::Failed(failure) => Err(failure.error.clone()),
@@ -162,6 +165,7 @@ impl Resource for RolloutResource {
                 return ResourceOutcome::new(Some(state), private).with(warning);
             }
         };
+
         store_incarnations(&mut private, &status);
         let is_complete = state.target(BTreeSet::new()).outdated(&status).next().is_none();
         ResourceOutcome::new(Some(state.with_status(if is_complete { COMPLETE } else { INCOMPLETE })), private)
@@ -180,21 +184,26 @@ impl Resource for RolloutResource {
         _: RolloutModel,
         private: PrivateState,
     ) -> ResourceOutcome<RolloutModel> {
+        // A change of only the timeout or the protection needs no wait.
         let timeout = planned.timeout.clone();
         let protection = planned.protection.clone();
         if planned == (RolloutModel { timeout, protection: protection.clone(), ..prior.clone() }) {
             return ResourceOutcome::new(Some(planned), private);
         }
-        // In a rollback, the brokers of the prior revision are the wanted ones.
+
+        // The brokers that ran before have to go only if the revision changes. In a rollback, they are the wanted ones.
         let is_replacement = prior.revision.known().is_some() && prior.revision != planned.revision;
-        let earlier = private.get(INCARNATIONS).filter(|_| is_replacement).unwrap_or_default();
-        let earlier = earlier.split_whitespace().map(str::to_owned).collect();
-        // A cluster that does not come up has to be removable.
-        let prior = RolloutModel { protection, ..prior };
-        // The prior values with another status differ from the configuration of a retry, and from that of a rollback.
-        self.wait(planned, earlier)
-            .await
-            .unwrap_or_else(|error| ResourceOutcome::new(Some(prior.with_status(INCOMPLETE)), private).with(error))
+        let earlier = if is_replacement { stored_incarnations(&private) } else { BTreeSet::new() };
+
+        match self.wait(planned, earlier).await {
+            Ok(outcome) => outcome,
+            Err(error) => {
+                // The prior values with another status give both a retry and a rollback something to apply. The new
+                // protection is stored anyway, because a cluster that does not come up has to be removable.
+                let state = RolloutModel { protection, ..prior }.with_status(INCOMPLETE);
+                ResourceOutcome::new(Some(state), private).with(error)
+            }
+        }
     }
 
     async fn delete(&self, _: RolloutModel, _: PrivateState) -> ResourceOutcome<RolloutModel> {
@@ -206,6 +215,7 @@ impl Resource for RolloutResource {
             let detail = "The id of a rollout is the brokers' revision, which `lockgate cluster status` shows.";
             return Err(Diagnostic::invalid_import_id(detail));
         }
+
         Ok(RolloutModel {
             revision: id.to_owned().into(),
             version: Field::Null,
@@ -232,6 +242,7 @@ impl RolloutResource {
             parse_duration(planned.timeout.text()).map_err(|problem| invalid_attribute("timeout", problem))?;
         let connection = self.session.apply_connection(ChangeKind::CreateOrUpdate).await;
         let connection = connection.map_err(|failure| self.session.change_error("wait for the rollout", &failure))?;
+
         let mut cluster = ObservedCluster::new(&self.session, connection).await;
         let target = planned.target(earlier);
         let status = tokio::select! {
@@ -241,6 +252,7 @@ impl RolloutResource {
                 return Err(Diagnostic::error("The wait for the rollout was interrupted", detail));
             }
         };
+
         let mut private = PrivateState::default();
         store_incarnations(&mut private, &status);
         Ok(ResourceOutcome::new(Some(planned), private).with(unchecked_revision_warning(&target, &status)))
@@ -250,7 +262,12 @@ impl RolloutResource {
 fn protection_error(prior: &RolloutModel) -> Option<Diagnostic> {
     let detail = "This plan would delete the cluster. To rename the module's block, add a `moved` block. To delete the cluster \
         with all records, set deletion_protection = false in that block, and apply that first.";
-    prior.protection.known().map(|_| Diagnostic::error("The cluster is protected", detail))
+    let is_protected = prior.protection.known().is_some();
+    if is_protected { Some(Diagnostic::error("The cluster is protected", detail)) } else { None }
+}
+
+fn stored_incarnations(private: &PrivateState) -> BTreeSet<String> {
+    private.get(INCARNATIONS).unwrap_or_default().split_whitespace().map(str::to_owned).collect()
 }
 
 fn store_incarnations(private: &mut PrivateState, status: &ClusterStatus) {
@@ -269,10 +286,12 @@ fn rollout_error(error: RolloutError) -> Diagnostic {
 
 fn unchecked_revision_warning(target: &Target, status: &ClusterStatus) -> Option<Diagnostic> {
     let is_unchecked = target.revision.is_some() && status.brokers.iter().any(|broker| broker.revision.is_none());
-    is_unchecked.then(|| {
-        let detail = "They are of release 0.1.0, or lack the setting revision. The cluster is balanced, and no broker is known to \
-            be from before this change, but their package and settings could not be checked. `lockgate cluster status` shows \
-            since when each broker runs.";
-        Diagnostic::warning("The brokers report no revision", detail)
-    })
+    if !is_unchecked {
+        return None;
+    }
+
+    let detail = "They are of release 0.1.0, or lack the setting revision. The cluster is balanced, and no broker is known to \
+        be from before this change, but their package and settings could not be checked. `lockgate cluster status` shows \
+        since when each broker runs.";
+    Some(Diagnostic::warning("The brokers report no revision", detail))
 }

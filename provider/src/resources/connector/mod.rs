@@ -1,0 +1,256 @@
+//! `lockgate_connector`. Connect returns secrets like all other values, and nothing marks them reliably. So the state gets
+//! only the names of keys from it, and whether their values are the expected ones.
+
+mod requests;
+
+use std::time::Duration;
+
+use lockgate_tfplugin::{
+    Attribute, Diagnostic, Diagnostics, Field, Number, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
+    StringSet, Type, TypedValue, model,
+};
+use tonic::async_trait;
+
+use self::requests::Connector;
+use super::invalid_attribute;
+use super::topic_state::ConfigField;
+use crate::session::Session;
+
+const CLASS: &str = "connector.class";
+/// What the state has in place of a value that is not the configured one.
+const NOT_SHOWN: &str = "(not shown)";
+/// How long a plan waits for a worker.
+const PLAN_RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+
+model! {
+    pub(crate) struct ConnectorModel {
+        name: Field<String>,
+        config: ConfigField,
+        secrets_wo: ConfigField,
+        secrets_wo_version: Field<Number>,
+        secret_keys: Field<StringSet>,
+        paused: Field<bool>,
+        validate_during_plan: Field<bool>,
+    }
+}
+
+pub(crate) struct ConnectorResource {
+    session: Session,
+}
+
+#[async_trait]
+impl Resource for ConnectorResource {
+    type Model = ConnectorModel;
+
+    fn type_name(&self) -> &'static str {
+        "lockgate_connector"
+    }
+
+    fn schema(&self) -> Schema {
+        Schema::new(
+            "A connector of the Kafka Connect cluster in the provider's `connect`. Connect validates it during the plan, and an \
+             apply waits until its tasks run. Destroying it keeps its offsets. Any value that Connect returns may be a secret, so \
+             one that differs from the configuration is `(not shown)`. So are the values of an import: the next apply sets them, \
+             and restarts the connector only if one differs. Where the configuration itself says `(not shown)`, as a generated one \
+             does, or has the key in `ignore_changes`, the value in Connect stays.",
+            vec![
+                Attribute::required("name", Type::String, "Name of the connector, under which Connect keeps its offsets.").replaces(),
+                Attribute::required(
+                    "config",
+                    Type::string_map(),
+                    "All configs that are not secret, with `connector.class`. Keys that are neither here nor in `secrets_wo` are removed. \
+                     For a connector's JSON, write `jsondecode(file(PATH)).config`, or without `.config` if it has only the configs.",
+                ),
+                Attribute::optional(
+                    "secrets_wo",
+                    Type::string_map(),
+                    "Further configs, such as `database.password`. Write-only: their values are stored neither in plan nor in \
+                     state. They are set for new keys, and when `secrets_wo_version` changes. Needs Terraform 1.11 or later.",
+                )
+                .sensitive()
+                .write_only(),
+                Attribute::optional("secrets_wo_version", Type::Number, "Any number. Change it to set `secrets_wo` again."),
+                Attribute::computed("secret_keys", Type::string_set(), "The keys of `secrets_wo`.").keeps_prior(),
+                Attribute::optional("paused", Type::Bool, "Whether the connector and its tasks are paused. Default `false`.").default(false),
+                Attribute::optional(
+                    "validate_during_plan",
+                    Type::Bool,
+                    "With `false`, only the apply validates the connector, for example because it also creates the database. By default an \
+                     invalid config fails the plan, unless a secret changes: then the plan warns.",
+                ),
+            ],
+        )
+    }
+
+    fn validate(&self, config: &ConnectorModel) -> Diagnostics {
+        let mut diagnostics = Diagnostics::new();
+        if config.name.as_str().is_some_and(|name| !is_valid_name(name)) {
+            let detail =
+                "A name must not be empty, \".\" or \"..\", have control characters, or begin or end with a space.";
+            diagnostics.push(invalid_attribute("name", detail));
+        }
+
+        let Some(keys) = config.config.known() else { return diagnostics };
+        if !keys.contains_key(CLASS) {
+            diagnostics.push(invalid_attribute("config", "config must have connector.class."));
+        }
+        if let Some(inner) = keys.get("name").and_then(Field::as_str)
+            && config.name.as_str().is_some_and(|name| name != inner)
+        {
+            let detail = format!("config has the name {inner:?}. Remove it, or give the resource the same name.");
+            diagnostics.push(invalid_attribute("config", detail));
+        }
+
+        if let Some(secrets) = config.secrets_wo.known() {
+            for key in secrets.keys().filter(|key| keys.contains_key(*key)) {
+                diagnostics
+                    .push(invalid_attribute("config", format!("{key} is also in secrets_wo. Keep one of them.")));
+            }
+        }
+        diagnostics
+    }
+
+    async fn plan(&self, plan: &mut ResourcePlan<ConnectorModel>, _: &mut PrivateState) -> Diagnostics {
+        plan.state.secret_keys = match &plan.config.secrets_wo {
+            Field::Unknown => Field::Unknown,
+            Field::Null => Field::Known(StringSet::default()),
+            Field::Known(secrets) => {
+                secrets.iter().filter(|(_, value)| !value.is_null()).map(|(key, _)| key.as_str()).collect()
+            }
+        };
+
+        // This must fail before a replacement deletes the only copy of the values.
+        if plan.is_create()
+            && let Some((key, _)) = plan.state.config.entries().iter().find(|(_, value)| *value == NOT_SHOWN)
+        {
+            return invalid_attribute("config", missing_value(key)).into();
+        }
+
+        let changes_only_paused = match &plan.prior {
+            Some(prior) => plan.state == ConnectorModel { paused: plan.state.paused.clone(), ..prior.clone() },
+            None => false,
+        };
+        let is_postponed = plan.state.validate_during_plan.known() == Some(&false) || !plan.config.is_wholly_known();
+        // A replacement is planned again as a creation.
+        if changes_only_paused || is_postponed || !plan.requires_replace.is_empty() {
+            return Diagnostics::new();
+        }
+
+        match self.session.connect() {
+            Ok(Some(client)) => {
+                Connector::new(client, &plan.config, PLAN_RETRY_TIMEOUT)
+                    .validate(plan.prior.as_ref(), &plan.config)
+                    .await
+            }
+            Ok(None) => Diagnostics::new(),
+            Err(problem) => Diagnostic::error("Invalid provider configuration", problem).into(),
+        }
+    }
+
+    async fn read(&self, state: ConnectorModel, private: PrivateState) -> ResourceOutcome<ConnectorModel> {
+        let refreshed = match self.session.connect() {
+            Ok(Some(client)) => Connector::new(client, &state, PLAN_RETRY_TIMEOUT).refresh(state.clone()).await,
+            Ok(None) => Ok((Some(state.clone()), self.session.unknown_config_warning_once())),
+            Err(problem) => Err(problem),
+        };
+        match refreshed {
+            Ok((state, warning)) => ResourceOutcome::new(state, private).with(warning),
+            Err(problem) => ResourceOutcome::new(Some(state.clone()), private).with(error("read", &state, problem)),
+        }
+    }
+
+    async fn create(&self, planned: ConnectorModel, config: ConnectorModel) -> ResourceOutcome<ConnectorModel> {
+        let mut is_created = false;
+        let result = self.change(&config, async |connector| {
+            connector.create(&config).await?;
+            is_created = true;
+            connector.wait(config.paused.is_true()).await
+        });
+        let diagnostic = match result.await {
+            Ok(warning) => warning,
+            Err(problem) => Some(error("create", &planned, problem)),
+        };
+
+        // A connector that was created is in the state, even if it does not run.
+        let state = if is_created { Some(with_secret_keys(planned, &config)) } else { None };
+        ResourceOutcome::new(state, PrivateState::default()).with(diagnostic)
+    }
+
+    async fn update(
+        &self,
+        mut prior: ConnectorModel,
+        planned: ConnectorModel,
+        config: ConnectorModel,
+        private: PrivateState,
+    ) -> ResourceOutcome<ConnectorModel> {
+        // Only the planned values respect `ignore_changes`.
+        let config = ConnectorModel { secrets_wo: config.secrets_wo, ..planned.clone() };
+        let result = self.change(&config, async |connector| {
+            connector.update(&mut prior, &config).await?;
+            connector.wait(config.paused.is_true()).await
+        });
+        match result.await {
+            Ok(warning) => ResourceOutcome::new(Some(with_secret_keys(planned, &config)), private).with(warning),
+            Err(problem) => ResourceOutcome::new(Some(prior), private).with(error("update", &planned, problem)),
+        }
+    }
+
+    async fn delete(&self, prior: ConnectorModel, private: PrivateState) -> ResourceOutcome<ConnectorModel> {
+        match self.change(&prior, async |connector| connector.call("DELETE", "", None).await).await {
+            Ok(_) => ResourceOutcome::deleted(),
+            Err(problem) => ResourceOutcome::new(Some(prior.clone()), private).with(error("delete", &prior, problem)),
+        }
+    }
+
+    async fn import(&self, id: &str) -> Result<ConnectorModel, Diagnostic> {
+        if !is_valid_name(id) {
+            return Err(Diagnostic::invalid_import_id("The id of a connector is its name."));
+        }
+        Ok(ConnectorModel { name: id.into(), ..ConnectorModel::default() })
+    }
+}
+
+impl ConnectorResource {
+    pub(crate) fn new(session: Session) -> Self {
+        Self { session }
+    }
+
+    /// Runs the requests of an apply, until the user interrupts it.
+    async fn change<T>(
+        &self,
+        config: &ConnectorModel,
+        requests: impl AsyncFnOnce(&mut Connector) -> Result<T, String>,
+    ) -> Result<T, String> {
+        let client = self.session.connect()?.ok_or("The provider's configuration is not known.")?;
+        let mut connector = Connector::new(client, config, self.session.ready_timeout().await);
+        tokio::select! {
+            result = requests(&mut connector) => result,
+            () = self.session.stopped() => Err("Terraform was interrupted.".to_owned()),
+        }
+    }
+}
+
+pub(crate) async fn connector_names(session: &Session) -> Result<Vec<String>, String> {
+    let client = session.connect()?.ok_or("The provider's configuration is not known.")?;
+    let names = client.call("GET", "/connectors", None, PLAN_RETRY_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let mut names: Vec<String> = serde_json::from_value(names.unwrap_or_default())
+        .map_err(|_| "The response is not a list of connectors. Check connect.urls.")?;
+    names.sort();
+    Ok(names)
+}
+
+fn missing_value(key: &str) -> String {
+    format!("{key} is {NOT_SHOWN:?}, and Connect shows no value that could be kept. Write it in config or secrets_wo.")
+}
+
+fn is_valid_name(name: &str) -> bool {
+    !["", ".", ".."].contains(&name) && name.trim() == name && !name.contains(char::is_control)
+}
+
+fn error(verb: &str, connector: &ConnectorModel, problem: String) -> Diagnostic {
+    Diagnostic::error(format!("Could not {verb} connector {:?}", connector.name.text()), problem)
+}
+
+fn with_secret_keys(planned: ConnectorModel, config: &ConnectorModel) -> ConnectorModel {
+    ConnectorModel { secret_keys: config.secrets_wo.entries().keys().map(String::as_str).collect(), ..planned }
+}

@@ -1,0 +1,385 @@
+//! The requests to Kafka Connect that validate, read, create and update one connector, and wait until it runs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use lockgate_client::connect::{ConnectClient, ConnectError, path};
+use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, Field};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::{CLASS, ConnectorModel, NOT_SHOWN, error, missing_value};
+use crate::resources::invalid_attribute;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a status has to stay unchanged. It may still be that of the former config, and tasks report RUNNING before
+/// their first record.
+const SETTLE_TIME: Duration = Duration::from_secs(3);
+/// How long an apply waits for a connector's first task. Some connectors have no tasks until there is work.
+const TASKS_TIMEOUT: Duration = Duration::from_secs(30);
+
+type Configs = BTreeMap<String, String>;
+
+/// Whether the value is the mask that distributions other than Apache's return for a secret.
+fn is_masked(value: &str) -> bool {
+    value == "[hidden]" || (value.len() > 2 && value.chars().all(|letter| matches!(letter, '*' | '•')))
+}
+
+/// The connector and its tasks in a status.
+fn instances(status: &Value) -> impl Iterator<Item = &Value> {
+    std::iter::once(&status["connector"]).chain(elements(&status["tasks"]))
+}
+
+/// The elements of a JSON array. Any other value has none.
+fn elements(value: &Value) -> &[Value] {
+    match value {
+        Value::Array(elements) => elements,
+        _ => &[],
+    }
+}
+
+/// The keys whose values an update changes. A masked value cannot be compared, and changes with `secrets_wo_version`.
+fn changed_keys<'a>(wanted: &'a Configs, present: &Configs, has_new_version: bool) -> Vec<&'a str> {
+    let mut changed = Vec::new();
+    for (key, value) in wanted {
+        let is_changed = match present.get(key) {
+            None => true,
+            Some(old) if is_masked(old) => has_new_version,
+            Some(old) => old != value,
+        };
+        if is_changed {
+            changed.push(key.as_str());
+        }
+    }
+    changed
+}
+
+/// Sends the requests about one connector. The errors that it returns as `String` have been cleared of secrets.
+pub(super) struct Connector {
+    client: ConnectClient,
+    name: String,
+    retry_timeout: Duration,
+    secrets: Vec<String>,
+}
+
+impl Connector {
+    pub(super) fn new(client: ConnectClient, config: &ConnectorModel, retry_timeout: Duration) -> Self {
+        let secrets = config.secrets_wo.entries().into_values().collect();
+        Self { client, name: config.name.text().to_owned(), retry_timeout, secrets }
+    }
+
+    fn redact(&self, text: &str) -> String {
+        // Connect trims values, and a secret may contain a shorter one.
+        let mut secrets: Vec<_> =
+            self.secrets.iter().map(|secret| secret.trim()).filter(|secret| !secret.is_empty()).collect();
+        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+
+        let mut text = text.to_owned();
+        for secret in secrets {
+            text = text.replace(secret, "[hidden]");
+        }
+        text
+    }
+
+    /// The text of an error for the user, without secrets.
+    fn describe(&self, failure: &ConnectError) -> String {
+        self.redact(&failure.to_string())
+    }
+
+    /// Sends a request. Its error may quote secrets, and must be shown only through `describe`.
+    async fn request(&self, method: &str, path: &str, body: Option<Value>) -> Result<Option<Value>, ConnectError> {
+        self.client.call(method, path, body.as_ref(), self.retry_timeout).await
+    }
+
+    /// Sends a request to a path below that of the connector.
+    pub(super) async fn call(&self, method: &str, below: &str, body: Option<Value>) -> Result<Option<Value>, String> {
+        let target = path("connectors", &self.name) + below;
+        self.request(method, &target, body).await.map_err(|failure| self.describe(&failure))
+    }
+
+    /// Reads the connector's present configs. Returns `None` if it does not exist.
+    async fn configs(&self) -> Result<Option<Configs>, String> {
+        let Some(response) = self.call("GET", "/config", None).await? else { return Ok(None) };
+
+        let mut configs = Configs::new();
+        if let Value::Object(entries) = response {
+            for (key, value) in entries {
+                if let Value::String(value) = value {
+                    configs.insert(key, value);
+                }
+            }
+        }
+        Ok(Some(configs))
+    }
+
+    /// The configs to send for a new connector, with its secrets and its name.
+    fn wanted(&self, config: &ConnectorModel) -> Configs {
+        let mut wanted = config.config.entries();
+        wanted.extend(config.secrets_wo.entries());
+        wanted.insert("name".to_owned(), self.name.clone());
+        wanted
+    }
+
+    /// The configs to send for an existing connector, which keeps some of its present values.
+    fn wanted_update(
+        &mut self,
+        prior: &ConnectorModel,
+        config: &ConnectorModel,
+        present: &Configs,
+    ) -> Result<Configs, String> {
+        let mut wanted = self.wanted(config);
+
+        // A stack trace may still quote the values that are replaced now. Any that is not in `config` may be a secret.
+        let known = prior.config.entries();
+        let plain = config.config.entries();
+        for (key, value) in present {
+            let is_known = key == "name" || known.get(key) == Some(value) || plain.get(key) == Some(value);
+            if !is_known {
+                self.secrets.push(value.clone());
+            }
+        }
+
+        // An ephemeral secret may differ in each run, so other changes must not set it.
+        if prior.secrets_wo_version == config.secrets_wo_version {
+            for key in prior.secret_keys.known_elements() {
+                if !plain.contains_key(key)
+                    && let Some(secret) = wanted.get_mut(key)
+                    && let Some(value) = present.get(key)
+                    && !is_masked(value)
+                {
+                    secret.clone_from(value);
+                }
+            }
+        }
+
+        for (key, value) in wanted.iter_mut().filter(|(_, value)| *value == NOT_SHOWN) {
+            match present.get(key) {
+                Some(kept) if !is_masked(kept) => value.clone_from(kept),
+                _ => return Err(missing_value(key)),
+            }
+        }
+        Ok(wanted)
+    }
+
+    pub(super) async fn validate(&mut self, prior: Option<&ConnectorModel>, config: &ConnectorModel) -> Diagnostics {
+        let mut wanted = self.wanted(config);
+        let mut changed = Vec::new();
+        if let Some(prior) = prior {
+            let present = match self.configs().await {
+                Ok(present) => present.unwrap_or_default(),
+                Err(problem) => return Diagnostic::warning("The connector was not validated", problem).into(),
+            };
+            wanted = match self.wanted_update(prior, config, &present) {
+                Ok(wanted) => wanted,
+                Err(problem) => return invalid_attribute("config", problem).into(),
+            };
+            let has_new_version = prior.secrets_wo_version != config.secrets_wo_version;
+            changed = changed_keys(&wanted, &present, has_new_version);
+        }
+
+        let target = path("connector-plugins", wanted.get(CLASS).map_or("", String::as_str)) + "/config/validate";
+        let result = match self.request("PUT", &target, Some(json!(wanted))).await {
+            Ok(result) => result.unwrap_or_default(),
+            Err(failure) if failure.is_invalid_config() => {
+                return error("plan", config, self.describe(&failure)).at(AttributePath::root("config")).into();
+            }
+            // The same apply may create the workers.
+            Err(failure) => {
+                return Diagnostic::warning("The connector was not validated", self.describe(&failure)).into();
+            }
+        };
+        self.validation_diagnostics(&result, config, &changed)
+    }
+
+    /// Reports the problems that Connect's validation has found, and the passwords that are not in `secrets_wo`.
+    fn validation_diagnostics(&self, result: &Value, config: &ConnectorModel, changed: &[&str]) -> Diagnostics {
+        let mut diagnostics = Diagnostics::new();
+        let plain = config.config.entries();
+        let mut changes_secret = changed.iter().any(|key| !plain.contains_key(*key));
+        let mut problems = Vec::new();
+
+        for entry in elements(&result["configs"]) {
+            let key = entry["value"]["name"].as_str().unwrap_or_default();
+            for problem in elements(&entry["value"]["errors"]).iter().filter_map(Value::as_str) {
+                problems.push(format!("{key}: {}", self.redact(problem)));
+            }
+
+            let is_password = entry["definition"]["type"] == "PASSWORD";
+            if is_password && changed.contains(&key) {
+                changes_secret = true;
+            }
+            // `${…}` refers to a config provider.
+            if is_password
+                && let Some(value) = plain.get(key)
+                && !value.starts_with("${")
+                && value != NOT_SHOWN
+            {
+                let detail =
+                    format!("{key} is a password, and config is stored in plan and state. Move it to secrets_wo.");
+                diagnostics
+                    .push(Diagnostic::warning("A secret is in config", detail).at(AttributePath::root("config")));
+            }
+        }
+
+        for problem in problems {
+            diagnostics.push(if changes_secret {
+                let detail = format!("{problem}\nThe same apply may make the new secret valid. If not, it fails.");
+                Diagnostic::warning("The connector is validated during the apply", detail)
+            } else {
+                invalid_attribute("config", problem)
+            });
+        }
+        diagnostics
+    }
+
+    /// Returns the new state, which is `None` if the connector is gone, and a warning if the connector has failed.
+    pub(super) async fn refresh(
+        &self,
+        state: ConnectorModel,
+    ) -> Result<(Option<ConnectorModel>, Option<Diagnostic>), String> {
+        let Some(mut present) = self.configs().await? else { return Ok((None, None)) };
+        let status = self.call("GET", "/status", None).await?.unwrap_or_default();
+
+        if !state.config.entries().contains_key("name") {
+            present.remove("name");
+        }
+        let mut secret_keys = Vec::new();
+        for key in state.secret_keys.known_elements() {
+            if present.remove(key).is_some() {
+                secret_keys.push(key);
+            }
+        }
+        let secret_keys = secret_keys.into_iter().collect();
+
+        let mut config = state.config.known().cloned().unwrap_or_default();
+        config.retain(|key, value| value.is_null() || present.contains_key(key));
+        for (key, value) in present {
+            let is_expected =
+                config.get(&key).and_then(Field::as_str).is_some_and(|known| known == value || is_masked(&value));
+            if !is_expected {
+                config.insert(key, NOT_SHOWN.into());
+            }
+        }
+
+        let is_paused = match status["connector"]["state"].as_str() {
+            Some(reported) => matches!(reported, "PAUSED" | "STOPPED"),
+            None => state.paused.is_true(),
+        };
+        let state = ConnectorModel { config: Field::Known(config), secret_keys, paused: is_paused.into(), ..state };
+        Ok((Some(state), self.failure_warning(&status)))
+    }
+
+    fn failure_warning(&self, status: &Value) -> Option<Diagnostic> {
+        if !instances(status).any(|instance| instance["state"] == "FAILED") {
+            return None;
+        }
+        let detail = format!("GET {}/status at a worker has the cause.", path("connectors", &self.name));
+        Some(Diagnostic::warning(format!("Connector {:?} or one of its tasks has failed", self.name), detail))
+    }
+
+    pub(super) async fn create(&self, config: &ConnectorModel) -> Result<(), String> {
+        if self.configs().await?.is_some() {
+            return Err(format!("It already exists. To manage it here: terraform import ADDRESS {}", self.name));
+        }
+
+        let mut body = json!({"name": self.name, "config": self.wanted(config)});
+        if config.paused.is_true() {
+            body["initial_state"] = json!("PAUSED");
+        }
+
+        let Err(failure) = self.request("POST", "/connectors", Some(body)).await else { return Ok(()) };
+        // An earlier attempt has created the connector, and its response was lost.
+        if failure.is_duplicate() && self.configs().await? == Some(self.wanted(config)) {
+            return Ok(());
+        }
+        Err(self.describe(&failure))
+    }
+
+    /// Updates the connector, and changes `prior` to the state to store if the update or the wait after it fails.
+    pub(super) async fn update(&mut self, prior: &mut ConnectorModel, config: &ConnectorModel) -> Result<(), String> {
+        let present = self.configs().await?.unwrap_or_default();
+        let wanted = self.wanted_update(prior, config, &present)?;
+
+        // The connector is paused before a new config and resumed after it, so that it runs only with the config that is
+        // meant to run.
+        if config.paused.is_true() {
+            self.call("PUT", "/pause", None).await?;
+        }
+
+        if wanted != present {
+            let target = path("connectors", &self.name) + "/config";
+            let result = self.request("PUT", &target, Some(json!(wanted))).await;
+            // The state forgets the secrets that may have been replaced, so that the next apply sets them with any version.
+            if !result.as_ref().is_err_and(ConnectError::is_invalid_config) {
+                let keys = prior.secret_keys.known_elements();
+                prior.secret_keys = keys.filter(|key| wanted.get(*key) == present.get(*key)).collect();
+            }
+            result.map_err(|failure| self.describe(&failure))?;
+        }
+
+        if !config.paused.is_true() {
+            self.call("PUT", "/resume", None).await?;
+        }
+        self.call("POST", "/restart?includeTasks=true&onlyFailed=true", None).await.map(drop)
+    }
+
+    /// Waits until the connector and its tasks run or are paused. Returns a warning if it gets no tasks.
+    pub(super) async fn wait(&self, is_paused: bool) -> Result<Option<Diagnostic>, String> {
+        let started = Instant::now();
+        let wanted = if is_paused { "PAUSED" } else { "RUNNING" };
+        let mut last = Value::Null;
+        let mut since = started;
+
+        loop {
+            let status = self.call("GET", "/status", None).await?.unwrap_or_default();
+            if status != last {
+                last = status;
+                since = Instant::now();
+            }
+
+            if since.elapsed() >= SETTLE_TIME {
+                if let Some(failed) = instances(&last).find(|instance| instance["state"] == "FAILED") {
+                    return Err(self.describe_failed(failed));
+                }
+
+                let is_as_wanted = instances(&last).all(|instance| instance["state"] == wanted);
+                let has_tasks = !elements(&last["tasks"]).is_empty();
+                if is_as_wanted && (is_paused || has_tasks) {
+                    return Ok(None);
+                }
+                if is_as_wanted && since.elapsed() >= TASKS_TIMEOUT {
+                    let summary = format!("Connector {:?} has no tasks", self.name);
+                    return Ok(Some(Diagnostic::warning(summary, "It runs, but has found no work yet.")));
+                }
+            }
+
+            if started.elapsed() >= self.retry_timeout.max(TASKS_TIMEOUT * 2) {
+                let states: Vec<_> =
+                    instances(&last).map(|instance| instance["state"].as_str().unwrap_or("unknown")).collect();
+                return Err(format!("Timeout: the connector and its tasks are {}, not {wanted}.", states.join(", ")));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Says which task, or that the connector itself, has failed, with the stack trace.
+    fn describe_failed(&self, instance: &Value) -> String {
+        let subject = match instance["id"].as_i64() {
+            Some(id) => format!("Task {id}"),
+            None => "The connector".to_owned(),
+        };
+        let trace = self.redact(instance["trace"].as_str().unwrap_or_default());
+        format!("{subject} has failed:\n\n{trace}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn masks_of_other_distributions_are_recognized() {
+        assert!(["****************", "[hidden]", "••••"].into_iter().all(is_masked));
+        assert!(!["*", ".*", "", "hidden"].into_iter().any(is_masked));
+    }
+}
