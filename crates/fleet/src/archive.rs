@@ -21,12 +21,16 @@ impl Run<'_> {
         if self.is_cluster {
             return Err(member.refusal("is not a single broker; a cluster has [backup] and `lockgate backup restore`"));
         }
+
         let _lock = member.host.lock(self.holder).await.map_err(|error| member.refusal(error))?;
         let found = member.host.inspect().await.map_err(|error| member.refusal(error))?;
         let home = BrokerHome::of(&member.files.config).url;
-        if !found.parsed_config().is_some_and(|config| is_same_cluster(&BrokerHome::of(&config).url, &home)) {
+        let has_broker =
+            found.parsed_config().is_some_and(|config| is_same_cluster(&BrokerHome::of(&config).url, &home));
+        if !has_broker {
             return Err(member.refusal(format!("has no broker on {home}; run `lockgate fleet apply` first")));
         }
+
         let result = member.host.archive(action, path, self.ready_limit).await;
         result.map_err(|error| FleetError::Failed(vec![member.problem(error)]))
     }

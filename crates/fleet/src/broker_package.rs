@@ -28,10 +28,10 @@ impl BrokerPackage {
     /// Reads a `.deb` file.
     pub fn read(path: &Path) -> Result<Self, String> {
         let package = Payload::package(path)?;
-        match package.kind {
-            PayloadKind::Package { format: PackageFormat::Deb, .. } => {}
-            _ => return Err(format!("{} is not a .deb, which the cloud's stock image needs", path.display())),
+        if !matches!(package.kind, PayloadKind::Package { format: PackageFormat::Deb, .. }) {
+            return Err(format!("{} is not a .deb, which the cloud's stock image needs", path.display()));
         }
+
         Ok(Self {
             content: package.content().into(),
             is_arm: package.architecture == Some("aarch64"),
@@ -40,11 +40,12 @@ impl BrokerPackage {
         })
     }
 
-    /// Packs this program `lockgate`.
+    /// Makes a package of the program `lockgate` at this path.
     pub fn of_program(path: &Path) -> Result<Self, String> {
         check_system(&payload::read(path)?).map_err(|reason| format!("{} {reason}", path.display()))?;
         let program = Payload::program(path)?;
         let PayloadKind::Program { glibc } = program.kind else { unreachable!("it was read as a program") };
+
         if let Some((major, minor)) = glibc
             && (major, minor) > IMAGE_GLIBC
         {
@@ -55,6 +56,7 @@ impl BrokerPackage {
                 path.display()
             ));
         }
+
         let content =
             debian::package(&program).map_err(|error| format!("{} cannot be packed: {error}", path.display()))?;
         Ok(Self {
@@ -92,11 +94,22 @@ fn check_system(program: &[u8]) -> Result<(), String> {
 fn loader(program: &[u8]) -> Option<&[u8]> {
     const PT_INTERP: [u8; 4] = [3, 0, 0, 0];
     const HEADER_BYTES: usize = 56;
-    let offset = |bytes: &[u8], at| usize::try_from(u64::from_le_bytes(*bytes.get(at..)?.first_chunk()?)).ok();
-    let count = u16::from_le_bytes(*program.get(56..)?.first_chunk()?);
-    let mut headers = program.get(offset(program, 32)?..)?.chunks_exact(HEADER_BYTES).take(count.into());
-    let header = headers.find(|header| header.starts_with(&PT_INTERP))?;
-    program.get(offset(header, 8)?..)?.split(|byte| *byte == 0).next()
+    // Positions in the file's header (`e_phoff`, `e_phnum`), and in a program header (`p_offset`).
+    const HEADERS_OFFSET_AT: usize = 32;
+    const HEADER_COUNT_AT: usize = 56;
+    const CONTENT_OFFSET_AT: usize = 8;
+
+    let count = u16::from_le_bytes(*program.get(HEADER_COUNT_AT..)?.first_chunk()?);
+    let headers = program.get(read_offset(program, HEADERS_OFFSET_AT)?..)?;
+    let header = headers.chunks_exact(HEADER_BYTES).take(count.into()).find(|header| header.starts_with(&PT_INTERP))?;
+
+    let path = program.get(read_offset(header, CONTENT_OFFSET_AT)?..)?;
+    path.split(|byte| *byte == 0).next()
+}
+
+fn read_offset(bytes: &[u8], position: usize) -> Option<usize> {
+    let offset = u64::from_le_bytes(*bytes.get(position..)?.first_chunk()?);
+    usize::try_from(offset).ok()
 }
 
 #[cfg(test)]

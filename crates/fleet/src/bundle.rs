@@ -9,7 +9,7 @@ use toml::{Table, Value};
 use crate::error::FleetError;
 use crate::run::{Member, Run};
 
-/// Folder in the archive.
+/// The folder in the archive that has all files.
 const FOLDER: &str = "lockgate-support";
 const REPLACED: &str = "(secret)";
 /// Words in names of settings whose values are secret, unless they name a file.
@@ -29,13 +29,15 @@ type Files = Vec<(String, Vec<u8>)>;
 pub(crate) async fn collect(run: &Run<'_>) -> Result<Vec<u8>, FleetError> {
     let status = serde_json::to_vec_pretty(&run.status().await).unwrap_or_default();
     let collected = run.call_each(run.members.values(), host_files).await;
+
     let mut files = vec![("status.json".to_owned(), status)];
     for (host, reports) in collected.results {
         files.extend(reports.into_iter().map(|(name, content)| (format!("{host}/{name}"), content)));
     }
-    files.extend(
-        collected.problems.into_iter().map(|problem| (format!("{}/problem.txt", problem.host), problem.message.into())),
-    );
+    for problem in collected.problems {
+        files.push((format!("{}/problem.txt", problem.host), problem.message.into()));
+    }
+
     archive(&files).map_err(|error| FleetError::Definition(vec![format!("the archive cannot be written: {error}")]))
 }
 
@@ -49,13 +51,14 @@ async fn host_files(member: &Member) -> crate::host::HostResult<Files> {
         };
         *content = clean(&String::from_utf8_lossy(content)).into_bytes();
     }
+
     if let Some(config) = member.host.inspect().await?.config {
         files.push(("lockgate.toml".to_owned(), without_secrets(&config).into_bytes()));
     }
     Ok(files)
 }
 
-/// Keeps the name of the first variable or credential that a line of a unit sets, also in comments.
+/// Hides the variables and credentials that a unit sets, also in comments. Only the first name of each line stays.
 fn without_environment(unit: &str) -> String {
     let mut shown = String::new();
     let mut is_continued = false;
@@ -66,28 +69,31 @@ fn without_environment(unit: &str) -> String {
             is_continued = ends_open || line.trim_start().starts_with(['#', ';']);
             continue;
         }
-        let is_secret = |key: &str| SECRET_DIRECTIVES.contains(&key.trim_matches(['#', ';', ' ', '\t']));
-        match line.split_once('=').filter(|(key, _)| is_secret(key)) {
-            Some((key, value)) => {
-                let name = value.split_once(['=', ':']).map_or("", |(name, _)| name.trim_matches(['"', '\'', ' ']));
-                shown.extend([key, "=", name, "=", REPLACED]);
-                is_continued = ends_open;
-            }
-            None => shown.push_str(line),
+
+        if let Some((key, value)) = line.split_once('=')
+            && SECRET_DIRECTIVES.contains(&key.trim_matches(['#', ';', ' ', '\t']))
+        {
+            let name = value.split_once(['=', ':']).map_or("", |(name, _)| name.trim_matches(['"', '\'', ' ']));
+            shown.extend([key, "=", name, "=", REPLACED]);
+            is_continued = ends_open;
+        } else {
+            shown.push_str(line);
         }
         shown.push('\n');
     }
     shown
 }
 
-/// systemd logs the variables that it cannot read, with their values. `journalctl` indents further lines of a message.
+/// Hides the variables that systemd could not read, which it logs with their values.
 fn without_ignored_assignments(log: &str) -> String {
     let mut shown = String::new();
     let mut is_continued = false;
     for line in log.lines() {
+        // `journalctl` indents the further lines of a message.
         if is_continued && line.starts_with(' ') {
             continue;
         }
+
         let end = QUOTING_MESSAGES.iter().find_map(|message| Some(line.find(message)? + message.len()));
         is_continued = end.is_some();
         match end {
@@ -149,6 +155,7 @@ fn archive(files: &[(String, Vec<u8>)]) -> io::Result<Vec<u8>> {
         header.set_mtime(crate::ssh_host::now().unsigned_abs());
         archive.append_data(&mut header, format!("{FOLDER}/{name}"), content.as_slice())?;
     }
+
     let mut packed = archive.into_inner()?;
     packed.flush()?;
     packed.finish()

@@ -43,7 +43,7 @@ impl ClusterStatus {
         self.brokers.iter().find(|broker| broker.address.as_ref().is_some_and(|address| addresses.contains(address)))
     }
 
-    /// Addresses of brokers that none of the hosts has. `listed` has their possible addresses.
+    /// The addresses of brokers that run on none of the fleet's hosts. `listed` has all addresses that the hosts may have.
     pub(crate) fn unlisted(&self, listed: &[String]) -> Vec<String> {
         let addresses = self.brokers.iter().filter_map(|broker| broker.address.clone());
         addresses.filter(|address| !listed.contains(address)).collect()

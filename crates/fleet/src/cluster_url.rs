@@ -1,23 +1,33 @@
 //! Compares the URLs of clusters.
 
-/// Regions of these AWS partitions have their own names of buckets.
+/// Prefixes of the regions in AWS's special partitions, where the same name is another bucket.
 const PARTITIONS: [&str; 4] = ["cn-", "us-gov-", "us-iso", "eusc-"];
 
-/// Whether two URLs lead to the same data. The region only says where to send requests.
+/// Whether two URLs lead to the same data. Within one AWS partition, the region only says where to send requests.
 pub fn is_same_cluster(one: &str, other: &str) -> bool {
-    let partition =
-        |url| option(url, "region=").map(|region| PARTITIONS.iter().find(|name| region.starts_with(**name)));
-    place(one) == place(other)
-        && option(one, "endpoint=") == option(other, "endpoint=")
-        && partition(one).zip(partition(other)).is_none_or(|(one, other)| one == other)
+    if place(one) != place(other) || option(one, "endpoint=") != option(other, "endpoint=") {
+        return false;
+    }
+
+    match (option(one, "region="), option(other, "region=")) {
+        (Some(one), Some(other)) => partition(one) == partition(other),
+        _ => true,
+    }
 }
 
+/// The special partition of a region, or `None` for the standard one.
+fn partition(region: &str) -> Option<&'static str> {
+    PARTITIONS.into_iter().find(|prefix| region.starts_with(prefix))
+}
+
+/// The URL without its options and without a final slash.
 fn place(url: &str) -> &str {
     url.split_once('?').map_or(url, |(place, _)| place).trim_end_matches('/')
 }
 
 fn option<'a>(url: &'a str, prefix: &str) -> Option<&'a str> {
-    let value = url.split_once('?')?.1.split('&').find_map(|option| option.strip_prefix(prefix))?;
+    let (_, query) = url.split_once('?')?;
+    let value = query.split('&').find_map(|option| option.strip_prefix(prefix))?;
     Some(value.trim_end_matches('/'))
 }
 

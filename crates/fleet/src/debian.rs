@@ -42,7 +42,7 @@ const MONITORING: &[(&str, &str)] = monitoring_files![
     "lockgate.rules.yml",
 ];
 
-/// The packages of `make dist` additionally contain manuals and completions.
+/// Builds the `.deb`. Unlike the packages of `make dist`, it has no manuals and no completions.
 pub(crate) fn package(program: &Payload) -> io::Result<Vec<u8>> {
     let mut data = Archive::default();
     for (path, text) in SERVICE_FILES.into_iter().chain([NEEDRESTART, DEFAULT_CONFIG]).chain(MONITORING.iter().copied())
@@ -50,23 +50,31 @@ pub(crate) fn package(program: &Payload) -> io::Result<Vec<u8>> {
         data.add(path, 0o644, text.as_bytes())?;
     }
     data.add(PROGRAM, 0o755, program.content())?;
+
     let mut control = Archive::default();
     control.add("/control", 0o644, control_file(program).as_bytes())?;
     control.add("/conffiles", 0o644, include_bytes!("../../../packaging/deb/conffiles"))?;
     for (name, text) in SCRIPTS {
         control.add(&format!("/{name}"), 0o755, text.as_bytes())?;
     }
+
+    // A `.deb` is an `ar` archive with these three members.
     let mut package = b"!<arch>\n".to_vec();
-    for (name, content) in
-        [("debian-binary", b"2.0\n".to_vec()), ("control.tar.gz", control.finish()?), ("data.tar.gz", data.finish()?)]
-    {
-        writeln!(package, "{name:<16}{:<12}{:<6}{:<6}{:<8}{:<10}`", 0, 0, 0, 100_644, content.len())?;
-        package.extend_from_slice(&content);
-        if content.len() % 2 == 1 {
-            package.push(b'\n');
-        }
-    }
+    append_member(&mut package, "debian-binary", b"2.0\n")?;
+    append_member(&mut package, "control.tar.gz", &control.finish()?)?;
+    append_member(&mut package, "data.tar.gz", &data.finish()?)?;
     Ok(package)
+}
+
+/// Appends a member to an `ar` archive, padded to an even length.
+fn append_member(package: &mut Vec<u8>, name: &str, content: &[u8]) -> io::Result<()> {
+    // The header has the name, the time, the owner, the group, the mode in octal digits, and the size.
+    writeln!(package, "{name:<16}{:<12}{:<6}{:<6}{:<8}{:<10}`", 0, 0, 0, 100_644, content.len())?;
+    package.extend_from_slice(content);
+    if content.len() % 2 == 1 {
+        package.push(b'\n');
+    }
+    Ok(())
 }
 
 fn control_file(program: &Payload) -> String {

@@ -14,6 +14,10 @@ use crate::validation;
 
 /// Data folder that the service may always write to.
 pub(crate) const DEFAULT_DATA: &str = "/var/lib/lockgate";
+pub(crate) const DEFAULT_PORT: u16 = 9093;
+pub(crate) const DEFAULT_PEER_PORT: u16 = 9094;
+pub(crate) const DEFAULT_HTTP_PORT: u16 = 9644;
+const DEFAULT_READY_SECONDS: u64 = 300;
 
 /// The brokers of one cluster, or several single brokers, and what they have in common.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -93,14 +97,16 @@ impl FleetDefinition {
         let refuse = |problem: String| FleetError::Definition(vec![format!("{}{problem}", file.display())]);
         let text = lockgate_common::text::read(file).map_err(|error| refuse(format!(" cannot be read: {error}")))?;
         let mut definition: Self = toml::from_str(&text).map_err(|error| {
-            let line = error.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
+            let line = error.span().map_or(1, |span| line_number(&text, span.start));
             refuse(format!(" line {line}: {}", error.message().replace('\n', ", ")))
         })?;
+
         if definition.ssh.new_hosts == NewHosts::Pin {
             let reason = ": ssh.new_hosts: \"pin\" works in Terraform only, which stores the keys. Here, add them to known_hosts, or as \
                           host_key of the hosts";
             return Err(refuse(reason.to_owned()));
         }
+
         let folder = file.parent().unwrap_or(Path::new(""));
         if let Some(backup) = &mut definition.backup {
             if !definition.hosts.contains_key(&backup.host) {
@@ -113,19 +119,25 @@ impl FleetDefinition {
             };
             *path = folder.join(with_home(path));
         }
-        let ssh = &mut definition.ssh;
-        let files = [
-            &mut definition.package,
-            &mut definition.environment_file,
-            &mut definition.metrics_token_file,
-            &mut ssh.private_key_file,
-            &mut ssh.known_hosts_file,
+
+        definition.resolve_paths(folder);
+        Ok(definition)
+    }
+
+    /// Makes the paths of local files start at `folder`, or at the home folder if they begin with `~`.
+    fn resolve_paths(&mut self, folder: &Path) {
+        let mut paths = vec![
+            self.package.as_mut(),
+            self.environment_file.as_mut(),
+            self.metrics_token_file.as_mut(),
+            self.ssh.private_key_file.as_mut(),
+            self.ssh.known_hosts_file.as_mut(),
         ];
-        let keytabs = definition.hosts.values_mut().map(|host| &mut host.keytab_file);
-        for path in files.into_iter().chain(keytabs).flatten().chain(definition.files.values_mut()) {
+        paths.extend(self.hosts.values_mut().map(|host| host.keytab_file.as_mut()));
+
+        for path in paths.into_iter().flatten().chain(self.files.values_mut()) {
             *path = folder.join(with_home(path));
         }
-        Ok(definition)
     }
 
     /// Reports everything that is wrong without a connection: names, addresses, ports, settings of the brokers.
@@ -135,15 +147,15 @@ impl FleetDefinition {
     }
 
     pub(crate) fn port(&self) -> u16 {
-        self.port.unwrap_or(9093)
+        self.port.unwrap_or(DEFAULT_PORT)
     }
 
     pub(crate) fn peer_port(&self) -> u16 {
-        self.peer_port.unwrap_or(9094)
+        self.peer_port.unwrap_or(DEFAULT_PEER_PORT)
     }
 
     pub(crate) fn http_port(&self) -> u16 {
-        self.http_port.unwrap_or(9644)
+        self.http_port.unwrap_or(DEFAULT_HTTP_PORT)
     }
 
     pub(crate) fn data(&self) -> &Path {
@@ -151,7 +163,7 @@ impl FleetDefinition {
     }
 
     pub(crate) fn ready_limit(&self) -> Duration {
-        Duration::from_secs(self.ready_seconds.unwrap_or(300))
+        Duration::from_secs(self.ready_seconds.unwrap_or(DEFAULT_READY_SECONDS))
     }
 
     /// URL with which commands on a host reach its broker's cluster.
@@ -168,17 +180,25 @@ impl HostDefinition {
 
     /// The host at which others reach the broker. Empty if the address cannot be read.
     pub(crate) fn advertised_host(&self, name: &str) -> String {
-        let of_address = || self.ssh_address(name).map(|address| address.host).unwrap_or_default();
-        self.advertised.clone().unwrap_or_else(of_address)
+        match &self.advertised {
+            Some(advertised) => advertised.clone(),
+            None => self.ssh_address(name).map(|address| address.host).unwrap_or_default(),
+        }
     }
 }
 
-/// `host:port`, with brackets around IPv6 addresses.
+/// The number of the line that has the byte at `position`, counted from 1.
+fn line_number(text: &str, position: usize) -> usize {
+    let before = &text[..position.min(text.len())];
+    before.matches('\n').count() + 1
+}
+
+/// Writes `host:port`, with brackets around an IPv6 address.
 pub(crate) fn with_port(host: &str, port: u16) -> String {
     if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// Host and port of `host:port`, without brackets.
+/// Splits `host:port`, and removes the brackets around an IPv6 address.
 pub(crate) fn split_port(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     Some((host.trim_matches(['[', ']']), port.parse().ok()?))

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use lockgate_ssh::Secret;
 
-/// Values may be in quotes, and have several lines in double ones. Problems name the line, and never its content.
+/// Parses the file. A value may be in quotes, and in double quotes it may have several lines. Problems name the line,
+/// and never its content.
 pub fn parse(text: &str) -> Result<BTreeMap<String, Secret>, Vec<String>> {
     let mut variables = BTreeMap::new();
     let mut problems = Vec::new();
@@ -20,12 +21,16 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, Secret>, Vec<String>> {
         if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
         }
-        let variable = line.strip_prefix("export ").unwrap_or(line).split_once('=');
-        match variable.map(|(name, value)| (name.trim(), unquote(value.trim()))) {
-            Some((name, value)) if is_name(name) => drop(variables.insert(name.to_owned(), value.into())),
-            _ => problems.push(format!("line {number} does not have the form NAME=value")),
+        let assignment = line.strip_prefix("export ").unwrap_or(line);
+        if let Some((name, value)) = assignment.split_once('=')
+            && is_name(name.trim())
+        {
+            variables.insert(name.trim().to_owned(), unquote(value.trim()).into());
+        } else {
+            problems.push(format!("line {number} does not have the form NAME=value"));
         }
     }
+
     if problems.is_empty() { Ok(variables) } else { Err(problems) }
 }
 
@@ -34,7 +39,8 @@ fn entry_length(text: &str) -> usize {
     let line = first_line(text);
     let Some((name, _)) = line.split_once("=\"").filter(|(name, _)| is_name(name)) else { return line.len() };
 
-    let mut bytes = text.bytes().enumerate().skip(name.len() + 2);
+    let value_start = name.len() + "=\"".len();
+    let mut bytes = text.bytes().enumerate().skip(value_start);
     while let Some((position, byte)) = bytes.next() {
         if byte == b'\\' {
             bytes.next();
@@ -51,17 +57,18 @@ fn first_line(text: &str) -> &str {
 }
 
 pub(crate) fn check(variables: &BTreeMap<String, Secret>) -> Result<(), Vec<String>> {
-    let wrong = variables.iter().filter_map(|(name, value)| {
+    let mut problems = Vec::new();
+    for (name, value) in variables {
         if !is_name(name) {
-            return Some(format!(
+            problems.push(format!(
                 "environment: {name:?} is not a valid variable name; it must consist of letters, digits \
                  and '_'"
             ));
+        } else if value.expose().contains('\0') {
+            problems.push(format!("environment: the value of {name} contains a NUL character"));
         }
-        value.expose().contains('\0').then(|| format!("environment: the value of {name} contains a NUL character"))
-    });
-    let wrong: Vec<_> = wrong.collect();
-    if wrong.is_empty() { Ok(()) } else { Err(wrong) }
+    }
+    if problems.is_empty() { Ok(()) } else { Err(problems) }
 }
 
 fn is_name(name: &str) -> bool {
@@ -77,10 +84,15 @@ fn unquote(value: &str) -> String {
         return text.to_owned();
     }
     let Some(text) = inner('"') else { return value.to_owned() };
+
     let mut unquoted = String::new();
     let mut characters = text.chars();
     while let Some(character) = characters.next() {
-        unquoted.extend(if character == '\\' { characters.next() } else { Some(character) });
+        if character != '\\' {
+            unquoted.push(character);
+        } else if let Some(escaped) = characters.next() {
+            unquoted.push(escaped);
+        }
     }
     unquoted
 }

@@ -95,13 +95,13 @@ pub(crate) trait Host: Send + Sync {
 
     async fn inspect(&self) -> HostResult<Inspection>;
 
-    /// Fails with the name of the other run if there is one.
+    /// Locks the host for this run. If another run has the lock, the error names its holder.
     async fn lock(&self, holder: &str) -> HostResult<HostLock>;
 
     /// Whether SSH has reached the host under a name that this machine cannot resolve, because its config names another one.
     async fn is_ssh_alias(&self) -> bool;
 
-    /// The addresses that the host finds for other names than its own.
+    /// Looks up names on the host, except its own, and returns their addresses.
     async fn resolve(&self, names: &[&str]) -> HostResult<BTreeMap<String, Vec<IpAddr>>>;
 
     /// Starts a temporary listener that sends the greeting. `false` if the host cannot do that.
@@ -126,7 +126,7 @@ pub(crate) trait Host: Send + Sync {
     /// Enables the service and starts it, without waiting for it.
     async fn start(&self) -> HostResult;
 
-    /// Returns when the new process has started.
+    /// Restarts the service, and returns when the new process has started.
     async fn restart(&self) -> HostResult;
 
     /// Stops and disables the service, and removes the scheduled copy.

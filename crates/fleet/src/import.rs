@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use toml::{Table, Value};
 
-use crate::definition::{DEFAULT_DATA, FleetDefinition};
+use crate::definition::{DEFAULT_DATA, DEFAULT_HTTP_PORT, DEFAULT_PEER_PORT, DEFAULT_PORT, FleetDefinition};
 use crate::error::{FleetError, HostProblem};
 use crate::files;
 use crate::inspection::Inspection;
 
-/// `definition` with what the hosts have. What they have in common is read from the first one; the others show as changes in the next
-/// plan.
+/// Completes `definition` with the settings that the hosts have. Common settings are read from the first host. If
+/// another one differs, the next plan shows a change.
 pub(crate) fn read_definition(
     definition: &FleetDefinition,
     inspections: &BTreeMap<&str, Inspection>,
@@ -30,18 +30,21 @@ pub(crate) fn read_definition(
                 continue;
             }
         };
+
         let mut host_config = HostConfig(config);
         let host = read.hosts.get_mut(*name).expect("only hosts of the definition are inspected");
         if let Some(advertised) = host_config.take_advertised() {
             let is_address = host.ssh_address(name).is_ok_and(|address| address.host == advertised);
-            host.advertised = (!is_address).then_some(advertised);
+            host.advertised = if is_address { None } else { Some(advertised) };
         }
         host.zone = host_config.take_text("cluster", "zone").filter(|zone| !zone.is_empty());
+
         if is_first {
             host_config.move_to(&mut read);
             is_first = false;
         }
     }
+
     if problems.is_empty() { Ok(read) } else { Err(FleetError::Refused(problems)) }
 }
 
@@ -67,8 +70,8 @@ impl HostConfig {
 
     /// The listener that every broker has.
     fn clients(&mut self) -> Option<&mut Table> {
-        let listeners = self.0.get_mut("listeners")?.as_array_mut()?.iter_mut().filter_map(Value::as_table_mut);
-        listeners.into_iter().find(|listener| files::is_clients(listener))
+        let listeners = self.0.get_mut("listeners")?.as_array_mut()?;
+        listeners.iter_mut().filter_map(Value::as_table_mut).find(|listener| files::is_clients(listener))
     }
 
     fn take_advertised(&mut self) -> Option<String> {
@@ -80,26 +83,33 @@ impl HostConfig {
     /// Sets what the hosts have in common. Default values are left out.
     fn move_to(mut self, definition: &mut FleetDefinition) {
         definition.cluster = self.take_text("cluster", "url");
-        definition.peer_port = self.take_port("cluster", "bind").filter(|port| *port != 9094);
+        definition.peer_port = self.take_port("cluster", "bind").filter(|port| *port != DEFAULT_PEER_PORT);
         self.take("cluster", "advertised");
-        definition.http_port = self.take_port("http", "bind").filter(|port| *port != 9644);
+
+        definition.http_port = self.take_port("http", "bind").filter(|port| *port != DEFAULT_HTTP_PORT);
         if self.take("http", "token_file").is_some_and(|file| file.as_str() == Some(files::METRICS_TOKEN)) {
             self.take("http", "tls");
         }
-        let data = self.0.remove("data").and_then(|data| data.as_str().map(str::to_owned));
-        definition.data = data.filter(|data| data != DEFAULT_DATA && definition.cluster.is_none()).map(Into::into);
+
+        definition.data = match self.0.remove("data") {
+            Some(Value::String(data)) if data != DEFAULT_DATA && definition.cluster.is_none() => Some(data.into()),
+            _ => None,
+        };
+
         if let Some(clients) = self.clients() {
-            definition.port = clients.remove("bind").as_ref().and_then(port).filter(|port| *port != 9093);
+            definition.port = clients.remove("bind").as_ref().and_then(port).filter(|port| *port != DEFAULT_PORT);
             if clients.get("protocol").and_then(Value::as_str) == Some("SASL_SSL") {
                 clients.remove("protocol");
             }
         }
+
         self.0.retain(|_, value| !is_empty(value));
         definition.config = self.0;
     }
 }
 
-/// Sections without settings, and the listener that every broker has without settings of its own.
+/// Whether a section or list has nothing left. A list first loses the listener that every broker has, if only its name
+/// remains.
 fn is_empty(value: &mut Value) -> bool {
     match value {
         Value::Table(section) => section.is_empty(),
@@ -114,7 +124,8 @@ fn is_empty(value: &mut Value) -> bool {
 }
 
 fn port(address: &Value) -> Option<u16> {
-    address.as_str()?.rsplit_once(':')?.1.parse().ok()
+    let (_, port) = address.as_str()?.rsplit_once(':')?;
+    port.parse().ok()
 }
 
 #[cfg(test)]

@@ -86,7 +86,7 @@ impl SandboxState {
     }
 }
 
-/// Notes of runs in `/run/lockgate-…`. They outlive the connection, and end with the machine's uptime, as their subject does.
+/// A note that a run leaves in `/run/lockgate-…`. It outlives the connection, but not a reboot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Mark {
     /// This broker is still to be restarted. Shared with the playbook `rolling_restart`.
@@ -112,6 +112,7 @@ impl Mark {
 }
 
 impl Inspection {
+    /// Parses the report's `name=value` lines. Everything after the line `config=` is the text of the config.
     pub(crate) fn parse(report: &str) -> Self {
         let mut found = Self::default();
         let mut rest = report;
@@ -124,13 +125,14 @@ impl Inspection {
             }
             found.set(name, value);
         }
+
         if let Some(port) = found.probe_port {
             found.listening.remove(&port);
         }
         found
     }
 
-    /// `None` if there is none, or if it is not valid TOML.
+    /// Parses the host's config. Returns `None` if there is none, or if it is not valid TOML.
     pub(crate) fn parsed_config(&self) -> Option<toml::Table> {
         self.config.as_ref()?.parse().ok()
     }
@@ -149,7 +151,11 @@ impl Inspection {
                 self.version = Some(ProgramVersion::parse(value).map_or(value, |parsed| parsed.version).to_owned())
             }
             "file" => self.add_file(value),
-            "mark" => self.marks.extend(Mark::parse(value)),
+            "mark" => {
+                if let Some(mark) = Mark::parse(value) {
+                    self.marks.insert(mark);
+                }
+            }
             "sockets" => self.listening.extend(value.split(',').filter_map(listening_port)),
             "probe" => self.probe_port = value.strip_prefix("port=").and_then(|port| port.parse().ok()),
             "stopped_timer" => self.has_stopped_timer = true,
@@ -160,7 +166,9 @@ impl Inspection {
             "closed" => self.sandbox.closed_folder = Some(value.to_owned()),
             "running" => self.service.runs_replaced_program = value != "/usr/bin/lockgate",
             _ => match name.strip_prefix("free.") {
-                Some(folder) => drop(self.free.insert(folder.to_owned(), value.parse().unwrap_or_default())),
+                Some(folder) => {
+                    self.free.insert(folder.to_owned(), value.parse().unwrap_or_default());
+                }
                 None => self.service.set(name, value),
             },
         }
@@ -181,10 +189,13 @@ impl Inspection {
     /// Whether the file has changed after the broker's process has started.
     pub(crate) fn is_unread(&self, path: &str) -> bool {
         let started = &self.service.started;
-        // Some releases of systemd print whole seconds only.
-        self.service.has_process
-            && !started.is_empty()
-            && self.files.get(path).is_some_and(|file| file.modified.get(..started.len()) > Some(started.as_str()))
+        if !self.service.has_process || started.is_empty() {
+            return false;
+        }
+        let Some(file) = self.files.get(path) else { return false };
+
+        // Some releases of systemd print whole seconds only, so the file's time is cut to the same length.
+        file.modified.get(..started.len()).is_some_and(|modified| modified > started.as_str())
     }
 }
 

@@ -12,7 +12,7 @@ use crate::fleet::LogOptions;
 use crate::host::LogLine;
 use crate::run::{Member, Run};
 
-/// Interval between looks for new lines.
+/// How often new lines are fetched while following.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 /// Lines of a host that are read at once while following. More of them in one interval are left out.
 const FOLLOWED_LINES: u32 = 10_000;
@@ -30,7 +30,9 @@ pub(crate) async fn write<'a>(
     if !options.follow {
         return if problems.is_empty() { Ok(()) } else { Err(FleetError::Failed(problems)) };
     }
+
     loop {
+        // A host that cannot be read is reported only when it begins to fail.
         let known: Vec<_> = problems.iter().map(|problem| problem.host.clone()).collect();
         sleep(FOLLOW_INTERVAL).await;
         problems = read(run, &members, FOLLOWED_LINES, &mut cursors, output).await?;
@@ -49,11 +51,13 @@ async fn read<'a>(
     output: Output<'_>,
 ) -> Result<Vec<HostProblem>, FleetError> {
     let read_after = &*cursors;
-    let read = |member: &'a Member| {
-        let after = read_after.get(member.name.as_str()).map(String::as_str);
-        member.host.log(lines, after)
-    };
-    let logs = run.call_each(members.iter().copied(), read).await;
+    let logs = run
+        .call_each(members.iter().copied(), |member| {
+            let after = read_after.get(member.name.as_str()).map(String::as_str);
+            member.host.log(lines, after)
+        })
+        .await;
+
     let mut merged: Vec<(&str, LogLine)> = Vec::new();
     for (name, lines) in logs.results {
         if let Some(last) = lines.last() {
@@ -62,6 +66,7 @@ async fn read<'a>(
         merged.extend(lines.into_iter().map(|line| (name, line)));
     }
     merged.sort_by_key(|(_, line)| line.time);
+
     for (name, line) in merged {
         write_line(output, name, &line.text).await?;
     }

@@ -1,10 +1,15 @@
 //! Name, version, architecture and program of a `.deb` or `.rpm`, read without the tools of a distribution.
 
 use std::io::{self, Read};
+use std::ops::Range;
 
 use crate::payload::{MAX_BYTES, sha256};
 
 const DEB_MAGIC: &[u8] = b"!<arch>\n";
+const RPM_MAGIC: &[u8] = &[0xED, 0xAB, 0xEE, 0xDB];
+const RPM_HEADER_MAGIC: &[u8] = &[0x8E, 0xAD, 0xE8, 0x01];
+const RPM_INDEX_ENTRY_BYTES: usize = 16;
+const SHA256_HEX_DIGITS: usize = 64;
 /// The size limit of a package's description (bytes), far above any real one.
 const MAX_CONTROL_BYTES: u64 = 16 << 20;
 
@@ -24,14 +29,14 @@ pub(crate) struct PackageDescription {
 }
 
 pub(crate) fn read(content: &[u8]) -> Result<PackageDescription, String> {
-    let damaged = || "the package is damaged or incomplete".to_owned();
-    if let Some(members) = content.strip_prefix(DEB_MAGIC) {
-        deb_control(members).map_err(|error| format!("the package cannot be read: {error}"))?.ok_or_else(damaged)?
-    } else if content.starts_with(&[0xED, 0xAB, 0xEE, 0xDB]) {
-        rpm_description(content).ok_or_else(damaged)?
+    let described = if let Some(members) = content.strip_prefix(DEB_MAGIC) {
+        deb_control(members).map_err(|error| format!("the package cannot be read: {error}"))?
+    } else if content.starts_with(RPM_MAGIC) {
+        rpm_description(content)
     } else {
-        Err("is neither a .deb nor an .rpm".to_owned())
-    }
+        return Err("is neither a .deb nor an .rpm".to_owned());
+    };
+    described.unwrap_or_else(|| Err("the package is damaged or incomplete".to_owned()))
 }
 
 /// The SHA-256 checksum of `/usr/bin/lockgate` in the package, if that can be read.
@@ -61,11 +66,16 @@ fn deb_control(members: &[u8]) -> io::Result<Option<Described>> {
 
 /// Finds a tar archive among the members of an `ar` archive, and decompresses it.
 fn deb_archive<'a>(mut members: &'a [u8], wanted: &str) -> io::Result<Option<Box<dyn Read + 'a>>> {
+    // The length of a member's header, and two of its fields.
     const HEADER: usize = 60;
+    const NAME: Range<usize> = 0..16;
+    const SIZE: Range<usize> = 48..58;
+
     while let Some((header, rest)) = members.split_at_checked(HEADER) {
-        let size = std::str::from_utf8(&header[48..58]).ok().and_then(|size| size.trim().parse::<usize>().ok());
+        let size = std::str::from_utf8(&header[SIZE]).ok().and_then(|size| size.trim().parse::<usize>().ok());
         let Some((content, rest)) = size.and_then(|size| rest.split_at_checked(size)) else { return Ok(None) };
-        let name = String::from_utf8_lossy(&header[..16]);
+
+        let name = String::from_utf8_lossy(&header[NAME]);
         match name.trim_end().trim_end_matches('/').strip_prefix(wanted) {
             Some("") => return Ok(Some(Box::new(content))),
             Some(".gz") => return Ok(Some(Box::new(flate2::read::GzDecoder::new(content)))),
@@ -73,7 +83,8 @@ fn deb_archive<'a>(mut members: &'a [u8], wanted: &str) -> io::Result<Option<Box
             Some(".zst") => return Ok(Some(Box::new(zstd::Decoder::new(content)?))),
             _ => {}
         }
-        // Members begin at even places.
+
+        // Each member is padded to an even length.
         members = rest.get(content.len() % 2..).unwrap_or_default();
     }
     Ok(None)
@@ -104,7 +115,7 @@ fn deb_description(control: &str) -> Described {
     })
 }
 
-/// The second header of an RPM has the description; the first one, with signatures, is skipped.
+/// Finds the header with the description. It follows the lead and a header of signatures, which is padded to 8 bytes.
 fn rpm_header(content: &[u8]) -> Option<RpmHeader<'_>> {
     const LEAD: usize = 96;
     let signatures = RpmHeader::read(content.get(LEAD..)?)?;
@@ -117,13 +128,18 @@ fn rpm_program_sha256(content: &[u8]) -> Option<String> {
     const FOLDER_NUMBERS: u32 = 1116;
     const NAMES: u32 = 1117;
     const FOLDERS: u32 = 1118;
+
     let header = rpm_header(content)?;
     let wanted_folder = header.texts(FOLDERS)?.position(|folder| folder == b"/usr/bin/")?;
     let (folder_numbers, _) = header.list(FOLDER_NUMBERS)?;
 
     for (index, (name, checksum)) in header.texts(NAMES)?.zip(header.texts(CHECKSUMS)?).enumerate() {
+        if name != b"lockgate" {
+            continue;
+        }
+        let folder = number(folder_numbers, index * size_of::<u32>())? as usize;
         // Old releases of rpmbuild use the shorter MD5.
-        if name == b"lockgate" && number(folder_numbers, index * 4)? as usize == wanted_folder && checksum.len() == 64 {
+        if folder == wanted_folder && checksum.len() == SHA256_HEX_DIGITS {
             return Some(String::from_utf8_lossy(checksum).into_owned());
         }
     }
@@ -134,12 +150,17 @@ fn rpm_description(content: &[u8]) -> Option<Described> {
     const NAME: u32 = 1000;
     const VERSION: u32 = 1001;
     const ARCHITECTURE: u32 = 1022;
+
     let header = rpm_header(content)?;
     let name = header.text(NAME)?;
     let version = header.text(VERSION)?;
     let machine = header.text(ARCHITECTURE)?;
-    let describe = |architecture| PackageDescription { format: PackageFormat::Rpm, name, version, architecture };
-    Some(architecture(&machine).map(describe))
+    Some(architecture(&machine).map(|architecture| PackageDescription {
+        format: PackageFormat::Rpm,
+        name,
+        version,
+        architecture,
+    }))
 }
 
 struct RpmHeader<'a> {
@@ -151,19 +172,26 @@ struct RpmHeader<'a> {
 
 impl<'a> RpmHeader<'a> {
     fn read(content: &'a [u8]) -> Option<Self> {
+        // The fixed part has four numbers: the magic, a reserved one, the count of entries and the size of the values.
         const FIXED: usize = 16;
-        let content = content.strip_prefix(&[0x8E, 0xAD, 0xE8, 0x01]).map(|_| content)?;
-        let index_size = usize::try_from(number(content, 8)?).ok()?.checked_mul(16)?;
-        let size = index_size.checked_add(usize::try_from(number(content, 12)?).ok()?)?.checked_add(FIXED)?;
+        if !content.starts_with(RPM_HEADER_MAGIC) {
+            return None;
+        }
+        let entry_count = usize::try_from(number(content, 8)?).ok()?;
+        let values_size = usize::try_from(number(content, 12)?).ok()?;
+
+        let index_size = entry_count.checked_mul(RPM_INDEX_ENTRY_BYTES)?;
+        let size = index_size.checked_add(values_size)?.checked_add(FIXED)?;
         let (index, values) = content.get(FIXED..size)?.split_at(index_size);
         Some(Self { index, values, size })
     }
 
     /// The bytes from the first value of a tag on, and the number of its values.
     fn list(&self, tag: u32) -> Option<(&'a [u8], usize)> {
-        let entry = self.index.chunks_exact(16).find(|entry| number(entry, 0) == Some(tag))?;
-        let values = self.values.get(usize::try_from(number(entry, 8)?).ok()?..)?;
-        Some((values, usize::try_from(number(entry, 12)?).ok()?))
+        let entry = self.index.chunks_exact(RPM_INDEX_ENTRY_BYTES).find(|entry| number(entry, 0) == Some(tag))?;
+        let offset = usize::try_from(number(entry, 8)?).ok()?;
+        let count = usize::try_from(number(entry, 12)?).ok()?;
+        Some((self.values.get(offset..)?, count))
     }
 
     fn texts(&self, tag: u32) -> Option<impl Iterator<Item = &'a [u8]>> {
@@ -176,8 +204,10 @@ impl<'a> RpmHeader<'a> {
     }
 }
 
+/// Reads the big-endian number at `start`.
 fn number(content: &[u8], start: usize) -> Option<u32> {
-    content.get(start..start.checked_add(4)?)?.try_into().ok().map(u32::from_be_bytes)
+    let bytes = content.get(start..)?.first_chunk()?;
+    Some(u32::from_be_bytes(*bytes))
 }
 
 #[cfg(test)]

@@ -81,15 +81,17 @@ impl Payload {
         self.packaged_program_sha256.get_or_init(|| package::program_sha256(&self.content)).as_deref()
     }
 
-    /// What is sent: the program with gzip, the package as it is. The first call takes a second.
+    /// Returns the bytes to send: a program with gzip, a package as it is. The first call takes a second.
     pub(crate) async fn upload(&self) -> Arc<[u8]> {
         if self.is_package() {
             return self.content.clone();
         }
+
         let content = self.content.clone();
         let packed = self.packed.clone();
-        let pack = move || packed.get_or_init(|| gzip(&content)).clone();
-        tokio::task::spawn_blocking(pack).await.expect("packing does not panic")
+        tokio::task::spawn_blocking(move || packed.get_or_init(|| gzip(&content)).clone())
+            .await
+            .expect("packing does not panic")
     }
 
     /// Reads a `.deb` or `.rpm`.
@@ -99,6 +101,7 @@ impl Payload {
         if described.name != "lockgate" {
             return Err(format!("{} is the package {:?}, not lockgate", path.display(), described.name));
         }
+
         Ok(Self {
             kind: PayloadKind::Package {
                 format: described.format,
@@ -124,6 +127,7 @@ impl Payload {
                 path.display()
             )
         })?;
+
         Ok(Self {
             kind: PayloadKind::Program { glibc: needed_glibc(&content) },
             version: version_of(path)?,
@@ -148,11 +152,12 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
 fn version_of(program: &Path) -> Result<String, String> {
     let failed = |reason: String| format!("{} --version failed: {reason}", program.display());
     let output = command(program).arg("--version").output().map_err(|error| failed(error.to_string()))?;
+
     let printed = String::from_utf8_lossy(&output.stdout);
-    let version = ProgramVersion::parse(&printed).filter(|_| output.status.success());
-    version
-        .map(|parsed| parsed.version.to_owned())
-        .ok_or_else(|| failed(format!("unexpected output {:?}", printed.trim())))
+    match ProgramVersion::parse(&printed) {
+        Some(parsed) if output.status.success() => Ok(parsed.version.to_owned()),
+        _ => Err(failed(format!("unexpected output {:?}", printed.trim()))),
+    }
 }
 
 /// Runs this file, also if its path has no slash and would be looked up in PATH.
@@ -172,12 +177,18 @@ fn gzip(content: &[u8]) -> Arc<[u8]> {
     packed.expect("writing to a Vec cannot fail").into()
 }
 
-/// The machine in the header of an ELF file with 64 bits.
+/// The architecture of a little-endian ELF file with 64 bits, if brokers run on it.
 pub(crate) fn elf_architecture(program: &[u8]) -> Option<&'static str> {
-    let is_elf = program.starts_with(b"\x7fELF\x02\x01");
-    match program.get(18..20)? {
-        [0x3E, 0] if is_elf => Some("x86_64"),
-        [0xB7, 0] if is_elf => Some("aarch64"),
+    const MACHINE_AT: usize = 18;
+    const EM_X86_64: u16 = 0x3E;
+    const EM_AARCH64: u16 = 0xB7;
+
+    if !program.starts_with(b"\x7fELF\x02\x01") {
+        return None;
+    }
+    match u16::from_le_bytes(*program.get(MACHINE_AT..)?.first_chunk()?) {
+        EM_X86_64 => Some("x86_64"),
+        EM_AARCH64 => Some("aarch64"),
         _ => None,
     }
 }

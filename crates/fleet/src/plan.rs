@@ -18,7 +18,7 @@ pub struct FleetPlan {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct HostPlan {
     pub state: HostState,
-    /// Empty: the host is as defined.
+    /// What differs from the definition.
     pub changes: Vec<Change>,
     /// Whether the running broker has to be restarted.
     pub restart: bool,
@@ -41,7 +41,7 @@ pub enum Change {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HostState {
-    /// Has no broker yet.
+    /// The host has no broker yet.
     New,
     Stopped,
     Running,
@@ -54,7 +54,7 @@ pub struct HostStatus {
     pub version: Option<String>,
     /// Whether the broker answers that it is ready; otherwise its reason.
     pub ready: Result<(), String>,
-    /// Id in the cluster.
+    /// The broker's id in the cluster.
     pub broker: Option<i32>,
     pub shards: Vec<u32>,
     pub is_controller: bool,

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Event {
-    /// `None` for the fleet as a whole.
+    /// The host's name, or `None` for the fleet as a whole.
     pub host: Option<String>,
     #[serde(flatten)]
     pub step: Step,

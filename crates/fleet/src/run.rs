@@ -17,13 +17,13 @@ use crate::plan::FleetPlan;
 use crate::planning::{self, HostWork, Scope};
 use crate::progress::{Event, Progress, Step};
 
-/// Connections and light commands at the same time.
+/// How many hosts get a connection or a light command at the same time.
 const PARALLEL_HOSTS: usize = 64;
-/// Uploads and installations at the same time, since they share this machine's network.
+/// How many uploads or installations run at the same time. They share this machine's network.
 pub(crate) const PARALLEL_INSTALLATIONS: usize = 16;
-/// Hosts that are asked for the cluster's status before it counts as unknown.
+/// How many hosts are asked for the cluster's status before it counts as unknown.
 const STATUS_ATTEMPTS: usize = 3;
-/// Lines of the broker's log in an error.
+/// How many lines of the broker's log an error shows.
 const LOG_LINES: u32 = 20;
 
 /// A host of the fleet, and what it has to be.
@@ -37,7 +37,7 @@ pub(crate) struct Member {
 pub(crate) struct Run<'a> {
     pub members: &'a BTreeMap<String, Member>,
     pub progress: &'a dyn Progress,
-    /// Time in which a broker becomes ready, and the shards balanced.
+    /// How long a broker may take to become ready, and the shards to become balanced.
     pub ready_limit: Duration,
     pub is_cluster: bool,
     /// Who runs this, for others that find a host locked.
@@ -91,8 +91,9 @@ impl Member {
     /// Where the other brokers reach this one: by its new configuration, and by the present one.
     pub(crate) fn peer_addresses(&self, found: Option<&Inspection>) -> Vec<String> {
         let address = |config: &toml::Table| files::setting(config, "cluster", "advertised").map(str::to_owned);
-        let present = found.and_then(Inspection::parsed_config);
-        address(&self.files.config).into_iter().chain(present.as_ref().and_then(address)).collect()
+        let wanted = address(&self.files.config);
+        let present = found.and_then(Inspection::parsed_config).and_then(|config| address(&config));
+        [wanted, present].into_iter().flatten().collect()
     }
 }
 
@@ -127,11 +128,11 @@ impl<'a> Run<'a> {
     where
         F: Future<Output = HostResult<T>> + Send,
     {
-        let step = move |member: &'a Member| {
+        self.on_each(members, PARALLEL_HOSTS, move |member| {
             let answer = call(member);
             async move { answer.await.map_err(|error| member.problem(error)) }
-        };
-        self.on_each(members, PARALLEL_HOSTS, step).await
+        })
+        .await
     }
 
     /// Takes boxed futures, so that `join_all` is not compiled for each step.
@@ -141,10 +142,13 @@ impl<'a> Run<'a> {
             let _permit = permits.acquire().await;
             (member, work.await)
         });
+
         let mut gathered = HostResults { results: BTreeMap::new(), problems: Vec::new() };
         for (member, result) in join_all(steps).await {
             match result {
-                Ok(result) => drop(gathered.results.insert(member.name.as_str(), result)),
+                Ok(result) => {
+                    gathered.results.insert(member.name.as_str(), result);
+                }
                 Err(problem) => {
                     self.report(member, Step::Failed { message: problem.message.clone() });
                     gathered.problems.push(problem);
@@ -154,18 +158,21 @@ impl<'a> Run<'a> {
         gathered
     }
 
-    /// Locks all hosts that can be reached. The first one decides between runs that begin at the same time, so that one of them
-    /// succeeds.
+    /// Locks all hosts that can be reached. The first host is locked before the others: it decides between runs that begin
+    /// at the same time, so that one of them succeeds.
     pub(crate) async fn lock(&self) -> HostResults<'a, HostLock> {
-        let connect = |member: &'a Member| async move {
-            self.report(member, Step::Connecting);
-            member.host.connect().await
-        };
-        let lock = |member: &'a Member| member.host.lock(self.holder);
-        let connected = self.call_each(self.members.values(), connect).await;
+        let connected = self
+            .call_each(self.members.values(), |member| async move {
+                self.report(member, Step::Connecting);
+                member.host.connect().await
+            })
+            .await;
         let reachable: Vec<_> = connected.results.keys().map(|name| &self.members[*name]).collect();
+
+        let lock = |member: &'a Member| member.host.lock(self.holder);
         let mut locked = self.call_each(reachable.iter().copied().take(1), lock).await;
         let others = self.call_each(reachable.into_iter().skip(1), lock).await;
+
         locked.results.extend(others.results);
         locked.problems.extend(connected.problems);
         locked.problems.extend(others.problems);
@@ -173,11 +180,11 @@ impl<'a> Run<'a> {
     }
 
     pub(crate) async fn inspect(&self, members: impl IntoIterator<Item = &'a Member>) -> HostResults<'a, Inspection> {
-        let inspect = |member: &'a Member| async move {
+        self.call_each(members, |member| async move {
             self.report(member, Step::Checking);
             member.host.inspect().await
-        };
-        self.call_each(members, inspect).await
+        })
+        .await
     }
 
     /// Asks a broker for the status of its cluster.
@@ -185,8 +192,12 @@ impl<'a> Run<'a> {
         &self,
         inspections: &BTreeMap<&'a str, Inspection>,
     ) -> HostResult<ClusterStatus> {
-        let active = inspections.iter().filter(|(_, found)| found.service.is_active && self.is_cluster);
-        let active = active.map(|(name, _)| &self.members[*name]).collect();
+        let mut active = Vec::new();
+        for (name, found) in inspections {
+            if self.is_cluster && found.service.is_active {
+                active.push(&self.members[*name]);
+            }
+        }
         self.first_status(active).await.map(|(_, status)| status)
     }
 
@@ -213,7 +224,9 @@ impl<'a> Run<'a> {
         for (name, found) in inspections {
             let member = &self.members[*name];
             match planning::plan_host(&member.files, payload, found, scope) {
-                Ok(work) => drop(gathered.results.insert(*name, work)),
+                Ok(work) => {
+                    gathered.results.insert(*name, work);
+                }
                 Err(reasons) => gathered.problems.extend(reasons.iter().map(|reason| member.problem(reason))),
             }
         }
@@ -221,14 +234,13 @@ impl<'a> Run<'a> {
     }
 
     pub(crate) fn fleet_plan(&self, work: &BTreeMap<&'a str, HostWork>, state: &FleetState<'a>) -> FleetPlan {
-        let unlisted = state
-            .status
-            .as_ref()
-            .filter(|_| self.is_cluster)
-            .map(|status| status.unlisted(&self.listed_addresses(state)));
+        let unlisted_brokers = match &state.status {
+            Some(status) if self.is_cluster => status.unlisted(&self.listed_addresses(state)),
+            _ => Vec::new(),
+        };
         FleetPlan {
             hosts: work.iter().map(|(name, work)| ((*name).to_owned(), work.plan.clone())).collect(),
-            unlisted_brokers: unlisted.unwrap_or_default(),
+            unlisted_brokers,
             warnings: state.warnings.clone(),
         }
     }

@@ -17,6 +17,10 @@ const SERVICE: &str = "/etc/systemd/system/lockgate-scheduled-copy.service";
 pub(crate) const TIMER: &str = "/etc/systemd/system/lockgate-scheduled-copy.timer";
 pub(crate) const PATHS: [&str; 3] = [ENVIRONMENT, SERVICE, TIMER];
 
+const DEFAULT_COPY_SECONDS: u32 = 3600;
+const DEFAULT_KEPT_POINTS: u32 = 48;
+const DEFAULT_POINT_INTERVAL_MS: i64 = 3_600_000;
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupDefinition {
@@ -31,7 +35,7 @@ pub struct BackupDefinition {
 
 impl BackupDefinition {
     fn copy_seconds(&self) -> u32 {
-        self.copy_seconds.map_or(3600, NonZeroU32::get)
+        self.copy_seconds.map_or(DEFAULT_COPY_SECONDS, NonZeroU32::get)
     }
 
     pub(crate) fn problem(&self, cluster: Option<&str>) -> Option<&'static str> {
@@ -45,10 +49,11 @@ impl BackupDefinition {
         None
     }
 
-    /// What brokers with a backup get unless `config` says otherwise.
+    /// The settings that brokers with a backup get, unless `config` says otherwise.
     pub(crate) fn broker_settings(&self, config: &Table) -> [(&'static str, Value); 3] {
         let configured = config.get("cluster").and_then(|cluster| cluster.get("backup_interval_ms")?.as_integer());
-        let point_ms = configured.unwrap_or(3_600_000);
+        let point_ms = configured.unwrap_or(DEFAULT_POINT_INTERVAL_MS);
+        // The newest copied point is normally at most as old as both intervals together. Twice that age is allowed.
         let usual_age_ms = point_ms.saturating_add(i64::from(self.copy_seconds()) * 1000);
         [
             ("cluster.create", false.into()),
@@ -58,15 +63,18 @@ impl BackupDefinition {
     }
 }
 
-/// The files of the timer, which all other hosts must not have.
+/// The timer's files for a host. On all hosts but the one that copies, they must not exist.
 pub(crate) fn files(definition: &FleetDefinition, host: &str, credentials: &BTreeMap<String, Secret>) -> [HostFile; 3] {
     let Some(backup) = definition.backup.as_ref().filter(|backup| backup.host == host) else {
         return PATHS.map(|path| HostFile::secret(path, None));
     };
+
+    let keep = backup.keep.map_or(DEFAULT_KEPT_POINTS, NonZeroU32::get);
     let mut variables = credentials.clone();
     variables.insert("COPY_FROM".to_owned(), definition.cluster_url().into());
     variables.insert("COPY_TO".to_owned(), backup.url.as_str().into());
-    variables.insert("COPY_KEEP".to_owned(), backup.keep.map_or(48, NonZeroU32::get).to_string().into());
+    variables.insert("COPY_KEEP".to_owned(), keep.to_string().into());
+
     let service = include_str!("../../../ansible/roles/broker/files/lockgate-scheduled-copy.service");
     let timer = include_str!("../../../ansible/roles/broker/templates/lockgate-scheduled-copy.timer.j2")
         .replace("{{ broker_backup_copy_seconds | int }}", &backup.copy_seconds().to_string());

@@ -9,21 +9,25 @@ use crate::payload;
 /// How `check-config` ends a sentence about a file that is missing here, but may exist on the hosts.
 const MISSING_FILE: &str = "which is not there";
 
-/// Succeeds if the program cannot run here: the hosts check the configuration again.
+/// Runs `check-config`. It also succeeds if the program cannot run here, since the hosts check the configuration again.
 pub(crate) fn check(program: &Path, config: &str) -> Result<(), Vec<String>> {
     // Variables of this session do not apply to the brokers.
     let mut command = payload::command(program);
     command.args(["check-config", "/dev/stdin"]).env_clear();
     let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
     let Ok(mut child) = child else { return Ok(()) };
+
     if let Some(mut input) = child.stdin.take() {
         // A program that does not read it has another problem, which it prints.
         let _ = input.write_all(config.as_bytes());
     }
     let Ok(output) = child.wait_with_output() else { return Ok(()) };
+
     let printed = String::from_utf8_lossy(&output.stderr);
-    let problems = printed.lines().filter(|line| !line.ends_with(MISSING_FILE));
-    let problems: Vec<_> =
-        problems.map(|line| line.replace("lockgate: ", "").replace("/dev/stdin", "config")).collect();
+    let problems: Vec<_> = printed
+        .lines()
+        .filter(|line| !line.ends_with(MISSING_FILE))
+        .map(|line| line.replace("lockgate: ", "").replace("/dev/stdin", "config"))
+        .collect();
     if output.status.success() || problems.is_empty() { Ok(()) } else { Err(problems) }
 }

@@ -4,7 +4,7 @@
 const AS_ROOT: &str =
     r#"s=$(printf %b "$@"); if [ "$(id -u)" = 0 ]; then exec sh -c "$s"; else exec sudo -n -- sh -c "$s"; fi"#;
 
-/// Length of a word for the login shell (bytes). Some builds of csh refuse words of more than 1 KiB.
+/// The length from which a word for the login shell is split (bytes). Some builds of csh refuse words of more than 1 KiB.
 const WORD_BYTES: usize = 512;
 
 /// What all scripts begin with. Sessions without a login shell may lack the folders of `ldconfig` and other tools of the system.
@@ -13,7 +13,7 @@ const PRELUDE: &str = include_str!("scripts/prelude.sh");
 /// The line that `prelude.sh` prints before the output of a script.
 const OUTPUT_MARK: &[u8] = b"lockgate-output\n";
 
-/// What the script itself has printed.
+/// Returns what the script itself has printed, without what came before its start.
 pub(crate) fn own_output(mut output: Vec<u8>) -> Vec<u8> {
     match memchr::memmem::find(&output, OUTPUT_MARK) {
         Some(mark) => output.split_off(mark + OUTPUT_MARK.len()),
@@ -49,8 +49,10 @@ impl Script {
     }
 }
 
-/// The text as arguments of `printf %b`, which mean the same in every login shell. Even in single quotes, csh and tcsh refuse line breaks
-/// and expand `!`, and fish has escapes; other bytes than ASCII depend on the locale. All these become octal numbers.
+/// Writes the text as arguments of `printf %b` that mean the same in every login shell.
+///
+/// Even in single quotes, csh and tcsh refuse line breaks and expand `!`, fish has escapes, and bytes other than ASCII
+/// depend on the locale. All of these become octal numbers.
 fn portable_words(text: &str) -> String {
     let mut words = String::from("'");
     let mut word_start = 0;
@@ -67,22 +69,23 @@ fn portable_words(text: &str) -> String {
     words + "'"
 }
 
-/// The text as one word of a script.
+/// Quotes the text as one word of a script. Single quotes and backslashes are escaped outside of the quotes.
 pub(crate) fn quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     for part in text.split_inclusive(['\'', '\\']) {
-        let special = part.ends_with(['\'', '\\']);
-        let (plain, escaped) = part.split_at(part.len() - usize::from(special));
+        let plain = part.trim_end_matches(['\'', '\\']);
+        let escaped = &part[plain.len()..];
         if !plain.is_empty() {
             quoted.push('\'');
             quoted.push_str(plain);
             quoted.push('\'');
         }
-        if special {
+        if !escaped.is_empty() {
             quoted.push('\\');
             quoted.push_str(escaped);
         }
     }
+
     if quoted.is_empty() { "''".to_owned() } else { quoted }
 }
 

@@ -17,7 +17,7 @@ const DEDICATED_SETTINGS: &[(&str, &str)] = &[
     ("cluster.zone", "`zone` of the hosts"),
 ];
 
-/// One sentence for each problem.
+/// Returns one sentence for each problem of the definition.
 pub(crate) fn find_problems(definition: &FleetDefinition) -> Vec<String> {
     let mut problems = Vec::new();
     if definition.hosts.is_empty() {
@@ -25,6 +25,7 @@ pub(crate) fn find_problems(definition: &FleetDefinition) -> Vec<String> {
             "hosts: at least one host is required, such as [hosts.kafka-1] with address = \"10.0.1.11\"".to_owned(),
         );
     }
+
     check_fleet(definition, &mut problems);
     check_ports(definition, &mut problems);
     check_config(definition, &mut problems);
@@ -51,14 +52,18 @@ fn check_fleet(definition: &FleetDefinition, problems: &mut Vec<String>) {
                 .push("data: has no effect in a cluster, which stores everything in its bucket; remove it".to_owned());
         }
     }
+
     let data = definition.data().to_string_lossy();
-    let is_plain = |character: char| character.is_ascii_alphanumeric() || "/._-+@".contains(character);
-    if !data.starts_with('/') || data == "/" || !data.chars().all(is_plain) {
+    let is_plain = data.chars().all(|character| character.is_ascii_alphanumeric() || "/._-+@".contains(character));
+    if !data.starts_with('/') || data == "/" || !is_plain {
         let allowed = "an absolute path of letters, digits and ._-+@";
         problems.push(format!("data: {data:?} is not {allowed}, such as {DEFAULT_DATA}"));
     }
-    if let Some(backup) = &definition.backup {
-        problems.extend(backup.problem(definition.cluster.as_deref()).map(str::to_owned));
+
+    if let Some(backup) = &definition.backup
+        && let Some(problem) = backup.problem(definition.cluster.as_deref())
+    {
+        problems.push(problem.to_owned());
     }
     if definition.ready_seconds == Some(0) {
         problems.push("ready_seconds: must be at least 1".to_owned());
@@ -70,6 +75,7 @@ fn check_ports(definition: &FleetDefinition, problems: &mut Vec<String>) {
     if definition.cluster.is_some() {
         ports.push(("peer_port", definition.peer_port()));
     }
+
     for (index, (name, port)) in ports.iter().enumerate() {
         if *port == 0 {
             problems.push(format!("{name}: 0 is not a valid port"));
@@ -86,17 +92,19 @@ fn check_config(definition: &FleetDefinition, problems: &mut Vec<String>) {
             problems.push(format!("config.{setting}: set {place} instead"));
         }
     }
+
     if let Some(reason) = files::conflict(definition) {
         problems.push(format!(
             "config: the settings conflict with each other or with the settings that every broker gets: {reason}"
         ));
     }
-    let listeners = definition.config.get("listeners").and_then(Value::as_array).into_iter().flatten();
-    let clients = listeners.filter_map(Value::as_table).filter(|listener| files::is_clients(listener));
-    for key in clients.flat_map(|listener| listener.keys()).filter(|key| ["bind", "advertised"].contains(&key.as_str()))
-    {
-        let reason = "it is derived from `port` of the fleet and `advertised` of the hosts";
-        problems.push(format!("config.listeners: remove `{key}` of the listener \"clients\"; {reason}"));
+
+    let Some(listeners) = definition.config.get("listeners").and_then(Value::as_array) else { return };
+    for listener in listeners.iter().filter_map(Value::as_table).filter(|listener| files::is_clients(listener)) {
+        for key in listener.keys().filter(|key| matches!(key.as_str(), "bind" | "advertised")) {
+            let reason = "it is derived from `port` of the fleet and `advertised` of the hosts";
+            problems.push(format!("config.listeners: remove `{key}` of the listener \"clients\"; {reason}"));
+        }
     }
 }
 
@@ -112,23 +120,25 @@ fn host_problems(name: &str, host: &HostDefinition) -> Vec<String> {
         problems.push(format!("address: {problem}"));
         return problems;
     }
+
     let advertised = host.advertised_host(name);
-    let is_address = advertised.parse::<IpAddr>();
-    let is_local = is_address.as_ref().is_ok_and(|address| address.is_loopback() || address.is_unspecified());
-    if advertised.is_empty() || (is_address.is_err() && !is_plain(&advertised)) {
+    let ip = advertised.parse::<IpAddr>().ok();
+    let is_local = ip.is_some_and(|ip| ip.is_loopback() || ip.is_unspecified());
+    if advertised.is_empty() || (ip.is_none() && !is_plain(&advertised)) {
         problems.push(format!("advertised: {advertised:?} is not a host name or address; a port is added to it"));
     } else if is_local || advertised == "localhost" {
         problems.push(format!(
             "advertised: {advertised} is a loopback or wildcard address; set an address at which clients reach this host"
         ));
     }
+
     if host.zone.as_ref().is_some_and(|zone| zone.chars().any(char::is_control)) {
         problems.push("zone: contains control characters".to_owned());
     }
     problems
 }
 
-/// A client has to log in at every broker.
+/// Checks that all hosts have a keytab if one has, since a client has to log in at every broker.
 fn check_keytabs(definition: &FleetDefinition, problems: &mut Vec<String>) {
     let Some((other, _)) = definition.hosts.iter().find(|(_, host)| host.keytab_file.is_some()) else { return };
     for (name, _) in definition.hosts.iter().filter(|(_, host)| host.keytab_file.is_none()) {
@@ -144,11 +154,9 @@ fn check_duplicates(definition: &FleetDefinition, problems: &mut Vec<String>) {
         let ssh = ("address", format!("{}:{}", address.host, address.port.unwrap_or(22)));
         for key in [ssh, ("advertised", host.advertised_host(name))] {
             if let Some(other) = seen.get(&key) {
-                problems.push(format!(
-                    "hosts.{name}: {}: {} is also used by {other}",
-                    key.0,
-                    key.1.trim_end_matches(":22")
-                ));
+                let (setting, value) = &key;
+                let shown = value.trim_end_matches(":22");
+                problems.push(format!("hosts.{name}: {setting}: {shown} is also used by {other}"));
             } else {
                 seen.insert(key, name);
             }

@@ -14,9 +14,9 @@ use crate::host::{ProbeResult, ProbeTarget};
 use crate::inspection::Inspection;
 use crate::planning::Scope;
 use crate::progress::Step;
-use crate::run::{Member, Run};
+use crate::run::Run;
 
-/// Time in which a failed connection is tried again: firewall rules and names that were created a moment ago take effect late.
+/// How long a failed connection is retried: firewall rules and names that were created a moment ago take effect late.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -39,7 +39,7 @@ enum Listener {
 }
 
 type Peers<'a> = BTreeMap<&'a str, Peer>;
-/// The names of two hosts: from, to.
+/// The names of the host that connects and of the host that it connects to.
 type Pair<'a> = (&'a str, &'a str);
 
 /// The result of a test.
@@ -51,10 +51,11 @@ pub(crate) struct Connections {
 }
 
 impl Peer {
-    /// `None` without a cluster, and if the broker chooses its address itself.
+    /// Reads the address from a config. Returns `None` without a cluster, and if the broker chooses its address itself.
     fn new(config: &Table, found: &Inspection) -> Option<Self> {
         let (host, port) = split_port(files::setting(config, "cluster", "advertised")?)?;
         let bind = files::setting(config, "cluster", "bind")?;
+
         // After an interrupted run, the file may not be the one that the broker has read.
         let is_bound = split_port(bind).is_some_and(|(_, port)| found.listening.contains(&port))
             && !found.is_unread(files::CONFIG);
@@ -63,13 +64,13 @@ impl Peer {
         Some(Self { host: host.to_owned(), port, bind: bind.to_owned(), listener })
     }
 
-    /// Whether a temporary listener would not take the port from a broker.
+    /// Whether a temporary listener can use the port without taking it from a broker.
     fn is_free(&self, found: &Inspection) -> bool {
         let port = |bind: &str| split_port(bind).map(|(_, port)| port);
         running_bind(found).is_none_or(|running| port(&running) != port(&self.bind))
     }
 
-    /// Why this result is not the expected one.
+    /// Explains why the result of a probe is not the expected one, if it is not.
     fn failure(&self, name: &str, result: ProbeResult) -> Option<String> {
         match (result, self.listener) {
             (ProbeResult::Connected { greeting }, Listener::Temporary) if greeting != name => {
@@ -83,13 +84,24 @@ impl Peer {
 }
 
 fn running_bind(found: &Inspection) -> Option<String> {
-    let config = found.parsed_config().filter(|_| found.service.has_process)?;
+    if !found.service.has_process {
+        return None;
+    }
+    let config = found.parsed_config()?;
     files::setting(&config, "cluster", "bind").map(str::to_owned)
 }
 
 fn running_peers<'a>(inspections: &BTreeMap<&'a str, Inspection>) -> Peers<'a> {
-    let running = inspections.iter().filter(|(_, found)| found.service.has_process);
-    running.filter_map(|(name, found)| Some((*name, Peer::new(&found.parsed_config()?, found)?))).collect()
+    let mut peers = Peers::new();
+    for (name, found) in inspections {
+        if found.service.has_process
+            && let Some(config) = found.parsed_config()
+            && let Some(peer) = Peer::new(&config, found)
+        {
+            peers.insert(name, peer);
+        }
+    }
+    peers
 }
 
 impl<'a> Run<'a> {
@@ -102,31 +114,43 @@ impl<'a> Run<'a> {
         self.stop_left_listeners(inspections).await?;
         let mut peers: Peers<'a> = match scope {
             Scope::Version => running_peers(inspections),
-            Scope::Everything => inspections
-                .iter()
-                .filter_map(|(name, found)| Some((*name, Peer::new(&self.members[*name].files.config, found)?)))
-                .collect(),
+            Scope::Everything => self.planned_peers(inspections),
         };
         if peers.len() < 2 || !self.is_cluster {
             return Ok(Vec::new());
         }
-        let free = peers.iter().filter(|(name, peer)| peer.is_free(&inspections[**name]));
-        let free: Vec<&'a str> = free.map(|(name, _)| *name).collect();
+
+        // Where no broker has the port yet, a temporary listener answers the probes.
+        let mut free = Vec::new();
+        for (name, peer) in &peers {
+            if peer.is_free(&inspections[name]) {
+                free.push(&self.members[*name]);
+            }
+        }
         let known = &peers;
-        let listen = |member: &'a Member| {
-            let bind = &known[member.name.as_str()].bind;
-            member.host.listen(bind, &member.name)
-        };
-        let listening = self.call_each(free.iter().map(|name| &self.members[*name]), listen).await;
+        let listening =
+            self.call_each(free, |member| member.host.listen(&known[member.name.as_str()].bind, &member.name)).await;
         for (name, peer) in &mut peers {
             if listening.results.get(name) == Some(&true) {
                 peer.listener = Listener::Temporary;
             }
         }
+
         let tested = self.test_peers(&peers, self.ready_limit.min(CONNECTION_TIMEOUT)).await;
         self.stop_listeners(listening.results.into_keys().collect()).await?;
+
         let problems = [listening.problems, tested.problems].concat();
         if problems.is_empty() { Ok(tested.warnings) } else { Err(FleetError::Refused(problems)) }
+    }
+
+    fn planned_peers(&self, inspections: &BTreeMap<&'a str, Inspection>) -> Peers<'a> {
+        let mut peers = Peers::new();
+        for (name, found) in inspections {
+            if let Some(peer) = Peer::new(&self.members[*name].files.config, found) {
+                peers.insert(name, peer);
+            }
+        }
+        peers
     }
 
     /// Tests the running brokers once, and changes nothing.
@@ -144,14 +168,17 @@ impl<'a> Run<'a> {
     }
 
     async fn stop_listeners(&self, names: Vec<&'a str>) -> Result<(), FleetError> {
-        let stop = |member: &'a Member| member.host.stop_listening();
-        self.call_each(names.iter().map(|name| &self.members[*name]), stop).await.or_refused().map(drop)
+        let members = names.iter().map(|name| &self.members[*name]);
+        self.call_each(members, |member| member.host.stop_listening()).await.or_refused()?;
+        Ok(())
     }
 
+    /// Probes from each host to each other one, and retries the pairs that fail for up to `limit`.
     async fn test_peers(&self, peers: &Peers<'a>, limit: Duration) -> Connections {
         let end = Instant::now() + limit;
         let pairs = peers.keys().flat_map(|from| peers.keys().map(move |to| (*from, *to)));
         let mut pending: BTreeSet<Pair<'a>> = pairs.filter(|(from, to)| from != to).collect();
+
         let mut tested = Connections::default();
         loop {
             let failures = self.probe(peers, &pending, &mut tested).await;
@@ -160,6 +187,7 @@ impl<'a> Run<'a> {
                 tested.problems.extend(problems);
                 return tested;
             }
+
             for HostProblem { host, message, .. } in problems {
                 self.report(&self.members[&host], Step::WaitingUntilConnected { reason: message });
             }
@@ -182,10 +210,12 @@ impl<'a> Run<'a> {
             let target = ProbeTarget { name: (*to).to_owned(), host: host.clone(), port: *port, greets };
             targets.entry(*from).or_default().push(target);
         }
+
         let targets = &targets;
-        let probe = |member: &'a Member| member.host.probe(&targets[member.name.as_str()]);
-        let probed = self.call_each(targets.keys().map(|name| &self.members[*name]), probe).await;
+        let sources = targets.keys().map(|name| &self.members[*name]);
+        let probed = self.call_each(sources, |member| member.host.probe(&targets[member.name.as_str()])).await;
         tested.problems.extend(probed.problems);
+
         let mut failures = BTreeMap::new();
         for (from, mut results) in probed.results {
             if results.is_empty() {
@@ -194,28 +224,33 @@ impl<'a> Run<'a> {
                     .push(format!("{from}: connections to the other hosts were not tested, which needs bash"));
             }
             for (to, peer) in peers {
-                let failure = results.remove(*to).and_then(|result| peer.failure(to, result));
-                failures.extend(failure.map(|reason| ((from, *to), reason)));
+                if let Some(result) = results.remove(*to)
+                    && let Some(reason) = peer.failure(to, result)
+                {
+                    failures.insert((from, *to), reason);
+                }
             }
         }
         failures
     }
 
-    /// One problem for each address and reason.
+    /// Groups the failures into one problem for each address and reason.
     fn connection_problems(&self, peers: &Peers<'a>, failures: &BTreeMap<Pair<'a>, String>) -> Vec<HostProblem> {
         let mut sources: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
         for ((from, to), reason) in failures {
             sources.entry((*to, reason.as_str())).or_default().push(from);
         }
-        let problem = |((to, reason), from): ((&str, &str), Vec<&str>)| {
+
+        let mut problems = Vec::new();
+        for ((to, reason), from) in sources {
             let Peer { host, port, .. } = &peers[to];
-            self.members[to].problem(format!(
+            problems.push(self.members[to].problem(format!(
                 "{} cannot be reached from {} ({reason}); allow TCP port {port} between all hosts, or correct `advertised`",
                 with_port(host, *port),
                 from.join(", ")
-            ))
-        };
-        sources.into_iter().map(problem).collect()
+            )));
+        }
+        problems
     }
 }
 

@@ -50,7 +50,8 @@ pub(crate) struct HostFile {
     pub path: Cow<'static, str>,
     /// Mode, owner and group as `stat` prints them: `644 root root`.
     pub permissions: &'static str,
-    /// `None`: there must be no such file. That of [`KEYTAB`] and of [`FILES`], which need not be text, is in base64.
+    /// The content, or `None` if the file must not exist. It is in base64 for [`KEYTAB`] and in [`FILES`], which need not
+    /// be text.
     pub content: Option<Secret>,
 }
 
@@ -132,6 +133,7 @@ impl HostFiles {
         let keytab = common.keytabs.get(name).cloned();
         let text = config_text(definition, name, common.metrics_token.is_some(), keytab.is_some());
         let config = text.parse().expect("a configuration written as TOML");
+
         let mut files = vec![
             HostFile::public(CONFIG, &text),
             HostFile::environment(ENVIRONMENT, &common.environment),
@@ -142,16 +144,15 @@ impl HostFiles {
             files.push(HostFile::public(DATA_DROP_IN, &content));
         }
         files.extend(schedule::files(definition, name, &common.backup_environment));
+
         // A keytab that only `config` names was put there in another way, and stays.
         if keytab.is_some() || setting(&definition.config, "kerberos", "keytab") != Some(KEYTAB) {
             files.push(HostFile::secret(KEYTAB, keytab));
         }
-        files.extend(
-            common
-                .files
-                .iter()
-                .map(|(name, content)| HostFile::secret(format!("{FILES}{name}"), Some(content.clone()))),
-        );
+        for (name, content) in &common.files {
+            files.push(HostFile::secret(format!("{FILES}{name}"), Some(content.clone())));
+        }
+
         let host = &definition.hosts[name];
         Self { config, files, advertised: host.advertised_host(name), advertises_ssh_host: host.advertised.is_none() }
     }
@@ -159,20 +160,75 @@ impl HostFiles {
 
 /// The environment file, as systemd reads it. Names are sorted as Ansible sorts them.
 fn environment_text(variables: &BTreeMap<String, Secret>) -> Option<Secret> {
+    if variables.is_empty() {
+        return None;
+    }
     let mut variables: Vec<_> = variables.iter().collect();
     variables.sort_by_key(|(name, _)| name.to_lowercase());
-    let line = |(name, value): (&String, &Secret)| {
-        format!("{name}=\"{}\"\n", value.expose().replace('\\', "\\\\").replace('"', "\\\""))
-    };
-    (!variables.is_empty()).then(|| variables.into_iter().map(line).collect::<String>().into())
+
+    let mut text = String::new();
+    for (name, value) in variables {
+        let escaped = value.expose().replace('\\', "\\\\").replace('"', "\\\"");
+        text.push_str(&format!("{name}=\"{escaped}\"\n"));
+    }
+    Some(text.into())
 }
 
+/// Settings by their dotted names, in the order in which they are written.
+type Settings = Vec<(String, Value)>;
+
+/// Writes `lockgate.toml` for a host. The definition's `config` replaces the settings that the fleet would choose.
 fn config_text(definition: &FleetDefinition, name: &str, has_token: bool, has_keytab: bool) -> String {
+    let mut settings = fleet_settings(definition, name, has_token, has_keytab);
+    let mut clients = clients_listener(definition, name, has_keytab);
+    let mut listeners = Vec::new();
+    for (name, value) in flatten(&definition.config) {
+        match value {
+            Value::Array(own) if name == "listeners" => {
+                for listener in own.iter().filter_map(Value::as_table) {
+                    add_listener(listener, &mut clients, &mut listeners);
+                }
+            }
+            value => replace(&mut settings, name, value.clone()),
+        }
+    }
+    listeners.push(clients);
+
+    let line = |(name, value): &(String, Value)| format!("{name} = {}\n", value_text(value));
+    let mut text = HEADER.to_owned();
+    text.extend(settings.iter().map(line));
+    for listener in &listeners {
+        text.push_str("\n[[listeners]]\n");
+        text.extend(listener.iter().map(line));
+    }
+    text
+}
+
+/// Merges a listener of `config` into the one that every broker has, or adds it to the others.
+fn add_listener(listener: &Table, clients: &mut Settings, others: &mut Vec<Settings>) {
+    let keys = listener.iter().map(|(key, value)| (quote_key(key), value.clone()));
+    if is_clients(listener) {
+        for (key, value) in keys {
+            replace(clients, key, value);
+        }
+    } else {
+        others.push(keys.collect());
+    }
+}
+
+/// The address that binds all interfaces, in the IP version of the advertised host.
+fn all_addresses(advertised: &str) -> &'static str {
+    if advertised.parse::<Ipv6Addr>().is_ok() { "::" } else { "0.0.0.0" }
+}
+
+/// The settings that follow from the definition, apart from listeners and `config`.
+fn fleet_settings(definition: &FleetDefinition, name: &str, has_token: bool, has_keytab: bool) -> Settings {
     let host = &definition.hosts[name];
     let advertised = host.advertised_host(name);
-    let all_addresses = if advertised.parse::<Ipv6Addr>().is_ok() { "::" } else { "0.0.0.0" };
+    let all_addresses = all_addresses(&advertised);
     let mut settings = Vec::new();
     let mut set = |name: &str, value: Value| settings.push((name.to_owned(), value));
+
     if definition.cluster.is_none() {
         set("data", definition.data().to_string_lossy().into_owned().into());
     }
@@ -183,6 +239,7 @@ fn config_text(definition: &FleetDefinition, name: &str, has_token: bool, has_ke
     } else {
         set("http.bind", format!("127.0.0.1:{}", definition.http_port()).into());
     }
+
     if let Some(url) = &definition.cluster {
         set("cluster.url", url.as_str().into());
         set("cluster.bind", with_port(all_addresses, definition.peer_port()).into());
@@ -197,49 +254,37 @@ fn config_text(definition: &FleetDefinition, name: &str, has_token: bool, has_ke
     if has_keytab {
         set("kerberos.keytab", KEYTAB.into());
     }
-    let mut listeners = Vec::new();
+    settings
+}
+
+/// The settings of the listener that every broker has.
+fn clients_listener(definition: &FleetDefinition, name: &str, has_keytab: bool) -> Settings {
+    let advertised = definition.hosts[name].advertised_host(name);
+    let all_addresses = all_addresses(&advertised);
     let mut clients = vec![
         ("name".to_owned(), CLIENTS.into()),
         ("bind".to_owned(), with_port(all_addresses, definition.port()).into()),
         ("advertised".to_owned(), with_port(&advertised, definition.port()).into()),
         ("protocol".to_owned(), "SASL_SSL".into()),
     ];
-    // Issuers may be meant for another listener, or for the registry.
+
+    // If `config` names OAUTHBEARER itself, its issuers may be meant for another listener, or for the registry.
     let has_tokens =
         definition.config.contains_key("issuers") && !definition.config.to_string().contains("OAUTHBEARER");
     if has_keytab || has_tokens {
-        let more = [has_keytab.then_some("GSSAPI"), has_tokens.then_some("OAUTHBEARER")].into_iter().flatten();
-        clients.push(("mechanisms".to_owned(), Vec::from_iter(PASSWORD_MECHANISMS.into_iter().chain(more)).into()));
-    }
-    for (name, value) in flatten(&definition.config) {
-        match value {
-            Value::Array(own) if name == "listeners" => {
-                for listener in own.iter().filter_map(Value::as_table) {
-                    let keys = listener.iter().map(|(key, value)| (quote_key(key), value.clone()));
-                    if is_clients(listener) {
-                        for (key, value) in keys {
-                            replace(&mut clients, key, value);
-                        }
-                    } else {
-                        listeners.push(keys.collect())
-                    }
-                }
-            }
-            value => replace(&mut settings, name, value.clone()),
+        let mut mechanisms = PASSWORD_MECHANISMS.to_vec();
+        if has_keytab {
+            mechanisms.push("GSSAPI");
         }
+        if has_tokens {
+            mechanisms.push("OAUTHBEARER");
+        }
+        clients.push(("mechanisms".to_owned(), mechanisms.into()));
     }
-    listeners.push(clients);
-    let line = |(name, value): &(String, Value)| format!("{name} = {}\n", value_text(value));
-    let mut text = HEADER.to_owned();
-    text.extend(settings.iter().map(line));
-    for listener in &listeners {
-        text.push_str("\n[[listeners]]\n");
-        text.extend(listener.iter().map(line));
-    }
-    text
+    clients
 }
 
-/// Why the settings of a definition cannot be written together, such as a section that is a number.
+/// Explains why the settings of a definition cannot be written together, such as a section that is also a number.
 pub(crate) fn conflict(definition: &FleetDefinition) -> Option<String> {
     let name = definition.hosts.keys().next()?;
     // With a token and a keytab, there are more of the settings that others can be in conflict with.
@@ -280,7 +325,9 @@ pub(crate) fn flatten(table: &Table) -> BTreeMap<String, &Value> {
             let name = format!("{prefix}{}", quote_key(key));
             match value {
                 Value::Table(section) => sections.push((format!("{name}."), section)),
-                value => drop(settings.insert(name, value)),
+                value => {
+                    settings.insert(name, value);
+                }
             }
         }
     }
@@ -292,7 +339,7 @@ fn quote_key(key: &str) -> String {
     if is_bare { key.to_owned() } else { quote_string(key) }
 }
 
-/// TOML on one line, with strings as Ansible's filter `to_json` writes them.
+/// Writes a value as TOML on one line, with strings as Ansible's filter `to_json` writes them.
 pub(crate) fn value_text(value: &Value) -> String {
     match value {
         Value::String(text) => quote_string(text),

@@ -1,22 +1,22 @@
-//! [`Fleet`]: the operations.
+//! [`Fleet`]: the operations that the command line and the Terraform provider call.
+
+mod local_files;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use futures_util::future::BoxFuture;
 use lockgate_ssh::{HostKeyPolicy, Secret, SshAddress, SshSettings};
 use tokio::io::AsyncWrite;
 use tokio::sync::OnceCell;
 
+use self::local_files::common_files;
 use crate::archive::ArchiveAction;
 use crate::definition::{FleetDefinition, HostDefinition, NewHosts, with_home};
-use crate::environment;
 use crate::error::FleetError;
-use crate::files::{self, CommonFiles, HostFiles, KEYTAB};
+use crate::files::HostFiles;
 use crate::health::FleetCheck;
 use crate::payload::Payload;
 use crate::plan::{FleetPlan, HostStatus};
@@ -26,7 +26,7 @@ use crate::run::{Member, Run};
 use crate::ssh_host::SshHost;
 use crate::{bundle, import, logs, settings_check};
 
-/// Boxed, because the body of an `async fn` is compiled again in each crate that awaits it.
+/// The future of an operation. It is boxed, because the body of an `async fn` is compiled again in each crate that awaits it.
 type Operation<'a, T> = BoxFuture<'a, Result<T, FleetError>>;
 
 /// A definition with the means to reach its hosts.
@@ -58,8 +58,8 @@ pub struct FleetSecrets {
     pub jump_host: Option<DefaultJumpHost>,
 }
 
-/// The jump host of definitions that name none. Hosts that cannot be reached through it are connected to as without it, because it may be
-/// meant for another cluster.
+/// The jump host for definitions that name none. It may be meant for another cluster, so a host that cannot be reached
+/// through it is tried without it.
 #[derive(Clone, Debug)]
 pub struct DefaultJumpHost {
     pub address: SshAddress,
@@ -70,8 +70,12 @@ pub struct DefaultJumpHost {
 
 impl DefaultJumpHost {
     fn apply_to(&self, settings: &SshSettings) -> Option<SshSettings> {
-        let key_file = self.private_key_file.clone().filter(|_| settings.private_key.is_none());
-        settings.jump_hosts.is_none().then(|| SshSettings {
+        if settings.jump_hosts.is_some() {
+            return None;
+        }
+
+        let key_file = if settings.private_key.is_none() { self.private_key_file.clone() } else { None };
+        Some(SshSettings {
             jump_hosts: Some(vec![self.address.clone()]),
             private_key_file: settings.private_key_file.clone().or(key_file),
             known_hosts_file: settings.known_hosts_file.clone().or_else(|| self.known_hosts_file.clone()),
@@ -94,6 +98,7 @@ impl Fleet {
     pub fn new(definition: FleetDefinition, secrets: FleetSecrets, program: PathBuf) -> Result<Self, FleetError> {
         definition.validate()?;
         let common = common_files(&definition, &secrets).map_err(FleetError::Definition)?;
+
         let mut members = BTreeMap::new();
         for (name, host) in &definition.hosts {
             let settings =
@@ -104,9 +109,11 @@ impl Fleet {
             let mut host = SshHost::new(address, settings, definition.cluster_url(), data);
             host.preferred_settings = preferred;
             let host = Arc::new(host);
+
             let member = Member { name: name.clone(), host, files: HostFiles::new(&definition, name, &common) };
             members.insert(name.clone(), member);
         }
+
         Ok(Self { definition, program, payload: OnceCell::new(), members, holder: holder() })
     }
 
@@ -205,8 +212,7 @@ impl Fleet {
 
     /// Public keys of the hosts that were connected, by name.
     pub fn host_keys(&self) -> BTreeMap<String, String> {
-        let key = |member: &Member| Some((member.name.clone(), member.host.host_key()?));
-        self.members.values().filter_map(key).collect()
+        self.members.values().filter_map(|member| Some((member.name.clone(), member.host.host_key()?))).collect()
     }
 
     fn run<'a>(&'a self, progress: &'a dyn Progress) -> Run<'a> {
@@ -228,14 +234,17 @@ impl Fleet {
 
     /// Reads the program or package once. Other operations work without it, also on systems where brokers do not run.
     async fn payload(&self) -> Result<Arc<Payload>, FleetError> {
-        let read = || async {
-            let definition = self.definition.clone();
-            let program = self.program.clone();
-            let config = self.members.values().next().map(|member| member.files.config.to_string()).unwrap_or_default();
-            let read = tokio::task::spawn_blocking(move || read_payload(&definition, &program, &config));
-            read.await.unwrap_or_else(|error| Err(vec![error.to_string()])).map(Arc::new)
-        };
-        self.payload.get_or_try_init(read).await.cloned().map_err(FleetError::Definition)
+        self.payload.get_or_try_init(|| self.load_payload()).await.cloned().map_err(FleetError::Definition)
+    }
+
+    async fn load_payload(&self) -> Result<Arc<Payload>, Vec<String>> {
+        let definition = self.definition.clone();
+        let program = self.program.clone();
+        let config = self.members.values().next().map(|member| member.files.config.to_string()).unwrap_or_default();
+
+        let read = tokio::task::spawn_blocking(move || read_payload(&definition, &program, &config));
+        let payload = read.await.map_err(|error| vec![error.to_string()])??;
+        Ok(Arc::new(payload))
     }
 }
 
@@ -245,7 +254,10 @@ fn read_payload(definition: &FleetDefinition, program: &std::path::Path, config:
         None => Payload::program(program),
     };
     let payload = payload.map_err(|problem| vec![problem])?;
-    if let Some(wanted) = definition.version.as_ref().filter(|wanted| **wanted != payload.version) {
+
+    if let Some(wanted) = &definition.version
+        && *wanted != payload.version
+    {
         let remedy =
             if payload.is_package() { "set `package` to that version" } else { "use `lockgate` of that version" };
         return Err(vec![format!("version: the fleet must run {wanted}, but this is {}; {remedy}", payload.version)]);
@@ -256,96 +268,6 @@ fn read_payload(definition: &FleetDefinition, program: &std::path::Path, config:
     Ok(payload)
 }
 
-fn common_files(definition: &FleetDefinition, secrets: &FleetSecrets) -> Result<CommonFiles, Vec<String>> {
-    let read = |path: &PathBuf, setting: &str| {
-        let text = lockgate_common::text::read(&with_home(path));
-        text.map_err(|error| vec![format!("{setting}: {} cannot be read: {error}", path.display())])
-    };
-    let variables = |given: Option<&BTreeMap<String, Secret>>, file: Option<&PathBuf>, setting: &str| {
-        let environment = match (given, file) {
-            (Some(environment), _) => environment.clone(),
-            (None, Some(file)) => environment::parse(&read(file, setting)?).map_err(|problems| {
-                problems.iter().map(|problem| format!("{} {problem}", file.display())).collect::<Vec<_>>()
-            })?,
-            (None, None) => BTreeMap::new(),
-        };
-        environment::check(&environment).map(|()| environment)
-    };
-    let environment =
-        variables(secrets.environment.as_ref(), definition.environment_file.as_ref(), "environment_file")?;
-    let backup_file = definition.backup.as_ref().and_then(|backup| backup.environment_file.as_ref());
-    let backup_environment = variables(secrets.backup_environment.as_ref(), backup_file, "backup.environment_file")?;
-    let metrics_token = match (&secrets.metrics_token, &definition.metrics_token_file) {
-        (Some(token), _) => Some(token.clone()),
-        (None, Some(file)) => Some(read(file, "metrics_token_file")?.into()),
-        (None, None) => None,
-    };
-    let metrics_token = metrics_token.map(|token| Secret::from(token.expose().trim()));
-    if metrics_token.as_ref().is_some_and(|token| token.expose().is_empty()) {
-        return Err(vec!["metrics_token_file: the token must not be empty".to_owned()]);
-    }
-    Ok(CommonFiles {
-        environment,
-        backup_environment,
-        metrics_token,
-        keytabs: keytabs(definition, secrets)?,
-        files: named_files(definition, secrets)?,
-    })
-}
-
-/// The contents of the files for the hosts, in base64, by name.
-fn named_files(definition: &FleetDefinition, secrets: &FleetSecrets) -> Result<BTreeMap<String, Secret>, Vec<String>> {
-    let read = definition.files.iter().map(|(name, file)| {
-        (name, std::fs::read(with_home(file)).map_err(|error| format!("{} cannot be read: {error}", file.display())))
-    });
-    let given = secrets.files.iter().map(|(name, content)| {
-        (
-            name,
-            STANDARD.decode(content.expose()).map_err(|_| "is not valid base64; read it with filebase64()".to_owned()),
-        )
-    });
-    let encode = |(name, content): (&String, Result<Vec<u8>, String>)| {
-        let is_name = name.starts_with(|first: char| first.is_ascii_alphanumeric())
-            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-        let content = if is_name {
-            content
-        } else {
-            Err("the name must consist of letters, digits, '.', '_' and '-'".to_owned())
-        };
-        Ok((
-            name.clone(),
-            STANDARD.encode(content.map_err(|problem| vec![format!("files: {name:?}: {problem}")])?).into(),
-        ))
-    };
-    read.chain(given).map(encode).collect()
-}
-
-/// The keytabs in base64, by host. The hosts check what is in them.
-fn keytabs(definition: &FleetDefinition, secrets: &FleetSecrets) -> Result<BTreeMap<String, Secret>, Vec<String>> {
-    let mut keytabs = BTreeMap::new();
-    let mut problems = Vec::new();
-    for (name, host) in &definition.hosts {
-        let content = match (secrets.keytabs.get(name), &host.keytab_file) {
-            (Some(keytab), _) => STANDARD
-                .decode(keytab.expose().split_whitespace().collect::<String>())
-                .map_err(|_| format!("keytabs: that of {name} is not valid base64; read it with filebase64()")),
-            (None, Some(file)) => std::fs::read(with_home(file))
-                .map_err(|error| format!("hosts.{name}: keytab_file: {} cannot be read: {error}", file.display())),
-            (None, None) => continue,
-        };
-        match content {
-            Ok(content) => drop(keytabs.insert(name.clone(), Secret::from(STANDARD.encode(content)))),
-            Err(problem) => problems.push(problem),
-        }
-    }
-    if !keytabs.is_empty()
-        && files::setting(&definition.config, "kerberos", "keytab").is_some_and(|path| path != KEYTAB)
-    {
-        problems.push(format!("config.kerberos.keytab: remove it; the keytabs of the fleet are installed as {KEYTAB}"));
-    }
-    if problems.is_empty() { Ok(keytabs) } else { Err(problems) }
-}
-
 fn ssh_settings(
     definition: &FleetDefinition,
     host: &HostDefinition,
@@ -353,6 +275,7 @@ fn ssh_settings(
 ) -> Result<SshSettings, String> {
     let ssh = &definition.ssh;
     let jump_hosts = ssh.jump_hosts.as_ref().map(|hosts| hosts.iter().map(|host| host.parse()).collect());
+
     Ok(SshSettings {
         user: ssh.user.clone(),
         private_key_file: ssh.private_key_file.as_deref().map(with_home),
@@ -369,7 +292,7 @@ fn ssh_settings(
     })
 }
 
-/// Who runs this, for others that find a host in use.
+/// Names the user and the machine of this run, for other runs that find a host locked.
 fn holder() -> String {
     let named = ["USER", "LOGNAME"].iter().find_map(|name| std::env::var(name).ok());
     let user = named.unwrap_or_else(|| format!("user {}", rustix::process::getuid().as_raw()));

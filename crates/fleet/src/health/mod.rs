@@ -1,4 +1,4 @@
-//! Whether the brokers serve clients: each one is ready, and their cluster is balanced with all that are not drained.
+//! Checks whether the brokers serve clients: each one that is not drained is ready, and their cluster is balanced.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ type Inspections<'a> = BTreeMap<&'a str, Inspection>;
 /// The result of one check.
 enum Health {
     Good,
-    /// The host has waited for the shards already.
+    /// The shards are not balanced, although the host has already waited for that.
     Unbalanced(HostProblem),
     Bad(Vec<HostProblem>),
     /// Hosts cannot be asked. A lost connection has ended the lock, so there is no point in waiting.
@@ -40,13 +40,17 @@ impl<'a> Run<'a> {
     /// Checks all hosts once, and changes nothing.
     pub(crate) async fn check(&self) -> FleetCheck {
         let found = self.inspect(self.members.values()).await;
-        let (running, stopped): (Vec<&'a Member>, Vec<_>) = found
-            .results
-            .keys()
-            .map(|name| &self.members[*name])
-            .partition(|member| found.results[member.name.as_str()].service.has_process);
         let mut problems = found.problems;
-        problems.extend(stopped.iter().map(|member| member.problem("no broker is running; `apply` starts it")));
+        let mut running = Vec::new();
+        for (name, inspection) in &found.results {
+            let member = &self.members[*name];
+            if inspection.service.has_process {
+                running.push(member);
+            } else {
+                problems.push(member.problem("no broker is running; `apply` starts it"));
+            }
+        }
+
         let connections = self.test_running_peers(&found.results).await;
         problems.extend(connections.problems);
         match self.health(&running, &found.results, Duration::ZERO).await {
@@ -54,11 +58,13 @@ impl<'a> Run<'a> {
             Health::Unbalanced(problem) => problems.push(problem),
             Health::Bad(more) | Health::Unknown(more) => problems.extend(more),
         }
+
         problems.sort_by(|one, other| one.host.cmp(&other.host));
         FleetCheck { problems, warnings: connections.warnings }
     }
 
-    /// The last step of an operation. A broker that has started may still be outside of its cluster.
+    /// Waits until all brokers serve clients. Operations end with this, since a broker that has started may still be
+    /// outside of its cluster.
     pub(crate) async fn wait_until_healthy(
         &self,
         running: &[&'a Member],
@@ -74,9 +80,11 @@ impl<'a> Run<'a> {
                 Health::Unbalanced(problem) => (vec![problem], None),
                 Health::Bad(problems) => (problems, Some(POLL_INTERVAL)),
             };
+
             if Instant::now() >= end {
                 return Err(self.timeout_error(problems).await);
             }
+
             for HostProblem { host, message, .. } in problems {
                 let member = &self.members[&host];
                 self.report(member, Step::WaitingUntilBalanced { reason: message });
@@ -86,6 +94,7 @@ impl<'a> Run<'a> {
                 sleep(pause).await;
             }
         }
+
         for member in awaited.into_values() {
             self.report(member, Step::Done);
         }
@@ -103,16 +112,18 @@ impl<'a> Run<'a> {
         FleetError::Failed(with_logs)
     }
 
-    /// Waits for the shards for `at_most`, if nothing else is wrong.
+    /// Checks the running brokers. If nothing else is wrong, it waits up to `at_most` for the shards to be balanced.
     async fn health(&self, running: &[&'a Member], inspections: &Inspections<'a>, at_most: Duration) -> Health {
-        let ask = |member: &'a Member| member.host.readiness(Duration::ZERO);
-        let readiness = self.call_each(running.iter().copied(), ask).await;
+        let readiness = self.call_each(running.iter().copied(), |member| member.host.readiness(Duration::ZERO)).await;
         if !readiness.problems.is_empty() {
             return Health::Unknown(readiness.problems);
         }
-        let is_ready = |member: &&'a Member| readiness.results.get(member.name.as_str()) == Some(&Readiness::Ready);
-        // A broker that is cut off from its cluster may not get the status.
-        let (ready, others): (Vec<&'a Member>, Vec<_>) = running.iter().copied().partition(is_ready);
+
+        // Ready brokers are asked first, because one that is cut off from its cluster may not get the status.
+        let (ready, others): (Vec<&'a Member>, Vec<_>) = running
+            .iter()
+            .copied()
+            .partition(|member| readiness.results.get(member.name.as_str()) == Some(&Readiness::Ready));
         let mut problems = Vec::new();
         let mut cluster = None;
         if self.is_cluster && !running.is_empty() {
@@ -121,16 +132,23 @@ impl<'a> Run<'a> {
                 Err(error) => problems.push(running[0].problem(format!("the cluster's status is unknown: {error}"))),
             }
         }
+
         let status = cluster.as_ref().map(|(_, status)| status);
         for (name, state) in &readiness.results {
             let member = &self.members[*name];
             let addresses = member.peer_addresses(inspections.get(name));
-            problems.extend(broker_problem(state, &addresses, status).map(|reason| member.problem(reason)));
+            if let Some(reason) = broker_problem(state, &addresses, status) {
+                problems.push(member.problem(reason));
+            }
         }
         if !problems.is_empty() {
             return Health::Bad(problems);
         }
-        let Some((member, status)) = cluster.filter(|(_, status)| !status.balanced) else { return Health::Good };
+
+        let Some((member, status)) = cluster else { return Health::Good };
+        if status.balanced {
+            return Health::Good;
+        }
         let taking = status.brokers.iter().filter(|broker| !broker.draining).count();
         match member.host.balanced(taking, at_most).await {
             Ok(None) => Health::Good,
@@ -140,11 +158,14 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Why a running broker takes no part. A drained one is not ready on purpose.
+/// Explains why a running broker does not serve clients. A drained one is no problem: it is not ready on purpose.
 fn broker_problem(readiness: &Readiness, addresses: &[String], status: Option<&ClusterStatus>) -> Option<String> {
     let broker = status.and_then(|status| status.find(addresses));
+    if broker.is_some_and(|broker| broker.draining) {
+        return None;
+    }
+
     match readiness {
-        _ if broker.is_some_and(|broker| broker.draining) => None,
         Readiness::Waiting(reason) | Readiness::Failed(reason) => Some(format!("the broker is not ready: {reason}")),
         Readiness::Ready if status.is_some() && broker.is_none() => {
             Some(format!("the cluster has no broker at {}", addresses.first()?))

@@ -8,8 +8,17 @@ use crate::files;
 use crate::inspection::Inspection;
 use crate::run::{Member, Run};
 
-/// Hosts that look up the names. One is not enough, because none looks up its own.
+/// How many hosts look up the names. One is not enough, because none looks up its own.
 const RESOLVING_HOSTS: usize = 3;
+
+/// A host whose advertised name has to be checked.
+struct DoubtfulName<'a> {
+    member: &'a Member,
+    /// The host's present config does not advertise this name.
+    is_new: bool,
+    /// On this machine, only the SSH config knows the name.
+    is_alias: bool,
+}
 
 impl<'a> Run<'a> {
     /// Returns problems and warnings. A name that a broker advertises already gets only a warning: its clients may know it.
@@ -17,30 +26,18 @@ impl<'a> Run<'a> {
         &self,
         inspections: &BTreeMap<&'a str, Inspection>,
     ) -> (Vec<HostProblem>, Vec<String>) {
-        let mut doubtful = Vec::new();
-        for (name, found) in inspections {
-            let member = &self.members[*name];
-            let advertised = &member.files.advertised;
-            if advertised.parse::<IpAddr>().is_ok() {
-                continue;
-            }
-            let is_new =
-                found.parsed_config().is_none_or(|config| files::advertised_host(&config) != Some(advertised.as_str()));
-            let is_alias = member.files.advertises_ssh_host && member.host.is_ssh_alias().await;
-            if is_new || is_alias {
-                doubtful.push((member, is_new, is_alias));
-            }
-        }
+        let doubtful = self.doubtful_names(inspections).await;
         if doubtful.is_empty() {
             return (Vec::new(), Vec::new());
         }
-        let names: &Vec<&str> = &doubtful.iter().map(|(member, ..)| member.files.advertised.as_str()).collect();
-        let resolve = |member: &'a Member| member.host.resolve(names);
+
+        let names: Vec<&str> = doubtful.iter().map(|name| name.member.files.advertised.as_str()).collect();
         let asked = inspections.keys().take(RESOLVING_HOSTS).map(|name| &self.members[*name]);
-        let resolved = self.call_each(asked, resolve).await;
+        let resolved = self.call_each(asked, |member| member.host.resolve(&names)).await;
+
         let mut problems = resolved.problems;
         let mut warnings = Vec::new();
-        for (member, is_new, is_alias) in doubtful {
+        for DoubtfulName { member, is_new, is_alias } in doubtful {
             let name = &member.files.advertised;
             let found = resolved.results.values().filter_map(|addresses| addresses.get(name)).flatten();
             let addresses: Vec<IpAddr> = found.copied().filter(|address| !address.is_loopback()).collect();
@@ -51,6 +48,25 @@ impl<'a> Run<'a> {
             }
         }
         (problems, warnings)
+    }
+
+    async fn doubtful_names(&self, inspections: &BTreeMap<&'a str, Inspection>) -> Vec<DoubtfulName<'a>> {
+        let mut doubtful = Vec::new();
+        for (name, found) in inspections {
+            let member = &self.members[*name];
+            let advertised = &member.files.advertised;
+            if advertised.parse::<IpAddr>().is_ok() {
+                continue;
+            }
+
+            let is_new =
+                found.parsed_config().is_none_or(|config| files::advertised_host(&config) != Some(advertised.as_str()));
+            let is_alias = member.files.advertises_ssh_host && member.host.is_ssh_alias().await;
+            if is_new || is_alias {
+                doubtful.push(DoubtfulName { member, is_new, is_alias });
+            }
+        }
+        doubtful
     }
 }
 

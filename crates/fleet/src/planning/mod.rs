@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use toml::{Table, Value};
 
+use crate::definition::{DEFAULT_HTTP_PORT, DEFAULT_PEER_PORT, DEFAULT_PORT, split_port};
 use crate::files::{self, CONFIG, FILES, HostFile, HostFiles, KEYTAB, METRICS_TOKEN, READ_AT_START};
 use crate::inspection::{Inspection, Mark};
 use crate::package::PackageFormat;
@@ -11,10 +12,14 @@ use crate::payload::{Payload, PayloadKind};
 use crate::plan::{Change, HostPlan, HostState};
 use crate::{sandbox, schedule};
 
+pub(crate) const PROGRAM: &str = "/usr/bin/lockgate";
+const MIB: u64 = 1 << 20;
+/// How many digits of its checksum name a build in a plan.
+const BUILD_DIGITS: usize = 8;
 /// Brokers give up their shards when their clocks differ by more (seconds).
 const MAX_CLOCK_DIFFERENCE: u64 = 60;
 /// Free space that must remain (bytes): the system needs some for its own logs.
-const SPACE_MARGIN: u64 = 16 << 20;
+const SPACE_MARGIN: u64 = 16 * MIB;
 /// How many times larger a package is when it is installed.
 const UNPACKED_FACTOR: u64 = 4;
 
@@ -42,10 +47,13 @@ pub(crate) struct HostWork {
 impl HostWork {
     /// Restarts the broker, or starts it if it is stopped.
     pub(crate) fn restart(found: &Inspection) -> Self {
-        let has_process = found.service.has_process;
-        let mut work = Self { start: !has_process, ..Self::none(state(found)) };
-        work.plan.restart = has_process;
-        work.plan.changes.extend((!has_process).then_some(Change::Start));
+        let mut work = Self::none(state(found));
+        if found.service.has_process {
+            work.plan.restart = true;
+        } else {
+            work.start = true;
+            work.plan.changes.push(Change::Start);
+        }
         work
     }
 
@@ -55,7 +63,7 @@ impl HostWork {
     }
 }
 
-/// Returns all reasons at once if the host is not ready for the work.
+/// Decides what has to be done on a host. If the host is not ready for that, returns all reasons at once.
 pub(crate) fn plan_host(
     wanted: &HostFiles,
     payload: &Payload,
@@ -66,19 +74,22 @@ pub(crate) fn plan_host(
     if scope == Scope::Version && state == HostState::New {
         return Ok(HostWork::none(state));
     }
+
     let mut problems = system_problems(found);
-    let version = version_change(payload, found).unwrap_or_else(|problem| {
-        problems.push(problem);
-        None
-    });
-    let mut work = HostWork { install: version.is_some(), ..HostWork::none(state) };
-    work.plan.changes.extend(version);
-    if work.install {
-        problems.extend(payload_problems(payload, found));
-        if !payload.is_package() {
-            work.service_files = service_files(found);
+    let mut work = HostWork::none(state);
+    match version_change(payload, found) {
+        Ok(Some(change)) => {
+            work.install = true;
+            work.plan.changes.push(change);
+            problems.extend(payload_problems(payload, found));
+            if !payload.is_package() {
+                work.service_files = service_files(found);
+            }
         }
+        Ok(None) => {}
+        Err(problem) => problems.push(problem),
     }
+
     if scope == Scope::Everything {
         add_files(&mut work, wanted, payload, found);
         if state == HostState::New || !found.service.has_process || !found.service.is_enabled {
@@ -88,6 +99,7 @@ pub(crate) fn plan_host(
         problems.extend(port_problems(&wanted.config, found));
         problems.extend(sandbox::problems(&wanted.config, found));
     }
+
     let rereads = work.files.iter().any(|file| READ_AT_START.contains(&&*file.path) || is_unit(&file.path));
     let is_outdated = found.service.runs_replaced_program || (scope == Scope::Everything && has_unread_files(found));
     work.plan.restart = found.service.has_process && (work.install || rereads || is_outdated);
@@ -100,10 +112,12 @@ pub(crate) fn has_unread_files(found: &Inspection) -> bool {
 }
 
 pub(crate) fn state(found: &Inspection) -> HostState {
-    match (found.service.has_process, found.version.is_some()) {
-        (true, _) => HostState::Running,
-        (false, true) => HostState::Stopped,
-        (false, false) => HostState::New,
+    if found.service.has_process {
+        HostState::Running
+    } else if found.version.is_some() {
+        HostState::Stopped
+    } else {
+        HostState::New
     }
 }
 
@@ -119,6 +133,7 @@ fn system_problems(found: &Inspection) -> Vec<String> {
     if !found.has_systemd {
         problems.push("the machine does not run systemd, which starts and supervises the broker".to_owned());
     }
+
     let difference = found.clock_ahead.unsigned_abs();
     if difference > MAX_CLOCK_DIFFERENCE {
         let direction = if found.clock_ahead > 0 { "ahead of" } else { "behind" };
@@ -131,14 +146,18 @@ fn system_problems(found: &Inspection) -> Vec<String> {
 
 fn payload_problems(payload: &Payload, found: &Inspection) -> Vec<String> {
     let mut problems = Vec::new();
-    if payload.architecture.is_some_and(|built| built != found.architecture) {
-        let built = payload.architecture.unwrap_or_default();
+    if let Some(built) = payload.architecture
+        && built != found.architecture
+    {
         let remedy = "set `package` to one for its architecture";
         problems.push(format!("the machine is {}, but the program is for {built}; {remedy}", found.architecture));
     }
+
     let needed_space = match &payload.kind {
         PayloadKind::Program { glibc } => {
-            if let Some((major, minor)) = glibc.filter(|needed| found.glibc < Some(*needed)) {
+            if let Some((major, minor)) = *glibc
+                && found.glibc.is_none_or(|present| present < (major, minor))
+            {
                 let present = found.glibc.map_or("none".to_owned(), |(major, minor)| format!("{major}.{minor}"));
                 problems.push(format!("the program needs glibc {major}.{minor}, but the machine has {present}"));
             }
@@ -152,49 +171,55 @@ fn payload_problems(payload: &Payload, found: &Inspection) -> Vec<String> {
             vec![("/var/cache", payload.size), ("/usr/bin", payload.size * UNPACKED_FACTOR)]
         }
     };
+
     for (folder, size) in needed_space {
         let free = found.free.get(folder).copied().unwrap_or_default();
-        if free < size + SPACE_MARGIN {
-            let [needed, free] = [size + SPACE_MARGIN, free].map(|bytes| bytes >> 20);
-            problems.push(format!("{folder} has {free} MiB of free space, but {needed} MiB are needed"));
+        let needed = size + SPACE_MARGIN;
+        if free < needed {
+            problems.push(format!(
+                "{folder} has {} MiB of free space, but {} MiB are needed",
+                free / MIB,
+                needed / MIB
+            ));
         }
     }
     problems
 }
 
-/// Whether the program or package has to be installed.
+/// Returns the change if the program or package has to be installed, and an error if it must not be.
 fn version_change(payload: &Payload, found: &Inspection) -> Result<Option<Change>, String> {
     let wanted = &payload.version;
     let installed = found.package.as_ref().or(found.version.as_ref());
-    if let Some(installed) = installed.filter(|installed| is_older(wanted, installed)) {
+    if let Some(installed) = installed
+        && is_older(wanted, installed)
+    {
         return Err(format!(
             "version {installed} is installed, but this is {wanted}; downgrades are not supported, so use {installed} or \
              newer"
         ));
     }
-    let mut to = wanted.clone();
-    match (&found.package, payload.is_package()) {
-        (Some(package), true) if package == wanted && is_other_build(payload, found) => {
-            to.push_str(&format!(" (build {})", &payload.sha256[..8]));
+
+    let with_build = || format!("{wanted} (build {})", &payload.sha256[..BUILD_DIGITS]);
+    let to = if payload.is_package() {
+        match &found.package {
+            None => format!("{wanted} (package)"),
+            Some(package) if package != wanted => wanted.clone(),
+            Some(_) if is_other_build(payload, found) => with_build(),
+            Some(_) => return Ok(None),
         }
-        (Some(package), _) if package == wanted => return Ok(None),
-        (Some(package), false) => {
-            return Err(format!(
-                "a package installed version {package}; to change it to {wanted}, set `package` to the .deb or .rpm of that version"
-            ));
-        }
-        (Some(_), true) => {}
-        (None, true) => to.push_str(" (package)"),
-        (None, false) => {
-            let program = found.files.get(PROGRAM).map(|file| file.sha256.as_str());
-            if program == Some(&payload.sha256) {
-                return Ok(None);
+    } else {
+        match &found.package {
+            Some(package) if package == wanted => return Ok(None),
+            Some(package) => {
+                return Err(format!(
+                    "a package installed version {package}; to change it to {wanted}, set `package` to the .deb or .rpm of that version"
+                ));
             }
-            if found.version.as_ref() == Some(wanted) {
-                to.push_str(&format!(" (build {})", &payload.sha256[..8]));
-            }
+            None if !is_other_build(payload, found) => return Ok(None),
+            None if found.version.as_ref() == Some(wanted) => with_build(),
+            None => wanted.clone(),
         }
-    }
+    };
     Ok(Some(Change::Version { from: installed.cloned(), to }))
 }
 
@@ -208,12 +233,12 @@ pub(crate) fn keeps_other_build(payload: &Payload, found: &Inspection) -> bool {
     !payload.is_package() && found.package.is_some() && is_other_build(payload, found)
 }
 
-pub(crate) const PROGRAM: &str = "/usr/bin/lockgate";
-
-/// Other forms than those of Semantic Versioning are left to the package manager.
+/// Whether `wanted` is an older version. Forms other than Semantic Versioning are left to the package manager.
 pub fn is_older(wanted: &str, installed: &str) -> bool {
-    let versions = (semver::Version::parse(wanted), semver::Version::parse(installed));
-    matches!(versions, (Ok(wanted), Ok(installed)) if wanted < installed)
+    match (semver::Version::parse(wanted), semver::Version::parse(installed)) {
+        (Ok(wanted), Ok(installed)) => wanted < installed,
+        _ => false,
+    }
 }
 
 fn add_files(work: &mut HostWork, wanted: &HostFiles, payload: &Payload, found: &Inspection) {
@@ -225,112 +250,169 @@ fn add_files(work: &mut HostWork, wanted: &HostFiles, payload: &Payload, found: 
             work.plan.changes.extend(changes);
         }
     };
+
     for file in &wanted.files {
-        let present = found.files.get(&*file.path);
-        let has_permissions = present.is_none_or(|present| present.permissions == file.permissions);
-        let change = Change::File { path: file.path.to_string() };
-        // Writing the timer also starts it.
-        let is_stopped = file.path == schedule::TIMER && found.has_stopped_timer;
-        if file.path == CONFIG {
-            let settings = setting_changes(&wanted.config, found.config.as_deref());
-            match settings {
-                Some(settings) if settings.is_empty() && has_permissions => {}
-                Some(settings) if !settings.is_empty() => add(file, settings),
-                _ => add(file, vec![change]),
-            }
-        } else if present.map(|present| &present.sha256) != file.sha256().as_ref() || !has_permissions || is_stopped {
-            add(file, vec![change]);
+        let changes = file_changes(file, &wanted.config, found);
+        if !changes.is_empty() {
+            add(file, changes);
         }
     }
+
+    // Files in the fleet's own folder that the definition no longer names are removed.
     for path in found.files.keys().filter(|path| path.starts_with(FILES)) {
         if !wanted.files.iter().any(|file| file.path == *path) {
             add(&HostFile::secret(path.clone(), None), vec![Change::File { path: path.clone() }]);
         }
     }
+
+    // Service files come with an installation or a package. Otherwise, those that differ are written here.
     if work.install || payload.is_package() || found.package.is_some() {
         return;
     }
     for file in service_files(found) {
-        if found.files.get(&*file.path).map(|present| &present.sha256) != file.sha256().as_ref() {
+        if !has_content(&file, found) {
             work.plan.changes.push(Change::File { path: file.path.to_string() });
             work.files.push(file);
         }
     }
 }
 
-fn service_files(found: &Inspection) -> Vec<HostFile> {
-    let needrestart = (found.package_format == Some(PackageFormat::Deb)).then_some(files::NEEDRESTART);
-    let files = files::SERVICE_FILES.into_iter().chain(needrestart);
-    files.map(|(path, content)| HostFile::public(path, content)).collect()
+/// The changes that writing or removing a file makes. There are none if it is already as it has to be.
+fn file_changes(file: &HostFile, config: &Table, found: &Inspection) -> Vec<Change> {
+    let is_current = if file.path == CONFIG {
+        match setting_changes(config, found.config.as_deref()) {
+            Some(settings) if settings.is_empty() => true,
+            Some(settings) => return settings,
+            None => false,
+        }
+    } else {
+        // Writing the timer also starts it.
+        let is_stopped = file.path == schedule::TIMER && found.has_stopped_timer;
+        has_content(file, found) && !is_stopped
+    };
+
+    let present = found.files.get(&*file.path);
+    let has_permissions = present.is_none_or(|present| present.permissions == file.permissions);
+    if is_current && has_permissions { Vec::new() } else { vec![Change::File { path: file.path.to_string() }] }
 }
 
-/// `None` if the present configuration is missing or cannot be read.
+/// Whether the host has the file with this content, or lacks a file that must not exist.
+fn has_content(file: &HostFile, found: &Inspection) -> bool {
+    found.files.get(&*file.path).map(|present| &present.sha256) == file.sha256().as_ref()
+}
+
+fn service_files(found: &Inspection) -> Vec<HostFile> {
+    let mut wanted = files::SERVICE_FILES.to_vec();
+    if found.package_format == Some(PackageFormat::Deb) {
+        wanted.push(files::NEEDRESTART);
+    }
+    wanted.into_iter().map(|(path, content)| HostFile::public(path, content)).collect()
+}
+
+/// Compares two configurations. Returns `None` if the present one is missing or cannot be read.
 fn setting_changes(wanted: &Table, present: Option<&str>) -> Option<Vec<Change>> {
     let present: Table = present?.parse().ok()?;
     let wanted = single_settings(wanted);
     let present = single_settings(&present);
     let names: BTreeSet<_> = wanted.keys().chain(present.keys()).collect();
-    let text = |settings: &BTreeMap<String, &Value>, name| settings.get(name).map(|value| files::value_text(value));
-    let changes = names
-        .into_iter()
-        .filter(|name| wanted.get(*name) != present.get(*name))
-        .map(|name| Change::Setting { name: name.clone(), from: text(&present, name), to: text(&wanted, name) });
-    Some(changes.collect())
+
+    let mut changes = Vec::new();
+    for name in names {
+        let from = present.get(name).copied();
+        let to = wanted.get(name).copied();
+        if from != to {
+            changes.push(Change::Setting {
+                name: name.clone(),
+                from: from.map(files::value_text),
+                to: to.map(files::value_text),
+            });
+        }
+    }
+    Some(changes)
 }
 
 /// Settings by name, with those of each listener on their own: `listeners.0.bind`.
 pub(crate) fn single_settings(config: &Table) -> BTreeMap<String, &Value> {
     let mut settings = BTreeMap::new();
     for (name, value) in files::flatten(config) {
-        match value.as_array().map(|items| items.iter().map(Value::as_table).collect::<Option<Vec<_>>>()) {
-            Some(Some(sections)) if !sections.is_empty() => {
-                for (index, section) in sections.into_iter().enumerate() {
-                    let inner = files::flatten(section).into_iter();
-                    settings.extend(inner.map(|(key, value)| (format!("{name}.{index}.{key}"), value)));
-                }
+        let Some(sections) = list_of_sections(value) else {
+            settings.insert(name, value);
+            continue;
+        };
+        for (index, section) in sections.into_iter().enumerate() {
+            for (key, value) in files::flatten(section) {
+                settings.insert(format!("{name}.{index}.{key}"), value);
             }
-            _ => drop(settings.insert(name, value)),
         }
     }
     settings
 }
 
-/// Ports by setting, of all listeners that the configuration has.
+/// The items of a list that has only sections, and at least one.
+fn list_of_sections(value: &Value) -> Option<Vec<&Table>> {
+    let items = value.as_array()?;
+    if items.is_empty() {
+        return None;
+    }
+    items.iter().map(Value::as_table).collect()
+}
+
+/// The ports that a broker with this configuration listens on, each with the name of its setting.
 pub(crate) fn ports(config: &Table) -> Vec<(String, u16)> {
-    let port = |value: Option<&Value>| value?.as_str()?.rsplit_once(':')?.1.parse::<u16>().ok();
-    let section = |name: &str| config.get(name).and_then(Value::as_table);
     let mut ports = Vec::new();
-    let http = section("http");
+    let http = config.get("http");
     if http.and_then(|http| http.get("enabled")) != Some(&Value::Boolean(false)) {
-        ports.push(("http.bind".to_owned(), port(http.and_then(|http| http.get("bind"))).unwrap_or(9644)));
+        ports.push(("http.bind".to_owned(), http.and_then(bound_port).unwrap_or(DEFAULT_HTTP_PORT)));
     }
-    if let Some(cluster) = section("cluster").filter(|cluster| cluster.contains_key("url")) {
-        ports.push(("cluster.bind".to_owned(), port(cluster.get("bind")).unwrap_or(9094)));
+    if let Some(cluster) = config.get("cluster")
+        && cluster.get("url").is_some()
+    {
+        ports.push(("cluster.bind".to_owned(), bound_port(cluster).unwrap_or(DEFAULT_PEER_PORT)));
     }
-    let is_enabled = |registry: &&Table| registry.get("enabled") == Some(&Value::Boolean(true));
-    let registry = section("schema_registry").filter(is_enabled).and_then(|registry| port(registry.get("bind")));
-    ports.extend(registry.map(|port| ("schema_registry.bind".to_owned(), port)));
+    if let Some(registry) = config.get("schema_registry")
+        && registry.get("enabled") == Some(&Value::Boolean(true))
+        && let Some(port) = bound_port(registry)
+    {
+        ports.push(("schema_registry.bind".to_owned(), port));
+    }
+
     match config.get("listeners").and_then(Value::as_array) {
-        None => ports.push(("listeners.0.bind".to_owned(), 9093)),
+        None => ports.push(("listeners.0.bind".to_owned(), DEFAULT_PORT)),
         Some(listeners) => {
-            let bound = listeners.iter().enumerate();
-            ports.extend(bound.filter_map(|(index, listener)| {
-                Some((format!("listeners.{index}.bind"), port(listener.get("bind"))?))
-            }));
+            for (index, listener) in listeners.iter().enumerate() {
+                if let Some(port) = bound_port(listener) {
+                    ports.push((format!("listeners.{index}.bind"), port));
+                }
+            }
         }
     }
     ports
 }
 
-/// Ports that another program uses. A running broker uses those of its present configuration.
+/// The port in the setting `bind` of a section.
+fn bound_port(section: &Value) -> Option<u16> {
+    let (_, port) = split_port(section.get("bind")?.as_str()?)?;
+    Some(port)
+}
+
+/// Reports the wanted ports that another program uses. A running broker uses those of its present configuration.
 fn port_problems(wanted: &Table, found: &Inspection) -> Vec<String> {
-    let present = found.parsed_config().filter(|_| found.service.has_process);
-    let own: BTreeSet<u16> = present.map(|config| ports(&config)).into_iter().flatten().map(|(_, port)| port).collect();
-    let taken = ports(wanted).into_iter().filter(|(_, port)| found.listening.contains(port) && !own.contains(port));
-    let sentence = |(setting, port)| {
-        format!("port {port} ({setting}) is already in use; find the program with: ss -ltnp sport = :{port}")
-    };
-    taken.map(sentence).collect()
+    let mut own = BTreeSet::new();
+    if found.service.has_process
+        && let Some(config) = found.parsed_config()
+    {
+        own.extend(ports(&config).into_iter().map(|(_, port)| port));
+    }
+
+    let mut problems = Vec::new();
+    for (setting, port) in ports(wanted) {
+        if found.listening.contains(&port) && !own.contains(&port) {
+            problems.push(format!(
+                "port {port} ({setting}) is already in use; find the program with: ss -ltnp sport = :{port}"
+            ));
+        }
+    }
+    problems
 }
 
 /// Paths whose state an inspection has to report.

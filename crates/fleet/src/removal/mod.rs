@@ -1,4 +1,4 @@
-//! Stops brokers permanently, and reports the status of hosts.
+//! Stops brokers permanently, waits for new machines, and reports the status of hosts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,6 +21,7 @@ impl<'a> Run<'a> {
     pub(crate) async fn remove(&self, member: &'a Member) -> Result<(), FleetError> {
         let _locks = self.lock_for_removal(member).await?;
         let found = member.host.inspect().await.map_err(|error| member.refusal(error))?;
+
         if found.service.has_process && self.is_cluster {
             let status = self.status_of_any(member).await.map_err(|error| {
                 member.refusal(format!("the status of the cluster is unknown, so the broker keeps running. {error}"))
@@ -31,53 +32,58 @@ impl<'a> Run<'a> {
                  host: systemctl disable --now lockgate";
             return Err(member.refusal(reason));
         }
+
         self.report(member, Step::Stopping);
         member.host.stop().await.map_err(|error| FleetError::Failed(vec![member.problem(error)]))?;
         self.report(member, Step::Done);
         Ok(())
     }
 
-    /// Hosts that cannot be reached do not prevent the removal of another one, but another run does: it may restart a broker now.
+    /// Locks all hosts, because another run might be restarting a broker. Only the removed one has to be reachable.
     async fn lock_for_removal(&self, removed: &Member) -> Result<Vec<HostLock>, FleetError> {
-        let lock = |member: &'a Member| async move {
-            match member.host.lock(self.holder).await {
-                Ok(lock) => Ok(Some(lock)),
-                Err(HostError::Unreachable { .. }) if member.name != removed.name => Ok(None),
-                Err(error) => Err(error),
-            }
-        };
-        let locks = self.call_each(self.members.values(), lock).await.or_refused()?;
-        Ok(locks.into_values().flatten().collect())
+        let locks = self
+            .call_each(self.members.values(), |member| async move {
+                match member.host.lock(self.holder).await {
+                    Ok(lock) => Ok(Some(lock)),
+                    Err(HostError::Unreachable { .. }) if member.name != removed.name => Ok(None),
+                    Err(error) => Err(error),
+                }
+            })
+            .await;
+        Ok(locks.or_refused()?.into_values().flatten().collect())
     }
 
-    /// Asks the broker itself first. It may be cut off from its cluster.
+    /// Asks the member for the cluster's status, and then the other hosts, since it may be cut off from its cluster.
     async fn status_of_any(&self, member: &Member) -> HostResult<ClusterStatus> {
-        let mut result = member.host.cluster_status().await;
+        let own_error = match member.host.cluster_status().await {
+            Ok(status) => return Ok(status),
+            Err(error) => error,
+        };
         for other in self.members.values().filter(|other| other.name != member.name) {
-            if result.is_ok() {
-                break;
-            }
             if let Ok(status) = other.host.cluster_status().await {
-                result = Ok(status);
+                return Ok(status);
             }
         }
-        result
+        Err(own_error)
     }
 
+    /// Moves the shards of the member's broker to the others, unless the cluster cannot do without it.
     async fn hand_over(&self, member: &Member, found: &Inspection, status: &ClusterStatus) -> Result<(), FleetError> {
         let addresses = member.peer_addresses(Some(found));
-        // Such a broker is often not registered, and so has nothing to drain.
+        // This is checked first, because a broker whose journal is awaited is often not registered.
         let mut awaited = status.shards.iter().flat_map(|shard| &shard.waits_for);
         if awaited.any(|awaited| addresses.contains(&awaited.address)) {
             let reason = "keeps journal records that a shard waits for, so the broker keeps running. See lockgate cluster status";
             return Err(member.refusal(reason));
         }
+
         let Some(broker) = status.find(&addresses) else { return Ok(()) };
         if status.brokers.len() == 1 {
             let reason = "is the last broker of its cluster. To stop it and make its topics unavailable, run on the \
                  host: systemctl disable --now lockgate";
             return Err(member.refusal(reason));
         }
+
         self.report(member, Step::Draining);
         let drained = member.host.drain(broker.id, self.ready_limit).await;
         drained.map_err(|error| FleetError::Failed(vec![member.problem(error)]))
@@ -85,48 +91,52 @@ impl<'a> Run<'a> {
 
     pub(crate) async fn stop(&self) -> Result<(), FleetError> {
         let _locks = self.lock().await.or_refused()?;
-        let stop = |member: &'a Member| async move {
-            self.report(member, Step::Stopping);
-            member.host.stop().await.map_err(|error| member.problem(error))?;
-            self.report(member, Step::Done);
-            Ok(())
-        };
         // All brokers are stopped at the same time, so that no broker waits for others to take its shards.
-        self.on_each(self.members.values(), self.members.len(), stop).await.or_failed()
+        self.on_each(self.members.values(), self.members.len(), |member| self.stop_broker(member)).await.or_failed()
+    }
+
+    async fn stop_broker(&self, member: &Member) -> Result<(), HostProblem> {
+        self.report(member, Step::Stopping);
+        member.host.stop().await.map_err(|error| member.problem(error))?;
+        self.report(member, Step::Done);
+        Ok(())
     }
 
     pub(crate) async fn wait_until_reachable(&self, limit: Duration) -> Result<(), FleetError> {
         let end = Instant::now() + limit;
-        let connect = |member: &'a Member| async move {
-            self.report(member, Step::Connecting);
-            loop {
-                match member.host.connect().await {
-                    Ok(()) => return Ok(()),
-                    Err(HostError::Unreachable { may_pass: true, .. }) if Instant::now() + CONNECT_INTERVAL < end => {
-                        sleep(CONNECT_INTERVAL).await;
-                    }
-                    Err(error) => return Err(error),
+        self.call_each(self.members.values(), |member| self.connect_until(member, end)).await.or_refused()?;
+        Ok(())
+    }
+
+    async fn connect_until(&self, member: &Member, end: Instant) -> HostResult {
+        self.report(member, Step::Connecting);
+        loop {
+            match member.host.connect().await {
+                Ok(()) => return Ok(()),
+                Err(HostError::Unreachable { may_pass: true, .. }) if Instant::now() + CONNECT_INTERVAL < end => {
+                    sleep(CONNECT_INTERVAL).await;
                 }
+                Err(error) => return Err(error),
             }
-        };
-        self.call_each(self.members.values(), connect).await.or_refused().map(drop)
+        }
     }
 
     pub(crate) async fn status(&self) -> BTreeMap<String, HostStatus> {
         let found = self.inspect(self.members.values()).await;
         let status = self.cluster_status(&found.results).await.unwrap_or_default();
-        let ready = |member: &'a Member| member.host.readiness(Duration::ZERO);
-        let running = found.results.iter().filter(|(_, found)| found.service.has_process);
-        let mut ready = self.call_each(running.map(|(name, _)| &self.members[*name]), ready).await.results;
-        let mut hosts: BTreeMap<_, _> = found
-            .results
-            .iter()
-            .map(|(name, found)| {
-                let ready = ready.remove(name);
-                ((*name).to_owned(), self.host_status(&self.members[*name], found, &status, ready))
-            })
-            .collect();
-        hosts.extend(found.problems.into_iter().map(|problem| (problem.host.clone(), unknown(problem))));
+
+        let running =
+            found.results.iter().filter(|(_, found)| found.service.has_process).map(|(name, _)| &self.members[*name]);
+        let mut ready = self.call_each(running, |member| member.host.readiness(Duration::ZERO)).await.results;
+
+        let mut hosts = BTreeMap::new();
+        for (name, inspection) in found.results {
+            let host = self.host_status(&self.members[name], &inspection, &status, ready.remove(name));
+            hosts.insert(name.to_owned(), host);
+        }
+        for problem in found.problems {
+            hosts.insert(problem.host.clone(), unknown(problem));
+        }
         hosts
     }
 
@@ -137,7 +147,7 @@ impl<'a> Run<'a> {
         status: &ClusterStatus,
         ready: Option<Readiness>,
     ) -> HostStatus {
-        let broker = status.find(&member.peer_addresses(Some(found))).filter(|_| self.is_cluster);
+        let broker = if self.is_cluster { status.find(&member.peer_addresses(Some(found))) } else { None };
         HostStatus {
             state: planning::state(found),
             version: found.package.clone().or_else(|| found.version.clone()),

@@ -20,33 +20,33 @@ const HIDDEN: [(&str, &str); 6] = [
     ("/dev", "PrivateDevices"),
 ];
 
-/// What a running broker uses already is no problem, nor what a drop-in of the unit may allow.
+/// Reports the settings that the service cannot use. A setting that the running broker already uses is no problem, nor
+/// is one that a drop-in of the unit may allow.
 pub(crate) fn problems(wanted: &Table, found: &Inspection) -> Vec<String> {
     if found.sandbox.has_own_unit {
         return Vec::new();
     }
-    let working = found.parsed_config().filter(|_| found.service.is_active).unwrap_or_default();
+
+    let working = if found.service.is_active { found.parsed_config().unwrap_or_default() } else { Table::new() };
     let working = single_settings(&working);
     let mut settings = single_settings(wanted);
     settings.retain(|name, value| working.get(name) != Some(&*value));
+
     let mut problems = Vec::new();
     for (name, value) in &settings {
-        let Some(text) = value.as_str() else { continue };
-        problems.extend(match name.as_str() {
-            "data" => data_problem(text, found),
-            "cluster.url" => cluster_folder_problem(text, found),
-            _ if name.ends_with("_file") => {
-                hidden_problem(name, text, found).map(|problem| format!("{problem}; move it to /etc/lockgate/secrets"))
-            }
-            _ => None,
-        });
+        if let Some(text) = value.as_str()
+            && let Some(problem) = path_problem(name, text, found)
+        {
+            problems.push(problem);
+        }
     }
+
     let first = found.sandbox.first_unprivileged_port;
-    let is_allowed =
-        |port: u16| port == 0 || port >= first || found.sandbox.overrides_any(&["AmbientCapabilities", "User"]);
-    for (name, port) in
-        ports(wanted).into_iter().filter(|(name, port)| settings.contains_key(name) && !is_allowed(*port))
-    {
+    for (name, port) in ports(wanted) {
+        let is_allowed = port == 0 || port >= first || found.sandbox.overrides_any(&["AmbientCapabilities", "User"]);
+        if is_allowed || !settings.contains_key(&name) {
+            continue;
+        }
         problems.push(format!(
             "port {port} ({name}) is privileged, and the broker does not run as root; use a port from {first}, or set \
              net.ipv4.ip_unprivileged_port_start={port} in /etc/sysctl.d on the host"
@@ -55,21 +55,36 @@ pub(crate) fn problems(wanted: &Table, found: &Inspection) -> Vec<String> {
     problems
 }
 
+fn path_problem(name: &str, text: &str, found: &Inspection) -> Option<String> {
+    match name {
+        "data" => data_problem(text, found),
+        "cluster.url" => cluster_folder_problem(text, found),
+        _ if name.ends_with("_file") => {
+            hidden_problem(name, text, found).map(|problem| format!("{problem}; move it to /etc/lockgate/secrets"))
+        }
+        _ => None,
+    }
+}
+
 fn hidden_problem(setting: &str, path: &str, found: &Inspection) -> Option<String> {
     let (folder, cause) = HIDDEN.iter().find(|(folder, _)| Path::new(path).starts_with(folder))?;
-    let is_overridden = found.sandbox.overrides_any(&[cause, "BindPaths", "BindReadOnlyPaths"]);
-    (!is_overridden)
-        .then(|| format!("{setting}: {path} is below {folder}, which systemd hides from the broker ({cause})"))
+    if found.sandbox.overrides_any(&[cause, "BindPaths", "BindReadOnlyPaths"]) {
+        return None;
+    }
+    Some(format!("{setting}: {path} is below {folder}, which systemd hides from the broker ({cause})"))
 }
 
 fn data_problem(data: &str, found: &Inspection) -> Option<String> {
-    let mut paths = std::iter::once(data).chain(found.sandbox.real_data.as_deref());
-    if let Some(problem) = paths.find_map(|path| hidden_problem("data", path, found)) {
+    let real_data = found.sandbox.real_data.as_deref().unwrap_or(data);
+    if let Some(problem) = hidden_problem("data", data, found).or_else(|| hidden_problem("data", real_data, found)) {
         return Some(format!("{problem}; use a folder such as {DEFAULT_DATA} or /srv/lockgate"));
     }
+
     // Where a broker has been installed, an access control list may admit its user.
-    let is_new = found.version.is_none() && !found.sandbox.overrides_any(&["User", "Group", "SupplementaryGroups"]);
-    let closed = found.sandbox.closed_folder.as_ref().filter(|_| is_new)?;
+    if found.version.is_some() || found.sandbox.overrides_any(&["User", "Group", "SupplementaryGroups"]) {
+        return None;
+    }
+    let closed = found.sandbox.closed_folder.as_ref()?;
     Some(format!("data: the broker's user may not enter {closed}; use another folder, or run: chmod o+x {closed}"))
 }
 
@@ -77,13 +92,15 @@ fn cluster_folder_problem(url: &str, found: &Inspection) -> Option<String> {
     let folder = url.strip_prefix("file://")?;
     let is_writable = Path::new(folder).starts_with(DEFAULT_DATA)
         || found.sandbox.overrides_any(&["ReadWritePaths", "ProtectSystem", "StateDirectory", "BindPaths"]);
-    (!is_writable).then(|| {
-        format!(
-            "cluster: the broker may not write to {folder}; use a folder below {DEFAULT_DATA}, or add ReadWritePaths={folder} \
-             to {}",
-            files::DATA_DROP_IN
-        )
-    })
+    if is_writable {
+        return None;
+    }
+
+    Some(format!(
+        "cluster: the broker may not write to {folder}; use a folder below {DEFAULT_DATA}, or add ReadWritePaths={folder} \
+         to {}",
+        files::DATA_DROP_IN
+    ))
 }
 
 #[cfg(test)]

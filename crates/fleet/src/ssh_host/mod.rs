@@ -1,5 +1,7 @@
 //! A host over SSH. Its steps are scripts that need coreutils, util-linux and systemd.
 
+mod output;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -9,15 +11,15 @@ use std::task::{Context, Poll};
 use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use lockgate_ssh::{CommandOutput, SshAddress, SshError, SshSession, SshSettings};
-use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf, empty};
 use tokio::net::lookup_host;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
+use self::output::{
+    parse_addresses, parse_log_line, parse_probe, parse_readiness, parse_report_file, script_output, timeout_cause,
+};
 use crate::archive::ArchiveAction;
 use crate::cluster::ClusterStatus;
 use crate::definition::DEFAULT_DATA;
@@ -28,7 +30,7 @@ use crate::host::{
 };
 use crate::inspection::{Inspection, Mark};
 use crate::payload::{Payload, PayloadKind};
-use crate::shell::{Script, own_output};
+use crate::shell::Script;
 use crate::{planning, schedule};
 
 /// The time limit for a script that only reads, and one that writes small files.
@@ -39,7 +41,7 @@ const CHECK: Duration = Duration::from_secs(300);
 const LONG: Duration = Duration::from_secs(1800);
 /// The time limit for a broker to stop, which its unit allows 180 seconds.
 const STOP: Duration = Duration::from_secs(240);
-/// Interval of the signs of life for a lock. The host waits for four of them.
+/// The interval of a lock's heartbeats. The host waits for four intervals before it releases the lock.
 const LOCK_INTERVAL: Duration = Duration::from_secs(15);
 /// Interval of checks in `readiness.sh`.
 const READINESS_INTERVAL: Duration = Duration::from_millis(200);
@@ -47,12 +49,10 @@ const READINESS_INTERVAL: Duration = Duration::from_millis(200);
 const PROBE: Duration = Duration::from_secs(5);
 /// Time after which a temporary listener ends by itself.
 const LISTENER_LIFETIME: Duration = Duration::from_secs(120);
-/// A broker that has ended so often at its start will not get ready by itself.
-const MAX_STARTS: u32 = 5;
 /// Where a program is stored before it is installed: in the same folder, so that it replaces the old one at once.
 const STAGED_PROGRAM: &str = "/usr/bin/.lockgate-new";
-/// Exit status of a broker with an invalid configuration.
-const INVALID_CONFIG: &str = "64";
+/// The exit status of `lock.sh` if another run has the lock.
+const LOCKED_BY_OTHER: u32 = 75;
 /// Folder for files that are checked before they are written.
 const CHECK_FOLDER: &str = "/run/lockgate-fleet";
 
@@ -141,6 +141,7 @@ impl SshHost {
                 return Err(HostError::Unreachable { message, may_pass: true });
             }
         }
+
         let session = self.open_session().await?;
         let _ = self.host_key.set(session.host_key().to_owned());
         Ok(connection.insert(Arc::new(Connection::Ssh(Box::new(session)))).clone())
@@ -150,6 +151,7 @@ impl SshHost {
         let Some(preferred) = &self.preferred_settings else {
             return SshSession::connect(&self.address, &self.settings).await.map_err(unreachable);
         };
+
         let first = match SshSession::connect(&self.address, preferred).await {
             Ok(session) => return Ok(session),
             Err(error) => error,
@@ -167,11 +169,13 @@ impl SshHost {
         at_most: Duration,
     ) -> HostResult<CommandOutput> {
         let connection = self.connection().await?;
-        let ran = timeout(at_most, connection.run(&script, &self.setup, input)).await;
-        let late = |_| {
-            HostError::Failed(format!("a step timed out after {} s; is the machine overloaded?", at_most.as_secs()))
-        };
-        ran.map_err(late)?.map_err(unreachable)
+        match timeout(at_most, connection.run(&script, &self.setup, input)).await {
+            Ok(result) => result.map_err(unreachable),
+            Err(_) => Err(HostError::Failed(format!(
+                "a step timed out after {} s; is the machine overloaded?",
+                at_most.as_secs()
+            ))),
+        }
     }
 
     /// Runs a script that has to succeed, and returns what it prints.
@@ -184,11 +188,7 @@ impl SshHost {
     }
 
     fn failure(&self, output: &CommandOutput) -> HostError {
-        let text = [&output.stderr, &output.stdout].map(|text| String::from_utf8_lossy(text).trim().to_owned());
-        let text = text.into_iter().find(|text| !text.is_empty()).unwrap_or_else(|| match output.status {
-            Some(status) => format!("a step failed with exit status {status} and no message"),
-            None => "a step was killed by a signal".to_owned(),
-        });
+        let text = failure_text(output);
         if text.starts_with("sudo: ") || text.contains("sudo: not found") {
             let reason = text.lines().next().unwrap_or_default();
             let advice = if reason.contains("must have a tty") {
@@ -204,6 +204,17 @@ impl SshHost {
         HostError::Failed(text.trim_start_matches("lockgate: ").to_owned())
     }
 
+    /// Explains why `lock.sh` has ended instead of holding the lock.
+    fn lock_failure(&self, output: &CommandOutput) -> HostError {
+        if output.status != Some(LOCKED_BY_OTHER) {
+            return self.failure(output);
+        }
+
+        let holder = String::from_utf8_lossy(&output.stdout);
+        let other = if holder.trim().is_empty() { "another run" } else { holder.trim() };
+        HostError::Failed(format!("is in use by {other}; wait until that run has finished"))
+    }
+
     async fn remove_copy(&self) -> HostResult {
         let script = Script::new(include_str!("../../../../ansible/roles/broker/files/remove_copy.sh"));
         self.run(script, empty(), STOP).await.map(drop)
@@ -216,16 +227,18 @@ impl SshHost {
     }
 }
 
-/// The output without what the user's shell and sudo have printed. If the script has started, sudo's messages were only warnings.
-fn script_output(output: CommandOutput) -> CommandOutput {
-    let printed = output.stdout.len();
-    let stdout = own_output(output.stdout);
-    let has_started = stdout.len() < printed;
-    let is_warning = |line: &&[u8]| {
-        line.starts_with(b"sudo: unable to resolve host") || (has_started && line.starts_with(b"sudo: "))
-    };
-    let lines = output.stderr.split_inclusive(|byte| *byte == b'\n').filter(|line| !is_warning(line));
-    CommandOutput { status: output.status, stdout, stderr: lines.flatten().copied().collect() }
+/// The message of a failed script: its standard error, or else its output, or else how it has ended.
+fn failure_text(output: &CommandOutput) -> String {
+    for stream in [&output.stderr, &output.stdout] {
+        let text = String::from_utf8_lossy(stream);
+        if !text.trim().is_empty() {
+            return text.trim().to_owned();
+        }
+    }
+    match output.status {
+        Some(status) => format!("a step failed with exit status {status} and no message"),
+        None => "a step was killed by a signal".to_owned(),
+    }
 }
 
 fn unreachable(error: SshError) -> HostError {
@@ -261,6 +274,8 @@ impl Host for SshHost {
     async fn inspect(&self) -> HostResult<Inspection> {
         let script = Script::new(include_str!("../scripts/inspect.sh")).set("data", &self.data);
         let script = script.set("files", &planning::inspected_files().join(" "));
+
+        // Connecting first keeps the time of the login out of the comparison of the clocks.
         self.connection().await?;
         let asked = now();
         let report = self.run(script, empty(), SHORT).await?;
@@ -275,6 +290,7 @@ impl Host for SshHost {
         let setup = self.setup.clone();
         let (mut signs, input) = tokio::io::duplex(1);
         let mut holding = tokio::spawn(async move { connection.run(&script, &setup, input).await });
+
         // The host releases the lock when this task ends.
         let (started, has_started) = tokio::sync::oneshot::channel();
         let lock = LockHeartbeat(tokio::spawn(async move {
@@ -285,16 +301,12 @@ impl Host for SshHost {
                 sleep(LOCK_INTERVAL).await;
             }
         }));
+
         let confirm = Script::new(include_str!("../scripts/locked.sh")).set("token", &token);
         tokio::select! {
             ended = &mut holding => {
                 let output = ended.map_err(|error| HostError::Failed(error.to_string()))?.map_err(unreachable)?;
-                let other = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-                if output.status != Some(75) {
-                    return Err(self.failure(&output));
-                }
-                let other = if other.is_empty() { "another run".to_owned() } else { other };
-                Err(HostError::Failed(format!("is in use by {other}; wait until that run has finished")))
+                Err(self.lock_failure(&output))
             }
             confirmed = async {
                 let _ = has_started.await;
@@ -313,17 +325,15 @@ impl Host for SshHost {
         if connection.host_name().is_some_and(|resolved| resolved.eq_ignore_ascii_case(name)) {
             return false;
         }
-        !lookup_host((name, 0)).await.is_ok_and(|mut found| found.any(|address| !address.ip().is_loopback()))
+
+        let Ok(mut found) = lookup_host((name, 0)).await else { return true };
+        found.all(|address| address.ip().is_loopback())
     }
 
     async fn resolve(&self, names: &[&str]) -> HostResult<BTreeMap<String, Vec<IpAddr>>> {
         let script = Script::new(include_str!("../scripts/resolve.sh")).set("names", &names.join(" "));
         let text = self.run(script, empty(), SHORT).await?;
-        let entry = |line: &str| {
-            let mut words = line.split_whitespace();
-            Some((words.next()?.to_owned(), words.filter_map(|word| word.parse().ok()).collect()))
-        };
-        Ok(text.lines().filter_map(entry).collect())
+        Ok(text.lines().filter_map(parse_addresses).collect())
     }
 
     async fn listen(&self, bind: &str, greeting: &str) -> HostResult<bool> {
@@ -338,11 +348,14 @@ impl Host for SshHost {
 
     async fn probe(&self, targets: &[ProbeTarget]) -> HostResult<BTreeMap<String, ProbeResult>> {
         let script = Script::new(include_str!("../scripts/probe.sh")).set("seconds", &PROBE.as_secs().to_string());
-        let line = |ProbeTarget { name, host, port, greets }: &ProbeTarget| {
-            format!("{name} {host} {port} {}\n", if *greets { "yes" } else { "no" })
-        };
-        let lines: String = targets.iter().map(line).collect();
-        Ok(self.run(script, lines.as_bytes(), SHORT).await?.lines().filter_map(parse_probe).collect())
+        let mut lines = String::new();
+        for ProbeTarget { name, host, port, greets } in targets {
+            let greets = if *greets { "yes" } else { "no" };
+            lines.push_str(&format!("{name} {host} {port} {greets}\n"));
+        }
+
+        let text = self.run(script, lines.as_bytes(), SHORT).await?;
+        Ok(text.lines().filter_map(parse_probe).collect())
     }
 
     async fn upload(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult {
@@ -351,6 +364,7 @@ impl Host for SshHost {
         if self.run(present, empty(), SHORT).await?.starts_with(&payload.sha256) {
             return Ok(());
         }
+
         let (packed, mode) = if payload.is_package() { ("no", "644") } else { ("yes", "755") };
         let script = Script::new(include_str!("../scripts/upload.sh")).set("target", &target).set("packed", packed);
         let input = CountedBytes { content: payload.upload().await, position: 0, sent };
@@ -361,6 +375,7 @@ impl Host for SshHost {
         let target = check.payload.map_or(planning::PROGRAM.to_owned(), upload_target);
         let is_package = check.payload.is_some_and(Payload::is_package);
         let (program, package) = if is_package { ("", target.as_str()) } else { (target.as_str(), "") };
+
         let script = Script::new(concat!(
             include_str!("../scripts/prepare_check.sh"),
             include_str!("../../../../ansible/roles/broker/files/check.sh")
@@ -386,6 +401,7 @@ impl Host for SshHost {
             let script = Script::new(include_str!("../../../../ansible/roles/broker/files/install_package.sh"));
             return self.run(script.set("package", &target), empty(), LONG).await.map(drop);
         }
+
         let script = Script::new(include_str!("../scripts/install_program.sh")).set("staged", &target);
         let lines: String = service_files.iter().map(HostFile::line).collect();
         self.run(script, lines.as_bytes(), SHORT).await.map(drop)
@@ -398,6 +414,7 @@ impl Host for SshHost {
         if files.iter().any(ends_copy) {
             self.remove_copy().await?;
         }
+
         let script = Script::new(include_str!("../scripts/write_files.sh")).set("data", data);
         let lines: String = files.iter().filter(|file| !ends_copy(file)).map(HostFile::line).collect();
         self.run(script, lines.as_bytes(), SHORT).await.map(drop)
@@ -471,11 +488,7 @@ impl Host for SshHost {
 
     async fn report(&self) -> HostResult<Vec<(String, Vec<u8>)>> {
         let text = self.run(Script::new(include_str!("../scripts/report.sh")), empty(), CHECK).await?;
-        let item = |line: &str| {
-            let (name, content) = line.split_once(' ')?;
-            Some((name.to_owned(), STANDARD.decode(content).ok()?))
-        };
-        Ok(text.lines().filter_map(item).collect())
+        Ok(text.lines().filter_map(parse_report_file).collect())
     }
 
     fn host_key(&self) -> Option<String> {
@@ -503,73 +516,6 @@ impl Drop for SshLock {
     }
 }
 
-/// The error of `cluster status --wait-balanced` without its prefix. Hosts may still run 0.1.0, which has another one.
-fn timeout_cause(error: &str) -> &str {
-    let timed_out = error.split_once("Timed out after ").and_then(|(_, rest)| rest.split_once(" s: "));
-    timed_out.or_else(|| error.split_once("in vain: ")).map_or(error, |(_, cause)| cause)
-}
-
-/// Reads a line of `probe.sh`: name, exit status, and the greeting or the error of bash.
-fn parse_probe(line: &str) -> Option<(String, ProbeResult)> {
-    let (name, rest) = line.split_once(' ')?;
-    let (status, text) = rest.split_once(' ')?;
-    let result = match (status, text.rsplit(": ").next()?) {
-        ("0", _) => ProbeResult::Connected { greeting: text.to_owned() },
-        ("124", _) => ProbeResult::Failed(format!("timed out after {} s", PROBE.as_secs())),
-        (_, "Connection refused") => ProbeResult::Refused,
-        (_, reason) => ProbeResult::Failed(reason.to_lowercase()),
-    };
-    Some((name.to_owned(), result))
-}
-
-/// Reads what `readiness.sh` prints: state and status text, exit status, number of restarts.
-fn parse_readiness(text: &str) -> Readiness {
-    let mut lines = text.lines();
-    let (state, status) = lines.next().unwrap_or_default().split_once(':').unwrap_or_default();
-    let exit_status = lines.next().unwrap_or_default();
-    let starts = lines.next().and_then(|starts| starts.parse::<u32>().ok()).unwrap_or_default();
-    match state {
-        "active" if ["", "ready"].contains(&status) => Readiness::Ready,
-        "failed" if exit_status == INVALID_CONFIG => {
-            Readiness::Failed("the broker refuses its configuration".to_owned())
-        }
-        "failed" => Readiness::Failed(format!("the broker exited with status {exit_status}")),
-        _ if starts >= MAX_STARTS => {
-            Readiness::Failed(format!("the broker keeps exiting, last with status {exit_status}"))
-        }
-        _ if !status.is_empty() => Readiness::Waiting(status.to_owned()),
-        _ if starts > 0 => Readiness::Waiting(format!("the broker exited with status {exit_status} and is restarting")),
-        _ => Readiness::Waiting("the broker is starting".to_owned()),
-    }
-}
-
-#[derive(Deserialize)]
-struct JournalEntry {
-    #[serde(rename = "__REALTIME_TIMESTAMP")]
-    time: String,
-    #[serde(rename = "__CURSOR")]
-    cursor: String,
-    #[serde(rename = "MESSAGE")]
-    message: JournalText,
-}
-
-/// Text that is not UTF-8 comes as numbers.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum JournalText {
-    Text(String),
-    Bytes(Vec<u8>),
-}
-
-fn parse_log_line(line: &str) -> Option<LogLine> {
-    let entry: JournalEntry = serde_json::from_str(line).ok()?;
-    let text = match entry.message {
-        JournalText::Text(text) => text,
-        JournalText::Bytes(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
-    };
-    Some(LogLine { time: entry.time.parse().ok()?, text, cursor: entry.cursor })
-}
-
 /// Content that reports how much of it was taken.
 struct CountedBytes<'a> {
     content: Arc<[u8]>,
@@ -581,6 +527,7 @@ impl AsyncRead for CountedBytes<'_> {
     fn poll_read(mut self: Pin<&mut Self>, _: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
         let end = self.content.len().min(self.position + buffer.remaining());
         buffer.put_slice(&self.content[self.position..end]);
+
         // Once for each percent is enough for any display.
         let total = self.content.len();
         let percent = |position: usize| position * 100 / total.max(1);

@@ -1,0 +1,168 @@
+//! Restarts the brokers that serve clients one after the other, and waits for balanced shards in between.
+
+use tokio::time::Instant;
+
+use super::{MemberResult, REPORT_INTERVAL, SelectedWork};
+use crate::cluster::{BrokerStatus, ClusterStatus};
+use crate::error::{FleetError, HostProblem};
+use crate::host::HostError;
+use crate::inspection::Mark;
+use crate::payload::Payload;
+use crate::planning::HostWork;
+use crate::progress::Step;
+use crate::run::{FleetState, Member, Run};
+
+/// A broker that is restarted while the others serve.
+struct Restart<'a, 'w> {
+    member: &'a Member,
+    work: &'w HostWork,
+    /// `None` for a single broker, and for one that its cluster does not know.
+    broker: Option<BrokerStatus>,
+}
+
+/// The order of restarts.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Turn {
+    Away,
+    Serving,
+    /// The controller is last, so that it changes only once.
+    Controller,
+}
+
+impl Restart<'_, '_> {
+    fn turn(&self, status: &ClusterStatus) -> Turn {
+        let is_controller = self.broker.as_ref().is_some_and(|broker| status.controller == Some(broker.id));
+        if is_controller {
+            Turn::Controller
+        } else if self.is_away() {
+            Turn::Away
+        } else {
+            Turn::Serving
+        }
+    }
+
+    /// Whether its shards are already at other brokers, for example because a run was interrupted.
+    fn is_away(&self) -> bool {
+        self.broker.as_ref().is_none_or(|broker| broker.draining)
+    }
+}
+
+fn failed(problem: HostProblem) -> FleetError {
+    FleetError::Failed(vec![problem])
+}
+
+impl<'a> Run<'a> {
+    /// Restarts brokers that serve clients, one after the other. `running` is the number of the fleet's running brokers.
+    pub(super) async fn replace(
+        &self,
+        payload: Option<&Payload>,
+        work: &SelectedWork<'a, '_>,
+        state: &FleetState<'a>,
+        running: usize,
+    ) -> Result<(), FleetError> {
+        if work.is_empty() {
+            return Ok(());
+        }
+
+        let status = self.cluster_status(&state.inspections).await.unwrap_or_default();
+        let mut restarts = Vec::new();
+        for (name, work) in work {
+            let member = &self.members[*name];
+            let broker = status.find(&member.peer_addresses(state.inspections.get(name))).cloned();
+            restarts.push(Restart { member, work, broker });
+        }
+        restarts.sort_by_key(|restart| restart.turn(&status));
+
+        let mut expected = self.brokers_taking_shards(&status, state, running, &restarts);
+        let mut is_balanced = false;
+        for restart in &restarts {
+            if !is_balanced && !restart.is_away() {
+                self.wait_until_balanced(restart.member, expected).await.map_err(failed)?;
+            }
+            // A broker that was away takes shards again after its restart.
+            if restart.is_away() {
+                expected += 1;
+            }
+
+            let others = status.brokers.len() > 1;
+            self.renew(payload, restart, others, expected).await.map_err(|problem| {
+                self.report(restart.member, Step::Failed { message: problem.message.clone() });
+                failed(problem)
+            })?;
+            is_balanced = true;
+        }
+        Ok(())
+    }
+
+    /// How many brokers take shards before the first restart, including those on hosts outside the fleet.
+    fn brokers_taking_shards(
+        &self,
+        status: &ClusterStatus,
+        state: &FleetState<'a>,
+        running: usize,
+        restarts: &[Restart<'a, '_>],
+    ) -> usize {
+        let addresses = self.listed_addresses(state);
+        let mut unlisted = 0;
+        let mut drained = 0;
+        for broker in &status.brokers {
+            let is_listed = broker.address.as_ref().is_some_and(|address| addresses.contains(address));
+            let is_restarted =
+                restarts.iter().any(|restart| restart.broker.as_ref().is_some_and(|own| own.id == broker.id));
+            if !is_listed && !broker.draining {
+                unlisted += 1;
+            } else if is_listed && broker.draining && !is_restarted {
+                drained += 1;
+            }
+        }
+
+        let away = restarts.iter().filter(|restart| restart.is_away()).count();
+        (running + unlisted).saturating_sub(drained + away)
+    }
+
+    /// Changes one host, drains its broker if there are `others`, restarts it, and waits until `expected` brokers share the
+    /// shards.
+    async fn renew(
+        &self,
+        payload: Option<&Payload>,
+        restart: &Restart<'a, '_>,
+        others: bool,
+        expected: usize,
+    ) -> MemberResult {
+        let Restart { member, work, broker } = restart;
+        let failed = |error: HostError| member.problem(error);
+        self.put_in_place(member, payload, work).await?;
+
+        if others && let Some(broker) = broker {
+            self.report(member, Step::Draining);
+            member.host.set_mark(Mark::Drain, true).await.map_err(failed)?;
+            member.host.drain(broker.id, self.ready_limit).await.map_err(failed)?;
+        }
+
+        self.report(member, Step::Restarting);
+        member.host.restart().await.map_err(failed)?;
+        self.wait_until_ready(member).await?;
+
+        member.host.set_mark(Mark::Drain, false).await.map_err(failed)?;
+        if self.is_cluster {
+            self.wait_until_balanced(member, expected).await?;
+        }
+        member.host.set_mark(Mark::Restart, false).await.map_err(failed)?;
+        self.report(member, Step::Done);
+        Ok(())
+    }
+
+    async fn wait_until_balanced(&self, member: &Member, brokers: usize) -> MemberResult {
+        let end = Instant::now() + self.ready_limit;
+        loop {
+            let left = end.saturating_duration_since(Instant::now()).min(REPORT_INTERVAL);
+            let missing = member.host.balanced(brokers.max(1), left).await.map_err(|error| member.problem(error))?;
+            let Some(reason) = missing else { return Ok(()) };
+            if Instant::now() >= end {
+                let waited = self.ready_limit.as_secs();
+                return Err(member.problem(format!("the cluster's shards are not balanced after {waited} s: {reason}")));
+            }
+            self.report(member, Step::WaitingUntilBalanced { reason });
+        }
+    }
+}

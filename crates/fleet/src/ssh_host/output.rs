@@ -1,0 +1,122 @@
+//! Parses what the scripts print on a host.
+
+use std::net::IpAddr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use lockgate_ssh::CommandOutput;
+use serde::Deserialize;
+
+use super::PROBE;
+use crate::host::{LogLine, ProbeResult, Readiness};
+use crate::shell::own_output;
+
+/// A broker that has ended so often at its start will not get ready by itself.
+const MAX_STARTS: u32 = 5;
+/// The exit status of a broker with an invalid configuration.
+const INVALID_CONFIG: &str = "64";
+/// The exit status with which the tool `timeout` reports that the time is up.
+const TIMED_OUT: &str = "124";
+
+/// The output without what the user's shell and sudo have printed. If the script has started, sudo's messages were only warnings.
+pub(super) fn script_output(output: CommandOutput) -> CommandOutput {
+    let printed = output.stdout.len();
+    let stdout = own_output(output.stdout);
+    let has_started = stdout.len() < printed;
+
+    let mut stderr = Vec::new();
+    for line in output.stderr.split_inclusive(|byte| *byte == b'\n') {
+        let is_warning =
+            line.starts_with(b"sudo: unable to resolve host") || (has_started && line.starts_with(b"sudo: "));
+        if !is_warning {
+            stderr.extend_from_slice(line);
+        }
+    }
+    CommandOutput { status: output.status, stdout, stderr }
+}
+
+/// Reads a line of `resolve.sh`: a name and its addresses.
+pub(super) fn parse_addresses(line: &str) -> Option<(String, Vec<IpAddr>)> {
+    let mut words = line.split_whitespace();
+    let name = words.next()?;
+    Some((name.to_owned(), words.filter_map(|word| word.parse().ok()).collect()))
+}
+
+/// Reads a line of `report.sh`: the name of a file, and its content in base64.
+pub(super) fn parse_report_file(line: &str) -> Option<(String, Vec<u8>)> {
+    let (name, content) = line.split_once(' ')?;
+    Some((name.to_owned(), STANDARD.decode(content).ok()?))
+}
+
+/// The error of `cluster status --wait-balanced` without its prefix.
+pub(super) fn timeout_cause(error: &str) -> &str {
+    if let Some((_, rest)) = error.split_once("Timed out after ")
+        && let Some((_, cause)) = rest.split_once(" s: ")
+    {
+        return cause;
+    }
+    // Hosts may still run 0.1.0, which has another prefix.
+    error.split_once("in vain: ").map_or(error, |(_, cause)| cause)
+}
+
+/// Reads a line of `probe.sh`: name, exit status, and the greeting or the error of bash.
+pub(super) fn parse_probe(line: &str) -> Option<(String, ProbeResult)> {
+    let (name, rest) = line.split_once(' ')?;
+    let (status, text) = rest.split_once(' ')?;
+    let result = match (status, text.rsplit(": ").next()?) {
+        ("0", _) => ProbeResult::Connected { greeting: text.to_owned() },
+        (TIMED_OUT, _) => ProbeResult::Failed(format!("timed out after {} s", PROBE.as_secs())),
+        (_, "Connection refused") => ProbeResult::Refused,
+        (_, reason) => ProbeResult::Failed(reason.to_lowercase()),
+    };
+    Some((name.to_owned(), result))
+}
+
+/// Reads what `readiness.sh` prints: state and status text, exit status, number of restarts.
+pub(super) fn parse_readiness(text: &str) -> Readiness {
+    let mut lines = text.lines();
+    let (state, status) = lines.next().unwrap_or_default().split_once(':').unwrap_or_default();
+    let exit_status = lines.next().unwrap_or_default();
+    let starts = lines.next().and_then(|starts| starts.parse::<u32>().ok()).unwrap_or_default();
+
+    match state {
+        "active" if ["", "ready"].contains(&status) => Readiness::Ready,
+        "failed" if exit_status == INVALID_CONFIG => {
+            Readiness::Failed("the broker refuses its configuration".to_owned())
+        }
+        "failed" => Readiness::Failed(format!("the broker exited with status {exit_status}")),
+        _ if starts >= MAX_STARTS => {
+            Readiness::Failed(format!("the broker keeps exiting, last with status {exit_status}"))
+        }
+        _ if !status.is_empty() => Readiness::Waiting(status.to_owned()),
+        _ if starts > 0 => Readiness::Waiting(format!("the broker exited with status {exit_status} and is restarting")),
+        _ => Readiness::Waiting("the broker is starting".to_owned()),
+    }
+}
+
+#[derive(Deserialize)]
+struct JournalEntry {
+    #[serde(rename = "__REALTIME_TIMESTAMP")]
+    time: String,
+    #[serde(rename = "__CURSOR")]
+    cursor: String,
+    #[serde(rename = "MESSAGE")]
+    message: JournalText,
+}
+
+/// Text that is not UTF-8 comes as numbers.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum JournalText {
+    Text(String),
+    Bytes(Vec<u8>),
+}
+
+pub(super) fn parse_log_line(line: &str) -> Option<LogLine> {
+    let entry: JournalEntry = serde_json::from_str(line).ok()?;
+    let text = match entry.message {
+        JournalText::Text(text) => text,
+        JournalText::Bytes(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+    };
+    Some(LogLine { time: entry.time.parse().ok()?, text, cursor: entry.cursor })
+}
