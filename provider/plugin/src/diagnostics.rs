@@ -54,6 +54,7 @@ impl AttributePath {
 
     pub(super) fn to_wire(&self) -> wire::AttributePath {
         use wire::attribute_path::step::Selector;
+
         let steps = self.0.iter().map(|step| wire::attribute_path::Step {
             selector: Some(match step {
                 PathStep::Attribute(name) => Selector::AttributeName(name.clone()),
@@ -144,7 +145,7 @@ impl Diagnostics {
     }
 
     pub fn has_errors(&self) -> bool {
-        self.0.iter().any(|d| d.severity == Severity::Error)
+        self.0.iter().any(|diagnostic| diagnostic.severity == Severity::Error)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Diagnostic> {
@@ -164,7 +165,10 @@ impl From<Diagnostic> for Diagnostics {
 
 impl From<Option<Diagnostic>> for Diagnostics {
     fn from(diagnostic: Option<Diagnostic>) -> Self {
-        Self(diagnostic.into_iter().collect())
+        match diagnostic {
+            Some(diagnostic) => diagnostic.into(),
+            None => Self::new(),
+        }
     }
 }
 

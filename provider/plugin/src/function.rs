@@ -33,6 +33,7 @@ impl Signature {
             description: parameter.description.to_owned(),
             description_kind: wire::StringKind::Markdown.into(),
         });
+
         wire::Function {
             parameters: parameters.collect(),
             r#return: Some(wire::function::Return { r#type: kind(&self.returns) }),
@@ -66,6 +67,6 @@ pub trait Function: Send + Sync + 'static {
 
     fn signature(&self) -> Signature;
 
-    /// There is one argument for each parameter. None is null, and any value in them may be unknown.
+    /// Computes the result from one argument for each parameter. No argument is null, but any value in them may be unknown.
     fn call(&self, arguments: &[Value]) -> Result<Value, FunctionError>;
 }

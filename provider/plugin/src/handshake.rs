@@ -46,10 +46,12 @@ impl PluginEnvironment {
         if var(COOKIE_KEY).as_deref() != Some(COOKIE_VALUE) {
             return Err(HandshakeError::NotStartedByTerraform);
         }
+
         let offered = var("PLUGIN_PROTOCOL_VERSIONS").unwrap_or_default();
         if !offered.split(',').any(|version| version.trim().parse() == Ok(PROTOCOL_VERSION)) {
             return Err(HandshakeError::NoCommonVersion { offered });
         }
+
         let client_certificate_pem =
             var("PLUGIN_CLIENT_CERT").filter(|pem| !pem.is_empty()).ok_or(HandshakeError::NoClientCertificate)?;
         Ok(Self { client_certificate_pem, socket_dir: var("PLUGIN_UNIX_SOCKET_DIR").filter(|dir| !dir.is_empty()) })

@@ -24,7 +24,7 @@ pub trait ListResource: Send + Sync + 'static {
 
     async fn import_id(&self, identity: &Value) -> Result<String, Diagnostic>;
 
-    /// The import ids of all resources, and a warning.
+    /// Returns the import ids of all resources, and perhaps a warning.
     async fn list(&self) -> Result<(Vec<String>, Option<Diagnostic>), Diagnostic>;
 }
 
@@ -39,17 +39,15 @@ impl ListEntry {
     }
 
     pub(super) fn identity_schema(&self) -> ResourceIdentitySchema {
-        let attribute = |attribute: Attribute| resource_identity_schema::Attribute {
-            name: attribute.name.to_owned(),
-            r#type: attribute.value_type().to_json().to_string().into_bytes(),
-            required_for_import: attribute.is_required(),
-            optional_for_import: !attribute.is_required(),
-            description: attribute.description().to_owned(),
-        };
-        ResourceIdentitySchema {
-            version: 0,
-            attributes: self.handler.identity_attributes().into_iter().map(attribute).collect(),
-        }
+        let attributes =
+            self.handler.identity_attributes().into_iter().map(|attribute| resource_identity_schema::Attribute {
+                name: attribute.name.to_owned(),
+                r#type: attribute.value_type().to_json().to_string().into_bytes(),
+                required_for_import: attribute.is_required(),
+                optional_for_import: !attribute.is_required(),
+                description: attribute.description().to_owned(),
+            });
+        ResourceIdentitySchema { version: 0, attributes: attributes.collect() }
     }
 
     /// The encoded identity of a state. `None` without a resource, and while the identity is unknown.
@@ -68,19 +66,20 @@ impl ListEntry {
         Ok(self.handler.import_id(&decode(identity.data.as_ref(), &self.identity_type)?).await)
     }
 
-    /// The first `limit` resources, with their states if `state_type` is given. The first event has all diagnostics, because
-    /// Terraform stops reading at the limit and at an event without a resource.
+    /// Lists the first `limit` resources, with their states if `state_type` is given.
     pub(super) async fn events(
         &self,
         resource: &dyn DynResource,
         state_type: Option<&Type>,
         limit: usize,
     ) -> Result<Vec<ListResourceEvent>, Status> {
+        let (ids, mut diagnostics) = match self.handler.list().await {
+            Ok((ids, warning)) => (ids, Diagnostics::from(warning)),
+            Err(error) => (Vec::new(), Diagnostics::from(error)),
+        };
+
         let mut events = Vec::new();
         let mut identities = HashSet::new();
-        let mut diagnostics = Diagnostics::new();
-        let (ids, diagnostic) = self.handler.list().await.unwrap_or_else(|error| (Vec::new(), Some(error)));
-        diagnostics.extend(diagnostic);
         for id in &ids {
             if events.len() == limit {
                 let detail =
@@ -88,6 +87,7 @@ impl ListEntry {
                 diagnostics.push(Diagnostic::warning(format!("The list ends after {limit} resources"), detail));
                 break;
             }
+
             let mut state = resource.import(id).await.map_err(|error| Status::internal(error.detail))?;
             if state_type.is_some() {
                 let outcome = resource.read(state, PrivateState::default()).await;
@@ -95,14 +95,23 @@ impl ListEntry {
                 let Some(read) = outcome.state else { continue };
                 state = read;
             }
+
             let identity = self.identity(&state)?;
             if identities.insert(identity.clone()) {
-                let state = state_type.map(|kind| encode(&state, kind)).transpose()?.flatten();
+                let state = match state_type {
+                    Some(kind) => encode(&state, kind)?,
+                    None => None,
+                };
                 events.push(ListResourceEvent { identity, display_name: id.clone(), state, diagnostics: Vec::new() });
             }
         }
+
+        // The first event has all diagnostics, because Terraform stops reading at the limit and at an event without a
+        // resource.
         if !diagnostics.is_empty() {
-            events.resize_with(events.len().max(1), Default::default);
+            if events.is_empty() {
+                events.push(ListResourceEvent::default());
+            }
             events[0].diagnostics = diagnostics.to_wire();
         }
         Ok(events)

@@ -32,7 +32,7 @@ impl<T> Field<T> {
         if let Self::Known(value) = self { Some(value) } else { None }
     }
 
-    /// Null in place of an unknown value.
+    /// Replaces an unknown value with null.
     #[must_use]
     pub fn known_or_null(self) -> Self {
         if self.is_unknown() { Self::Null } else { self }
@@ -44,7 +44,7 @@ impl Field<String> {
         self.known().map(String::as_str)
     }
 
-    /// The text of an attribute that is known here; empty otherwise.
+    /// The text, or an empty one if the value is null or unknown.
     pub fn text(&self) -> &str {
         self.as_str().unwrap_or_default()
     }
@@ -57,7 +57,7 @@ impl Field<bool> {
 }
 
 impl Field<Number> {
-    /// The number, when it is a whole one that fits.
+    /// The number, if it is known, whole and fits an `i64`.
     pub fn as_i64(&self) -> Option<i64> {
         self.known().and_then(Number::as_i64)
     }
@@ -115,7 +115,7 @@ impl<T: TypedValue> TypedValue for Field<T> {
     }
 }
 
-/// Types that are a variant of [`Value`] themselves.
+/// Implements the conversions for the types that have their own variant of [`Value`].
 macro_rules! typed_variants {
     ($($variant:ident: $kind:ty,)*) => {$(
         impl TypedValue for $kind {
@@ -164,7 +164,7 @@ impl From<i64> for Field<Number> {
     }
 }
 
-/// A list.
+/// A `Vec` is a Terraform list.
 impl<T: TypedValue> TypedValue for Vec<T> {
     fn value_type() -> Type {
         Type::List(Box::new(T::value_type()))
@@ -192,7 +192,7 @@ impl<T> FromIterator<T> for Field<Vec<T>> {
     }
 }
 
-/// A map.
+/// A `BTreeMap` is a Terraform map.
 impl<T: TypedValue> TypedValue for BTreeMap<String, T> {
     fn value_type() -> Type {
         Type::Map(Box::new(T::value_type()))
@@ -211,8 +211,14 @@ impl<T: TypedValue> TypedValue for BTreeMap<String, T> {
 impl Field<BTreeMap<String, Field<String>>> {
     /// The entries whose values are known; none if the map is null or unknown.
     pub fn entries(&self) -> BTreeMap<String, String> {
-        let all = self.known().into_iter().flatten();
-        all.filter_map(|(key, value)| Some((key.clone(), value.known()?.clone()))).collect()
+        let Some(map) = self.known() else { return BTreeMap::new() };
+        let mut entries = BTreeMap::new();
+        for (key, value) in map {
+            if let Some(value) = value.known() {
+                entries.insert(key.clone(), value.clone());
+            }
+        }
+        entries
     }
 }
 
@@ -240,7 +246,11 @@ impl StringSet {
 impl Field<StringSet> {
     /// The elements that are known; none if the set is null or unknown.
     pub fn known_elements(&self) -> impl Iterator<Item = &str> {
-        self.known().into_iter().flat_map(StringSet::known)
+        let elements = match self.known() {
+            Some(set) => set.0.as_slice(),
+            None => &[],
+        };
+        elements.iter().filter_map(Field::as_str)
     }
 }
 

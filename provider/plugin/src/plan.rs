@@ -27,7 +27,7 @@ impl<M: PartialEq> ResourcePlan<M> {
 
     /// Whether an apply would change this attribute.
     pub fn changes<T: PartialEq>(&self, attribute: impl Fn(&M) -> &T) -> bool {
-        self.prior.as_ref().map(&attribute) != Some(attribute(&self.state))
+        self.prior.as_ref().is_none_or(|prior| attribute(prior) != attribute(&self.state))
     }
 }
 
@@ -66,14 +66,22 @@ pub fn plan_by_schema(schema: &Schema, prior: Option<Value>, proposed: &Value, c
         };
         state.set_attr(name, value);
     }
-    if Some(&state) != prior.as_ref() {
+
+    let has_changes = prior.as_ref() != Some(&state);
+    if has_changes {
         for name in computed {
             state.set_attr(name, Value::Unknown);
         }
     }
-    let replacing = schema.attributes.iter().filter(|attribute| attribute.replaces && prior.is_some());
-    let replacing = replacing.filter(|attribute| state.attr(attribute.name) != prior_attribute(attribute.name));
-    let requires_replace = replacing.map(|attribute| AttributePath::root(attribute.name)).collect();
+
+    let mut requires_replace = Vec::new();
+    if let Some(prior) = &prior {
+        for attribute in &schema.attributes {
+            if attribute.replaces && state.attr(attribute.name) != prior.attr(attribute.name) {
+                requires_replace.push(AttributePath::root(attribute.name));
+            }
+        }
+    }
     ResourcePlan { prior, config, state, requires_replace }
 }
 

@@ -27,7 +27,7 @@ impl PrivateState {
         self.0.remove(key);
     }
 
-    /// Decodes the stored form, which is empty for an empty one.
+    /// Decodes the stored JSON. An empty private state is stored as no bytes.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, serde_json::Error> {
         if bytes.is_empty() { Ok(Self::default()) } else { serde_json::from_slice(bytes).map(Self) }
     }
@@ -196,7 +196,9 @@ impl<R: Resource> DynResource for R {
         config: Value,
         private: PrivateState,
     ) -> ResourceOutcome<Value> {
-        let [prior, planned, config] = [prior, planned, config].map(R::Model::from_value);
+        let prior = R::Model::from_value(prior);
+        let planned = R::Model::from_value(planned);
+        let config = R::Model::from_value(config);
         Resource::update(self, prior, planned, config, private).await.into_untyped()
     }
 

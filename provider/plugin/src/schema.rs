@@ -1,7 +1,5 @@
 //! Schemas: the attributes of a provider, resource or data source, and how each is planned.
 
-use std::collections::BTreeMap;
-
 use super::proto::tfplugin6 as wire;
 use super::{Type, Value};
 
@@ -199,6 +197,7 @@ impl Attribute {
 
     fn to_wire(&self) -> wire::schema::Attribute {
         use wire::schema::object::NestingMode as WireNestingMode;
+
         let (kind, nested_type) = match &self.shape {
             AttributeShape::Plain(kind) => (kind.to_json().to_string().into_bytes(), None),
             AttributeShape::Nested(nesting, attributes) => {
@@ -211,6 +210,7 @@ impl Attribute {
                 (Vec::new(), Some(wire::schema::Object { attributes, nesting: nesting.into() }))
             }
         };
+
         wire::schema::Attribute {
             name: self.name.to_owned(),
             r#type: kind,
@@ -229,7 +229,7 @@ impl Attribute {
 }
 
 fn object_type(attributes: &[Attribute]) -> Type {
-    Type::Object(attributes.iter().map(|a| (a.name.to_owned(), a.value_type())).collect::<BTreeMap<_, _>>())
+    Type::Object(attributes.iter().map(|attribute| (attribute.name.to_owned(), attribute.value_type())).collect())
 }
 
 /// The attributes of a provider, resource or data source.

@@ -28,7 +28,10 @@ const MESSAGE_LIMIT: usize = 256 * 1024 * 1024;
 
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Time for calls under way at shutdown. Terraform kills the process after two seconds.
+/// The pause after a connection could not be accepted, so that a lasting error does not make the loop spin.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// How long calls that are under way may continue at shutdown. Terraform kills the process after two seconds.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Time between checks whether Terraform is still the parent process.
@@ -111,9 +114,14 @@ pub(super) async fn serve_on(
         ReceiverStream::new(accepted),
         stop.clone().cancelled_owned(),
     );
+
+    let grace_period = async {
+        stop.cancelled().await;
+        tokio::time::sleep(SHUTDOWN_TIMEOUT).await;
+    };
     tokio::select! {
         served = server => served.map_err(ServeError::from),
-        () = async { stop.cancelled().await; tokio::time::sleep(SHUTDOWN_TIMEOUT).await } => Ok(()),
+        () = grace_period => Ok(()),
     }
 }
 
@@ -133,16 +141,19 @@ async fn accept_connections(
             Ok((stream, _)) => stream,
             Err(error) => {
                 tracing::error!(%error, "connection from Terraform not accepted");
-                tokio::time::sleep(Duration::from_millis(50)).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
+
         let acceptor = acceptor.clone();
         let connections = connections.clone();
         tokio::spawn(async move {
             match tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
-                // The channel is closed when the server has ended.
-                Ok(Ok(stream)) => drop(connections.send(Ok(stream)).await),
+                Ok(Ok(stream)) => {
+                    // The channel is closed when the server has ended.
+                    let _ = connections.send(Ok(stream)).await;
+                }
                 Ok(Err(error)) => tracing::error!(%error, "TLS handshake failed"),
                 Err(_) => tracing::error!("TLS handshake timed out"),
             }
@@ -157,12 +168,17 @@ fn spawn_shutdown_watcher(stop: CancellationToken) -> io::Result<()> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let parent = std::os::unix::process::parent_id();
     let mut parent_check = tokio::time::interval(PARENT_CHECK_INTERVAL);
+
     tokio::spawn(async move {
         loop {
             tokio::select! {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => stop.cancel(),
-                _ = parent_check.tick() => if std::os::unix::process::parent_id() != parent { stop.cancel() },
+                _ = parent_check.tick() => {
+                    if std::os::unix::process::parent_id() != parent {
+                        stop.cancel();
+                    }
+                }
                 () = stop.cancelled() => return,
             }
         }

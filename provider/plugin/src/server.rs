@@ -8,11 +8,11 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::list::ListEntry;
 use super::proto::tfplugin6::provider_server::Provider as ProviderRpc;
-use super::proto::tfplugin6::*;
+use super::proto::tfplugin6::{self, *};
 use super::provider::DynProvider;
 use super::{
     AttributePath, Diagnostic, Diagnostics, DynDataSource, DynResource, PrivateState, Provider, ResourceOutcome,
-    Schema, Signature, Type, Value, WireError, plan, wire,
+    Schema, Signature, Type, Value, plan, wire,
 };
 
 type RpcResult<T> = Result<Response<T>, Status>;
@@ -52,6 +52,19 @@ impl TypeEntry<dyn DynDataSource> {
     }
 }
 
+fn data_source_entries(handlers: Vec<Arc<dyn DynDataSource>>) -> BTreeMap<String, TypeEntry<dyn DynDataSource>> {
+    let mut entries = BTreeMap::new();
+    for handler in handlers {
+        let schema = handler.schema();
+        entries.insert(handler.type_name().to_owned(), TypeEntry::new(handler, schema));
+    }
+    entries
+}
+
+fn schemas_on_wire<T: ?Sized>(entries: &BTreeMap<String, TypeEntry<T>>) -> HashMap<String, tfplugin6::Schema> {
+    entries.iter().map(|(name, entry)| (name.clone(), entry.schema.to_wire())).collect()
+}
+
 /// A function with its signature, which is made once.
 struct FunctionEntry {
     handler: Arc<dyn super::Function>,
@@ -78,23 +91,20 @@ impl GrpcProvider {
             let schema = handler.schema();
             (handler.type_name().to_owned(), TypeEntry::new(handler, schema))
         });
-        let [data_sources, ephemeral_resources] =
-            [provider.data_sources(), provider.ephemeral_resources()].map(|all| {
-                let entry =
-                    |it: Arc<dyn DynDataSource>| (it.type_name().to_owned(), TypeEntry::new(it.clone(), it.schema()));
-                all.into_iter().map(entry).collect()
-            });
+        let lists =
+            provider.lists().into_iter().map(|handler| (handler.type_name().to_owned(), ListEntry::new(handler)));
         let functions = provider.functions().into_iter().map(|handler| {
             let signature = handler.signature();
             (handler.name().to_owned(), FunctionEntry { handler, signature })
         });
+
         let schema = provider.schema();
         Self {
             functions: functions.collect(),
             resources: resources.collect(),
-            data_sources,
-            ephemeral_resources,
-            lists: provider.lists().into_iter().map(|it| (it.type_name().to_owned(), ListEntry::new(it))).collect(),
+            data_sources: data_source_entries(provider.data_sources()),
+            ephemeral_resources: data_source_entries(provider.ephemeral_resources()),
+            lists: lists.collect(),
             value_type: schema.value_type(),
             schema,
             provider: Box::new(provider),
@@ -124,27 +134,36 @@ impl GrpcProvider {
     }
 
     fn identity(&self, name: &str, state: &Value) -> Result<Option<ResourceIdentityData>, Status> {
-        self.lists.get(name).map_or(Ok(None), |list| list.identity(state))
+        match self.lists.get(name) {
+            Some(list) => list.identity(state),
+            None => Ok(None),
+        }
     }
 
-    /// The first state of an import or a move.
+    /// Makes the first state of an import or a move. The inner error is for the user, and the outer one fails the RPC.
     async fn import(
         &self,
         type_name: String,
         id: Result<String, Diagnostic>,
     ) -> Result<Result<ImportedResource, Diagnostics>, Status> {
         let entry = self.resource(&type_name)?;
-        let state = match async { entry.handler.import(&id?).await }.await {
+        let id = match id {
+            Ok(id) => id,
+            Err(error) => return Ok(Err(error.into())),
+        };
+        let state = match entry.handler.import(&id).await {
             Ok(state) => state,
             Err(error) => return Ok(Err(error.into())),
         };
+
         let identity = self.identity(&type_name, &state)?;
         Ok(Ok(ImportedResource { type_name, state: entry.encode(&state)?, private: Vec::new(), identity }))
     }
 
     fn ephemeral_resource(&self, name: &str) -> Result<&TypeEntry<dyn DynDataSource>, Status> {
-        let unknown = || Status::invalid_argument(format!("unknown ephemeral resource {name:?}"));
-        self.ephemeral_resources.get(name).ok_or_else(unknown)
+        self.ephemeral_resources
+            .get(name)
+            .ok_or_else(|| Status::invalid_argument(format!("unknown ephemeral resource {name:?}")))
     }
 
     fn data_source(&self, name: &str) -> Result<&TypeEntry<dyn DynDataSource>, Status> {
@@ -158,18 +177,14 @@ pub(super) fn decode(value: Option<&DynamicValue>, kind: &Type) -> Result<Value,
 
 pub(super) fn encode(value: &Value, kind: &Type) -> Result<Option<DynamicValue>, Status> {
     // Only a mistake in the provider makes a value that its own schema refuses.
-    let internal = |e: WireError| {
-        Status::internal(format!(
-            "the provider returned a value that does not match its \
-         schema: {e}"
-        ))
-    };
-    wire::encode(value, kind).map(Some).map_err(internal)
+    wire::encode(value, kind).map(Some).map_err(|error| {
+        Status::internal(format!("the provider returned a value that does not match its schema: {error}"))
+    })
 }
 
 /// An object, or `None` for one that does not exist.
 fn not_null(object: Value) -> Option<Value> {
-    Some(object).filter(|object| !object.is_null())
+    if object.is_null() { None } else { Some(object) }
 }
 
 fn decode_private(bytes: &[u8]) -> Result<PrivateState, Status> {
@@ -179,7 +194,7 @@ fn decode_private(bytes: &[u8]) -> Result<PrivateState, Status> {
 /// The errors for write-only values in a configuration of a Terraform that would keep them in the state.
 fn write_only_errors(attributes: &[super::Attribute], parent: &AttributePath, config: &Value) -> Diagnostics {
     let mut diagnostics = Diagnostics::new();
-    for attribute in attributes.iter().filter(|a| !config.attr(a.name).is_null()) {
+    for attribute in attributes.iter().filter(|attribute| !config.attr(attribute.name).is_null()) {
         let path = parent.clone().attribute(attribute.name);
         diagnostics.extend(write_only_errors(attribute.object_attributes(), &path, config.attr(attribute.name)));
         if attribute.write_only {
@@ -199,13 +214,9 @@ impl ProviderRpc for GrpcProvider {
     async fn get_provider_schema(&self, _: Request<GetProviderSchemaRequest>) -> RpcResult<GetProviderSchemaResponse> {
         Ok(Response::new(GetProviderSchemaResponse {
             provider: Some(self.schema.to_wire()),
-            resource_schemas: self.resources.iter().map(|(name, k)| (name.clone(), k.schema.to_wire())).collect(),
-            data_source_schemas: self.data_sources.iter().map(|(name, k)| (name.clone(), k.schema.to_wire())).collect(),
-            ephemeral_resource_schemas: self
-                .ephemeral_resources
-                .iter()
-                .map(|(name, k)| (name.clone(), k.schema.to_wire()))
-                .collect(),
+            resource_schemas: schemas_on_wire(&self.resources),
+            data_source_schemas: schemas_on_wire(&self.data_sources),
+            ephemeral_resource_schemas: schemas_on_wire(&self.ephemeral_resources),
             list_resource_schemas: self
                 .lists
                 .keys()
@@ -245,6 +256,7 @@ impl ProviderRpc for GrpcProvider {
         let request = request.into_inner();
         let entry = self.resource(&request.type_name)?;
         let config = entry.decode(request.config.as_ref())?;
+
         let mut diagnostics = entry.handler.validate(config.clone());
         if !request.client_capabilities.unwrap_or_default().write_only_attributes_allowed {
             diagnostics.extend(write_only_errors(entry.schema.attributes(), &AttributePath::default(), &config));
@@ -268,6 +280,7 @@ impl ProviderRpc for GrpcProvider {
     ) -> RpcResult<UpgradeResourceStateResponse> {
         let request = request.into_inner();
         let entry = self.resource(&request.type_name)?;
+
         let mut response = UpgradeResourceStateResponse::default();
         if request.version > entry.schema.version {
             let detail = format!(
@@ -278,6 +291,7 @@ impl ProviderRpc for GrpcProvider {
             response.diagnostics = Diagnostics::from(error).to_wire();
             return Ok(Response::new(response));
         }
+
         let stored = request.raw_state.map(|raw| raw.json).unwrap_or_default();
         match wire::decode_json(&stored, &entry.value_type) {
             Ok(state) => response.upgraded_state = entry.encode(&entry.handler.upgrade(state))?,
@@ -293,6 +307,7 @@ impl ProviderRpc for GrpcProvider {
         let request = request.into_inner();
         let entry = self.resource(&request.type_name)?;
         let state = entry.decode(request.current_state.as_ref())?;
+
         let outcome = entry.handler.read(state, self.prior_private(&request.private)?).await;
         let state = outcome.state.unwrap_or(Value::Null);
         Ok(Response::new(ReadResourceResponse {
@@ -313,6 +328,7 @@ impl ProviderRpc for GrpcProvider {
         let proposed = entry.decode(request.proposed_new_state.as_ref())?;
         let config = entry.decode(request.config.as_ref())?;
         let mut private = self.prior_private(&request.prior_private)?;
+
         if proposed.is_null() {
             let diagnostics = entry.handler.plan_destroy(prior, &mut private).await.to_wire();
             return Ok(Response::new(PlanResourceChangeResponse {
@@ -323,6 +339,7 @@ impl ProviderRpc for GrpcProvider {
                 identity: None,
             }));
         }
+
         let mut plan = plan::plan_by_schema(&entry.schema, not_null(prior), &proposed, config);
         let diagnostics = entry.handler.plan(&mut plan, &mut private).await.to_wire();
         Ok(Response::new(PlanResourceChangeResponse {
@@ -344,6 +361,7 @@ impl ProviderRpc for GrpcProvider {
         let planned = entry.decode(request.planned_state.as_ref())?;
         let config = entry.decode(request.config.as_ref())?;
         let private = decode_private(&request.planned_private)?;
+
         let ResourceOutcome { state, private, diagnostics } = if planned.is_null() {
             entry.handler.delete(prior, private).await
         } else if prior.is_null() {
@@ -353,6 +371,7 @@ impl ProviderRpc for GrpcProvider {
         } else {
             entry.handler.update(prior, planned, config, private).await
         };
+
         let state = state.unwrap_or(Value::Null);
         Ok(Response::new(ApplyResourceChangeResponse {
             new_state: entry.encode(&state)?,
@@ -367,10 +386,11 @@ impl ProviderRpc for GrpcProvider {
         request: Request<ImportResourceStateRequest>,
     ) -> RpcResult<ImportResourceStateResponse> {
         let ImportResourceStateRequest { type_name, id, identity } = request.into_inner();
-        let id = match identity.filter(|_| id.is_empty()) {
-            Some(identity) => self.list(&type_name)?.import_id(&identity).await?,
-            None => Ok(id),
+        let id = match identity {
+            Some(identity) if id.is_empty() => self.list(&type_name)?.import_id(&identity).await?,
+            _ => Ok(id),
         };
+
         let mut response = ImportResourceStateResponse::default();
         match self.import(type_name, id).await? {
             Ok(imported) => response.imported_resources = vec![imported],
@@ -386,6 +406,7 @@ impl ProviderRpc for GrpcProvider {
         let MoveResourceStateRequest { source_type_name, source_state, target_type_name } = request.into_inner();
         let state = serde_json::from_slice(&source_state.unwrap_or_default().json).unwrap_or_default();
         let id = self.provider.moved_id(&source_type_name, &target_type_name, &state);
+
         let mut response = MoveResourceStateResponse::default();
         match self.import(target_type_name, id).await? {
             Ok(moved) => {
@@ -426,7 +447,7 @@ impl ProviderRpc for GrpcProvider {
         let ListResourceRequest { type_name, include_state, limit } = request.into_inner();
         let entry = self.resource(&type_name)?;
         let limit = usize::try_from(limit).unwrap_or_default();
-        let state_type = include_state.then_some(&entry.value_type);
+        let state_type = if include_state { Some(&entry.value_type) } else { None };
         let events = self.list(&type_name)?.events(&*entry.handler, state_type, limit).await?;
         Ok(Response::new(tokio_stream::iter(events.into_iter().map(Ok).collect::<Vec<_>>())))
     }
@@ -468,20 +489,26 @@ impl ProviderRpc for GrpcProvider {
 
     async fn call_function(&self, request: Request<CallFunctionRequest>) -> RpcResult<CallFunctionResponse> {
         let CallFunctionRequest { name, arguments } = request.into_inner();
-        let unknown = || Status::invalid_argument(format!("unknown function {name:?}"));
-        let FunctionEntry { handler, signature } = self.functions.get(&name).ok_or_else(unknown)?;
+        let Some(FunctionEntry { handler, signature }) = self.functions.get(&name) else {
+            return Err(Status::invalid_argument(format!("unknown function {name:?}")));
+        };
         if arguments.len() != signature.parameters.len() {
             let wanted = signature.parameters.len();
             let got = arguments.len();
             return Err(Status::invalid_argument(format!("{name} takes {wanted} arguments, but got {got}")));
         }
-        let arguments = arguments.iter().zip(&signature.parameters).map(|(a, p)| decode(Some(a), &p.kind));
-        let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
-        let (result, error) = match handler.call(&arguments) {
-            Ok(result) => (encode(&result, &signature.returns)?, None),
-            Err(error) => (None, Some(error.to_wire())),
-        };
-        Ok(Response::new(CallFunctionResponse { result, error }))
+
+        let mut values = Vec::new();
+        for (argument, parameter) in arguments.iter().zip(&signature.parameters) {
+            values.push(decode(Some(argument), &parameter.kind)?);
+        }
+
+        let mut response = CallFunctionResponse::default();
+        match handler.call(&values) {
+            Ok(result) => response.result = encode(&result, &signature.returns)?,
+            Err(error) => response.error = Some(error.to_wire()),
+        }
+        Ok(Response::new(response))
     }
 
     async fn stop_provider(&self, _: Request<StopProviderRequest>) -> RpcResult<StopProviderResponse> {

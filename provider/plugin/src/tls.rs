@@ -41,6 +41,7 @@ impl PluginTls {
         let provider = Arc::new(ring::default_provider());
         let verifier =
             Arc::new(PinnedClientVerifier { certificate: client.into_owned(), provider: Arc::clone(&provider) });
+
         // TLS 1.3 only: there a signature scheme names its curve, so there is one way to sign with P-521.
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])?
@@ -51,15 +52,17 @@ impl PluginTls {
     }
 }
 
-/// Terraform trusts exactly this certificate, as a root and as the server "localhost".
+/// Generates a self-signed certificate. Terraform trusts exactly this one, both as a root and as the server "localhost".
 fn generate_certificate() -> Result<(CertificateDer<'static>, PrivateKeyDer<'static>), rcgen::Error> {
     use rcgen::{BasicConstraints, DnType, ExtendedKeyUsagePurpose as Use, IsCa, KeyUsagePurpose};
+
     let key = rcgen::KeyPair::generate()?;
     let mut params = rcgen::CertificateParams::new(vec!["localhost".to_owned()])?;
     params.distinguished_name.push(DnType::CommonName, "localhost");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign];
     params.extended_key_usages = vec![Use::ServerAuth];
+
     let certificate = params.self_signed(&key)?;
     let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
     Ok((certificate.der().clone(), key))
@@ -124,6 +127,7 @@ fn verify_p521(message: &[u8], certificate: &[u8], signature: &[u8]) -> Result<H
     let (_, certificate) = X509Certificate::from_der(certificate).map_err(|_| encoding())?;
     let key =
         VerifyingKey::from_sec1_bytes(&certificate.public_key().subject_public_key.data).map_err(|_| encoding())?;
+
     Signature::from_der(signature)
         .and_then(|signature| key.verify(message, &signature))
         .map(|()| HandshakeSignatureValid::assertion())

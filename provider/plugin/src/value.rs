@@ -176,7 +176,7 @@ impl From<i32> for Number {
     }
 }
 
-/// The shortest decimal that is this float: the text that was configured.
+/// A float becomes the shortest decimal text that means it, so that a configured 12.1 comes back as 12.1.
 impl From<f64> for Number {
     #[allow(clippy::cast_possible_truncation, reason = "the bound keeps the number inside i64")]
     fn from(f: f64) -> Self {

@@ -83,17 +83,20 @@ fn from_msgpack(packed: rmpv::Value, kind: &Type, path: &AttributePath) -> Resul
         (rmpv::Value::F64(f), Type::Number) => Ok(Value::from(f)),
         (rmpv::Value::String(s), Type::Number) => decimal(s.as_str().unwrap_or_default(), path),
         (rmpv::Value::Array(elements), Type::List(element) | Type::Set(element)) => {
-            let elements = elements.into_iter().zip(0..).map(|(e, i)| from_msgpack(e, element, &path.clone().index(i)));
-            let elements = elements.collect::<Result<_, _>>()?;
-            Ok(if matches!(kind, Type::Set(_)) { Value::set(elements) } else { Value::List(elements) })
+            let mut values = Vec::new();
+            for (index, packed) in (0..).zip(elements) {
+                values.push(from_msgpack(packed, element, &path.clone().index(index))?);
+            }
+            Ok(list_or_set(values, kind))
         }
         (rmpv::Value::Map(entries), Type::Map(element)) => {
-            let entries = entries.into_iter().map(|(key, value)| {
+            let mut map = BTreeMap::new();
+            for (key, value) in entries {
                 let key = text_key(key, path)?;
                 let value = from_msgpack(value, element, &path.clone().key(&key))?;
-                Ok((key, value))
-            });
-            Ok(Value::Map(entries.collect::<Result<_, _>>()?))
+                map.insert(key, value);
+            }
+            Ok(Value::Map(map))
         }
         (rmpv::Value::Map(entries), Type::Object(attributes)) => {
             let mut object: BTreeMap<_, _> = attributes.keys().map(|name| (name.clone(), Value::Null)).collect();
@@ -110,6 +113,10 @@ fn from_msgpack(packed: rmpv::Value, kind: &Type, path: &AttributePath) -> Resul
     }
 }
 
+fn list_or_set(elements: Vec<Value>, kind: &Type) -> Value {
+    if matches!(kind, Type::Set(_)) { Value::set(elements) } else { Value::List(elements) }
+}
+
 fn text_key(key: rmpv::Value, path: &AttributePath) -> Result<String, WireError> {
     match key {
         rmpv::Value::String(s) => s.into_str().ok_or_else(|| WireError::new(path, "a key that is not UTF-8")),
@@ -123,31 +130,42 @@ fn from_json(json: Json, kind: &Type, path: &AttributePath) -> Result<Value, Wir
         (Json::Bool(b), Type::Bool) => Ok(Value::Bool(b)),
         (Json::String(s), Type::String) => Ok(Value::String(s)),
         (Json::String(s), Type::Number) => decimal(&s, path),
-        (Json::Number(n), Type::Number) => Ok(match (n.as_i64(), n.is_u64(), n.as_f64()) {
-            (Some(i), ..) => Value::from(i),
-            (None, false, Some(f)) => Value::from(f),
-            _ => Value::Number(Number::Decimal(n.to_string())),
-        }),
+        (Json::Number(number), Type::Number) => Ok(json_number(&number)),
         (Json::Array(elements), Type::List(element) | Type::Set(element)) => {
-            let elements = elements.into_iter().zip(0..).map(|(e, i)| from_json(e, element, &path.clone().index(i)));
-            let elements = elements.collect::<Result<_, _>>()?;
-            Ok(if matches!(kind, Type::Set(_)) { Value::set(elements) } else { Value::List(elements) })
+            let mut values = Vec::new();
+            for (index, json) in (0..).zip(elements) {
+                values.push(from_json(json, element, &path.clone().index(index))?);
+            }
+            Ok(list_or_set(values, kind))
         }
         (Json::Object(entries), Type::Map(element)) => {
-            let entries = entries.into_iter().map(|(key, value)| {
+            let mut map = BTreeMap::new();
+            for (key, value) in entries {
                 let value = from_json(value, element, &path.clone().key(&key))?;
-                Ok((key, value))
-            });
-            Ok(Value::Map(entries.collect::<Result<_, _>>()?))
+                map.insert(key, value);
+            }
+            Ok(Value::Map(map))
         }
         (Json::Object(mut entries), Type::Object(attributes)) => {
-            let attributes = attributes.iter().map(|(name, kind)| {
+            let mut object = BTreeMap::new();
+            for (name, kind) in attributes {
                 let value = entries.remove(name).unwrap_or(Json::Null);
-                Ok((name.clone(), from_json(value, kind, &path.clone().attribute(name))?))
-            });
-            Ok(Value::Map(attributes.collect::<Result<_, _>>()?))
+                object.insert(name.clone(), from_json(value, kind, &path.clone().attribute(name))?);
+            }
+            Ok(Value::Map(object))
         }
         (found, kind) => Err(mismatch(kind, path, &found)),
+    }
+}
+
+fn json_number(number: &serde_json::Number) -> Value {
+    if let Some(integer) = number.as_i64() {
+        return Value::from(integer);
+    }
+    match number.as_f64() {
+        Some(float) if !number.is_u64() => Value::from(float),
+        // An integer above the range of `i64` would lose digits as a float.
+        _ => Value::Number(Number::Decimal(number.to_string())),
     }
 }
 
@@ -172,24 +190,32 @@ fn to_msgpack(value: &Value, kind: &Type, path: &AttributePath) -> Result<rmpv::
         // msgpack and the same integer in its JSON state for different numbers.
         (Value::Number(number), Type::Number) => rmpv::Value::from(number.to_string()),
         (Value::List(elements), Type::List(element) | Type::Set(element)) => {
-            let elements = elements.iter().zip(0..).map(|(e, i)| to_msgpack(e, element, &path.clone().index(i)));
-            rmpv::Value::Array(elements.collect::<Result<_, _>>()?)
+            let mut packed = Vec::new();
+            for (index, value) in (0..).zip(elements) {
+                packed.push(to_msgpack(value, element, &path.clone().index(index))?);
+            }
+            rmpv::Value::Array(packed)
         }
         (Value::Map(entries), Type::Map(element)) => {
-            let entries = entries.iter().map(|(key, value)| {
-                Ok((rmpv::Value::from(key.as_str()), to_msgpack(value, element, &path.clone().key(key))?))
-            });
-            rmpv::Value::Map(entries.collect::<Result<_, _>>()?)
+            let mut packed = Vec::new();
+            for (key, value) in entries {
+                let value = to_msgpack(value, element, &path.clone().key(key))?;
+                packed.push((rmpv::Value::from(key.as_str()), value));
+            }
+            rmpv::Value::Map(packed)
         }
         (Value::Map(entries), Type::Object(attributes)) => {
             if let Some(unknown) = entries.keys().find(|name| !attributes.contains_key(*name)) {
                 return Err(WireError::new(path, format!("unknown attribute {unknown:?}")));
             }
-            let attributes = attributes.iter().map(|(name, kind)| {
+
+            let mut packed = Vec::new();
+            for (name, kind) in attributes {
                 let value = entries.get(name).unwrap_or(&Value::Null);
-                Ok((rmpv::Value::from(name.as_str()), to_msgpack(value, kind, &path.clone().attribute(name))?))
-            });
-            rmpv::Value::Map(attributes.collect::<Result<_, _>>()?)
+                let value = to_msgpack(value, kind, &path.clone().attribute(name))?;
+                packed.push((rmpv::Value::from(name.as_str()), value));
+            }
+            rmpv::Value::Map(packed)
         }
         (found, kind) => return Err(mismatch(kind, path, &format!("{found:?}"))),
     })
