@@ -1,11 +1,11 @@
-//! `[user@]host[:port]`.
+//! The address of an SSH host, `[user@]host[:port]`: parsing and checks.
 
 use std::fmt;
 use std::net::Ipv6Addr;
 use std::str::FromStr;
 
 /// Characters that OpenSSH refuses in host names, because a config may pass them to a shell, and those with a meaning in `known_hosts`.
-const FORBIDDEN_IN_HOST: &str = "'`\"$\\;&<>|(){},/@*?!";
+const FORBIDDEN_IN_HOST: &str = "'`\"$\\;&<>|(){},/@*?![]";
 /// Characters that are refused in user names, because a config may pass them to a shell.
 const FORBIDDEN_IN_USER: &str = "'`\";&<>|(){}";
 
@@ -21,7 +21,9 @@ impl SshAddress {
     /// Checks an address that was not parsed from a text.
     pub(crate) fn check(&self) -> Result<(), String> {
         check_host(&self.host)?;
-        self.user.as_deref().map_or(Ok(()), check_user)?;
+        if let Some(user) = &self.user {
+            check_user(user)?;
+        }
         if self.port == Some(0) { Err("0 is not a valid port".to_owned()) } else { Ok(()) }
     }
 }
@@ -29,21 +31,28 @@ impl SshAddress {
 impl FromStr for SshAddress {
     type Err = String;
 
-    /// `host`, `user@host:port`, `[::1]:22`, or the same after `ssh://`.
+    /// Parses `host`, `user@host:port`, `[::1]:22`, or the same after `ssh://`.
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = |reason: String| {
             format!("{text:?} is not a valid SSH address such as admin@bastion or bastion:2222: {reason}")
         };
-        let address = text.trim();
-        let address = address.strip_prefix("ssh://").map_or(address, |url| url.strip_suffix('/').unwrap_or(url));
+
+        let mut address = text.trim();
+        if let Some(url) = address.strip_prefix("ssh://") {
+            address = url.strip_suffix('/').unwrap_or(url);
+        }
+
         // A user name may contain `@`, a host name may not.
         let (user, place) = match address.rsplit_once('@') {
             Some((user, place)) => (Some(user.to_owned()), place),
             None => (None, address),
         };
         let (host, port) = host_and_port(place).map_err(wrong)?;
-        let port =
-            port.map(|port| port.parse().map_err(|_| wrong(format!("{port:?} is not a valid port")))).transpose()?;
+        let port = match port {
+            Some(port) => Some(port.parse().map_err(|_| wrong(format!("{port:?} is not a valid port")))?),
+            None => None,
+        };
+
         let address = Self { user, host: host.to_owned(), port };
         address.check().map_err(wrong)?;
         Ok(address)
@@ -60,21 +69,32 @@ fn host_and_port(place: &str) -> Result<(&str, Option<&str>), String> {
             None => Err(format!("unexpected {rest:?} after the bracket")),
         };
     }
+
     match place.split_once(':') {
         Some((host, port)) if !port.contains(':') => Ok((host, Some(port))),
         _ => Ok((place, None)),
     }
 }
 
+/// Whether the text is an IPv6 address, which may have a zone such as `%eth0`.
+fn is_ipv6(host: &str) -> bool {
+    let address = host.split_once('%').map_or(host, |(address, _zone)| address);
+    address.parse::<Ipv6Addr>().is_ok()
+}
+
+/// The first character that is whitespace, a control character or in `forbidden`.
+fn first_refused(text: &str, forbidden: &str) -> Option<char> {
+    text.chars().find(|c| c.is_whitespace() || c.is_control() || forbidden.contains(*c))
+}
+
 fn check_host(host: &str) -> Result<(), String> {
-    let refused = |c: char| c.is_whitespace() || c.is_control() || "[]".contains(c) || FORBIDDEN_IN_HOST.contains(c);
     if host.is_empty() {
         Err("the host is missing".to_owned())
     } else if host.starts_with('-') {
         Err("the host must not start with a hyphen".to_owned())
-    } else if host.contains(':') && host.split('%').next().is_none_or(|ip| ip.parse::<Ipv6Addr>().is_err()) {
+    } else if host.contains(':') && !is_ipv6(host) {
         Err(format!("{host:?} is not a valid IPv6 address"))
-    } else if let Some(c) = host.chars().find(|c| refused(*c)) {
+    } else if let Some(c) = first_refused(host, FORBIDDEN_IN_HOST) {
         Err(format!("the host must not contain {c:?}"))
     } else {
         Ok(())
@@ -82,12 +102,11 @@ fn check_host(host: &str) -> Result<(), String> {
 }
 
 fn check_user(user: &str) -> Result<(), String> {
-    let refused = |c: char| c.is_whitespace() || c.is_control() || FORBIDDEN_IN_USER.contains(c);
     if user.is_empty() {
         Err("the user before the @ is missing".to_owned())
     } else if user.starts_with('-') {
         Err("the user must not start with a hyphen".to_owned())
-    } else if let Some(c) = user.chars().find(|c| refused(*c)) {
+    } else if let Some(c) = first_refused(user, FORBIDDEN_IN_USER) {
         Err(format!("the user must not contain {c:?}"))
     } else if user.ends_with('\\') {
         Err("the user must not end with a backslash".to_owned())

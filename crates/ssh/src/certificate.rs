@@ -19,7 +19,7 @@ pub(crate) struct CertificateFile {
 }
 
 impl CertificateFile {
-    /// `None` if there is no such file. The error is a sentence that names it.
+    /// Reads a certificate. Returns `None` if there is no such file, and as an error a sentence that names the file.
     pub(crate) fn read(file: &Path) -> Option<Result<Self, String>> {
         let name = file.display().to_string();
         let certificate = match text_file::read(file) {
@@ -36,7 +36,7 @@ impl CertificateFile {
         self.certificate.public_key() == key.key_data()
     }
 
-    /// Describes the certificate for messages. Certificates often last for hours only, so that is the usual reason for a refusal.
+    /// Names the certificate for messages, and marks an expired one: expiry is the usual reason for a refusal.
     pub(crate) fn description(&self) -> String {
         #[expect(clippy::disallowed_methods, reason = "the host compares it with the real time")]
         let now = std::time::SystemTime::now();

@@ -1,4 +1,4 @@
-//! Commands on a host.
+//! Runs a command on a host, sends its input and collects its output.
 
 use std::pin::pin;
 
@@ -9,11 +9,14 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::stream::CloseOnDrop;
 
-/// Output that is kept of one command, so that a mistake such as reading a device ends with an error and not without memory.
+/// The most output that is kept of one command, so that a mistake such as reading a device cannot use up all memory.
 const OUTPUT_BYTES: usize = 512 << 20;
 
 /// Input is sent in pieces of this size: the largest that fits into one packet.
 const PIECE_BYTES: usize = 32 << 10;
+
+/// The type of extended data that carries the standard error (`SSH_EXTENDED_DATA_STDERR`).
+const STDERR_DATA: u32 = 1;
 
 /// The exit status and output of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +46,7 @@ pub(crate) async fn run(
     let (messages, channel) = channel.split();
     let channel = CloseOnDrop::new(channel);
     channel.channel().exec(true, command).await.map_err(|_| CommandProblem::Disconnected)?;
+
     let mut output = pin!(receive(messages));
     {
         let mut sending = pin!(send(channel.channel(), input));
@@ -60,7 +64,8 @@ async fn send(channel: &ChannelWriteHalf<Msg>, mut input: impl AsyncRead + Unpin
     loop {
         buffer.reserve(PIECE_BYTES);
         let size = (&mut input).take(PIECE_BYTES as u64).read_buf(&mut buffer).await.map_err(CommandProblem::Input)?;
-        // An error means that the connection or the command has ended, which the receiver tells in detail.
+
+        // Sending fails when the connection or the command has ended, which `receive` reports in detail.
         if size == 0 {
             let _ = channel.eof().await;
             return Ok(());
@@ -77,7 +82,7 @@ async fn receive(mut messages: ChannelReadHalf) -> Result<CommandOutput, Command
     while let Some(message) = messages.wait().await {
         match message {
             ChannelMsg::Data { data } => output.stdout.extend_from_slice(&data),
-            ChannelMsg::ExtendedData { data, ext: 1 } => output.stderr.extend_from_slice(&data),
+            ChannelMsg::ExtendedData { data, ext: STDERR_DATA } => output.stderr.extend_from_slice(&data),
             ChannelMsg::ExitStatus { exit_status } => {
                 output.status = Some(exit_status);
                 ended = true;
@@ -87,9 +92,11 @@ async fn receive(mut messages: ChannelReadHalf) -> Result<CommandOutput, Command
             ChannelMsg::Close => break,
             _ => {}
         }
+
         if output.stdout.len() + output.stderr.len() > OUTPUT_BYTES {
             return Err(CommandProblem::TooMuchOutput);
         }
     }
+
     if ended { Ok(output) } else { Err(CommandProblem::Disconnected) }
 }

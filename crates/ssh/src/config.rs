@@ -1,4 +1,4 @@
-//! What `~/.ssh/config` says about a host: `ssh -G` tells, because only OpenSSH knows all of the format.
+//! Reads what `~/.ssh/config` says about a host. It asks `ssh -G`, because only OpenSSH knows all of the format.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -15,15 +15,23 @@ use crate::proxy_command::ProxyCommand;
 use crate::settings::SshSettings;
 use crate::tokens::{Tokens, words};
 
-/// Time for `ssh -G`, which may run commands of the config (`Match exec`).
+/// The time limit for `ssh -G`, which may run commands of the config (`Match exec`).
 const OPENSSH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Keys that OpenSSH tries if the config names none.
 const DEFAULT_IDENTITY_FILES: [&str; 3] = ["~/.ssh/id_rsa", "~/.ssh/id_ecdsa", "~/.ssh/id_ed25519"];
 
-/// `ssh -G` replaces the tokens of `ControlPath`, which is not used here, and so tells those that only it knows: the hash of the connection,
-/// and the name and home folder of the local account.
+/// An option that makes `ssh -G` print values that only OpenSSH knows. It replaces the tokens in `ControlPath`, which
+/// has no other use here.
 const TOKEN_QUERY: &str = "controlpath %C:%u:%d";
+
+/// The values that [`TOKEN_QUERY`] asks for, in its order.
+#[derive(Clone, Copy)]
+enum Queried {
+    ConnectionHash,
+    LocalUser,
+    HomeFolder,
+}
 
 /// The config of one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,11 +50,11 @@ pub(crate) struct HostConfig {
     pub(crate) smart_card_library: Option<String>,
     pub(crate) jump_hosts: Vec<SshAddress>,
     pub(crate) proxy_command: Option<ProxyCommand>,
-    /// The user's own first: new keys are added there.
+    /// The user's own file is the first one, to which new keys are added.
     pub(crate) known_hosts_files: Vec<PathBuf>,
     pub(crate) known_hosts_command: Option<KnownHostsCommand>,
     pub(crate) revoked_keys_file: Option<PathBuf>,
-    /// `NoHostAuthenticationForLocalhost`
+    /// The value of `NoHostAuthenticationForLocalhost`.
     pub(crate) trusts_loopback: bool,
     pub(crate) host_key_alias: Option<String>,
     pub(crate) new_host_keys: NewHostKeys,
@@ -63,13 +71,13 @@ pub(crate) enum AddressFamily {
     V6,
 }
 
-/// `StrictHostKeyChecking`.
+/// What `StrictHostKeyChecking` says to do with an unknown key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NewHostKeys {
     Refuse,
-    /// `accept-new`
+    /// `accept-new`: the key is added to `known_hosts`.
     Add,
-    /// `no`: changed keys as well, so it is not followed.
+    /// `no`: this would accept changed keys as well, so it is not supported, and unknown keys are refused.
     AcceptAll,
 }
 
@@ -107,7 +115,7 @@ impl HostConfig {
     }
 }
 
-/// What `ssh -G` prints. `None` if there is no such program.
+/// Runs `ssh -G` and returns its output, or `None` if there is no such program.
 async fn openssh(address: &SshAddress, set: &str, file: Option<&Path>) -> Result<Option<String>, SshError> {
     let mut command = Command::new("ssh");
     command.args(["-G", "-T", "-o", TOKEN_QUERY]).stdin(Stdio::null()).kill_on_drop(true);
@@ -121,6 +129,7 @@ async fn openssh(address: &SshAddress, set: &str, file: Option<&Path>) -> Result
             None => command.args(["-o", line]),
         };
     }
+
     let problem = |reason: String| SshError::Settings(format!("the SSH config for {address} cannot be read: {reason}"));
     let output = match tokio::time::timeout(OPENSSH_TIMEOUT, command.arg("--").arg(&address.host).output()).await {
         Ok(Ok(output)) => output,
@@ -128,6 +137,7 @@ async fn openssh(address: &SshAddress, set: &str, file: Option<&Path>) -> Result
         Ok(Err(error)) => return Err(problem(format!("`ssh -G`: {error}"))),
         Err(_) => return Err(problem(format!("`ssh -G` timed out after {} s", OPENSSH_TIMEOUT.as_secs()))),
     };
+
     if !output.status.success() {
         let reason = String::from_utf8_lossy(&output.stderr).trim().replace("\r\n", "\n").replace('\n', "; ");
         // OpenSSH shows a byte order mark as octal numbers.
@@ -175,15 +185,18 @@ impl<'a> Lines<'a> {
     fn config(&self) -> Result<HostConfig, SshError> {
         let user = self.first("user").map(str::to_owned).or_else(config_file::local_user);
         let user = user.ok_or_else(|| self.problem("no user is set there or in the address"))?;
-        let port =
-            self.first("port").map(str::parse).transpose().map_err(|_| self.problem("the port is not a number"))?;
+        let port = match self.first("port") {
+            Some(port) => port.parse().map_err(|_| self.problem("the port is not a number"))?,
+            None => 22,
+        };
         let host_name = self.first("hostname").unwrap_or(&self.address.host);
-        let port = port.unwrap_or(22);
+
         let tokens = &self.tokens(host_name, port, &user);
         let mut identity_files = self.key_files(self.all("identityfile"), tokens);
         if identity_files.is_empty() {
             identity_files = self.key_files(DEFAULT_IDENTITY_FILES.into_iter(), tokens);
         }
+
         Ok(HostConfig {
             host_name: host_name.to_owned(),
             port,
@@ -218,15 +231,19 @@ impl<'a> Lines<'a> {
         })
     }
 
-    /// One of the values that [`TOKEN_QUERY`] asks for.
-    fn queried(&self, index: usize) -> Option<&'a str> {
+    fn queried(&self, value: Queried) -> Option<&'a str> {
+        let values = self.first("controlpath")?;
         // Old releases print the tokens themselves.
-        self.first("controlpath").filter(|values| !values.starts_with('%'))?.splitn(3, ':').nth(index)
+        if values.starts_with('%') {
+            return None;
+        }
+        values.splitn(3, ':').nth(value as usize)
     }
 
     fn tokens(&self, host_name: &str, port: u16, user: &str) -> Tokens {
         let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let local_user = self.queried(1).map(str::to_owned).or_else(config_file::local_user);
+        let local_user = self.queried(Queried::LocalUser).map(str::to_owned).or_else(config_file::local_user);
+
         let tokens = Tokens::default()
             .with('d', std::env::home_dir().unwrap_or_default().display().to_string())
             .with('h', host_name)
@@ -239,18 +256,23 @@ impl<'a> Lines<'a> {
             .with('p', port.to_string())
             .with('r', user)
             .with('u', local_user.unwrap_or_default());
-        match self.queried(0) {
+        match self.queried(Queried::ConnectionHash) {
             Some(hash) => tokens.with('C', hash),
             None => tokens,
         }
     }
 
-    /// OpenSSH looks in the account's home folder, which containers and `sudo` often do not have in `HOME`. Both count.
+    /// Expands the names of key files, both with `HOME` and with the account's home folder. OpenSSH uses the latter, and
+    /// the two often differ in containers and under `sudo`.
     fn key_files<'b>(&self, names: impl Iterator<Item = &'b str>, tokens: &Tokens) -> Vec<PathBuf> {
-        let of_account = self.queried(2).map(|home| tokens.clone().with('d', home));
-        let both =
-            |name| [Some(tokens), of_account.as_ref()].into_iter().flatten().map(move |tokens| path(name, tokens));
-        let mut files: Vec<_> = names.flat_map(both).collect();
+        let of_account = self.queried(Queried::HomeFolder).map(|home| tokens.clone().with('d', home));
+        let mut files = Vec::new();
+        for name in names {
+            files.push(path(name, tokens));
+            if let Some(of_account) = &of_account {
+                files.push(path(name, of_account));
+            }
+        }
         files.dedup();
         files
     }
@@ -261,22 +283,18 @@ impl<'a> Lines<'a> {
         Ok(Some(ProxyCommand { text, passes_socket: self.yes("proxyusefdpass") }))
     }
 
-    /// `ProxyCommand` or `ProxyJump`: the one that comes first excludes the other.
+    /// The value of `ProxyCommand` or `ProxyJump`. The one that comes first excludes the other.
     fn proxy(&self, keyword: &'a str) -> Option<&'a str> {
         let mut keywords = self.text.lines().filter_map(|line| line.split(' ').next());
         let first = keywords.find(|found| ["proxycommand", "proxyjump"].contains(found));
-        self.first(keyword).filter(|_| first == Some(keyword))
+        if first == Some(keyword) { self.first(keyword) } else { None }
     }
 
     fn known_hosts_command(&self, tokens: &Tokens) -> Result<Option<KnownHostsCommand>, SshError> {
         let Some(command) = self.first("knownhostscommand") else { return Ok(None) };
-        let mut words =
-            words(command).ok_or_else(|| self.problem("KnownHostsCommand: a quote is not closed"))?.into_iter();
-        Ok(words.next().map(|program| KnownHostsCommand {
-            program,
-            arguments: words.collect(),
-            tokens: tokens.clone(),
-        }))
+        let words = words(command).ok_or_else(|| self.problem("KnownHostsCommand: a quote is not closed"))?;
+        let Some((program, arguments)) = words.split_first() else { return Ok(None) };
+        Ok(Some(KnownHostsCommand { program: program.clone(), arguments: arguments.to_vec(), tokens: tokens.clone() }))
     }
 
     fn jump_hosts(&self, tokens: &Tokens) -> Result<Vec<SshAddress>, SshError> {
@@ -294,6 +312,7 @@ impl<'a> Lines<'a> {
             let files = self.all(keyword).next().unwrap_or(default);
             file_names(files).iter().filter(|file| *file != "none").map(|file| path(file, tokens)).collect::<Vec<_>>()
         };
+
         let mut all = files("userknownhostsfile", "~/.ssh/known_hosts ~/.ssh/known_hosts2");
         all.extend(files("globalknownhostsfile", "/etc/ssh/ssh_known_hosts /etc/ssh/ssh_known_hosts2"));
         all
@@ -314,8 +333,10 @@ impl<'a> Lines<'a> {
 
 /// Replaces `~` and the tokens in a file name.
 fn path(name: &str, tokens: &Tokens) -> PathBuf {
-    let name = name.strip_prefix("~/").map_or_else(|| name.to_owned(), |inside| format!("%d/{inside}"));
-    tokens.expand(&name).into()
+    match name.strip_prefix("~/") {
+        Some(inside) => tokens.expand(&format!("%d/{inside}")).into(),
+        None => tokens.expand(name).into(),
+    }
 }
 
 /// Splits a list of files, which `ssh -G` prints without quotes. After an absolute path, a word that is neither another one nor an

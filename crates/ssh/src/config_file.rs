@@ -1,5 +1,5 @@
-//! `~/.ssh/config` on machines without OpenSSH's client: the common keywords. Others that apply to the host are reported, because
-//! without them the connection could go elsewhere.
+//! Reads the common keywords of `~/.ssh/config` on machines without OpenSSH's client. An unknown keyword that applies to
+//! the host is an error, because without it the connection could go elsewhere.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -66,14 +66,14 @@ const IGNORED_KEYWORDS: [&str; 24] = [
 
 /// The lines that apply to a host, in the form that `ssh -G` prints.
 pub(crate) fn lines_for(host: &str, file: Option<&Path>) -> Result<String, SshError> {
-    let mut lines = String::new();
-    let own = std::env::home_dir().map(|home| home.join(".ssh/config"));
     let files = match file {
         // As in OpenSSH, `none` means that no file is read.
         Some(file) if file == Path::new("none") => Vec::new(),
         Some(file) => vec![file.to_owned()],
-        None => own.into_iter().chain([PathBuf::from("/etc/ssh/ssh_config")]).collect(),
+        None => default_files(),
     };
+
+    let mut lines = String::new();
     for path in files {
         match text_file::read(&path) {
             Ok(text) => lines += &applying(&text, &path, host)?,
@@ -86,27 +86,45 @@ pub(crate) fn lines_for(host: &str, file: Option<&Path>) -> Result<String, SshEr
     Ok(lines)
 }
 
+/// The user's config, and then the machine's.
+fn default_files() -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    if let Some(home) = std::env::home_dir() {
+        files.push(home.join(".ssh/config"));
+    }
+    files.push(PathBuf::from("/etc/ssh/ssh_config"));
+    files
+}
+
+/// Splits `Keyword value` or `Keyword=value`. Returns `None` for a comment, and for a line without a value.
+fn split_line(line: &str) -> Option<(&str, &str)> {
+    let line = line.trim();
+    if line.starts_with('#') {
+        return None;
+    }
+
+    let (keyword, rest) = line.split_at(line.find(|c: char| c.is_whitespace() || c == '=')?);
+    let rest = rest.trim_start();
+    Some((keyword, rest.strip_prefix('=').unwrap_or(rest).trim()))
+}
+
+/// The lines of one file that apply to a host.
 fn applying(text: &str, file: &Path, host: &str) -> Result<String, SshError> {
     let mut lines = String::new();
     let mut applies = true;
     for (number, line) in (1..).zip(text.lines()) {
-        let line = line.trim();
-        let Some(end) = line.find(|c: char| c.is_whitespace() || c == '=') else { continue };
-        let keyword = line[..end].to_lowercase();
-        let value = line[end..].trim_start();
-        let value = value.strip_prefix('=').unwrap_or(value).trim();
-        if keyword.starts_with('#') {
-            continue;
-        }
+        let Some((as_written, value)) = split_line(line) else { continue };
+        let keyword = as_written.to_lowercase();
         let arguments = || {
-            let problem = || SshError::Settings(format!("{} line {number}: a quote is not closed", file.display()));
-            words(value).ok_or_else(problem)
+            words(value)
+                .ok_or_else(|| SshError::Settings(format!("{} line {number}: a quote is not closed", file.display())))
         };
+
         if keyword == "host" {
             applies = names_host(&arguments()?, host);
         } else if applies && SUPPORTED.contains(&keyword.as_str()) {
             let value = match keyword.as_str() {
-                // The quotes of a command are its own.
+                // A command keeps its quotes.
                 "proxycommand" | "knownhostscommand" => value.to_owned(),
                 "hostname" => arguments()?.join(" ").replace("%h", host),
                 _ => arguments()?.join(" "),
@@ -116,18 +134,18 @@ fn applying(text: &str, file: &Path, host: &str) -> Result<String, SshError> {
             return Err(SshError::Settings(format!(
                 "{} line {number}: {} needs the program `ssh`, which is missing: install OpenSSH's client",
                 file.display(),
-                &line[..end]
+                as_written
             )));
         }
     }
     Ok(lines)
 }
 
-/// Whether the patterns of a `Host` line include a host. An exception holds, wherever it stands.
+/// Whether the patterns of a `Host` line include a host. A pattern with `!` excludes it, wherever that stands.
 fn names_host(patterns: &[String], host: &str) -> bool {
-    let patterns = || patterns.iter();
-    let excepted = patterns().filter_map(|pattern| pattern.strip_prefix('!')).any(|pattern| matches(pattern, host));
-    !excepted && patterns().any(|pattern| matches(pattern, host))
+    let excepted =
+        patterns.iter().filter_map(|pattern| pattern.strip_prefix('!')).any(|pattern| matches(pattern, host));
+    !excepted && patterns.iter().any(|pattern| matches(pattern, host))
 }
 
 /// The user of this machine, whose name is the default on others.

@@ -51,9 +51,31 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) fn lost(&self) -> SshError {
-        let reason = self.end.lock().as_ref().map_or_else(String::new, |end| format!(": {end}"));
+        let reason = match &*self.end.lock() {
+            Some(end) => format!(": {end}"),
+            None => String::new(),
+        };
         let messages = self.proxy.as_ref().map(ProxyReport::messages).unwrap_or_default();
         SshError::Disconnected(format!("the SSH connection to {} was lost{reason}{messages}", self.host))
+    }
+
+    /// Explains a failed handshake. A proxy command gets the blame, unless an SSH server has clearly answered.
+    async fn handshake_failure(&self, error: russh::Error) -> SshError {
+        let has_answered = matches!(error, russh::Error::NoCommonAlgo { .. });
+        match &self.proxy {
+            Some(proxy) if !has_answered => proxy.failure(&self.host, "reached no SSH server").await,
+            _ => handshake_problem(&self.host, &error),
+        }
+    }
+
+    async fn handshake_timeout(&self, step_timeout: Duration) -> SshError {
+        let Some(proxy) = &self.proxy else { return self.timeout_error("SSH handshake", step_timeout) };
+        let event = format!("timed out after {} s; ConnectTimeout allows more", step_timeout.as_secs());
+        proxy.failure(&self.host, &event).await
+    }
+
+    fn timeout_error(&self, step: &str, limit: Duration) -> SshError {
+        SshError::Unreachable(format!("{} is unreachable: {step} timed out after {} s", self.host, limit.as_secs()))
     }
 }
 
@@ -75,7 +97,7 @@ impl client::Handler for Events {
             DisconnectReason::ReceivedDisconnect(info) => (info.message, Ok(())),
             DisconnectReason::Error(error) => (reason(&error), Err(error)),
         };
-        *self.0.end.lock() = Some(message).filter(|message| !message.is_empty());
+        *self.0.end.lock() = if message.is_empty() { None } else { Some(message) };
         result
     }
 }
@@ -99,7 +121,7 @@ pub(crate) async fn connect(
     Ok(SshSession::new(link(address, settings, behind).await?, address, settings))
 }
 
-/// One connection of a session.
+/// Opens one connection of a session, and logs in.
 pub(crate) async fn link(
     address: &SshAddress,
     settings: &SshSettings,
@@ -110,11 +132,13 @@ pub(crate) async fn link(
     address.check().map_err(|problem| {
         SshError::Settings(format!("the SSH address {:?} is invalid: {problem}", address.to_string()))
     })?;
+
     let mut config = HostConfig::read(&address, settings).await?;
     if let Some(file) = &settings.known_hosts_file {
         config.known_hosts_files = vec![with_home(file)];
         config.known_hosts_command = None;
     }
+
     let host = address.to_string();
     let check = HostKeyCheck::read(&host, &config, host_key_policy(settings, &config))?;
     let keys = read_keys(settings, &config, !behind.is_empty()).await?;
@@ -122,49 +146,35 @@ pub(crate) async fn link(
     let library = Arc::new(library_config(&config, &check.with_command_keys(None).await?));
 
     let jump_host = jump_host(settings, &config, behind).await?;
-    let step = |name, host: &str| {
-        let message = format!("{host} is unreachable: {name} timed out after {} s", step_timeout.as_secs());
-        move |_| SshError::Unreachable(message)
-    };
-    let (stream, proxy): (Box<dyn Transport>, _) = match (&jump_host, &config.proxy_command) {
-        (Some(jump_host), _) => (Box::new(jump_host.session().open_tcp(&config.host_name, config.port).await?), None),
-        (None, Some(command)) => {
-            let (stream, report) = command.start(&host, step_timeout).await?;
-            (Box::new(stream), Some(report))
-        }
-        (None, None) => (Box::new(PromptSocket(tcp::connect(&host, &config, step_timeout).await?)), None),
-    };
+    let (stream, proxy) = open_transport(&host, &config, jump_host.as_deref(), step_timeout).await?;
     let connection = Arc::new(Connection { host, check, host_key: OnceLock::new(), end: Mutex::new(None), proxy });
+
     let is_logged_in = Arc::new(AtomicBool::new(false));
-    let stream =
-        WatchedTransport::new(stream, WRITE_TIMEOUT, step_timeout * 2 + DISCONNECT_TIMEOUT, is_logged_in.clone());
+    let handshake_and_login_time = step_timeout * 2 + DISCONNECT_TIMEOUT;
+    let stream = WatchedTransport::new(stream, WRITE_TIMEOUT, handshake_and_login_time, is_logged_in.clone());
     let handshake = client::connect_stream(library, stream, Events(connection.clone()));
     let handshake = tokio::time::timeout(step_timeout, handshake).await;
+
     // A refused host key has ended the handshake, and explains it best.
     let host_key = match connection.host_key.get() {
         Some(Err(error)) => return Err(error.clone()),
         Some(Ok(key)) => host_key_text(key),
         None => String::new(),
     };
-    let host = &connection.host;
-    let mut handle = match (handshake, &connection.proxy) {
-        (Ok(Ok(handle)), _) => handle,
-        (Ok(Err(error @ russh::Error::NoCommonAlgo { .. })), _) | (Ok(Err(error)), None) => {
-            return Err(handshake_problem(host, &error));
-        }
-        (Ok(Err(_)), Some(proxy)) => return Err(proxy.failure(host, "reached no SSH server").await),
-        (Err(_), Some(proxy)) => {
-            let event = format!("timed out after {} s; ConnectTimeout allows more", step_timeout.as_secs());
-            return Err(proxy.failure(host, &event).await);
-        }
-        (Err(elapsed), None) => return Err(step("SSH handshake", host)(elapsed)),
+    let mut handle = match handshake {
+        Ok(Ok(handle)) => handle,
+        Ok(Err(error)) => return Err(connection.handshake_failure(error).await),
+        Err(_) => return Err(connection.handshake_timeout(step_timeout).await),
     };
 
     let login = log_in(&mut handle, &config.user, &keys, &connection);
-    tokio::time::timeout(step_timeout, login).await.map_err(step("SSH login", &connection.host))??;
+    tokio::time::timeout(step_timeout, login)
+        .await
+        .map_err(|_| connection.timeout_error("SSH login", step_timeout))??;
     is_logged_in.store(true, Ordering::Relaxed);
     tracing::debug!(host = connection.host, user = config.user, "SSH session opened");
-    let host_name = connection.proxy.is_none().then_some(config.host_name);
+
+    let host_name = if connection.proxy.is_none() { Some(config.host_name) } else { None };
     Ok(Link {
         handle: Arc::new(handle),
         connection,
@@ -176,7 +186,27 @@ pub(crate) async fn link(
     })
 }
 
-/// `NoHostAuthenticationForLocalhost` is for virtual machines behind a local port, whose keys change.
+/// Reaches the host's SSH port through the jump host, or else through a proxy command, or else directly.
+async fn open_transport(
+    host: &str,
+    config: &HostConfig,
+    jump_host: Option<&JumpHost>,
+    step_timeout: Duration,
+) -> Result<(Box<dyn Transport>, Option<ProxyReport>), SshError> {
+    if let Some(jump_host) = jump_host {
+        let stream = jump_host.session().open_tcp(&config.host_name, config.port).await?;
+        Ok((Box::new(stream), None))
+    } else if let Some(command) = &config.proxy_command {
+        let (stream, report) = command.start(host, step_timeout).await?;
+        Ok((Box::new(stream), Some(report)))
+    } else {
+        let stream = tcp::connect(host, config, step_timeout).await?;
+        Ok((Box::new(PromptSocket(stream)), None))
+    }
+}
+
+/// The policy of the settings, unless `NoHostAuthenticationForLocalhost` applies. That option is for virtual machines
+/// behind a local port, whose keys change.
 fn host_key_policy<'a>(settings: &'a SshSettings, config: &HostConfig) -> &'a HostKeyPolicy {
     let is_loopback =
         config.host_name == "localhost" || config.host_name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
@@ -188,7 +218,7 @@ fn host_key_policy<'a>(settings: &'a SshSettings, config: &HostConfig) -> &'a Ho
     }
 }
 
-/// Decrypting keys takes long on purpose, so it does not happen among other tasks.
+/// Reads the keys on a blocking thread, since decrypting them is slow by design.
 async fn read_keys(settings: &SshSettings, config: &HostConfig, own_too: bool) -> Result<Keys, SshError> {
     let mut settings = settings.clone();
     settings.private_key_file = settings.private_key_file.map(|file| with_home(&file));
@@ -211,6 +241,7 @@ fn library_config(config: &HostConfig, check: &HostKeyCheck) -> client::Config {
     // OpenSSH has these as well, and some servers are limited to them.
     ciphers.push(cipher::AES_128_GCM);
     exchanges.extend([kex::ECDH_SHA2_NISTP256, kex::ECDH_SHA2_NISTP384, kex::ECDH_SHA2_NISTP521]);
+
     client::Config {
         client_id: SshId::Standard(Cow::Borrowed(concat!("SSH-2.0-Lockgate_", env!("CARGO_PKG_VERSION")))),
         preferred: Preferred {
@@ -226,22 +257,20 @@ fn library_config(config: &HostConfig, check: &HostKeyCheck) -> client::Config {
     }
 }
 
-/// The last host before this one, if there is any. Earlier ones are its own matter.
+/// Connects to the last jump host before this host, if there is one. That connection goes through the earlier ones.
 async fn jump_host(
     settings: &SshSettings,
     config: &HostConfig,
     behind: &[SshAddress],
 ) -> Result<Option<Arc<JumpHost>>, SshError> {
-    let (way, from_settings) = match &settings.jump_hosts {
-        Some(way) => (way, true),
-        None => (&config.jump_hosts, false),
-    };
+    let way = settings.jump_hosts.as_ref().unwrap_or(&config.jump_hosts);
     let Some((last, earlier)) = way.split_last() else { return Ok(None) };
+
     let settings = SshSettings {
         // The config has its own users for the jump hosts that it names.
-        user: settings.user.clone().filter(|_| from_settings),
+        user: if settings.jump_hosts.is_some() { settings.user.clone() } else { None },
         // The first one may have a jump host in the config.
-        jump_hosts: (!earlier.is_empty()).then(|| earlier.to_vec()),
+        jump_hosts: if earlier.is_empty() { None } else { Some(earlier.to_vec()) },
         host_key: HostKeyPolicy::KnownHosts,
         ..settings.clone()
     };
@@ -271,6 +300,7 @@ async fn log_in(handle: &mut Handle<Events>, user: &str, keys: &Keys, connection
     let mut login = Login::new(handle, user);
     let attempt = login.run(keys).await;
     let explanation = login.explanation();
+
     let host = &connection.host;
     let whose = if host.starts_with(&format!("{user}@")) { String::new() } else { format!(" of {user}") };
     match attempt {

@@ -30,7 +30,7 @@ pub(crate) struct JumpHost {
 }
 
 impl JumpHost {
-    /// A connection to `address`. Those that ask at the same time share the attempt and its error.
+    /// Returns a connection to `address`. Callers that ask at the same time share the attempt and its error.
     pub(crate) async fn connect(
         address: &SshAddress,
         settings: &SshSettings,
@@ -43,39 +43,49 @@ impl JumpHost {
                 way.join(" through ")
             )));
         }
+
         let jump_host = Self::shared(address, settings, behind);
         let mut chain = behind.to_vec();
         chain.push(address.clone());
-        // Boxed, because the way to a jump host may lead through others.
-        let connecting = || Box::pin(connect::connect(address, settings, &chain));
-        match jump_host.session.get_or_init(connecting).await {
+        // The future is boxed, because the way to a jump host may lead through others.
+        match jump_host.session.get_or_init(|| Box::pin(connect::connect(address, settings, &chain))).await {
             Ok(_) => Ok(jump_host),
             Err(error) => Err(error.clone()),
         }
     }
 
+    /// Finds a usable jump host with the same settings, or registers a new one that is not connected yet.
     fn shared(address: &SshAddress, settings: &SshSettings, behind: &[SshAddress]) -> Arc<Self> {
         let runtime = Handle::current().id();
         let mut all = JUMP_HOSTS.lock();
         all.retain(|jump_host| jump_host.strong_count() > 0);
-        let same = |jump_host: &Arc<Self>| {
-            let usable =
-                jump_host.session.get().is_none_or(|session| session.as_ref().is_ok_and(|open| !open.is_closed()));
-            usable
+
+        for jump_host in all.iter().filter_map(Weak::upgrade) {
+            if jump_host.is_usable()
                 && jump_host.runtime == runtime
                 && jump_host.address == *address
                 && jump_host.settings == *settings
                 && jump_host.behind == behind
-        };
-        if let Some(jump_host) = all.iter().filter_map(Weak::upgrade).find(same) {
-            return jump_host;
+            {
+                return jump_host;
+            }
         }
+
         let address = address.clone();
         let settings = settings.clone();
         let behind = behind.to_vec();
         let jump_host = Arc::new(Self { runtime, address, settings, behind, session: OnceCell::new() });
         all.push(Arc::downgrade(&jump_host));
         jump_host
+    }
+
+    /// Whether the connection is still being made, or is open.
+    fn is_usable(&self) -> bool {
+        match self.session.get() {
+            None => true,
+            Some(Ok(session)) => !session.is_closed(),
+            Some(Err(_)) => false,
+        }
     }
 
     pub(crate) fn session(&self) -> &SshSession {

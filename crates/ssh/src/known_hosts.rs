@@ -10,7 +10,7 @@ use russh::keys::{PublicKey, parse_public_key_base64};
 const KEY_TYPES: [&str; 5] =
     ["ssh-ed25519", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521", "ssh-rsa"];
 
-/// Bytes of a hashed name's salt: those of a SHA-1 hash, as OpenSSH has it.
+/// The length of a hashed name's salt. As in OpenSSH, it is that of a SHA-1 hash.
 const SALT_BYTES: usize = 20;
 
 /// What a line says about its key.
@@ -51,7 +51,7 @@ pub fn listed_name(host: &str, port: u16) -> String {
 pub fn keys_of(file: &str, name: &str) -> KnownKeys {
     let mut known = KnownKeys::default();
     for (line, text) in (1..).zip(file.lines()) {
-        let Some((role, names, key)) = fields(text) else { continue };
+        let Some(Fields { role, names, key }) = fields(text) else { continue };
         if !lists(names, name) {
             continue;
         }
@@ -75,12 +75,21 @@ pub(crate) fn key_text(key: &PublicKey) -> String {
     key.to_openssh().expect("a parsed key can be encoded")
 }
 
-/// Role, host names, and the rest with the key. `None` for comments and empty lines.
-fn fields(line: &str) -> Option<(KeyRole, &str, &str)> {
+/// The parts of a line.
+struct Fields<'a> {
+    role: KeyRole,
+    names: &'a str,
+    /// The rest of the line, which begins with the key.
+    key: &'a str,
+}
+
+/// Splits a line. Returns `None` for comments and empty lines.
+fn fields(line: &str) -> Option<Fields<'_>> {
     let (first, rest) = next_field(line);
     if first.is_empty() || first.starts_with('#') {
         return None;
     }
+
     let role = match first {
         "@cert-authority" => KeyRole::Authority,
         "@revoked" => KeyRole::Revoked,
@@ -89,7 +98,7 @@ fn fields(line: &str) -> Option<(KeyRole, &str, &str)> {
         _ => KeyRole::Host,
     };
     let (names, key) = if role == KeyRole::Host { (first, rest) } else { next_field(rest) };
-    Some((role, names, key))
+    Some(Fields { role, names, key })
 }
 
 /// Splits behind the first word.
@@ -98,12 +107,12 @@ fn next_field(line: &str) -> (&str, &str) {
     line.split_at(line.find(|c: char| c.is_ascii_whitespace()).unwrap_or(line.len()))
 }
 
-/// Type, key and perhaps a comment, as in public key files. `None` if it is damaged or of an unsupported type.
+/// Parses the type and the key, as in public key files. Returns `None` if it is damaged or of an unsupported type.
 pub(crate) fn public_key(text: &str) -> Option<PublicKey> {
     let mut fields = text.trim_start_matches('\u{feff}').split_ascii_whitespace();
     let key_type = fields.next().filter(|key_type| KEY_TYPES.contains(key_type))?;
     let key = parse_public_key_base64(fields.next()?).ok()?;
-    (key.algorithm().as_str() == key_type).then_some(key)
+    if key.algorithm().as_str() == key_type { Some(key) } else { None }
 }
 
 /// Whether the first field of a line includes a host.
@@ -111,10 +120,11 @@ fn lists(names: &str, name: &str) -> bool {
     if let Some(hash) = names.strip_prefix("|1|") {
         return is_hash_of(hash, name);
     }
+
     let mut listed = false;
     for pattern in names.split(',') {
         match pattern.strip_prefix('!') {
-            // An exception holds, wherever it stands.
+            // A pattern with `!` excludes the host, wherever it stands.
             Some(excepted) if matches(excepted, name) => return false,
             Some(_) => {}
             None => listed |= matches(pattern, name),
@@ -127,39 +137,40 @@ fn lists(names: &str, name: &str) -> bool {
 pub(crate) fn matches(pattern: &str, name: &str) -> bool {
     let pattern = pattern.as_bytes();
     let name = name.as_bytes();
-    let mut at = 0;
-    let mut from = 0;
-    // After the last `*`: where the pattern continues, and up to where of the name the `*` reaches.
-    let mut star: Option<(usize, usize)> = None;
-    while from < name.len() {
-        match pattern.get(at) {
+    let mut in_pattern = 0;
+    let mut in_name = 0;
+    // The positions in the pattern and in the name that follow the last `*`.
+    let mut after_star: Option<(usize, usize)> = None;
+
+    while in_name < name.len() {
+        match pattern.get(in_pattern) {
             Some(b'*') => {
-                at += 1;
-                star = Some((at, from));
+                in_pattern += 1;
+                after_star = Some((in_pattern, in_name));
             }
-            Some(c) if *c == b'?' || c.eq_ignore_ascii_case(&name[from]) => {
-                at += 1;
-                from += 1;
+            Some(c) if *c == b'?' || c.eq_ignore_ascii_case(&name[in_name]) => {
+                in_pattern += 1;
+                in_name += 1;
             }
             // The last `*` takes one more byte. Earlier ones need not change, so this takes pattern × name steps at most.
-            _ => match star {
-                Some((next, reach)) => {
-                    at = next;
-                    from = reach + 1;
-                    star = Some((next, from));
-                }
-                None => return false,
-            },
+            _ => {
+                let Some((pattern_after_star, name_after_star)) = after_star else { return false };
+                in_pattern = pattern_after_star;
+                in_name = name_after_star + 1;
+                after_star = Some((in_pattern, in_name));
+            }
         }
     }
-    pattern[at..].iter().all(|c| *c == b'*')
+
+    pattern[in_pattern..].iter().all(|c| *c == b'*')
 }
 
 /// `hash` is `SALT|HMAC`, both in base64.
 fn is_hash_of(hash: &str, name: &str) -> bool {
-    let decoded =
-        hash.split_once('|').and_then(|(salt, hash)| STANDARD.decode(salt).ok().zip(STANDARD.decode(hash).ok()));
-    decoded.is_some_and(|(salt, hash)| name_hash(&salt, name).as_ref() == hash)
+    let Some((salt, hash)) = hash.split_once('|') else { return false };
+    let Ok(salt) = STANDARD.decode(salt) else { return false };
+    let Ok(hash) = STANDARD.decode(hash) else { return false };
+    name_hash(&salt, name).as_ref() == hash
 }
 
 fn name_hash(salt: &[u8], name: &str) -> hmac::Tag {

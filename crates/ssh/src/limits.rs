@@ -1,7 +1,7 @@
 //! Limits of SSH connections.
 
-/// Connections to one host whose server allows few commands on each (`MaxSessions`). Each is a login.
+/// The most connections to one host whose server allows few commands on each (`MaxSessions`). Each needs a login.
 pub(crate) const CONNECTIONS_PER_HOST: usize = 4;
 
-/// End of a `ProxyCommand`'s standard error that is kept for messages (bytes).
+/// How many of the last bytes of a `ProxyCommand`'s standard error are kept for messages.
 pub(crate) const PROXY_STDERR_BYTES: usize = 2 << 10;

@@ -54,7 +54,7 @@ pub struct SshKeyPair {
 }
 
 impl SshKeyPair {
-    /// `comment` tells people what the key is for.
+    /// Generates an Ed25519 key. `comment` tells people what it is for.
     pub fn generate(comment: &str) -> Result<Self, SshError> {
         let failed = |error: &dyn std::fmt::Display| SshError::Settings(format!("cannot generate an SSH key: {error}"));
         let mut key = PrivateKey::random(&mut safe_rng(), Algorithm::Ed25519).map_err(|error| failed(&error))?;
@@ -65,15 +65,17 @@ impl SshKeyPair {
     }
 }
 
-/// A key in any of the formats that OpenSSH, OpenSSL and PuTTY write.
+/// Parses a key in any of the formats that OpenSSH, OpenSSL and PuTTY write.
 pub(crate) fn read(text: &str, passphrase: Option<&Secret>) -> Result<PrivateKey, KeyProblem> {
     let text = text.replace("\\r", "").replace("\\n", "\n").replace("\r\n", "\n");
     let text = text.trim_start_matches('\u{feff}').trim();
     let passphrase = passphrase.map(Secret::expose).filter(|passphrase| !passphrase.is_empty());
+
     if text.starts_with("PuTTY-User-Key-File-") {
         let encrypted = !text.contains("\nEncryption: none");
         return decode(text, encrypted, None, passphrase);
     }
+
     let block = Block::find(text).ok_or_else(|| match text.split_whitespace().next() {
         Some(first) if ["ssh-", "ecdsa-", "sk-"].iter().any(|kind| first.starts_with(kind)) => KeyProblem::PublicKey,
         _ if text.contains("-----BEGIN ") => KeyProblem::Damaged,
@@ -95,11 +97,15 @@ impl<'a> Block<'a> {
         let (_, text) = text.split_once("-----BEGIN ")?;
         let (label, text) = text.split_once("-----")?;
         let (body, _) = text.split_once("-----END ")?;
+
         let mut words = body.split_whitespace();
         let mut block = Self { label, cipher: None, base64: String::with_capacity(body.len()) };
         while let Some(word) = words.next() {
             match word {
-                "Proc-Type:" => drop(words.next()),
+                "Proc-Type:" => {
+                    // The value of this header is not needed.
+                    words.next();
+                }
                 "DEK-Info:" => block.cipher = words.next(),
                 _ => block.base64.push_str(word),
             }
@@ -112,13 +118,14 @@ impl<'a> Block<'a> {
         let header = match (*label, cipher) {
             ("OPENSSH PRIVATE KEY" | "PRIVATE KEY" | "EC PRIVATE KEY" | "RSA PRIVATE KEY", None) => String::new(),
             ("ENCRYPTED PRIVATE KEY", None) => String::new(),
-            // The only cipher that the library has for it; it is the one that `ssh-keygen -m PEM` takes.
+            // The library supports only this cipher for the old form. It is the one that `ssh-keygen -m PEM` uses.
             ("RSA PRIVATE KEY", Some(cipher)) if cipher.starts_with("AES-128-CBC,") => format!("DEK-Info: {cipher}\n"),
             ("RSA PRIVATE KEY" | "EC PRIVATE KEY", Some(_)) => return Err(KeyProblem::UnsupportedEncryption),
             (label, _) if label.ends_with("PUBLIC KEY") => return Err(KeyProblem::PublicKey),
             (label, _) => return Err(KeyProblem::Unsupported(label.to_lowercase())),
         };
         let text = format!("-----BEGIN {label}-----\n{header}{base64}\n-----END {label}-----\n");
+
         // This format tells the public key even if the private one is encrypted.
         let envelope = if *label == "OPENSSH PRIVATE KEY" { Some(openssh(base64)?) } else { None };
         let encrypted = match &envelope {
@@ -129,7 +136,7 @@ impl<'a> Block<'a> {
     }
 }
 
-/// A key in OpenSSH's own format, still encrypted if it is.
+/// Parses a key in OpenSSH's own format, without decrypting it.
 fn openssh(base64: &str) -> Result<PrivateKey, KeyProblem> {
     let bytes = STANDARD.decode(base64).map_err(|_| KeyProblem::Damaged)?;
     let key = PrivateKey::from_bytes(&bytes).map_err(|error| match error {
@@ -137,6 +144,7 @@ fn openssh(base64: &str) -> Result<PrivateKey, KeyProblem> {
         ssh_key::Error::AlgorithmUnsupported { algorithm } => KeyProblem::Unsupported(algorithm.to_string()),
         _ => KeyProblem::Damaged,
     })?;
+
     match key.algorithm() {
         Algorithm::Ed25519 | Algorithm::Ecdsa { .. } | Algorithm::Rsa { .. } => Ok(key),
         Algorithm::SkEd25519 | Algorithm::SkEcdsaSha2NistP256 => {
@@ -159,12 +167,16 @@ fn decode(
             _ => KeyProblem::Damaged,
         });
     }
+
     let passphrase = passphrase.ok_or(KeyProblem::Encrypted(public_key))?;
     // With a wrong passphrase, the content is noise, and any error may come of it.
     let decrypt = |passphrase| decode_secret_key(text, Some(passphrase)).map_err(|_| KeyProblem::WrongPassphrase);
     // A passphrase that was read from a file may still have the end of its line.
     let line = passphrase.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
-    decrypt(passphrase).or_else(|problem| if line == passphrase { Err(problem) } else { decrypt(line) })
+    match decrypt(passphrase) {
+        Err(_) if line != passphrase => decrypt(line),
+        result => result,
+    }
 }
 
 #[cfg(test)]

@@ -28,8 +28,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for the rest of the standard error of a program that has ended. Its children may keep the pipe open.
 const STDERR_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// When its input ends, sends SIGHUP as OpenSSH does, and SIGKILL a second later. A process of its own does this even if ours is
-/// killed, and some programs, such as `nc`, do not end with their input.
+/// A script that ends the program when its own input ends: with SIGHUP as OpenSSH does, and SIGKILL a second later. As a
+/// separate process it works even if ours is killed. Some programs, such as `nc`, do not end with their input.
 const WATCHDOG: &str = r#"read -r line; kill -s HUP "$1"
 for n in 1 2 3 4 5 6 7 8 9 10; do sleep 0.1; kill -s 0 "$1" || exit; done; kill -s KILL "$1""#;
 
@@ -60,16 +60,18 @@ pub(crate) struct ProxyStream {
 }
 
 impl ProxyCommand {
-    /// Starts the program. `limit` is for one that returns a socket.
+    /// Starts the program. With `ProxyUseFdpass`, it has to return its socket within `limit`.
     pub(crate) async fn start(&self, host: &str, limit: Duration) -> Result<(ProxyStream, ProxyReport), SshError> {
         let shell = std::env::var("SHELL").ok().filter(|shell| !shell.is_empty()).unwrap_or("/bin/sh".to_owned());
         let problem =
             |error| SshError::Settings(format!("the ProxyCommand for {host} cannot be started with {shell}: {error}"));
         let (mut child, socket) = self.spawn(&shell).map_err(problem)?;
-        let pipes = child.stdout.take().zip(child.stdin.take());
+        let output = child.stdout.take();
+        let input = child.stdin.take();
         let (in_use, report) = supervise(child).map_err(problem)?;
+
         let inner: Box<dyn Transport> = match socket {
-            None => Box::new(pipes.map(|(output, input)| tokio::io::join(output, input)).expect("both are piped")),
+            None => Box::new(tokio::io::join(output.expect("both are piped"), input.expect("both are piped"))),
             Some(socket) => match timeout(limit, receive_socket(&socket)).await {
                 Ok(Ok(stream)) => Box::new(stream),
                 _ => {
@@ -88,6 +90,7 @@ impl ProxyCommand {
         if !self.passes_socket {
             return Ok((command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?, None));
         }
+
         let (ours, theirs) = StdUnixStream::pair()?;
         let ours = asynchronous(ours)?;
         let theirs = OwnedFd::from(theirs);
@@ -101,11 +104,19 @@ fn supervise(mut child: Child) -> io::Result<(oneshot::Sender<()>, ProxyReport)>
     let mut command = Command::new("/bin/sh");
     command.args(["-c", WATCHDOG, "lockgate-proxy-watchdog", &id]).process_group(0);
     let spawned = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    let mut watchdog = spawned.inspect_err(|_| drop(child.start_kill()))?;
+    let mut watchdog = match spawned {
+        Ok(watchdog) => watchdog,
+        Err(error) => {
+            let _ = child.start_kill();
+            return Err(error);
+        }
+    };
+
     let (in_use, unused) = oneshot::channel();
     let (exited, exit_status) = watch::channel(None);
     let report = ProxyReport { stderr: Arc::default(), exit_status };
     let collecting = tokio::spawn(collect(child.stderr.take().expect("piped"), report.stderr.clone()));
+
     tokio::spawn(async move {
         let status = tokio::select! {
             status = child.wait() => {
@@ -133,6 +144,7 @@ async fn collect(mut stderr: ChildStderr, kept: Arc<Mutex<Vec<u8>>>) {
         if is_shown {
             let _ = io::stderr().write_all(&piece[..size]);
         }
+
         let mut kept = kept.lock();
         kept.extend_from_slice(&piece[..size]);
         let excess = kept.len().saturating_sub(PROXY_STDERR_BYTES);
@@ -140,18 +152,22 @@ async fn collect(mut stderr: ChildStderr, kept: Arc<Mutex<Vec<u8>>>) {
     }
 }
 
+/// Takes the file descriptor that the next message on a Unix socket carries.
+fn receive_descriptor(from: &UnixStream) -> io::Result<OwnedFd> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut messages = RecvAncillaryBuffer::new(&mut space);
+    recvmsg(from, &mut [IoSliceMut::new(&mut [0])], &mut messages, RecvFlags::empty())?;
+
+    let socket = messages.drain().find_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(mut sockets) => sockets.next(),
+        _ => None,
+    });
+    socket.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))
+}
+
 async fn receive_socket(from: &UnixStream) -> io::Result<UnixStream> {
-    let receive = || {
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-        let mut messages = RecvAncillaryBuffer::new(&mut space);
-        recvmsg(from, &mut [IoSliceMut::new(&mut [0])], &mut messages, RecvFlags::empty())?;
-        let socket = messages.drain().find_map(|message| match message {
-            RecvAncillaryMessage::ScmRights(mut sockets) => sockets.next(),
-            _ => None,
-        });
-        socket.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))
-    };
-    let socket = from.async_io(Interest::READABLE, receive).await?;
+    let socket = from.async_io(Interest::READABLE, || receive_descriptor(from)).await?;
+
     rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
     // It may be of any family; reading and writing are the same for all.
     let _ = rustix::net::sockopt::set_tcp_nodelay(&socket, true);
@@ -171,11 +187,12 @@ impl ProxyReport {
         if words.is_empty() { String::new() } else { format!(". The ProxyCommand printed: {}", words.join(" ")) }
     }
 
-    /// Why no connection was made, after its stream was dropped. `event` is what the program did, if it has no exit status to tell.
+    /// Explains why no connection was made. The stream must have been dropped. `event` says what the program did.
     pub(crate) async fn failure(&self, host: &str, event: &str) -> SshError {
         let mut exit_status = self.exit_status.clone();
         let _ = timeout(EXIT_TIMEOUT, exit_status.changed()).await;
         let status = (*exit_status.borrow()).filter(|status| *status != 0);
+
         let status_text = status.map_or_else(String::new, |status| format!(" (exit status {status})"));
         let message =
             format!("cannot connect over SSH to {host}: its ProxyCommand {event}{status_text}{}", self.messages());

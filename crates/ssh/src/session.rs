@@ -21,7 +21,7 @@ use crate::limits::CONNECTIONS_PER_HOST;
 use crate::settings::{HostKeyPolicy, SshSettings};
 use crate::stream::SshStream;
 
-/// Commands at once on one host; others wait. It is the default of `MaxSessions` in OpenSSH's server.
+/// How many commands run at once on one host; others wait. It is the default of `MaxSessions` in OpenSSH's server.
 const PARALLEL_COMMANDS: usize = 10;
 
 /// How long a command waits for another one to end if the host allows no further one. Some never end.
@@ -33,7 +33,8 @@ const IDLE_SLOT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A refused command is tried again after this time, or at once when another one ends. If it is still refused, it gets a connection.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Boxed, because the body of an `async fn` is compiled again in each crate that awaits it, here with most of russh.
+/// The future of a call. It is boxed, because the body of an `async fn` is compiled again in each crate that awaits it,
+/// here with most of russh.
 type SshFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, SshError>> + Send + 'a>>;
 
 /// A connection to one host, over which commands and tunnels run in parallel. Closed when it and its tunnels are dropped.
@@ -41,7 +42,7 @@ type SshFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, SshError>> + Send 
 /// If the server allows too few commands on one connection (`MaxSessions`), the session opens further ones. It ends with any of them.
 pub struct SshSession {
     first: Arc<Link>,
-    /// The first one and further ones.
+    /// All connections, including the first one.
     links: Mutex<Vec<Arc<Link>>>,
     /// Held while a further connection is made. Has the error of one that has failed, after which none is tried.
     adding: tokio::sync::Mutex<Option<SshError>>,
@@ -106,6 +107,7 @@ impl SshSession {
         if settings.host_key == HostKeyPolicy::First {
             settings.host_key = HostKeyPolicy::Exactly(first.host_key.clone());
         }
+
         let first = Arc::new(first);
         Self {
             links: Mutex::new(vec![first.clone()]),
@@ -123,6 +125,7 @@ impl SshSession {
     pub async fn run(&self, command: &str, input: impl AsyncRead + Send + Unpin) -> Result<CommandOutput, SshError> {
         let _slot = self.slots.acquire().await.expect("never closed");
         let (channel, running) = self.command_channel().await?;
+
         let connection = &running.link.connection;
         let host = &connection.host;
         command::run(channel, command, input).await.map_err(|problem| match problem {
@@ -137,6 +140,7 @@ impl SshSession {
         })
     }
 
+    /// Opens a channel on the connection with the fewest commands. If the server refuses, it waits or adds a connection.
     fn command_channel(&self) -> SshFuture<'_, (Channel<Msg>, RunningCommand<'_>)> {
         Box::pin(async move {
             let mut first_refusal = None;
@@ -145,6 +149,7 @@ impl SshSession {
                 if let Some(closed) = links.iter().find(|link| link.handle.is_closed()) {
                     return Err(closed.connection.lost());
                 }
+
                 links.sort_by_cached_key(|link| link.commands.load(Ordering::Acquire));
                 let handle = links[0].handle.clone();
                 let reason = match links[0].open(async move { handle.channel_open_session().await }).await? {
@@ -154,24 +159,29 @@ impl SshSession {
                     }
                     Err(reason) => reason,
                 };
+
                 let waited = first_refusal.get_or_insert_with(Instant::now).elapsed();
                 let is_busy = links.iter().all(|link| link.commands.load(Ordering::Acquire) > 0);
+                let limit = if is_busy { SLOT_TIMEOUT } else { IDLE_SLOT_TIMEOUT };
                 if is_busy && waited >= RETRY_INTERVAL && self.add_link(links.len()).await {
                     first_refusal = None;
-                } else if waited < if is_busy { SLOT_TIMEOUT } else { IDLE_SLOT_TIMEOUT } {
+                } else if waited < limit {
                     let _ = tokio::time::timeout(RETRY_INTERVAL, self.command_ended.notified()).await;
                 } else {
-                    let failed =
-                        self.adding.lock().await.as_ref().map(|error| format!(". Another connection failed: {error}"));
-                    return Err(SshError::Other(format!(
-                        "{} refuses to open a session ({reason:?}): check `MaxSessions` in its sshd_config, and the \
-                         options of the key in authorized_keys{}",
-                        self.first.connection.host,
-                        failed.unwrap_or_default()
-                    )));
+                    return Err(self.refusal_error(reason).await);
                 }
             }
         })
+    }
+
+    async fn refusal_error(&self, reason: ChannelOpenFailure) -> SshError {
+        let failed = self.adding.lock().await.as_ref().map(|error| format!(". Another connection failed: {error}"));
+        SshError::Other(format!(
+            "{} refuses to open a session ({reason:?}): check `MaxSessions` in its sshd_config, and the \
+             options of the key in authorized_keys{}",
+            self.first.connection.host,
+            failed.unwrap_or_default()
+        ))
     }
 
     /// Opens a further connection, unless another command has just done so. Returns whether there are more than `known`.
@@ -216,12 +226,14 @@ impl Link {
             // The host only logs where the connection comes from.
             handle.channel_open_direct_tcpip(target, u32::from(port), "127.0.0.1", 0).await
         });
+
         let via = &self.connection.host;
         let target = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         let opened = tokio::time::timeout(self.step_timeout, opening).await.map_err(|_| {
             let seconds = self.step_timeout.as_secs();
             SshError::TargetUnreachable(format!("{via} cannot connect to {target}: timed out after {seconds} s"))
         })?;
+
         opened?.map(SshStream::new).map_err(|reason| match reason {
             ChannelOpenFailure::ConnectFailed => SshError::TargetUnreachable(format!(
                 "{via} cannot connect to {target}: nothing listens there, a firewall blocks it, or the name is unknown on {via}"
@@ -247,6 +259,7 @@ impl Link {
                 let _ = unwanted.close().await;
             }
         });
+
         match receiver.await {
             Ok(Ok(channel)) => Ok(Ok(channel)),
             Ok(Err(russh::Error::ChannelOpenFailure(reason))) => Ok(Err(reason)),

@@ -16,7 +16,7 @@ pub struct SshSettings {
     pub private_key: Option<Secret>,
     /// The passphrase of the private key, if it is encrypted.
     pub passphrase: Option<Secret>,
-    /// Hosts on the way, the nearest first. `None`: those of `~/.ssh/config`.
+    /// The jump hosts, the nearest first. With `None`, those of `~/.ssh/config` are used.
     pub jump_hosts: Option<Vec<SshAddress>>,
     pub host_key: HostKeyPolicy,
     /// A file that replaces the `known_hosts` files of `~/.ssh/config`.

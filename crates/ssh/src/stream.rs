@@ -12,8 +12,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// Bytes that a stream holds for a slow reader. The library asks for more data as soon as some arrives, and waits for the reader with all
-/// streams of the connection. So this has to be more than clients of Kafka request at once (`fetch.max.bytes` is 50 MiB).
+/// How many bytes a stream holds for a slow reader. Beyond that, the library stalls all streams of the connection, so it
+/// has to be more than Kafka's clients request at once (`fetch.max.bytes` is 50 MiB).
 const BUFFERED_BYTES: usize = 64 << 20;
 
 /// A TCP connection that the host makes for us. Closed when dropped.
@@ -23,13 +23,13 @@ pub struct SshStream {
     rest: Option<Data>,
     end: Option<End>,
     writer: Box<dyn AsyncWrite + Send + Sync + Unpin>,
-    /// Ready when the other side accepts nothing any more, of which the library does not tell a waiting writer.
+    /// Becomes ready when the other side accepts no more data. The library does not tell that to a waiting writer.
     closed: Option<oneshot::Receiver<()>>,
 }
 
 struct Data {
     bytes: Bytes,
-    /// Returned when the bytes have been read.
+    /// The share of [`BUFFERED_BYTES`] that the bytes take until they have been read.
     _space: OwnedSemaphorePermit,
 }
 
@@ -52,6 +52,7 @@ impl SshStream {
         let writer = Box::new(write_half.make_writer());
         let (sender, incoming) = unbounded_channel();
         let (open, closed) = oneshot::channel();
+
         tokio::spawn(async move {
             receive(read_half, &sender).await;
             drop(open);
@@ -83,6 +84,7 @@ async fn receive(mut channel: ChannelReadHalf, stream: &UnboundedSender<Incoming
             message = channel.wait() => message,
             () = stream.closed() => return,
         };
+
         match message {
             Some(ChannelMsg::Data { data: bytes }) => {
                 let size = u32::try_from(bytes.len()).expect("packets are small");
@@ -123,6 +125,7 @@ impl AsyncRead for SshStream {
                 }
                 return Poll::Ready(Ok(()));
             }
+
             match self.end {
                 Some(End::Complete) => return Poll::Ready(Ok(())),
                 Some(End::Lost) => {
@@ -131,6 +134,7 @@ impl AsyncRead for SshStream {
                 }
                 None => {}
             }
+
             match ready!(self.incoming.poll_recv(cx)) {
                 Some(Incoming::Data(data)) if data.bytes.is_empty() => {}
                 Some(Incoming::Data(data)) => self.rest = Some(data),
@@ -177,7 +181,9 @@ impl CloseOnDrop {
 
 impl Drop for CloseOnDrop {
     fn drop(&mut self) {
-        if let (Some(channel), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) {
+        if let Some(channel) = self.0.take()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
             runtime.spawn(async move { channel.close().await });
         }
     }

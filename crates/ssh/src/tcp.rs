@@ -15,18 +15,13 @@ pub(crate) async fn connect(host: &str, config: &HostConfig, limit: Duration) ->
     let HostConfig { host_name, port, .. } = config;
     let place = if host.contains(host_name) { String::new() } else { format!(" ({host_name})") };
     let problem = |reason: String| SshError::Unreachable(format!("cannot connect over SSH to {host}{place}: {reason}"));
-    let late = |step| io::Error::new(ErrorKind::TimedOut, format!("{step} timed out after {} s", limit.as_secs()));
-    let addresses = timeout(limit, lookup_host((host_name.as_str(), *port))).await;
-    let addresses =
-        addresses.unwrap_or_else(|_| Err(late("name lookup"))).map_err(|error| problem(error.to_string()))?;
-    let wanted = |address: &SocketAddr| match config.address_family {
-        AddressFamily::Any => true,
-        AddressFamily::V4 => address.is_ipv4(),
-        AddressFamily::V6 => address.is_ipv6(),
-    };
+
+    let lookup = lookup_host((host_name.as_str(), *port));
+    let addresses = within(limit, "name lookup", lookup).await.map_err(|error| problem(error.to_string()))?;
+
     let mut reason = "the name resolves to no address".to_owned();
-    for address in addresses.filter(wanted) {
-        match timeout(limit, connect_to(address, config)).await.unwrap_or_else(|_| Err(late("TCP connection"))) {
+    for address in addresses.filter(|address| is_of_family(address, config.address_family)) {
+        match within(limit, "TCP connection", connect_to(address, config)).await {
             Ok(stream) => return Ok(stream),
             Err(error) if host.contains(&address.ip().to_string()) => reason = error.to_string(),
             Err(error) => reason = format!("{address}: {error}"),
@@ -35,14 +30,33 @@ pub(crate) async fn connect(host: &str, config: &HostConfig, limit: Duration) ->
     Err(problem(reason))
 }
 
+/// Runs a step with a time limit, whose error names the step.
+async fn within<T>(limit: Duration, step: &str, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    match timeout(limit, work).await {
+        Ok(result) => result,
+        Err(_) => Err(io::Error::new(ErrorKind::TimedOut, format!("{step} timed out after {} s", limit.as_secs()))),
+    }
+}
+
+fn is_of_family(address: &SocketAddr, family: AddressFamily) -> bool {
+    match family {
+        AddressFamily::Any => true,
+        AddressFamily::V4 => address.is_ipv4(),
+        AddressFamily::V6 => address.is_ipv6(),
+    }
+}
+
 async fn connect_to(address: SocketAddr, config: &HostConfig) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     if let Some(name) = &config.bind_address {
         let problem = |error: io::Error| io::Error::new(error.kind(), format!("BindAddress {name}: {error}"));
-        let local =
-            lookup_host((name.as_str(), 0)).await.map_err(problem)?.find(|own| own.is_ipv4() == address.is_ipv4());
-        local.map_or(Err(ErrorKind::AddrNotAvailable.into()), |local| socket.bind(local)).map_err(problem)?;
+        let mut candidates = lookup_host((name.as_str(), 0)).await.map_err(problem)?;
+        let Some(local) = candidates.find(|own| own.is_ipv4() == address.is_ipv4()) else {
+            return Err(problem(ErrorKind::AddrNotAvailable.into()));
+        };
+        socket.bind(local).map_err(problem)?;
     }
+
     let stream = socket.connect(address).await?;
     // Requests are small, and the client waits for each response.
     let _ = stream.set_nodelay(true);

@@ -16,13 +16,16 @@ pub(crate) fn read(path: &Path) -> io::Result<String> {
 
 /// The bytes that add a line to a file with this content, in its encoding.
 pub(crate) fn next_line(content: &[u8], line: &str) -> Vec<u8> {
-    let encode = |text: &str| -> Vec<u8> {
-        match content {
-            [0xFF, 0xFE, ..] => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            [0xFE, 0xFF, ..] => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-            _ => text.into(),
-        }
-    };
-    let separator = if content.is_empty() || content.ends_with(&encode("\n")) { "" } else { "\n" };
-    encode(&format!("{separator}{line}\n"))
+    let ends_with_line = content.is_empty() || content.ends_with(&encode_like(content, "\n"));
+    let separator = if ends_with_line { "" } else { "\n" };
+    encode_like(content, &format!("{separator}{line}\n"))
+}
+
+/// Encodes a text as UTF-16 if `content` begins with such a byte order mark, and otherwise as UTF-8.
+fn encode_like(content: &[u8], text: &str) -> Vec<u8> {
+    match content {
+        [0xFF, 0xFE, ..] => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        [0xFE, 0xFF, ..] => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        _ => text.into(),
+    }
 }

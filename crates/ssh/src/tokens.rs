@@ -49,12 +49,12 @@ impl Tokens {
             let value = self
                 .value(token)
                 .ok_or_else(|| format!("{token} is not a known token; write %% for a percent sign"))?;
-            let special = value.chars().find(|c| !c.is_alphanumeric() && !PLAIN_IN_SHELL.contains(*c));
-            if let Some(special) = special.or(value.starts_with('-').then_some('-')) {
+            if let Some(special) = special_in_shell(value) {
                 return Err(format!(
                     "{token} is {value:?}, whose {special:?} has a meaning in a command; write the quoted value instead of {token}"
                 ));
             }
+
             command += value;
             rest = after;
         }
@@ -62,27 +62,44 @@ impl Tokens {
     }
 }
 
+/// A character of the value that has a meaning in a command. A leading `-` would make it an option.
+fn special_in_shell(value: &str) -> Option<char> {
+    let special = value.chars().find(|c| !c.is_alphanumeric() && !PLAIN_IN_SHELL.contains(*c));
+    if special.is_none() && value.starts_with('-') { Some('-') } else { special }
+}
+
 /// Splits behind the `%x` or `${NAME}` at the start, or behind the first character if it is neither.
 fn split_token(text: &str) -> (&str, &str) {
-    let end = match text.strip_prefix("${").and_then(|name| name.find('}')) {
-        Some(end) => end + 3,
-        None if text.starts_with('%') => 1 + text[1..].chars().next().map_or(0, char::len_utf8),
-        None => 1,
+    let end = if text.starts_with("${")
+        && let Some(brace) = text.find('}')
+    {
+        brace + 1
+    } else if let Some(rest) = text.strip_prefix('%')
+        && let Some(letter) = rest.chars().next()
+    {
+        1 + letter.len_utf8()
+    } else {
+        1
     };
     text.split_at(end)
 }
 
-/// The arguments of a keyword, up to a comment. Quotes group them, and a backslash escapes quotes, spaces and itself. `None` if a quote
-/// is not closed.
+/// Splits the arguments of a keyword, up to a comment. Quotes group them, and a backslash escapes quotes, spaces and
+/// itself. Returns `None` if a quote is not closed.
 pub fn words(text: &str) -> Option<Vec<String>> {
     let mut words = Vec::new();
     let mut word = None::<String>;
     let mut quote = None;
     let mut rest = text.chars().peekable();
+
     while let Some(c) = rest.next() {
         match (c, quote) {
             ('#', None) if word.is_none() => break,
-            (' ' | '\t', None) => words.extend(word.take()),
+            (' ' | '\t', None) => {
+                if let Some(word) = word.take() {
+                    words.push(word);
+                }
+            }
             ('"' | '\'', None) => {
                 quote = Some(c);
                 word.get_or_insert_default();
@@ -95,8 +112,11 @@ pub fn words(text: &str) -> Option<Vec<String>> {
             _ => word.get_or_insert_default().push(c),
         }
     }
-    words.extend(word);
-    quote.is_none().then_some(words)
+
+    if let Some(word) = word {
+        words.push(word);
+    }
+    if quote.is_none() { Some(words) } else { None }
 }
 
 #[cfg(test)]

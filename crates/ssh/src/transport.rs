@@ -17,8 +17,8 @@ pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Transport for S {}
 
-/// Ends by itself when writing makes no progress, or when the login has timed out: the library reads on until the other side
-/// says something.
+/// A transport that fails when writing makes no progress, or when the login has timed out. Without that, the library
+/// would keep reading until the other side says something.
 pub(crate) struct WatchedTransport<S> {
     inner: S,
     stall_time: Duration,
@@ -38,11 +38,13 @@ impl<S: Transport> WatchedTransport<S> {
         Self { inner, stall_time, writing: None, login: Some(login) }
     }
 
+    /// Passes on the result of a write, or fails if writing has been stalled for too long.
     fn check<T>(&mut self, cx: &mut Context<'_>, progress: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if progress.is_ready() {
             self.writing = None;
             return progress;
         }
+
         let waiting = self.writing.get_or_insert_with(|| Box::pin(tokio::time::sleep(self.stall_time)));
         ready!(waiting.as_mut().poll(cx));
         let message = format!("write timed out after {} s", self.stall_time.as_secs());

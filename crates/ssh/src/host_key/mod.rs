@@ -17,7 +17,7 @@ use crate::text_file;
 
 pub(crate) use programs::KnownHostsCommand;
 
-/// What is asked for if nothing is known about a host: OpenSSH's defaults.
+/// The algorithms that a host is asked for, in OpenSSH's default order.
 const ALGORITHMS: [Algorithm; 6] = [
     Algorithm::Ed25519,
     Algorithm::Ecdsa { curve: EcdsaCurve::NistP256 },
@@ -40,7 +40,8 @@ pub(crate) struct HostKeyCheck {
     principal: String,
     rule: Rule,
     known: Vec<FileKey>,
-    /// Keys that are listed without the port. They count if none is listed with it, and another one proves nothing.
+    /// Keys that are listed without the port. They are accepted if no key is listed with the port. One that differs does not
+    /// count as a changed key.
     known_without_port: Vec<FileKey>,
     /// Lines for this host that cannot be used, for the message.
     unusable: Vec<String>,
@@ -80,11 +81,10 @@ impl HostKeyCheck {
     pub(crate) fn read(host: &str, config: &HostConfig, policy: &HostKeyPolicy) -> Result<Self, SshError> {
         let (name, name_without_port) = match &config.host_key_alias {
             Some(alias) => (alias.to_lowercase(), None),
-            None => {
-                let name = listed_name(&config.host_name, config.port);
-                (name, (config.port != 22).then(|| config.host_name.to_lowercase()))
-            }
+            None if config.port == 22 => (listed_name(&config.host_name, config.port), None),
+            None => (listed_name(&config.host_name, config.port), Some(config.host_name.to_lowercase())),
         };
+
         let mut check = Self {
             host: host.to_owned(),
             principal: config.host_key_alias.as_ref().unwrap_or(&config.host_name).to_lowercase(),
@@ -100,6 +100,7 @@ impl HostKeyCheck {
             name,
             name_without_port,
         };
+
         for file in &config.known_hosts_files {
             let text = match text_file::read(file) {
                 Ok(text) => text,
@@ -124,7 +125,11 @@ impl HostKeyCheck {
     /// A copy of this check with the keys that `KnownHostsCommand` prints, before the host has shown its key or after.
     pub(crate) async fn with_command_keys(&self, key: Option<&PublicKey>) -> Result<Self, SshError> {
         let mut check = self.clone();
-        let (Some(command), Rule::Known | Rule::KnownOr(_)) = (&self.command, &self.rule) else { return Ok(check) };
+        let Some(command) = &self.command else { return Ok(check) };
+        if !matches!(self.rule, Rule::Known | Rule::KnownOr(_)) {
+            return Ok(check);
+        }
+
         let problem = |reason| SshError::Settings(format!("the KnownHostsCommand for {} failed: {reason}", self.host));
         check.add(&command.lines(&self.name, key).await.map_err(problem)?, None);
         if let Some(name) = &self.name_without_port
@@ -137,14 +142,18 @@ impl HostKeyCheck {
 
     /// Algorithms to ask the host for: those of the keys that it is known by come first, since a host has several keys.
     pub(crate) fn algorithms(&self) -> Vec<Algorithm> {
-        let wanted = |algorithm: &Algorithm| match &self.rule {
+        let (mut first, others): (Vec<_>, Vec<_>) =
+            ALGORITHMS.into_iter().partition(|algorithm| self.expects_kind(algorithm));
+        first.extend(others);
+        first
+    }
+
+    fn expects_kind(&self, algorithm: &Algorithm) -> bool {
+        match &self.rule {
             Rule::Exactly(key) | Rule::KnownOr(key) => same_kind(&key.algorithm(), algorithm),
             Rule::Known => self.listed(KeyRole::Host).any(|key| same_kind(&key.known.key.algorithm(), algorithm)),
             Rule::Any => false,
-        };
-        let (mut first, others): (Vec<_>, Vec<_>) = ALGORITHMS.into_iter().partition(wanted);
-        first.extend(others);
-        first
+        }
     }
 
     /// Certificates are asked for if an authority is known that may have signed them.
@@ -152,26 +161,29 @@ impl HostKeyCheck {
         if self.listed(KeyRole::Authority).next().is_none() {
             return Vec::new();
         }
+
         // They are also asked for if a key is set, because some servers show theirs in a certificate only.
-        let wanted = |algorithm: &Algorithm| match &self.rule {
-            Rule::Exactly(key) => same_kind(&key.algorithm(), algorithm),
-            Rule::Known | Rule::KnownOr(_) | Rule::Any => true,
-        };
-        ALGORITHMS.into_iter().filter(wanted).collect()
+        match &self.rule {
+            Rule::Exactly(key) => {
+                ALGORITHMS.into_iter().filter(|algorithm| same_kind(&key.algorithm(), algorithm)).collect()
+            }
+            Rule::Known | Rule::KnownOr(_) | Rule::Any => ALGORITHMS.to_vec(),
+        }
     }
 
-    /// The host's key, if it is the right one.
+    /// Checks the key or certificate that the host presents, and returns its key if it is accepted.
     pub(crate) async fn verify(&self, presented: &PublicKeyOrCertificate) -> Result<PublicKey, SshError> {
         let key = presented.public_key();
         if let Some(file) = &self.revoked_keys_file {
             let name = file.display().to_string();
-            let problem = |reason| {
+            let is_revoked = programs::is_revoked(file, presented).await.map_err(|reason| {
                 SshError::Settings(format!("the RevokedHostKeys for {} in {name} cannot be read: {reason}", self.host))
-            };
-            if programs::is_revoked(file, presented).await.map_err(problem)? {
+            })?;
+            if is_revoked {
                 return Err(self.revoked(&name, &key));
             }
         }
+
         self.with_command_keys(Some(&key)).await?.check(presented)
     }
 
@@ -182,18 +194,21 @@ impl HostKeyCheck {
             Rule::Exactly(expected) => return Err(self.differs_from(expected, &key)),
             Rule::Any | Rule::Known | Rule::KnownOr(_) => {}
         }
+
         let authority = presented.certificate().map(Certificate::signature_key);
-        let revoked = |listed: &&FileKey| {
-            listed.known.key.key_data() == key.key_data() || Some(listed.known.key.key_data()) == authority
-        };
-        if let Some(listed) = self.listed(KeyRole::Revoked).find(revoked) {
-            return Err(self.revoked(&listed.place(), &key));
+        for listed in self.listed(KeyRole::Revoked) {
+            let revoked = listed.known.key.key_data();
+            if revoked == key.key_data() || Some(revoked) == authority {
+                return Err(self.revoked(&listed.place(), &key));
+            }
         }
+
         match &self.rule {
             Rule::Any => return Ok(key),
             Rule::KnownOr(other) if other.key_data() == key.key_data() => return Ok(key),
             _ => {}
         }
+
         if let Some(certificate) = presented.certificate()
             && self.listed(KeyRole::Authority).any(|listed| Some(listed.known.key.key_data()) == authority)
         {
@@ -205,6 +220,7 @@ impl HostKeyCheck {
     fn check_listed(&self, key: PublicKey) -> Result<PublicKey, SshError> {
         let of_host = |listed: &&FileKey| listed.known.role == KeyRole::Host;
         let is_listed = |keys: &[FileKey]| keys.iter().filter(of_host).any(|listed| listed.known.key == key);
+
         if is_listed(&self.known) {
             return Ok(key);
         }
@@ -214,6 +230,7 @@ impl HostKeyCheck {
         if is_listed(&self.known_without_port) {
             return Ok(key);
         }
+
         match (self.new_keys, self.files.first()) {
             (NewHostKeys::Add, Some(file)) => {
                 append(file, &line_for(&self.name, &key, self.hash_names)).map_err(|error| {
@@ -234,6 +251,7 @@ impl HostKeyCheck {
         let names_host = listed.is_empty() || listed.iter().any(|name| known_hosts::matches(name, &self.principal));
         // OpenSSH refuses signatures with SHA-1, too.
         let sha1 = certificate.signature().algorithm() == Algorithm::Rsa { hash: None };
+
         let reason = if !certificate.cert_type().is_host() {
             "it is for users, not for hosts".to_owned()
         } else if sha1 || certificate.validate_at(certificate.valid_after(), &trusted).is_err() {
@@ -247,6 +265,7 @@ impl HostKeyCheck {
         } else {
             return Ok(());
         };
+
         let id = certificate.key_id();
         Err(SshError::HostKey(format!("the host certificate {id:?} of {} cannot be accepted: {reason}", self.host)))
     }
@@ -301,6 +320,7 @@ impl HostKeyCheck {
             Algorithm::Ecdsa { .. } => "ecdsa",
             _ => "rsa",
         };
+
         let mut message = format!(
             "the host key of {host} is unknown: {actual}. Compare it with what `ssh-keygen -lf /etc/ssh/ssh_host_{kind}_key.pub` \
              shows on the host, then add this line to {file}:\n{line}"
@@ -332,7 +352,7 @@ fn rule(host: &str, policy: &HostKeyPolicy) -> Result<Rule, SshError> {
     }
 }
 
-/// RSA keys sign with several hashes.
+/// Whether two algorithms use the same kind of key. One RSA key signs with several hashes.
 fn same_kind(a: &Algorithm, b: &Algorithm) -> bool {
     a == b || matches!((a, b), (Algorithm::Rsa { .. }, Algorithm::Rsa { .. }))
 }

@@ -14,7 +14,7 @@ use crate::known_hosts::{key_text, public_key};
 use crate::text_file;
 use crate::tokens::Tokens;
 
-/// Time for one of the programs, which may ask a directory service.
+/// The time limit for these programs, which may ask a directory service.
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The start of a key revocation list, as `ssh-keygen -k` writes it.
@@ -29,7 +29,7 @@ pub(crate) struct KnownHostsCommand {
 }
 
 impl KnownHostsCommand {
-    /// The lines for a listed name. Without a key, they decide which kinds of keys the host is asked for.
+    /// Runs the program for a listed name. Without a key, its lines decide which kinds of keys the host is asked for.
     pub(super) async fn lines(&self, name: &str, key: Option<&PublicKey>) -> Result<String, String> {
         let text = key.map(key_text);
         let (kind, base64) = text.as_ref().and_then(|text| text.split_once(' ')).unwrap_or(("NONE", "NONE"));
@@ -38,6 +38,7 @@ impl KnownHostsCommand {
             Some(key) => tokens.with('I', "HOSTNAME").with('f', fingerprint(key)),
             None => tokens.with('I', "ORDER").with('f', "NONE"),
         };
+
         let arguments = self.arguments.iter().map(|argument| tokens.expand(argument));
         let output = run(Command::new(&self.program).args(arguments), "").await?;
         if output.status.success() {
@@ -58,11 +59,13 @@ pub(super) async fn is_revoked(file: &Path, presented: &PublicKeyOrCertificate) 
         let mut listed = text.lines().filter_map(public_key);
         return Ok(listed.any(|listed| listed.key_data() == key.key_data() || Some(listed.key_data()) == authority));
     }
+
     let line = match certificate {
         Some(certificate) => certificate.to_openssh().map_err(|error| error.to_string())?,
         None => key_text(&key),
     };
     let output = run(Command::new("ssh-keygen").arg("-Qf").arg(file).arg("/dev/stdin"), &line).await?;
+    // `ssh-keygen -Q` exits with 1 for a revoked key.
     match output.status.code() {
         Some(0) => Ok(false),
         Some(1) => Ok(true),
@@ -73,6 +76,7 @@ pub(super) async fn is_revoked(file: &Path, presented: &PublicKeyOrCertificate) 
 async fn run(command: &mut Command, input: &str) -> Result<Output, String> {
     let program = command.as_std().get_program().to_string_lossy().into_owned();
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+
     let running = async {
         let mut child = command.spawn()?;
         // A program that ends without reading explains itself with its exit status.

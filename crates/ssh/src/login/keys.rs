@@ -1,0 +1,196 @@
+//! Reads the keys and certificates that a login may try, before the connection is made.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use lockgate_common::Secret;
+use russh::keys::{Certificate, PrivateKey, PublicKey};
+
+use crate::certificate::CertificateFile;
+use crate::config::HostConfig;
+use crate::error::SshError;
+use crate::private_key::{self, KeyProblem};
+use crate::settings::SshSettings;
+use crate::text_file;
+
+/// OpenSSH looks for the certificate of a key in the file with this suffix.
+const CERTIFICATE_SUFFIX: &str = "-cert.pub";
+
+/// A key that may be tried, read before the connection is made.
+pub(super) struct KeyFile {
+    /// What messages call the key.
+    pub(super) name: String,
+    pub(super) key: Result<Arc<PrivateKey>, KeyProblem>,
+    /// The public key is known even for some keys that cannot be used here, but that an agent may have.
+    public_key: Option<PublicKey>,
+}
+
+/// The keys to try.
+pub(crate) struct Keys {
+    /// The key that the settings name. It has to work.
+    pub(super) set: Option<KeyFile>,
+    /// The user's own keys, from `~/.ssh`.
+    pub(super) own: Vec<KeyFile>,
+    /// Each certificate is tried with its key, which may be in a file or in the agent.
+    pub(super) certificates: Vec<CertificateFile>,
+    /// What the config names and cannot be used, for the message.
+    pub(super) unusable: Vec<String>,
+    /// The agent's socket, if the agent is needed.
+    pub(super) agent_socket: Option<PathBuf>,
+    /// The agent may only use the keys above.
+    pub(super) only_listed: bool,
+}
+
+impl Keys {
+    /// Reads the key files; decrypting them takes a moment. Jump hosts of the SSH config may need other keys than the one that is set, so
+    /// `own_too` adds those.
+    pub(crate) fn read(settings: &SshSettings, config: &HostConfig, own_too: bool) -> Result<Self, SshError> {
+        let set = KeyFile::from_settings(settings, config)?;
+        let with_own = set.is_none() || own_too;
+        let own = if with_own { KeyFile::all_of(config, settings.passphrase.as_ref()) } else { Vec::new() };
+
+        // A key that is set may be one that only the agent can use.
+        let needs_agent = with_own || set.as_ref().is_some_and(|set| set.key.is_err());
+        let agent_socket = if needs_agent { config.agent_socket.clone() } else { None };
+
+        let mut certificate_files = config.certificate_files.clone();
+        if let Some(file) = &settings.private_key_file {
+            certificate_files.push(certificate_file_of(file));
+        }
+        if with_own {
+            certificate_files.extend(config.identity_files.iter().map(|file| certificate_file_of(file)));
+        }
+
+        let mut certificates = Vec::new();
+        let mut unusable = Vec::new();
+        for file in certificate_files {
+            match CertificateFile::read(&file) {
+                Some(Ok(certificate)) => certificates.push(certificate),
+                Some(Err(problem)) => unusable.push(problem),
+                None => {}
+            }
+        }
+        if with_own && let Some(library) = &config.smart_card_library {
+            unusable.push(format!("keys of PKCS11Provider, unless `ssh-add -s {library}` adds them to the SSH agent"));
+        }
+
+        let only_listed = config.identities_only || !with_own;
+        Ok(Self { set, own, certificates, unusable, agent_socket, only_listed })
+    }
+
+    /// The position of a key among those that the settings and the config name. If no key is set, one that only a
+    /// certificate names comes last.
+    pub(super) fn place(&self, key: &PublicKey) -> Option<usize> {
+        if let Some(position) = self.all().position(|file| file.has_public_key(key)) {
+            return Some(position);
+        }
+        let is_certified = self.set.is_none() && self.certificates.iter().any(|file| file.is_of(key));
+        if is_certified { Some(self.own.len()) } else { None }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &KeyFile> {
+        self.set.iter().chain(&self.own)
+    }
+}
+
+impl KeyFile {
+    fn new(name: String, text: &str, passphrase: Option<&Secret>) -> Self {
+        let key = private_key::read(text, passphrase).map(Arc::new);
+        let public_key = match &key {
+            Ok(key) => Some(key.public_key().clone()),
+            // An `IdentityFile` may be a public key, to choose one of the agent's.
+            Err(KeyProblem::PublicKey) => public_key(text),
+            Err(problem) => problem.public_key().cloned(),
+        };
+        Self { name, key, public_key }
+    }
+
+    fn has_public_key(&self, key: &PublicKey) -> bool {
+        self.public_key.as_ref().is_some_and(|own| own.key_data() == key.key_data())
+    }
+
+    /// Reads the key that the settings name, if any. One that cannot be used is an error, unless the agent may have it.
+    fn from_settings(settings: &SshSettings, config: &HostConfig) -> Result<Option<Self>, SshError> {
+        let passphrase = settings.passphrase.as_ref();
+        let set = match (&settings.private_key, &settings.private_key_file) {
+            (Some(_), Some(file)) => {
+                let file = file.display();
+                return Err(SshError::Settings(format!("both an SSH key and the key file {file} are set: remove one")));
+            }
+            (Some(text), None) => Self::new("the SSH key that is set".to_owned(), text.expose(), passphrase),
+            (None, Some(file)) => Self::read(file, passphrase).map_err(|error| {
+                SshError::Settings(format!("the SSH key {} cannot be read: {error}", file.display()))
+            })?,
+            (None, None) => return Ok(None),
+        };
+
+        let may_be_in_agent = set.public_key.is_some() && config.agent_socket.is_some();
+        if !may_be_in_agent && let Err(problem) = &set.key {
+            let kind = if settings.private_key_file.is_some() { "the SSH key " } else { "" };
+            return Err(SshError::Settings(format!("{kind}{} {problem}", set.name)));
+        }
+        Ok(Some(set))
+    }
+
+    /// Reads the key files that the config names and that exist.
+    fn all_of(config: &HostConfig, passphrase: Option<&Secret>) -> Vec<Self> {
+        let mut keys = Vec::new();
+        for file in &config.identity_files {
+            match Self::read(file, passphrase) {
+                Ok(key) => keys.push(key),
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => {
+                    let key = Err(KeyProblem::Unreadable(error.to_string()));
+                    keys.push(Self { name: file.display().to_string(), key, public_key: None });
+                }
+            }
+        }
+        keys
+    }
+
+    fn read(file: &Path, passphrase: Option<&Secret>) -> std::io::Result<Self> {
+        let public_text = text_file::read(&beside(file, ".pub"));
+        let name = file.display().to_string();
+        let mut key = match text_file::read(file) {
+            Ok(text) => Self::new(name, &text, passphrase),
+            // Perhaps the agent has the private part.
+            Err(error) if error.kind() == ErrorKind::NotFound && public_text.is_ok() => {
+                Self { name, key: Err(KeyProblem::Missing), public_key: None }
+            }
+            Err(error) => return Err(error),
+        };
+
+        if key.public_key.is_none()
+            && let Ok(text) = public_text
+        {
+            key.public_key = public_key(&text);
+        }
+        Ok(key)
+    }
+}
+
+/// The file with the certificate of a key file. An `IdentityFile` may also be a certificate itself.
+fn certificate_file_of(file: &Path) -> PathBuf {
+    if file.to_string_lossy().ends_with(CERTIFICATE_SUFFIX) {
+        file.to_owned()
+    } else {
+        beside(file, CERTIFICATE_SUFFIX)
+    }
+}
+
+fn beside(file: &Path, suffix: &str) -> PathBuf {
+    let mut path = file.as_os_str().to_owned();
+    path.push(suffix);
+    path.into()
+}
+
+/// The key of a public key file or a certificate. It may be of any type that an agent has, such as that of a security key.
+fn public_key(text: &str) -> Option<PublicKey> {
+    let line = text.trim_start_matches('\u{feff}').split_whitespace().take(2).collect::<Vec<_>>().join(" ");
+    if let Ok(key) = PublicKey::from_openssh(&line) {
+        return Some(key);
+    }
+    let certificate = Certificate::from_openssh(&line).ok()?;
+    Some(PublicKey::new(certificate.public_key().clone(), ""))
+}
