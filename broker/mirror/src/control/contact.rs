@@ -44,26 +44,39 @@ pub(super) fn stop_overdue(
         _ => (TOLERANCE_MS, "the topic could not be fetched"),
     };
     let silent_ms = silent_ms(image, mirror, now_ms);
-    let mut failing_ms: HashMap<Uuid, i64> = HashMap::new();
-    for partition in progress.iter().filter(|partition| partition.error.is_some() && !partition.verified) {
-        let longest = failing_ms.entry(partition.topic).or_default();
-        *longest = i64::try_from(partition.lag_seconds).unwrap_or(i64::MAX).saturating_mul(1_000).max(*longest);
-    }
+    let failing_ms = longest_failures_ms(progress);
+
     if silent_ms <= tolerance_ms && failing_ms.is_empty() {
         return Vec::new();
     }
-    let mirrored = image.topics_of_mirror(mirror.id).filter(|(_, origin)| origin.state.is_mirrored());
-    let stopped = mirrored.filter_map(|(topic, _)| {
+
+    let mut records = Vec::new();
+    for (topic, origin) in image.topics_of_mirror(mirror.id) {
+        if !origin.state.is_mirrored() {
+            continue;
+        }
+
         let config = topic.log_config(defaults);
         let missed_ms = silent_ms.max(failing_ms.get(&topic.id).copied().unwrap_or(0));
-        (config.cleanup.compact && missed_ms.saturating_sub(tolerance_ms) > config.delete_retention_ms).then(|| {
+        if config.cleanup.compact && missed_ms.saturating_sub(tolerance_ms) > config.delete_retention_ms {
             let reason = format!(
                 "{cause} for longer than `delete.retention.ms` ({}), so deletions of keys may be missing; \
                  delete this topic to copy it again, or fail it over",
                 config.delete_retention_ms
             );
-            topic_record(topic, TopicMirrorState::Stopped { reason })
-        })
-    });
-    stopped.collect()
+            records.push(topic_record(topic, TopicMirrorState::Stopped { reason }));
+        }
+    }
+    records
+}
+
+/// For each topic with partitions that cannot be fetched, the longest lag among them.
+fn longest_failures_ms(progress: &[PartitionProgress]) -> HashMap<Uuid, i64> {
+    let mut failing_ms: HashMap<Uuid, i64> = HashMap::new();
+    for partition in progress.iter().filter(|partition| partition.error.is_some() && !partition.verified) {
+        let lag_ms = i64::try_from(partition.lag_seconds).unwrap_or(i64::MAX).saturating_mul(1_000);
+        let longest = failing_ms.entry(partition.topic).or_default();
+        *longest = lag_ms.max(*longest);
+    }
+    failing_ms
 }

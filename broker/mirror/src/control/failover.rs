@@ -22,6 +22,7 @@ pub(super) async fn run(services: &Services) {
         } else {
             true
         };
+
         if !is_done {
             tokio::time::sleep(limits::FAILOVER_RETRY).await;
         } else if versions.changed().await.is_err() {
@@ -30,17 +31,23 @@ pub(super) async fn run(services: &Services) {
     }
 }
 
-/// Returns false while a topic waits for one of its leaders. The others do not wait for it.
+/// Seals the topics that fail over, and makes those writable whose leaders have all reported their ends.
+/// Returns false if sealed topics are left and none of them could be ended.
 async fn step(services: &Services) -> Result<bool, CatalogError> {
     if !follow_mirrors(&services.cluster.catalog.image()).is_empty() {
         store(services, follow_mirrors).await?;
     }
+
     let image = services.cluster.catalog.image();
-    let sealed = image.topics_with_origin().filter(|(_, origin)| origin.state == FAILOVER_SEALED);
-    let sealed: Vec<Arc<Topic>> = sealed.map(|(topic, _)| topic.clone()).collect();
+    let sealed: Vec<Arc<Topic>> = image
+        .topics_with_origin()
+        .filter(|(_, origin)| origin.state == FAILOVER_SEALED)
+        .map(|(topic, _)| topic.clone())
+        .collect();
     if sealed.is_empty() {
         return Ok(true);
     }
+
     let ends = local_ends(&services.cluster, &sealed, true).await;
     let now_ms = services.clock.now_ms();
     // If this stores something, the new version starts the next step at once.

@@ -65,6 +65,7 @@ impl Mirrors {
         let fetchers = Fetchers::new(services.clone());
         let control = Arc::new(Control { services, fetchers, reports: Mutex::default() });
         self.control.get_or_init(|| Arc::downgrade(&control));
+
         Box::pin(async move {
             let supervise = async { tokio::join!(supervisor::run(&control), failover::run(&control.services)) };
             tokio::join!(control.fetchers.clone().run(stop.clone()), stop.run_until_cancelled(supervise));
@@ -72,8 +73,10 @@ impl Mirrors {
     }
 
     fn control(&self) -> Result<Arc<Control>, ControlError> {
-        let stopped = || refusal(ResponseError::BrokerNotAvailable, "the broker is starting or stopping; try again");
-        self.control.get().and_then(Weak::upgrade).ok_or_else(stopped)
+        self.control
+            .get()
+            .and_then(Weak::upgrade)
+            .ok_or_else(|| refusal(ResponseError::BrokerNotAvailable, "the broker is starting or stopping; try again"))
     }
 }
 
@@ -87,6 +90,7 @@ impl MirrorService for Mirrors {
             let control = self.control()?;
             let access = access.clone();
             let changes = control.services.admin.running_changes.clone();
+
             // A change is finished and audited even if its client disconnects.
             let response = changes.spawn(async move { requests::respond(&control, &access, request).await }).await;
             response
@@ -95,7 +99,10 @@ impl MirrorService for Mirrors {
     }
 
     fn answer_query(&self, query: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
-        Box::pin(async move { peers::answer(&*self.control().map_err(|error| error.reason)?, &query).await })
+        Box::pin(async move {
+            let control = self.control().map_err(|error| error.reason)?;
+            peers::answer(&control, &query).await
+        })
     }
 }
 
@@ -105,13 +112,19 @@ fn refusal(code: ResponseError, reason: impl Into<String>) -> ControlError {
 
 /// Stops a topic that is being mirrored. It keeps its records, and refuses producers until a failover.
 pub(crate) async fn stop_topic(services: &Services, topic: Uuid, reason: String) -> Result<(), CatalogError> {
-    let stop = |image: &CatalogImage| {
-        let topic = image.topic_by_id(topic);
-        let topic = topic.filter(|topic| topic.active_mirror().is_some_and(|origin| origin.state.is_mirrored()));
-        let stopped = topic.map(|topic| topic.with_mirror_state(TopicMirrorState::Stopped { reason: reason.clone() }));
-        stopped.map(CatalogRecord::Topic).into_iter().collect()
-    };
-    store(services, stop).await.map(drop)
+    store(services, |image| {
+        if let Some(topic) = image.topic_by_id(topic)
+            && let Some(origin) = topic.active_mirror()
+            && origin.state.is_mirrored()
+        {
+            let stopped = topic.with_mirror_state(TopicMirrorState::Stopped { reason: reason.clone() });
+            vec![CatalogRecord::Topic(stopped)]
+        } else {
+            Vec::new()
+        }
+    })
+    .await?;
+    Ok(())
 }
 
 /// Stores the records that `decide` returns for the newest catalog. Returns whether there were any.
@@ -123,6 +136,7 @@ async fn store(
     stored.map_err(|ChangeError::Catalog(error)| error)
 }
 
+/// Works like [`store`], but `decide` may refuse the change.
 async fn try_store<E: Send>(
     services: &Services,
     decide: impl Fn(&CatalogImage) -> Result<Vec<CatalogRecord>, E> + Send + Sync,
@@ -140,6 +154,7 @@ fn log_record(record: &CatalogRecord) {
     let Some(origin) = &topic.mirror else { return };
     let mirror = origin.mirror_name.as_str();
     let topic = topic.name.as_str();
+
     match &origin.state {
         TopicMirrorState::Stopped { reason } => tracing::error!(mirror, topic, %reason, "mirrored topic stopped"),
         TopicMirrorState::Ended { outcome, ends, .. } => {

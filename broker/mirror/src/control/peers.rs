@@ -52,6 +52,7 @@ impl PeerQuery for Query {
     const API: PeerApi = PeerApi::Mirrors;
 }
 
+/// A group's id, and the topics for which it has copied offsets.
 type GroupTopics = (String, BTreeSet<Uuid>);
 
 /// What brokers know of a mirror.
@@ -68,6 +69,7 @@ type PartitionEnd = (Uuid, i32, i64);
 pub(super) async fn answer(control: &Control, query: &[u8]) -> Result<Bytes, String> {
     let services = &control.services;
     let query = serde_json::from_slice(query).map_err(|error| format!("invalid query about mirrors: {error}"))?;
+
     Ok(match query {
         Query::Progress { id, name } => to_json(&own_progress(control, id, &name).await),
         Query::Ends { topics, sealed, version } => {
@@ -87,7 +89,7 @@ async fn ask<T: DeserializeOwned>(cluster: &ClusterServices, to: Address, query:
     cluster.ask_peer(to, &session, query).await.map_err(|error| error.to_string())
 }
 
-/// The answers of the other brokers that answer.
+/// Asks all other brokers. Those that fail are left out of the result.
 async fn ask_others<T: DeserializeOwned>(cluster: &ClusterServices, query: Query) -> Vec<T> {
     let membership = &cluster.membership;
     let others = membership.ids().into_iter().filter(|id| *id != membership.id());
@@ -131,6 +133,7 @@ async fn remove_own(coordinator: &Arc<GroupCoordinator>, mirror_created_ms: i64,
 pub(super) async fn progress(control: &Control, mirror: &Mirror) -> MirrorProgress {
     let query = Query::Progress { id: mirror.id, name: mirror.name.clone() };
     let others = ask_others::<MirrorProgress>(&control.services.cluster, query).await;
+
     let mut all = own_progress(control, mirror.id, &mirror.name).await;
     for other in others {
         all.partitions.extend(other.partitions);
@@ -141,7 +144,13 @@ pub(super) async fn progress(control: &Control, mirror: &Mirror) -> MirrorProgre
 
 async fn own_progress(control: &Control, id: Uuid, name: &str) -> MirrorProgress {
     let leases = control.services.cluster.confirm_leases().await;
-    let report = control.reports.lock().get(&id).filter(|_| control.services.cluster.catalog.leads()).cloned();
+    let report = {
+        let reports = control.reports.lock();
+        match reports.get(&id) {
+            Some(report) if control.services.cluster.catalog.leads() => Some(report.clone()),
+            _ => None,
+        }
+    };
     MirrorProgress { partitions: control.fetchers.progress(name, &leases), report }
 }
 
@@ -155,15 +164,19 @@ pub(crate) async fn local_ends(
     let version = cluster.catalog.image().version;
     let others = ask_others::<Vec<PartitionEnd>>(cluster, Query::Ends { topics: topics.clone(), sealed, version });
     let (own, others) = tokio::join!(own_ends(cluster, &topics, sealed, version), others);
+
     let ends = own.into_iter().chain(others.into_iter().flatten());
     ends.map(|(topic, index, end)| (PartitionId { topic, index }, end)).collect()
 }
 
 async fn own_ends(cluster: &ClusterServices, topics: &[Uuid], sealed: bool, version: u64) -> Vec<PartitionEnd> {
     let image = cluster.catalog.image();
-    let topics = topics.iter().filter_map(|id| image.topic_by_id(*id)).filter(|_| image.version >= version);
+    if image.version < version {
+        return Vec::new();
+    }
+
     let mut ends = Vec::new();
-    for topic in topics {
+    for topic in topics.iter().filter_map(|id| image.topic_by_id(*id)) {
         ends.extend(partitions(topic).map(|id| own_end(cluster, topic, id.index, sealed)));
     }
     join_all(ends).await.into_iter().flatten().collect()
@@ -172,10 +185,16 @@ async fn own_ends(cluster: &ClusterServices, topics: &[Uuid], sealed: bool, vers
 async fn own_end(cluster: &ClusterServices, topic: &Topic, index: i32, sealed: bool) -> Option<PartitionEnd> {
     let partition = cluster.partition(topic, index).ok()?;
     let end = if sealed {
-        tokio::time::timeout(limits::SEALED_END_TIMEOUT, partition.sealed_end()).await.ok()?.ok()??
+        match tokio::time::timeout(limits::SEALED_END_TIMEOUT, partition.sealed_end()).await {
+            Ok(Ok(Some(end))) => end,
+            _ => return None,
+        }
     } else {
         // A partition that is not open has no bounds.
-        partition.check_epoch(-1).ok().map(|()| partition.bounds().high_watermark)?
+        partition.check_epoch(-1).ok()?;
+        partition.bounds().high_watermark
     };
-    cluster.confirm_lease(topic, index).await.ok().map(|()| (topic.id, index, end))
+
+    cluster.confirm_lease(topic, index).await.ok()?;
+    Some((topic.id, index, end))
 }

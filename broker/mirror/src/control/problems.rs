@@ -17,16 +17,25 @@ use crate::source::Source;
 
 /// The problems of a mirror that the catalog has. Without `with_writable`, those of topics that are writable already are left out.
 pub(crate) fn stored(image: &CatalogImage, mirror: &Mirror, with_writable: bool, now_ms: i64) -> Vec<MirrorProblem> {
-    let topics =
-        image.topics_of_mirror(mirror.id).filter(|(topic, _)| with_writable || topic.active_mirror().is_some());
-    let of_topics = topics.flat_map(|(topic, origin)| of_topic(topic, origin, now_ms));
-    let is_left_out = |problem: &MirrorProblem| {
-        let topic = problem.topic.as_deref().and_then(|name| image.topic(name));
-        !with_writable
-            && problem.reason == MirrorProblem::MISSING_PARTITIONS
-            && topic.is_none_or(|topic| topic.active_mirror().is_none())
-    };
-    mirror.findings.problems.iter().filter(|problem| !is_left_out(problem)).cloned().chain(of_topics).collect()
+    let mut problems = Vec::new();
+    for problem in &mirror.findings.problems {
+        if with_writable || !is_about_partitions_of_writable_topic(image, problem) {
+            problems.push(problem.clone());
+        }
+    }
+
+    for (topic, origin) in image.topics_of_mirror(mirror.id) {
+        if with_writable || topic.active_mirror().is_some() {
+            problems.extend(of_topic(topic, origin, now_ms));
+        }
+    }
+    problems
+}
+
+/// Whether the problem is that partitions are missing in a topic that is writable or deleted by now.
+fn is_about_partitions_of_writable_topic(image: &CatalogImage, problem: &MirrorProblem) -> bool {
+    let topic = problem.topic.as_deref().and_then(|name| image.topic(name));
+    problem.reason == MirrorProblem::MISSING_PARTITIONS && topic.is_none_or(|topic| topic.active_mirror().is_none())
 }
 
 fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProblem> {
@@ -34,30 +43,28 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProbl
     let history = &origin.history;
     let mut problems = Vec::new();
     let mut add = |reason, message| problems.push(MirrorProblem::new(reason, Some(name), message));
+
     let is_writable = topic.active_mirror().is_none();
     let recopy = if is_writable {
         String::new()
     } else {
         format!("; `lockgate mirror recopy {} --topic {name}` copies it again", origin.mirror_name)
     };
+
     if let TopicMirrorState::Stopped { reason } = &origin.state {
         add(MirrorProblem::STOPPED_TOPIC, format!("{name} is stopped: {reason}"));
     } else if let Some(reason) = &history.stop_reason {
         add(MirrorProblem::STOPPED_TOPIC, format!("{name} was stopped before its failover: {reason}"));
     }
+
     if let Some(old) = &origin.diverged {
         let advice = if old.only_here.is_empty() { recopy.as_str() } else { "" };
         add(MirrorProblem::DIVERGED_TOPIC, diverged_message(&old.name, name) + advice);
     }
-    // After the retention time, the copy would have deleted them too.
-    let retention_ms = topic.configs.get("retention.ms").and_then(|ms| ms.parse::<i64>().ok());
-    let is_kept = |at_ms: i64| {
-        let ages_out = retention_ms.is_none_or(|ms| ms >= 0)
-            && topic.configs.get("cleanup.policy").is_none_or(|it| it == "delete");
-        let kept_ms = retention_ms.unwrap_or(0).max(limits::LOSS_MEMORY.as_millis() as i64);
-        is_writable || !ages_out || now_ms.saturating_sub(at_ms) < kept_ms
-    };
-    if let Some((range, _)) = history.lost.filter(|(_, at_ms)| is_kept(*at_ms)) {
+
+    if let Some((range, lost_at_ms)) = history.lost
+        && (is_writable || !has_loss_expired(topic, lost_at_ms, now_ms))
+    {
         let first = range.start;
         let last = range.end - 1;
         let partition = range.partition;
@@ -67,6 +74,7 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProbl
         );
         add(MirrorProblem::LOST_RECORDS, message);
     }
+
     if history.may_miss_tombstones {
         let message = format!(
             "{name} may have missed tombstones, and keep keys that the source has deleted: it was behind for longer than \
@@ -75,6 +83,15 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProbl
         add(MirrorProblem::MISSED_TOMBSTONES, message);
     }
     problems
+}
+
+/// Whether lost records no longer count, because the copy's own retention would have deleted them too.
+fn has_loss_expired(topic: &Topic, lost_at_ms: i64, now_ms: i64) -> bool {
+    let retention_ms = topic.configs.get("retention.ms").and_then(|ms| ms.parse::<i64>().ok());
+    let ages_out = retention_ms.is_none_or(|ms| ms >= 0)
+        && topic.configs.get("cleanup.policy").is_none_or(|policy| policy == "delete");
+    let kept_ms = retention_ms.unwrap_or(0).max(limits::LOSS_MEMORY.as_millis() as i64);
+    ages_out && now_ms.saturating_sub(lost_at_ms) >= kept_ms
 }
 
 pub(crate) fn diverged_message(old: &str, copy: &str) -> String {
@@ -95,6 +112,7 @@ pub(super) async fn of_promotion(
     if only.is_none() {
         findings.extend(follow::AccessFollower::default().follow(services, mirror, source, false).await?);
     }
+
     let image = services.cluster.catalog.image();
     let current = Mirror { findings: findings.clone(), ..mirror.clone() };
     let mut problems = stored(&image, &current, false, services.clock.now_ms());

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
+use lockgate_catalog::CatalogImage;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_catalog::mirrors::{Mirror, TopicMirrorState};
-use lockgate_catalog::{CatalogImage, CatalogRecord};
 use lockgate_common::extensions::{MirrorProblem, MirrorRequest, MirrorSecrets, MirrorSpec, MirrorState, MirrorStatus};
 use lockgate_common::features::Feature;
 use lockgate_services::control::ControlError;
@@ -30,71 +30,67 @@ pub(super) async fn respond(
     request: MirrorRequest,
 ) -> Result<Vec<MirrorStatus>, ControlError> {
     let caller = Caller { control, access };
-    let services = &control.services;
-    let now_ms = services.clock.now_ms();
+    let now_ms = control.services.clock.now_ms();
+
+    // A request that does not return here is answered with the status of its mirror.
     let name = match request {
-        MirrorRequest::List => {
-            let image = caller.image();
-            let statuses: Vec<_> = image.mirrors.values().map(|mirror| caller.status(&image, mirror)).collect();
-            let mut statuses = join_all(statuses).await;
-            for topic in statuses.iter_mut().flat_map(|status| &mut status.topics) {
-                topic.partitions.clear();
-            }
-            return Ok(statuses);
-        }
+        MirrorRequest::List => return Ok(caller.list().await),
         MirrorRequest::Origins => return Ok(status::origins(&caller.image(), access, now_ms)),
         MirrorRequest::Create { name, spec, secrets, dry_run } => {
             let mirror =
                 Mirror { id: Uuid::new_v4(), name, created_ms: now_ms, spec: *spec, secrets, ..Mirror::default() };
             return Ok(vec![caller.create(mirror, dry_run).await?]);
         }
-        MirrorRequest::Delete { name } => return caller.delete(&name).await.map(|()| Vec::new()),
+        MirrorRequest::Delete { name } => {
+            caller.delete(&name).await?;
+            return Ok(Vec::new());
+        }
         MirrorRequest::Status { name } => name,
-        MirrorRequest::Update { name, spec, secrets } => caller.update(&name, &spec, &secrets).await.map(|()| name)?,
+        MirrorRequest::Update { name, spec, secrets } => {
+            caller.update(&name, &spec, &secrets).await?;
+            name
+        }
         MirrorRequest::Pause { name } => {
-            let pause = |image: &CatalogImage, mirror: &Mirror| {
-                Ok(transitions::pause(image, mirror)?
-                    .into_iter()
-                    .chain(contact::at_pause(image, mirror, now_ms))
-                    .collect())
-            };
-            caller.change("pause mirror", &name, "", pause).await.map(|()| name)?
+            caller.pause(&name, now_ms).await?;
+            name
         }
         MirrorRequest::Resume { name } => {
-            let resume = |image: &CatalogImage, mirror: &Mirror| {
-                let mut records = transitions::resume(mirror)?;
-                if mirror.state == MirrorState::Paused {
-                    records.extend(contact::stop_overdue(image, &services.topic_defaults(image), mirror, &[], now_ms));
-                }
-                Ok(records)
-            };
-            caller.change("resume mirror", &name, "", resume).await.map(|()| name)?
+            caller.resume(&name, now_ms).await?;
+            name
         }
         MirrorRequest::Promote { name, topics, dry_run: true, .. } => {
             return Ok(vec![caller.check_promotion(&name, &topics).await?]);
         }
         MirrorRequest::Promote { name, topics, force, .. } => {
-            caller.promote(&name, &topics, force).await.map(|()| name)?
+            caller.promote(&name, &topics, force).await?;
+            name
         }
-        MirrorRequest::Recopy { name, topic } => caller.recopy(&name, &topic).await.map(|()| name)?,
+        MirrorRequest::Recopy { name, topic } => {
+            caller.recopy(&name, &topic).await?;
+            name
+        }
         MirrorRequest::Failover { name, topics } => {
-            let fail_over = |image: &CatalogImage, mirror: &Mirror| transitions::fail_over(image, mirror, &topics);
-            caller.change("fail over mirror", &name, &topics_detail(&topics), fail_over).await.map(|()| name)?
+            caller.fail_over(&name, &topics).await?;
+            name
         }
     };
+
     let image = caller.image();
     Ok(vec![caller.status(&image, find(&image, &name)?).await])
 }
 
 fn find<'a>(image: &'a CatalogImage, name: &str) -> Result<&'a Arc<Mirror>, ControlError> {
-    let missing = || refusal(ResponseError::ResourceNotFound, format!("mirror '{}' does not exist", printable(name)));
-    image.mirrors.get(name).ok_or_else(missing)
+    image
+        .mirrors
+        .get(name)
+        .ok_or_else(|| refusal(ResponseError::ResourceNotFound, format!("mirror '{}' does not exist", printable(name))))
 }
 
 fn refuse_problems(mirror: &str, problems: &[MirrorProblem]) -> Result<(), ControlError> {
     if problems.is_empty() {
         return Ok(());
     }
+
     let named =
         Vec::from_iter(problems.iter().take(NAMED_PROBLEMS).map(|problem| problem.message.trim_end_matches('.')));
     let reason = format!(
@@ -123,6 +119,46 @@ async fn in_time<T>(check: impl Future<Output = Result<T, ControlError>>) -> Res
     })
 }
 
+/// A mirror that would copy no topic is refused if it stops at a time. Otherwise it gets a warning if no topic matches.
+fn check_selection(mirror: &Mirror, status: &mut MirrorStatus) -> Result<(), ControlError> {
+    if status.topics.iter().any(|topic| topic.state != MirrorState::Skipped) {
+        return Ok(());
+    }
+
+    if mirror.stop_at_ms().is_some() {
+        let reason = status.topics.first().and_then(|topic| topic.reason.as_deref());
+        let reason = reason.unwrap_or("none matches, or the source's user may not describe them");
+        return Err(invalid(format!("there is no topic to copy up to `stop_at_ms`: {reason}")));
+    }
+    if status.topics.is_empty() {
+        status.warnings.push("no topic of the source matches yet, or its user may not describe them".to_owned());
+    }
+    Ok(())
+}
+
+/// Refuses a key of `stop_at_offsets` (`topic:partition`) that names no partition of the planned topics.
+fn check_stop_offsets(spec: &MirrorSpec, status: &MirrorStatus) -> Result<(), ControlError> {
+    for key in spec.stop_at_offsets.keys() {
+        let (name, index) = key.rsplit_once(':').unwrap_or_default();
+        let exists = index.parse::<i32>().is_ok_and(|index| {
+            status.topics.iter().any(|topic| topic.source_name == name && index < topic.partition_count)
+        });
+        if !exists {
+            return Err(invalid(format!("the source has no partition {key}, which `stop_at_offsets` names")));
+        }
+    }
+    Ok(())
+}
+
+/// Whether `new` turns on the copying of ACLs, quotas or users.
+fn follows_more_access(old: &MirrorSpec, new: &MirrorSpec) -> bool {
+    (new.acls && !old.acls)
+        || (new.cluster_acls && !old.cluster_acls)
+        || (new.quotas && !old.quotas)
+        || (new.users && !old.users)
+}
+
+/// Carries out requests with the rights of the client that sent them.
 struct Caller<'a> {
     control: &'a Control,
     access: &'a Access,
@@ -140,6 +176,17 @@ impl Caller<'_> {
             peers::progress(self.control, mirror).await
         };
         status::visible(status::of_mirror(image, mirror, progress, self.control.services.clock.now_ms()), self.access)
+    }
+
+    /// The statuses of all mirrors, without their partitions.
+    async fn list(&self) -> Vec<MirrorStatus> {
+        let image = self.image();
+        let statuses: Vec<_> = image.mirrors.values().map(|mirror| self.status(&image, mirror)).collect();
+        let mut statuses = join_all(statuses).await;
+        for topic in statuses.iter_mut().flat_map(|status| &mut status.topics) {
+            topic.partitions.clear();
+        }
+        statuses
     }
 
     /// Stores the records of a request, and audits it. A request that changes nothing has no audit entry.
@@ -166,6 +213,34 @@ impl Caller<'_> {
         self.store(operation, format!("Mirror:{name}{detail}"), |image| decide(image, find(image, name)?)).await
     }
 
+    async fn pause(&self, name: &str, now_ms: i64) -> Result<(), ControlError> {
+        self.change("pause mirror", name, "", |image, mirror| {
+            let mut records = transitions::pause(image, mirror)?;
+            records.extend(contact::at_pause(image, mirror, now_ms));
+            Ok(records)
+        })
+        .await
+    }
+
+    async fn resume(&self, name: &str, now_ms: i64) -> Result<(), ControlError> {
+        let services = &self.control.services;
+        self.change("resume mirror", name, "", |image, mirror| {
+            let mut records = transitions::resume(mirror)?;
+            if mirror.state == MirrorState::Paused {
+                records.extend(contact::stop_overdue(image, &services.topic_defaults(image), mirror, &[], now_ms));
+            }
+            Ok(records)
+        })
+        .await
+    }
+
+    async fn fail_over(&self, name: &str, topics: &[String]) -> Result<(), ControlError> {
+        self.change("fail over mirror", name, &topics_detail(topics), |image, mirror| {
+            transitions::fail_over(image, mirror, topics)
+        })
+        .await
+    }
+
     /// The status with the problems that a promotion of these topics would have now.
     async fn check_promotion(&self, name: &str, topics: &[String]) -> Result<MirrorStatus, ControlError> {
         let services = &self.control.services;
@@ -175,8 +250,9 @@ impl Caller<'_> {
         if !mirror.is_running() {
             return allowed.and(Ok(self.status(&image, mirror).await));
         }
+
         let ids = Vec::from_iter(topics.iter().filter_map(|name| Some(image.topic(name)?.id)));
-        let only = (!topics.is_empty()).then_some(&ids[..]);
+        let only = if topics.is_empty() { None } else { Some(ids.as_slice()) };
         let source = validate::source(&services.config, mirror)?;
         let (findings, problems) = in_time(async {
             let groups = follow::compare_offsets(services, mirror, &source, only).await.map_err(invalid)?;
@@ -186,6 +262,7 @@ impl Caller<'_> {
         if problems.is_empty() {
             allowed?;
         }
+
         let current = Mirror { findings, ..Mirror::clone(mirror) };
         let status = MirrorStatus { problems, ..self.status(&image, &current).await };
         Ok(status::visible(status, self.access))
@@ -200,31 +277,45 @@ impl Caller<'_> {
             let problems = self.check_promotion(name, topics).await.map(|status| status.problems).unwrap_or_default();
             refuse_problems(name, &problems)?;
         }
-        let promote = |image: &CatalogImage, mirror: &Mirror| {
+
+        let mut detail = topics_detail(topics);
+        if force {
+            detail.push_str(" forced");
+        }
+        self.change("promote mirror", name, &detail, |image, mirror| {
             let changed = Mirror { is_forced: force, ..mirror.clone() };
-            let records = transitions::promote(image, &changed, topics)?;
-            let flag = (changed != *mirror && mirror.is_running()).then(|| changed.into_record());
-            Ok(flag.into_iter().chain(records).collect())
-        };
-        self.change("promote mirror", name, &(topics_detail(topics) + if force { " forced" } else { "" }), promote)
-            .await
+            let mut records = transitions::promote(image, &changed, topics)?;
+            if changed != *mirror && mirror.is_running() {
+                records.insert(0, changed.into_record());
+            }
+            Ok(records)
+        })
+        .await
     }
 
     /// Stops a topic, if the caller can go on to delete it and the source still has it.
     async fn recopy(&self, name: &str, topic: &str) -> Result<(), ControlError> {
         let image = self.image();
         let mirror = find(&image, name)?;
-        let is_stoppable =
-            |state: &TopicMirrorState| matches!(state, TopicMirrorState::Mirroring | TopicMirrorState::Stopped { .. });
-        let found =
-            active_topics(&image, mirror).find(|(it, origin)| it.name.as_str() == topic && is_stoppable(&origin.state));
-        let Some((before, origin)) = found.filter(|_| mirror.state == MirrorState::Mirroring) else {
+        let found = if mirror.state == MirrorState::Mirroring {
+            active_topics(&image, mirror).find(|(copy, origin)| {
+                copy.name.as_str() == topic
+                    && matches!(origin.state, TopicMirrorState::Mirroring | TopicMirrorState::Stopped { .. })
+            })
+        } else {
+            None
+        };
+        let Some((before, origin)) = found else {
             return Err(invalid(format!(
                 "mirror '{name}' is not copying a topic '{}' at present; see its status",
                 printable(topic)
             )));
         };
-        let names = Vec::from_iter([topic].into_iter().chain(origin.diverged.as_ref().map(|old| old.name.as_str())));
+
+        let mut names = vec![topic];
+        if let Some(old) = &origin.diverged {
+            names.push(old.name.as_str());
+        }
         if names.contains(&SCHEMAS_TOPIC) || origin.diverged.as_ref().is_some_and(|old| !old.only_here.is_empty()) {
             return Err(invalid(format!(
                 "cannot copy '{topic}' again: that would delete schemas, or records that exist only here"
@@ -237,6 +328,7 @@ impl Caller<'_> {
                 format!("this needs Delete on topic '{name}'"),
             ));
         }
+
         let source = validate::source(&self.control.services.config, mirror)?;
         let asked = std::slice::from_ref(&origin.source_name);
         let metadata = in_time(async { source.metadata(Some(asked)).await.map_err(invalid) }).await?;
@@ -245,33 +337,40 @@ impl Caller<'_> {
                 "cannot copy '{topic}' again: the source does not have it, so this copy may be the only one"
             )));
         }
-        let stop = |image: &CatalogImage, _: &Mirror| {
-            let reason = "it is to be copied again; delete it for that, or fail it over".to_owned();
-            let mirroring = image
-                .topic_by_id(before.id)
-                .filter(|it| it.active_mirror().is_some_and(|it| it.state == TopicMirrorState::Mirroring));
-            Ok(Vec::<CatalogRecord>::from_iter(
-                mirroring.map(|it| topic_record(it, TopicMirrorState::Stopped { reason })),
-            ))
-        };
-        self.change("recopy mirror", name, &format!(" topics {topic}"), stop).await
+
+        self.change("recopy mirror", name, &format!(" topics {topic}"), |image, _| {
+            if let Some(current) = image.topic_by_id(before.id)
+                && let Some(origin) = current.active_mirror()
+                && origin.state == TopicMirrorState::Mirroring
+            {
+                let reason = "it is to be copied again; delete it for that, or fail it over".to_owned();
+                Ok(vec![topic_record(current, TopicMirrorState::Stopped { reason })])
+            } else {
+                Ok(Vec::new())
+            }
+        })
+        .await
     }
 
     /// Checks the settings that copy ACLs, quotas or users against the caller's rights and the source. Returns warnings.
     async fn check_access(&self, mirror: &Mirror) -> Result<Vec<String>, ControlError> {
         let services = &self.control.services;
-        // Alter on the cluster allows all that ACLs and users do.
+        // ACLs and users need no check here: Alter on the cluster already allows changing them.
         if mirror.spec.quotas && !self.access.allows(Operation::AlterConfigs, ResourceType::Cluster, CLUSTER_NAME) {
             return Err(refusal(
                 ResponseError::ClusterAuthorizationFailed,
                 "a mirror of quotas needs AlterConfigs on the cluster",
             ));
         }
+
         let source = validate::source(&services.config, mirror)?;
         let mut follower = follow::AccessFollower::default();
         let findings =
             in_time(async { follower.follow(services, mirror, &source, false).await.map_err(invalid) }).await?;
-        findings.problems.first().map_or(Ok(findings.warnings), |problem| Err(invalid(&problem.message)))
+        match findings.problems.first() {
+            Some(problem) => Err(invalid(&problem.message)),
+            None => Ok(findings.warnings),
+        }
     }
 
     async fn require_features(&self, spec: &MirrorSpec) -> Result<(), ControlError> {
@@ -288,36 +387,19 @@ impl Caller<'_> {
         let services = &self.control.services;
         validate::new_name(&self.image(), &mirror.name)?;
         validate::spec(&mirror.spec, &mirror.secrets)?;
+
         let source = validate::source(&services.config, &mirror)?;
         let topics = in_time(async {
             mirror.source_cluster_id = source.metadata(Some(&[])).await.map_err(invalid)?.cluster_id;
             follow::plan(services, &mirror, &source).await.map_err(invalid)
         })
         .await?;
+
         let mut status = MirrorStatus { topics, warnings: source.warnings(), ..status::without_topics(&mirror) };
-        if status.topics.iter().all(|topic| topic.state == MirrorState::Skipped) {
-            let reason = status.topics.first().and_then(|topic| topic.reason.as_deref());
-            if mirror.stop_at_ms().is_some() {
-                let reason = reason.unwrap_or("none matches, or the source's user may not describe them");
-                return Err(invalid(format!("there is no topic to copy up to `stop_at_ms`: {reason}")));
-            }
-            if status.topics.is_empty() {
-                status
-                    .warnings
-                    .push("no topic of the source matches yet, or its user may not describe them".to_owned());
-            }
-        }
-        for key in mirror.spec.stop_at_offsets.keys() {
-            let (name, index) = key.rsplit_once(':').unwrap_or_default();
-            if !status
-                .topics
-                .iter()
-                .any(|it| it.source_name == name && index.parse().is_ok_and(|index: i32| index < it.partition_count))
-            {
-                return Err(invalid(format!("the source has no partition {key}, which `stop_at_offsets` names")));
-            }
-        }
+        check_selection(&mirror, &mut status)?;
+        check_stop_offsets(&mirror.spec, &status)?;
         status.warnings.extend(self.check_access(&mirror).await?);
+
         let mut findings = follow::topic_findings(&status.topics);
         // The mirror's own rounds report a source that fails here.
         let _ = in_time(async {
@@ -326,13 +408,15 @@ impl Caller<'_> {
         })
         .await;
         let status = status::with_problems(status, findings.problems, &findings.warnings);
+
         if !dry_run {
             self.require_features(&mirror.spec).await?;
             let resource = format!("Mirror:{}{}", mirror.name, source_detail(&mirror.spec));
-            let create = |image: &CatalogImage| {
-                validate::new_name(image, &mirror.name).map(|()| vec![mirror.clone().into_record()])
-            };
-            self.store("create mirror", resource, create).await?;
+            self.store("create mirror", resource, |image| {
+                validate::new_name(image, &mirror.name)?;
+                Ok(vec![mirror.clone().into_record()])
+            })
+            .await?;
         }
         Ok(status::visible(status, self.access))
     }
@@ -345,31 +429,34 @@ impl Caller<'_> {
         validate::spec(spec, secrets)?;
         let before = find(&image, name)?;
         let checked = validate::updated(&image, before, spec, secrets, now_ms)?;
-        if !is_ending(before.state) && (checked.spec.source != before.spec.source || checked.secrets != before.secrets)
-        {
+
+        let has_new_login = checked.spec.source != before.spec.source || checked.secrets != before.secrets;
+        if !is_ending(before.state) && has_new_login {
             let source = validate::source(&services.config, &checked)?;
             in_time(async { source.metadata(Some(&[])).await.map_err(invalid) }).await?;
         }
-        let access = |spec: &MirrorSpec| [spec.acls, spec.cluster_acls, spec.quotas, spec.users];
-        let follows_more = access(spec).into_iter().zip(access(&before.spec)).any(|(now, before)| now && !before);
+
+        let follows_more = follows_more_access(&before.spec, spec);
         if !is_ending(before.state) && spec.follows_access() && (follows_more || spec.source != before.spec.source) {
             self.check_access(&checked).await?;
         }
+
         self.require_features(spec).await?;
-        let update = |image: &CatalogImage, mirror: &Mirror| {
+        self.change("update mirror", name, &source_detail(spec), |image, mirror| {
             if mirror.id != before.id {
                 return Err(invalid(format!("mirror '{name}' was recreated during the change; try again")));
             }
             let updated = validate::updated(image, mirror, spec, secrets, now_ms)?;
-            Ok((updated != *mirror).then(|| updated.into_record()).into_iter().collect())
-        };
-        self.change("update mirror", name, &source_detail(spec), update).await
+            if updated == *mirror { Ok(Vec::new()) } else { Ok(vec![updated.into_record()]) }
+        })
+        .await
     }
 
     /// Deletes a mirror, and waits for a limited time until its topics are writable.
     async fn delete(&self, name: &str) -> Result<(), ControlError> {
         let mirror = find(&self.image(), name)?.clone();
         self.change("delete mirror", name, "", |_, mirror| transitions::delete(mirror)).await?;
+
         let mut versions = self.control.services.cluster.catalog.watch();
         let writable = versions.wait_for(|_| active_topics(&self.image(), &mirror).next().is_none());
         let _ = timeout(limits::DELETE_WAIT, writable).await;

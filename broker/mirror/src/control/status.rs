@@ -47,12 +47,14 @@ pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorP
     let report = progress.report.unwrap_or_default();
     let partitions: HashMap<_, _> = progress.partitions.iter().map(|it| ((it.topic, it.partition), it)).collect();
     let mut warnings = [report.source_warnings, report.topic_warnings, report.group_warnings].concat();
+
     let mut topics = Vec::new();
     for (topic, origin) in image.topics_of_mirror(mirror.id) {
         let mut status = of_topic(topic, origin, Some(mirror.state));
         if status.state == MirrorState::Promoting {
             status.reason = report.waiting.topics.get(&topic.id).or(report.waiting.others.as_ref()).cloned();
         }
+
         if !status.state.is_final() {
             let progress: Vec<_> =
                 (0..topic.partitions).map(|index| partitions.get(&(topic.id, index)).copied()).collect();
@@ -63,6 +65,7 @@ pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorP
                 status.lag_seconds = None;
                 status.reason.get_or_insert_with(|| "partitions of the source cannot be created".to_owned());
             }
+
             let lost = progress.iter().flatten().fold(0, |sum: u64, it| sum.saturating_add(it.lost_offsets));
             if lost > 0 {
                 warnings.push(format!(
@@ -74,6 +77,7 @@ pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorP
         topics.push(status);
     }
     topics.extend(report.skipped);
+
     let status =
         MirrorStatus { error: report.error, warnings, groups: report.groups, topics, ..without_topics(mirror) };
     with_problems(status, problems::stored(image, mirror, true, now_ms), &mirror.findings.warnings)
@@ -86,12 +90,19 @@ pub(super) fn with_problems(
     warnings: &[String],
 ) -> MirrorStatus {
     let of_states = [MirrorProblem::SKIPPED_TOPIC, MirrorProblem::STOPPED_TOPIC, MirrorProblem::DIVERGED_TOPIC];
-    let others =
-        problems.iter().filter(|problem| status.state.is_final() || !of_states.contains(&problem.reason.as_str()));
+    let mut added: Vec<&String> = warnings.iter().collect();
+    for problem in &problems {
+        if status.state.is_final() || !of_states.contains(&problem.reason.as_str()) {
+            added.push(&problem.message);
+        }
+    }
+
     let mut known = HashSet::<_>::from_iter(status.warnings.clone());
-    let added =
-        warnings.iter().chain(others.map(|problem| &problem.message)).filter(|text| known.insert((*text).clone()));
-    status.warnings.extend(Vec::from_iter(added.cloned()));
+    for text in added {
+        if known.insert(text.clone()) {
+            status.warnings.push(text.clone());
+        }
+    }
     MirrorStatus { problems, ..status }
 }
 
@@ -101,9 +112,9 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, mirror: Option<MirrorState>) ->
     let mut partitions = Vec::new();
     let state = match (&origin.state, mirror) {
         (TopicMirrorState::Ended { outcome, ends, .. }, _) => {
-            let partition =
-                |(partition, end): (i32, &i64)| MirrorPartitionStatus { partition, end: Some(*end), ..<_>::default() };
-            partitions = (0..).zip(ends).map(partition).collect();
+            for (partition, end) in (0..).zip(ends) {
+                partitions.push(MirrorPartitionStatus { partition, end: Some(*end), ..Default::default() });
+            }
             final_state(*outcome)
         }
         (TopicMirrorState::Sealed { outcome: MirrorOutcome::FailedOver }, _)
@@ -122,6 +133,7 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, mirror: Option<MirrorState>) ->
         }
         (TopicMirrorState::Mirroring, Some(state)) => state,
     };
+
     MirrorTopicStatus {
         name: topic.name.to_string(),
         source_name: origin.source_name.clone(),
@@ -136,8 +148,7 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, mirror: Option<MirrorState>) ->
 }
 
 fn add_progress(status: &mut MirrorTopicStatus, partitions: &[Option<&PartitionProgress>]) {
-    let lag = |it: &PartitionProgress| Some(it.source_end?.saturating_sub(it.end).max(0));
-    status.lag_records = partitions.iter().try_fold(0, |sum: i64, it| Some(sum.saturating_add(lag((*it)?)?)));
+    status.lag_records = total_lag_records(partitions);
     status.lag_seconds = partitions.iter().flatten().map(|it| it.lag_seconds).max();
     let partitions = (0..).zip(partitions).map(|(partition, progress)| MirrorPartitionStatus {
         partition,
@@ -149,20 +160,34 @@ fn add_progress(status: &mut MirrorTopicStatus, partitions: &[Option<&PartitionP
     status.partitions = partitions.collect();
 }
 
+/// Returns `None` if the progress of a partition, or its end at the source, is unknown.
+fn total_lag_records(partitions: &[Option<&PartitionProgress>]) -> Option<i64> {
+    let mut total: i64 = 0;
+    for &progress in partitions {
+        let progress = progress?;
+        let lag = progress.source_end?.saturating_sub(progress.end).max(0);
+        total = total.saturating_add(lag);
+    }
+    Some(total)
+}
+
 /// Removes the topics that the caller may not describe, and then the warnings, which may name them.
 pub(super) fn visible(mut status: MirrorStatus, access: &Access) -> MirrorStatus {
     let count = status.topics.len();
     status.topics.retain(|topic| access.sees_topic(&topic.name));
-    let hidden =
-        status.problems.iter_mut().filter(|problem| problem.topic.as_ref().is_some_and(|it| !access.sees_topic(it)));
-    let hidden = hidden.map(|problem| {
-        *problem = MirrorProblem::new(
-            &problem.reason,
-            None,
-            format!("{} in a topic without Describe permission", problem.reason),
-        );
-    });
-    if hidden.count() > 0 || status.topics.len() < count {
+    let mut has_hidden = status.topics.len() < count;
+
+    for problem in &mut status.problems {
+        if let Some(topic) = &problem.topic
+            && !access.sees_topic(topic)
+        {
+            let message = format!("{} in a topic without Describe permission", problem.reason);
+            *problem = MirrorProblem::new(&problem.reason, None, message);
+            has_hidden = true;
+        }
+    }
+
+    if has_hidden {
         status.warnings = vec!["topics without Describe permission, and other warnings, are not shown".to_owned()];
     }
     status
@@ -177,6 +202,7 @@ pub(super) fn origins(image: &CatalogImage, access: &Access, now_ms: i64) -> Vec
         if let TopicMirrorState::Ended { at_ms, .. } = origin.state {
             status.lag_seconds = Some(now_ms.saturating_sub(at_ms).max(0).unsigned_abs() / 1_000);
         }
+
         let mirror = statuses.entry((&origin.mirror_name, origin.mirror)).or_insert_with(|| MirrorStatus {
             name: origin.mirror_name.clone(),
             state: state.unwrap_or(MirrorState::FailedOver),

@@ -3,8 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use lockgate_catalog::CatalogRecord;
 use lockgate_catalog::mirrors::{Findings, Mirror};
-use lockgate_catalog::{CatalogImage, CatalogRecord};
 use lockgate_common::extensions::MirrorState;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -24,15 +24,18 @@ pub(super) async fn run(control: &Arc<Control>) {
     let mut versions = catalog.watch();
     let mut tasks = JoinSet::new();
     let mut mirrors = HashMap::new();
+
     loop {
         versions.mark_unchanged();
         let image = catalog.image();
         let supervised: HashSet<Uuid> = mirrors.values().copied().collect();
-        for mirror in image.mirrors.values().filter(|mirror| !is_ending(mirror.state) && catalog.leads()) {
-            if !supervised.contains(&mirror.id) {
-                mirrors.insert(tasks.spawn(supervise(control.clone(), mirror.id)).id(), mirror.id);
+        for mirror in image.mirrors.values() {
+            if !is_ending(mirror.state) && catalog.leads() && !supervised.contains(&mirror.id) {
+                let task = tasks.spawn(supervise(control.clone(), mirror.id));
+                mirrors.insert(task.id(), mirror.id);
             }
         }
+
         let ended = tokio::select! {
             changed = versions.changed() => if changed.is_ok() { continue } else { return },
             Some(ended) = tasks.join_next_with_id() => ended,
@@ -55,15 +58,20 @@ async fn supervise(control: Arc<Control>, id: Uuid) {
     let catalog = &control.services.cluster.catalog;
     let mut versions = catalog.watch();
     let mut task: Option<MirrorTask> = None;
+
     loop {
         versions.mark_unchanged();
-        let mirror = catalog.image().mirror_by_id(id).cloned();
-        let Some(mirror) = mirror.filter(|mirror| !is_ending(mirror.state) && catalog.leads()) else { return };
+        let Some(mirror) = catalog.image().mirror_by_id(id).cloned() else { return };
+        if is_ending(mirror.state) || !catalog.leads() {
+            return;
+        }
+
         let task = task.get_or_insert_with(|| MirrorTask::new(&control, mirror.clone()));
         task.update(mirror);
         if task.next_round <= Instant::now() {
             task.round().await;
         }
+
         if task.promote().await {
             sleep(limits::PROMOTE_INTERVAL).await;
         } else {
@@ -107,6 +115,7 @@ impl<'a> MirrorTask<'a> {
         }
     }
 
+    /// Takes the newest version of the mirror. The task starts over if more than its findings have changed.
     fn update(&mut self, mirror: Arc<Mirror>) {
         if Arc::ptr_eq(&mirror, &self.mirror) {
             return;
@@ -122,6 +131,7 @@ impl<'a> MirrorTask<'a> {
     async fn round(&mut self) {
         let error = self.follow().await.err().map(|error| error.to_string());
         self.next_round = Instant::now() + limits::ROUND_INTERVAL;
+
         let previous = self.report(|report| std::mem::replace(&mut report.error, error.clone()));
         let mirror = self.mirror.name.as_str();
         match (previous, error) {
@@ -134,6 +144,7 @@ impl<'a> MirrorTask<'a> {
     async fn follow(&mut self) -> Result<(), FollowError> {
         let services = &self.control.services;
         let mirror = self.mirror.clone();
+
         let are_topics_due = self.topics_due <= Instant::now();
         if are_topics_due {
             self.stop_overdue(&[]).await?;
@@ -141,32 +152,54 @@ impl<'a> MirrorTask<'a> {
         if mirror.state == MirrorState::Paused {
             return Ok(());
         }
+
         let source = match &self.source {
             Some(source) => source.clone(),
             None => {
-                let source = validate::source(&services.config, &mirror);
-                self.source.insert(source.map_err(|error| SourceError::Settings(error.reason))?).clone()
+                let source =
+                    validate::source(&services.config, &mirror).map_err(|error| SourceError::Settings(error.reason))?;
+                self.source.insert(source).clone()
             }
         };
-        let now_ms = services.clock.now_ms();
-        if contact::is_due(&services.cluster.catalog.image(), &mirror, now_ms) {
-            source.metadata(Some(&[])).await?;
-            self.stop_overdue(&peers::progress(self.control, &mirror).await.partitions).await?;
-            let record = CatalogRecord::MirrorContact { id: mirror.id, at_ms: now_ms };
-            let is_running = |image: &CatalogImage| image.mirror_by_id(mirror.id).is_some_and(|now| now.is_running());
-            store(services, |image| is_running(image).then(|| record.clone()).into_iter().collect()).await?;
-        }
+        self.store_contact_if_due(&source).await?;
         if are_topics_due {
             self.follow_topics(&source).await?;
         }
+
         let offsets = copy_offsets(services, &mirror, &source, None).await?;
-        self.report(|report| (report.groups, report.group_warnings) = (offsets.groups, offsets.warnings));
+        self.report(|report| {
+            report.groups = offsets.groups;
+            report.group_warnings = offsets.warnings;
+        });
+
         if self.slow_round_due <= Instant::now() {
             self.access_findings = self.access.follow(services, &mirror, &source, true).await?;
             remove_stale_offsets(services, &mirror, &source, &offsets.seen).await?;
             self.slow_round_due = Instant::now() + limits::SLOW_ROUND_INTERVAL;
         }
+
         self.store_findings(offsets.findings).await
+    }
+
+    /// Checks that the source answers, and stores the time in the catalog.
+    async fn store_contact_if_due(&self, source: &Source) -> Result<(), FollowError> {
+        let services = &self.control.services;
+        let now_ms = services.clock.now_ms();
+        if !contact::is_due(&services.cluster.catalog.image(), &self.mirror, now_ms) {
+            return Ok(());
+        }
+
+        source.metadata(Some(&[])).await?;
+        let progress = peers::progress(self.control, &self.mirror).await;
+        self.stop_overdue(&progress.partitions).await?;
+
+        let id = self.mirror.id;
+        store(services, |image| match image.mirror_by_id(id) {
+            Some(current) if current.is_running() => vec![CatalogRecord::MirrorContact { id, at_ms: now_ms }],
+            _ => Vec::new(),
+        })
+        .await?;
+        Ok(())
     }
 
     /// Stores the findings in the catalog, because a failover needs them when the source is gone, and perhaps this controller too.
@@ -178,11 +211,14 @@ impl<'a> MirrorTask<'a> {
         if self.mirror.state != MirrorState::Mirroring || findings == self.mirror.findings {
             return Ok(());
         }
-        let changed = |image: &CatalogImage| {
-            let unchanged = image.mirror_by_id(self.mirror.id).filter(|now| **now == self.mirror);
-            Vec::from_iter(unchanged.map(|it| Mirror { findings: findings.clone(), ..Mirror::clone(it) }.into_record()))
-        };
-        store(&self.control.services, changed).await?;
+
+        store(&self.control.services, |image| match image.mirror_by_id(self.mirror.id) {
+            Some(current) if *current == self.mirror => {
+                vec![Mirror { findings: findings.clone(), ..Mirror::clone(current) }.into_record()]
+            }
+            _ => Vec::new(),
+        })
+        .await?;
         Ok(())
     }
 
@@ -191,6 +227,7 @@ impl<'a> MirrorTask<'a> {
         let topics = self.follower.follow_topics(services, &self.mirror, source, false).await?;
         let count = services.cluster.catalog.image().topics_of_mirror(self.mirror.id).count();
         self.topics_due = Instant::now() + limits::ROUND_INTERVAL_PER_TOPIC * count as u32;
+
         self.topic_findings = topics.findings;
         self.report(|report| {
             report.source_warnings = source.warnings();
@@ -206,13 +243,13 @@ impl<'a> MirrorTask<'a> {
     async fn stop_overdue(&self, progress: &[PartitionProgress]) -> Result<(), FollowError> {
         let services = &self.control.services;
         let now_ms = services.clock.now_ms();
-        let stop = |image: &CatalogImage| match image.mirror_by_id(self.mirror.id) {
+        store(services, |image| match image.mirror_by_id(self.mirror.id) {
             Some(mirror) if !is_ending(mirror.state) => {
                 contact::stop_overdue(image, &services.topic_defaults(image), mirror, progress, now_ms)
             }
             _ => Vec::new(),
-        };
-        store(services, stop).await?;
+        })
+        .await?;
         Ok(())
     }
 

@@ -33,7 +33,7 @@ pub(super) fn is_ending(state: MirrorState) -> bool {
 }
 
 fn state_record(mirror: &Mirror, state: MirrorState) -> Vec<CatalogRecord> {
-    (mirror.state != state).then(|| with_state(mirror, state).into_record()).into_iter().collect()
+    if mirror.state == state { Vec::new() } else { vec![with_state(mirror, state).into_record()] }
 }
 
 /// The topics of a mirror that refuse producers.
@@ -81,11 +81,13 @@ fn named_topics<'a>(
             let reason = format!("mirror '{}' has no topic '{name}'; its status lists the local names", mirror.name);
             refusal(ResponseError::UnknownTopicOrPartition, reason)
         })?;
-        if topic.active_mirror().is_some_and(|origin| matches!(origin.state, TopicMirrorState::Adopting { .. })) {
+
+        let Some(origin) = topic.active_mirror() else { continue };
+        if matches!(origin.state, TopicMirrorState::Adopting { .. }) {
             let reason = format!("topic '{name}' is being compared with the source; try again in a few seconds");
             return Err(refusal(ResponseError::PolicyViolation, reason));
         }
-        topics.extend(topic.active_mirror().map(|origin| (topic, origin)));
+        topics.push((topic, origin));
     }
     Ok(topics)
 }
@@ -99,6 +101,7 @@ pub(super) fn promote(image: &CatalogImage, mirror: &Mirror, names: &[String]) -
     if mirror.state.is_final() || (topics.is_empty() && !names.is_empty()) {
         return Ok(Vec::new());
     }
+
     match mirror.state {
         MirrorState::Paused => return Err(wrong_state(mirror, "promote", "resume it first, or fail over")),
         MirrorState::FailingOver => return Err(wrong_state(mirror, "promote", "its topics become writable anyway")),
@@ -111,6 +114,7 @@ pub(super) fn promote(image: &CatalogImage, mirror: &Mirror, names: &[String]) -
             return Err(refusal(ResponseError::PolicyViolation, reason));
         }
     }
+
     if names.is_empty() {
         return Ok(state_record(mirror, MirrorState::Promoting));
     }
@@ -127,11 +131,16 @@ pub(super) fn fail_over(image: &CatalogImage, mirror: &Mirror, names: &[String])
     if names.is_empty() {
         return Ok(state_record(mirror, MirrorState::FailingOver));
     }
+
     topics.retain(|(_, origin)| origin.state != FAILOVER_SEALED);
+    let mut records: Vec<_> = topics.iter().map(|(topic, _)| topic_record(topic, FAILOVER_SEALED)).collect();
+
     let mut changed = mirror.clone();
     changed.released.extend(topics.iter().map(|(_, origin)| origin.source_name.clone()));
-    let sealed = topics.iter().map(|(topic, _)| topic_record(topic, FAILOVER_SEALED));
-    Ok(sealed.chain((changed != *mirror).then(|| changed.into_record())).collect())
+    if changed != *mirror {
+        records.push(changed.into_record());
+    }
+    Ok(records)
 }
 
 /// Deletes a mirror. [`follow_mirrors`] then fails its topics over.
@@ -147,26 +156,33 @@ pub(super) fn delete(mirror: &Mirror) -> Decision {
 /// Makes topics follow the state of their mirror, and completes the failovers whose topics are all writable.
 pub(super) fn follow_mirrors(image: &CatalogImage) -> Vec<CatalogRecord> {
     let states: HashMap<_, _> = image.mirrors.values().map(|mirror| (mirror.id, mirror.state)).collect();
-    let topics = image.topics_with_origin().filter_map(|(topic, origin)| {
-        let state = states.get(&origin.mirror).copied();
-        match &origin.state {
-            TopicMirrorState::Ended { .. } | TopicMirrorState::Sealed { outcome: MirrorOutcome::FailedOver } => None,
-            TopicMirrorState::Mirroring if state == Some(MirrorState::Promoting) => {
-                Some(topic_record(topic, TopicMirrorState::Promoting))
-            }
-            _ if state.is_some_and(|state| !is_ending(state)) => None,
-            TopicMirrorState::Adopting { previous } => {
-                Some(CatalogRecord::Topic(Topic { mirror: previous.clone(), ..Topic::clone(topic) }))
-            }
-            _ => Some(topic_record(topic, FAILOVER_SEALED)),
+    let mut records: Vec<_> = image
+        .topics_with_origin()
+        .filter_map(|(topic, origin)| follow_mirror(topic, origin, states.get(&origin.mirror).copied()))
+        .collect();
+
+    for mirror in image.mirrors.values() {
+        if mirror.state == MirrorState::FailingOver && active_topics(image, mirror).next().is_none() {
+            records.push(with_state(mirror, MirrorState::FailedOver).into_record());
         }
-    });
-    let completed = image
-        .mirrors
-        .values()
-        .filter(|mirror| mirror.state == MirrorState::FailingOver && active_topics(image, mirror).next().is_none())
-        .map(|mirror| with_state(mirror, MirrorState::FailedOver).into_record());
-    topics.chain(completed).collect()
+    }
+    records
+}
+
+/// The change that a topic needs to follow its mirror. `state` is the mirror's, or `None` if the mirror was deleted.
+fn follow_mirror(topic: &Topic, origin: &TopicMirror, state: Option<MirrorState>) -> Option<CatalogRecord> {
+    match &origin.state {
+        TopicMirrorState::Ended { .. } | TopicMirrorState::Sealed { outcome: MirrorOutcome::FailedOver } => None,
+        TopicMirrorState::Mirroring if state == Some(MirrorState::Promoting) => {
+            Some(topic_record(topic, TopicMirrorState::Promoting))
+        }
+        _ if state.is_some_and(|state| !is_ending(state)) => None,
+        // In the remaining cases, the mirror is ending or deleted.
+        TopicMirrorState::Adopting { previous } => {
+            Some(CatalogRecord::Topic(Topic { mirror: previous.clone(), ..Topic::clone(topic) }))
+        }
+        _ => Some(topic_record(topic, FAILOVER_SEALED)),
+    }
 }
 
 /// Whether the catalog has not written the topic since it was read. Equal contents would not do: it may have been unsealed,
@@ -202,12 +218,15 @@ pub(super) fn end_promotion(
 ) -> Option<Vec<CatalogRecord>> {
     let mirror = image.mirror_by_id(mirror.id).filter(|mirror| mirror.is_running())?;
     let mut records: Vec<_> = topics.iter().map(|topic| end_topic(image, topic, ends, at_ms)).collect::<Option<_>>()?;
+
     let mut changed = Mirror::clone(mirror);
     if mirror.state == MirrorState::Promoting && active_topics(image, mirror).count() == topics.len() {
         changed = with_state(mirror, MirrorState::Promoted);
     } else {
         changed.released.extend(topics.iter().filter_map(|topic| Some(topic.mirror.as_ref()?.source_name.clone())));
     }
-    records.extend((changed != **mirror).then(|| changed.into_record()));
+    if changed != **mirror {
+        records.push(changed.into_record());
+    }
     Some(records)
 }

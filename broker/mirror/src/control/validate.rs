@@ -18,14 +18,15 @@ pub(super) fn invalid(reason: impl ToString) -> ControlError {
 
 /// Whether the catalog can take a new mirror of this name.
 pub(super) fn new_name(image: &CatalogImage, name: &str) -> Result<(), ControlError> {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    if !(1..=limits::NAME_BYTES).contains(&name.len()) || !name.bytes().all(is_allowed) {
+    let has_valid_characters = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    if !(1..=limits::NAME_BYTES).contains(&name.len()) || !has_valid_characters {
         return Err(invalid(format!(
             "invalid mirror name '{}': use 1 to {} letters, digits, '.', '_' and '-'",
             printable(name),
             limits::NAME_BYTES
         )));
     }
+
     if image.mirrors.contains_key(name) {
         return Err(refusal(ResponseError::DuplicateResource, format!("mirror '{name}' already exists")));
     }
@@ -44,6 +45,7 @@ pub(super) fn spec(spec: &MirrorSpec, secrets: &MirrorSecrets) -> Result<(), Con
             limits::SPEC_BYTES
         )));
     }
+
     if spec.max_bytes_per_second == Some(0) {
         return Err(invalid("`max_bytes_per_second` must be at least 1; omit it for no limit, or pause the mirror"));
     }
@@ -55,11 +57,11 @@ pub(super) fn spec(spec: &MirrorSpec, secrets: &MirrorSecrets) -> Result<(), Con
 
 /// The source of a mirror. No connection is opened yet. A mirror that is being created accepts any cluster.
 pub(super) fn source(config: &Config, mirror: &Mirror) -> Result<Source, ControlError> {
-    let cluster_id = Some(mirror.source_cluster_id.as_str()).filter(|id| !id.is_empty());
+    let cluster_id = if mirror.source_cluster_id.is_empty() { None } else { Some(mirror.source_cluster_id.as_str()) };
     Source::new(&mirror.spec.source, &mirror.secrets, &config.mirror_credentials, cluster_id).map_err(invalid)
 }
 
-/// The mirror with a new spec. A stored secret is only ever sent to the source for which it was given.
+/// The mirror with a new spec, if that change is allowed.
 pub(super) fn updated(
     image: &CatalogImage,
     mirror: &Mirror,
@@ -71,43 +73,71 @@ pub(super) fn updated(
     if is_ending(mirror.state) {
         return Ok(updated);
     }
+
+    updated.secrets = updated_secrets(mirror, spec, given)?;
+    check_stop_change(image, mirror, spec, now_ms)?;
+    check_no_topic_dropped(image, mirror, spec)?;
+
+    // Excluding a promoted topic and including it again copies it again.
+    updated.released.retain(|name| follow::selects(spec, name));
+    Ok(updated)
+}
+
+/// Fills in the secrets that were not given again. A stored secret is only ever sent to the source for which it was given.
+fn updated_secrets(mirror: &Mirror, spec: &MirrorSpec, given: &MirrorSecrets) -> Result<MirrorSecrets, ControlError> {
     let stored = &mirror.secrets;
     let source = &spec.source;
-    updated.secrets = given.clone();
+    let mut secrets = given.clone();
     if *source == mirror.spec.source {
-        updated.secrets.password = given.password.clone().or_else(|| stored.password.clone());
-        updated.secrets.client_key = given.client_key.clone().or_else(|| stored.client_key.clone());
+        secrets.password = given.password.clone().or_else(|| stored.password.clone());
+        secrets.client_key = given.client_key.clone().or_else(|| stored.client_key.clone());
     }
+
     let has_certificate = source.tls.as_ref().is_some_and(|tls| tls.client_certificate.is_some());
-    let lacks_password = source.sasl.is_some() && updated.secrets.password.is_none();
-    if lacks_password || (has_certificate && updated.secrets.client_key.is_none()) {
+    let lacks_password = source.sasl.is_some() && secrets.password.is_none();
+    if lacks_password || (has_certificate && secrets.client_key.is_none()) {
         let secret = if lacks_password { "password or client secret" } else { "client key" };
         return Err(invalid(format!("a change of the source of mirror '{}' needs the {secret} again", mirror.name)));
     }
+    Ok(secrets)
+}
 
-    let is_earlier = |at_ms: i64| at_ms < now_ms && mirror.spec.stop_at_ms.is_none_or(|before| at_ms < before);
-    if spec.stop_at_ms.is_some_and(is_earlier) {
+fn check_stop_change(
+    image: &CatalogImage,
+    mirror: &Mirror,
+    spec: &MirrorSpec,
+    now_ms: i64,
+) -> Result<(), ControlError> {
+    if let Some(at_ms) = spec.stop_at_ms
+        && at_ms < now_ms
+        && mirror.spec.stop_at_ms.is_none_or(|before| at_ms < before)
+    {
         return Err(invalid(
             "`stop_at_ms` cannot move into the past: later records may be copied already; create a new mirror",
         ));
     }
+
     let has_omitted = active_topics(image, mirror).any(|(_, origin)| origin.history.omits_transactions);
-    if spec.stop_at_offsets != mirror.spec.stop_at_offsets || has_omitted && spec.stop_at_ms != mirror.spec.stop_at_ms {
+    let has_other_time = spec.stop_at_ms != mirror.spec.stop_at_ms;
+    if spec.stop_at_offsets != mirror.spec.stop_at_offsets || (has_omitted && has_other_time) {
         return Err(invalid(
             "the stop cannot change: the copies may have gaps or records that another one would not; create a new mirror",
         ));
     }
-    let dropped = active_topics(image, mirror).find(|(_, origin)| {
+    Ok(())
+}
+
+fn check_no_topic_dropped(image: &CatalogImage, mirror: &Mirror, spec: &MirrorSpec) -> Result<(), ControlError> {
+    for (topic, origin) in active_topics(image, mirror) {
         let is_adopting = matches!(origin.state, TopicMirrorState::Adopting { .. });
         let is_followed = origin.state.is_mirrored() || is_adopting || origin.state == PROMOTION_SEALED;
-        is_followed && !follow::selects(spec, &origin.source_name)
-    });
-    if let Some((topic, _)) = dropped {
-        let reason =
-            format!("this change would drop topic '{}' from the mirror; promote it or fail it over first", topic.name);
-        return Err(refusal(ResponseError::PolicyViolation, reason));
+        if is_followed && !follow::selects(spec, &origin.source_name) {
+            let reason = format!(
+                "this change would drop topic '{}' from the mirror; promote it or fail it over first",
+                topic.name
+            );
+            return Err(refusal(ResponseError::PolicyViolation, reason));
+        }
     }
-    // Excluding a promoted topic and including it again copies it again.
-    updated.released.retain(|name| follow::selects(spec, name));
-    Ok(updated)
+    Ok(())
 }

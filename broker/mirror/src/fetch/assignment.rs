@@ -34,6 +34,24 @@ pub(super) struct LedPartition {
 }
 
 impl LedPartition {
+    fn new(shard: Option<(ShardId, ShardView)>) -> Self {
+        Self { shard, status: Arc::new(Mutex::new(PartitionStatus::new(Instant::now()))) }
+    }
+
+    /// Prepares a released partition for being fetched. Returns false if it was not released.
+    fn resume(&mut self) -> bool {
+        let resumed = {
+            let status = self.status.lock();
+            if !status.released {
+                return false;
+            }
+            status.resumed()
+        };
+        // The partition gets a new status, because the task that has the old one may not have noticed its release.
+        self.status = Arc::new(Mutex::new(resumed));
+        true
+    }
+
     /// Ends the fetching. If the topic `is_sealed`, what was verified stays true, because nothing is appended.
     fn release(&self, is_sealed: bool) {
         let mut status = self.status.lock();
@@ -62,6 +80,7 @@ impl Assignment {
         self.router.as_ref().is_some_and(|(_, task)| task.is_finished())
     }
 
+    /// Starts and ends the fetching of partitions, so that it matches the catalog and the shards of this broker.
     pub(super) fn update(
         &mut self,
         broker: &Arc<BrokerContext>,
@@ -76,32 +95,36 @@ impl Assignment {
             }
         }
         self.mirror = Arc::clone(mirror);
+
         let mut before = std::mem::take(&mut self.partitions);
         let mut own_fetched = 0;
         let mut fetched = 0;
         let mut starting = Vec::new();
         for (topic, origin) in image.topics_of_mirror(mirror.id).filter(|(topic, _)| topic.active_mirror().is_some()) {
             let is_fetched = image.fetching_mirror(topic).is_some();
-            fetched += if is_fetched { topic.partitions as usize } else { 0 };
+            if is_fetched {
+                fetched += topic.partitions as usize;
+            }
+
             for (index, shard) in own_partitions(topic, shards) {
                 let id = topic.partition_id(index);
-                let new = || LedPartition { shard, status: Arc::new(Mutex::new(PartitionStatus::new(Instant::now()))) };
-                let mut partition = before.remove(&id).unwrap_or_else(new);
+                let mut partition = before.remove(&id).unwrap_or_else(|| LedPartition::new(shard));
                 if !is_fetched || partition.shard != shard {
                     partition.release(matches!(origin.state, TopicMirrorState::Sealed { .. }));
                     partition.shard = shard;
                 }
-                // The partition gets a new status, because the task that has the old one may not have noticed its release.
-                let resumed = Some(partition.status.lock()).filter(|status| is_fetched && status.released);
-                if let Some(status) = resumed.map(|status| status.resumed()) {
-                    partition.status = Arc::new(Mutex::new(status));
-                    starting.push(Replica::new(Arc::clone(topic), origin, index, Arc::clone(&partition.status)));
+                if is_fetched {
+                    own_fetched += 1;
+                    if partition.resume() {
+                        starting.push(Replica::new(Arc::clone(topic), origin, index, Arc::clone(&partition.status)));
+                    }
                 }
-                own_fetched += usize::from(is_fetched);
                 self.partitions.insert(id, partition);
             }
         }
+        // This releases the partitions that are no longer led here, or no longer mirrored.
         drop(before);
+
         if own_fetched == 0 {
             self.router = None;
             return;

@@ -62,6 +62,7 @@ pub struct SourceBatches<'a> {
     previous_end: Offset,
     /// First offset and producer of the aborted transactions that have not begun yet, the next one last.
     upcoming: Vec<(Offset, i64)>,
+    /// The producers whose current transaction ends in an abort.
     aborting: HashSet<i64>,
 }
 
@@ -74,6 +75,7 @@ impl<'a> SourceBatches<'a> {
     }
 
     fn take(&mut self) -> Result<Option<SourceBatch<'a>>, BatchError> {
+        // `self.rest` stays empty on each early return, which ends the iteration.
         let rest = std::mem::take(&mut self.rest);
         // Kafka cuts a response at the size limit, also within a batch.
         let (header, bytes, rest) = if is_old_format(rest) {
@@ -87,6 +89,7 @@ impl<'a> SourceBatches<'a> {
             };
             (header, Cow::Borrowed(batch), &rest[batch.len()..])
         };
+
         if header.base_offset < self.previous_end || header.last_offset_delta < 0 {
             return Err(BatchError::Offsets);
         }
@@ -96,11 +99,13 @@ impl<'a> SourceBatches<'a> {
             let is_missing_records = self.previous_end <= self.wanted.start && !self.wanted.is_empty();
             return if is_missing_records { Err(BatchError::Unstable) } else { Ok(None) };
         }
+
         let kind = self.classify(&header, &bytes)?;
         // The log checks the batches that it gets.
         if kind != BatchKind::Records && crc_of(&bytes) != header.crc {
             return Err(BatchError::Crc);
         }
+
         self.previous_end = header.last_offset() + 1;
         self.rest = rest;
         Ok(Some(SourceBatch { kind, header, bytes }))
@@ -110,6 +115,7 @@ impl<'a> SourceBatches<'a> {
         while let Some((_, producer)) = self.upcoming.pop_if(|(first, _)| *first <= header.last_offset()) {
             self.aborting.insert(producer);
         }
+
         let is_aborting = header.attributes.transactional() && self.aborting.contains(&header.producer_id);
         if header.attributes.control() {
             if is_aborting && is_abort_marker(header, bytes)? {
@@ -117,6 +123,7 @@ impl<'a> SourceBatches<'a> {
             }
             return Ok(BatchKind::Control);
         }
+
         Ok(match header.count {
             0 => BatchKind::Empty,
             _ if is_aborting => BatchKind::Aborted,
@@ -135,6 +142,8 @@ impl<'a> Iterator for SourceBatches<'a> {
 
 fn is_abort_marker(header: &BatchHeader, bytes: &[u8]) -> Result<bool, BatchError> {
     let Some(record) = records::views(&bytes[HEADER_LEN..], header.count).next() else { return Ok(false) };
-    let kind = record.ok().and_then(|record| record.key?.get(2..4)).ok_or(BatchError::Marker)?;
+    let record = record.map_err(|_| BatchError::Marker)?;
+    // A marker's key has two bytes of version, and then two bytes of type.
+    let kind = record.key.and_then(|key| key.get(2..4)).ok_or(BatchError::Marker)?;
     Ok(kind == ABORT)
 }

@@ -29,11 +29,16 @@ impl FetchBudget {
     pub(super) fn set_limit(&self, limit: Option<u64>, own_partitions: usize, partitions: usize, now: Instant) {
         let share = own_partitions.max(1) as f64 / partitions.max(1) as f64;
         let rate = limit.map(|limit| (limit as f64 * share).max(1.0));
+
         let mut state = self.0.lock();
         if rate != state.bytes_per_second {
-            // A debt is in bytes, so a higher limit ends a long wait.
-            let scale = state.bytes_per_second.zip(rate).map_or(0.0, |(old, new)| old / new);
-            state.covered_at = now + state.covered_at.saturating_duration_since(now).mul_f64(scale);
+            // The remaining wait stands for a number of bytes, so it is scaled to the new rate.
+            let scale = match (state.bytes_per_second, rate) {
+                (Some(old), Some(new)) => old / new,
+                _ => 0.0,
+            };
+            let remaining_wait = state.covered_at.saturating_duration_since(now);
+            state.covered_at = now + remaining_wait.mul_f64(scale);
             state.bytes_per_second = rate;
         }
     }
@@ -45,10 +50,14 @@ impl FetchBudget {
     /// The size of the next fetch. A source sends at least one batch, also a larger one.
     pub(super) fn fetch_bytes(&self) -> usize {
         let state = self.0.lock();
-        let total = state.bytes_per_second.map_or(usize::MAX, |rate| rate as usize).min(MIRROR_TOTAL_FETCH_BYTES);
+        let total = match state.bytes_per_second {
+            Some(rate) => (rate as usize).min(MIRROR_TOTAL_FETCH_BYTES),
+            None => MIRROR_TOTAL_FETCH_BYTES,
+        };
         (total / state.source_brokers).clamp(1, MIRROR_FETCH_BYTES)
     }
 
+    /// Counts fetched bytes against the limit, which delays later fetches.
     pub(super) fn charge(&self, bytes: usize, now: Instant) {
         let mut state = self.0.lock();
         if let Some(rate) = state.bytes_per_second {

@@ -112,17 +112,25 @@ impl MirrorContext {
             status.stop_offset = None;
             status.error = Some(error.clone());
         }
+
         self.usage.errors.fetch_add(1, Ordering::Relaxed);
         if matches!(failure, Failure::Diverged(_)) {
             replica.divergence = Some(error);
-        } else if now - *replica.failing_since.get_or_insert(now) >= WARNING_DELAY
+        } else {
+            self.warn_if_lasting(&mut replica, &error, now);
+        }
+        self.retry(replica);
+    }
+
+    fn warn_if_lasting(&self, replica: &mut Replica, error: &str, now: Instant) {
+        let failing_since = *replica.failing_since.get_or_insert(now);
+        if now - failing_since >= WARNING_DELAY
             && let Some(omitted) = self.usage.failure_warnings.admit(replica.topic.id, now.into_std())
         {
             let topic = &replica.topic.name;
             let partition = replica.key.index;
             tracing::warn!(mirror = self.mirror.name, %topic, partition, error, omitted, "partition not mirrored: it is retried");
         }
-        self.retry(replica);
     }
 
     pub(super) fn retry(&self, replica: Replica) {
@@ -144,6 +152,7 @@ impl MirrorContext {
             let mirror = Some(Box::new(origin));
             (mirror != before.mirror).then(|| CatalogRecord::Topic(Topic { mirror, ..Topic::clone(before) }))
         };
+
         let catalog = &self.broker.cluster.catalog;
         if changed(&catalog.image()).is_none() {
             return Ok(false);
@@ -156,11 +165,14 @@ impl MirrorContext {
     pub(super) async fn note_loss(&self, replica: &Replica, from: Offset, until: Offset) -> Result<(), Failure> {
         let range = OffsetRange { partition: replica.key.index, start: from, end: until };
         let now_ms = self.broker.clock.now_ms();
-        let add = |history: &mut CopyHistory| {
-            history.lost =
-                history.lost.filter(|(_, at_ms)| now_ms - at_ms < LOSS_INTERVAL_MS).or(Some((range, now_ms)));
-        };
-        self.record(replica.topic.id, add).await?;
+        self.record(replica.topic.id, |history| {
+            let has_recent_loss = history.lost.is_some_and(|(_, at_ms)| now_ms - at_ms < LOSS_INTERVAL_MS);
+            if !has_recent_loss {
+                history.lost = Some((range, now_ms));
+            }
+        })
+        .await?;
+
         let lost = until.abs_diff(from);
         replica.status.lock().lost_offsets += lost;
         self.usage.lost_offsets.fetch_add(lost, Ordering::Relaxed);

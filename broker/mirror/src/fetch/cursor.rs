@@ -41,8 +41,10 @@ pub(super) struct Cursor {
     pub(super) has_response: bool,
     /// The offset of the first record after `stop_at_ms`, or the end of a source without one.
     pub(super) stop_offset: Option<Offset>,
-    /// The position at the last periodic check, and the number of checks since it has changed.
-    pub(super) stalled: (Offset, u32),
+    /// The position at the last periodic check.
+    pub(super) checked_position: Offset,
+    /// The number of periodic checks in a row that found no progress, although the source has more offsets.
+    pub(super) stalled_checks: u32,
 }
 
 #[derive(Clone, Copy)]
@@ -108,6 +110,7 @@ impl Cursor {
         if let Some(error) = ResponseError::try_from_code(data.error_code) {
             return Err(self.replica.refused(error));
         }
+
         self.source = SourceBounds::of(data);
         self.has_response = true;
         if self.source.high_watermark < self.end {
@@ -116,6 +119,7 @@ impl Cursor {
         if self.source.log_start > self.position {
             return Err(Failure::Deleted(self.source.log_start));
         }
+
         let records = data.records.as_deref().unwrap_or_default();
         let wanted = self.fetch_offset()..self.source.last_stable;
         let stop = mirror.stop(&self.replica);
@@ -123,54 +127,79 @@ impl Cursor {
             let aborted = data.aborted_transactions.iter().flatten().map(|it| (it.producer_id.0, it.first_offset));
             SourceBatches::new(records, aborted, wanted.clone())
         };
+
         if let Some(stop) = stop {
             for batch in batches() {
                 self.markers.add(&batch.map_err(|error| Failure::Batch(wanted.start, error))?, stop);
             }
             if let Some(awaited) = self.markers.awaited {
-                self.markers.awaited =
-                    Some(awaited).filter(|it| self.markers.is_in_time(*it, self.source.high_watermark).is_none());
+                let is_decided = self.markers.is_in_time(awaited, self.source.high_watermark).is_some();
+                if is_decided {
+                    self.markers.awaited = None;
+                }
                 return Ok(());
             }
         }
+
         for batch in batches() {
             let batch = batch.map_err(|error| Failure::Batch(self.position, error))?;
             appended.share_thread().await;
-            let offsets = batch.offsets();
-            if offsets.end <= self.position {
+            let batch_end = batch.offsets().end;
+            if batch_end <= self.position {
                 continue;
             }
+
             self.compare(mirror, &batch)?;
-            let mut until = offsets.end;
-            if until > self.end {
-                if offsets.start > self.position.max(self.end)
-                    || i64::from(batch.header.count) < offsets.end - offsets.start
-                {
-                    self.pass_hole(mirror).await?;
-                }
-                let mut is_copied = batch.kind == BatchKind::Records;
-                if let Some(stop) = stop {
-                    let Some(is_in_time) = self.is_in_time(mirror, &batch, stop).await? else { break };
-                    let found = stop.in_batch(&batch, self.position.max(self.end));
-                    self.stop_offset = found.map_err(|error| Failure::Records(self.position, error))?;
-                    until = self.stop_offset.unwrap_or(until);
-                    is_copied &= is_in_time && until > offsets.start.max(self.end);
-                }
-                if is_copied {
-                    self.write(self.log.append_mirrored(self.end, &batch.bytes, until), appended)?;
-                    self.newest_ms = Some(batch.header.max_timestamp);
-                }
-            }
+            let until = if batch_end > self.end {
+                let Some(until) = self.copy_batch(mirror, &batch, stop, appended).await? else { break };
+                until
+            } else {
+                batch_end
+            };
+
             self.position = until;
             if self.is_verified() {
-                self.replica.last_epoch =
-                    (batch.header.leader_epoch >= 0).then_some((batch.header.leader_epoch, until));
+                let epoch = batch.header.leader_epoch;
+                self.replica.last_epoch = if epoch >= 0 { Some((epoch, until)) } else { None };
             }
             if self.stop_offset.is_some() {
                 break;
             }
         }
         self.skip_to(self.position, appended)
+    }
+
+    /// Appends the committed records of a batch that reaches beyond the local end, as far as the stop allows.
+    /// Returns the next position, or `None` if the marker of the batch's transaction has to be fetched first.
+    async fn copy_batch(
+        &mut self,
+        mirror: &MirrorContext,
+        batch: &SourceBatch<'_>,
+        stop: Option<Stop>,
+        appended: &mut Appends,
+    ) -> Result<Option<Offset>, Failure> {
+        let offsets = batch.offsets();
+        let follows_hole = offsets.start > self.position.max(self.end);
+        let contains_hole = i64::from(batch.header.count) < offsets.end - offsets.start;
+        if follows_hole || contains_hole {
+            self.pass_hole(mirror).await?;
+        }
+
+        let mut until = offsets.end;
+        let mut is_copied = batch.kind == BatchKind::Records;
+        if let Some(stop) = stop {
+            let Some(is_in_time) = self.is_in_time(mirror, batch, stop).await? else { return Ok(None) };
+            let found = stop.in_batch(batch, self.position.max(self.end));
+            self.stop_offset = found.map_err(|error| Failure::Records(self.position, error))?;
+            until = self.stop_offset.unwrap_or(until);
+            is_copied &= is_in_time && until > offsets.start.max(self.end);
+        }
+
+        if is_copied {
+            self.write(self.log.append_mirrored(self.end, &batch.bytes, until), appended)?;
+            self.newest_ms = Some(batch.header.max_timestamp);
+        }
+        Ok(Some(until))
     }
 
     /// Returns false for a batch of a transaction that commits after the stop, and `None` if its marker has to be fetched first.
@@ -184,12 +213,13 @@ impl Cursor {
         if !is_transactional || mirror.broker.clock.now_ms().saturating_add(CLOCK_MARGIN_MS) < stop.at_ms {
             return Ok(Some(true));
         }
+
         let awaited = (batch.header.producer_id, batch.header.base_offset);
         let is_in_time = self.markers.is_in_time(awaited, self.source.high_watermark);
         match is_in_time {
             None => self.markers.awaited = Some(awaited),
             Some(false) => {
-                _ = mirror.record(self.replica.topic.id, |history| history.omits_transactions = true).await?
+                mirror.record(self.replica.topic.id, |history| history.omits_transactions = true).await?;
             }
             Some(true) => {}
         }
@@ -199,21 +229,33 @@ impl Cursor {
     /// Called before the cursor passes offsets that the source has compacted away. If the copy's last record is older than
     /// `delete.retention.ms`, they may have had a tombstone that the copy needs, and the topic's history notes that.
     pub(super) async fn pass_hole(&self, mirror: &MirrorContext) -> Result<(), Failure> {
-        let (topic, Some(newest_ms)) = (&self.replica.topic, self.newest_ms) else { return Ok(()) };
+        let topic = &self.replica.topic;
+        let Some(newest_ms) = self.newest_ms else { return Ok(()) };
         let Some(config) = mirror.log_config(topic.id).filter(|config| config.cleanup.compact) else { return Ok(()) };
-        let lag = Some(self.replica.status.lock())
-            .filter(|it| it.has_caught_up)
-            .map(|it| it.lag(tokio::time::Instant::now()));
-        // A tombstone is later than the records before it, and one that counts was still there when the copy began.
-        let began_ms = topic.mirror.as_ref().filter(|origin| origin.adopted_ends.is_empty());
-        let began_ms = began_ms.map_or(0, |origin| origin.history.began_ms.max(mirror.mirror.created_ms));
-        let age_ms = mirror.broker.clock.now_ms().saturating_sub(newest_ms.max(began_ms));
-        if lag.map_or(age_ms, |lag| lag.as_millis() as i64) > config.delete_retention_ms
+
+        if self.behind_ms(mirror, newest_ms) > config.delete_retention_ms
             && mirror.record(topic.id, |history| history.may_miss_tombstones = true).await?
         {
             tracing::warn!(mirror = mirror.mirror.name, topic = %topic.name, "mirrored topic may have missed tombstones");
         }
         Ok(())
+    }
+
+    /// How far the copy is behind: its lag if it has caught up before, or else the age of its last record.
+    fn behind_ms(&self, mirror: &MirrorContext, newest_ms: i64) -> i64 {
+        {
+            let status = self.replica.status.lock();
+            if status.has_caught_up {
+                return status.lag(tokio::time::Instant::now()).as_millis() as i64;
+            }
+        }
+
+        // A tombstone is later than the records before it, and one that counts was still there when the copy began.
+        let began_ms = match &self.replica.topic.mirror {
+            Some(origin) if origin.adopted_ends.is_empty() => origin.history.began_ms.max(mirror.mirror.created_ms),
+            _ => 0,
+        };
+        mirror.broker.clock.now_ms().saturating_sub(newest_ms.max(began_ms))
     }
 
     /// Moves on to an offset below which the source has no further committed record.
@@ -226,13 +268,18 @@ impl Cursor {
     pub(super) fn stop_if_complete(&mut self, mirror: &MirrorContext, requested_ms: i64) {
         let Some(stop) = mirror.stop(&self.replica) else { return };
         let is_at_offset = stop.offset.is_some_and(|offset| self.position >= offset.max(self.end));
-        if is_at_offset || stop.at_ms < requested_ms && self.position >= self.source.high_watermark {
+        let has_all_until_stop = stop.at_ms < requested_ms && self.position >= self.source.high_watermark;
+        if is_at_offset || has_all_until_stop {
             self.stop_offset.get_or_insert(self.end);
         }
     }
 
+    /// Fails if a batch of the source contradicts the end of the local log.
     fn compare(&self, mirror: &MirrorContext, batch: &SourceBatch<'_>) -> Result<(), Failure> {
-        let Some(last) = self.last_record.filter(|_| !self.is_verified()) else { return Ok(()) };
+        if self.is_verified() {
+            return Ok(());
+        }
+        let Some(last) = self.last_record else { return Ok(()) };
         // With a stop, the copy may have left this transaction's batch out, so it is not compared.
         if mirror.mirror.stop_at_ms().is_some()
             && batch.header.attributes.transactional()
@@ -240,10 +287,12 @@ impl Cursor {
         {
             return Ok(());
         }
+
         // Damage on the way must not stop the topic.
         if crc_of(&batch.bytes) != batch.header.crc {
             return Err(Failure::Batch(self.position, BatchError::Crc));
         }
+
         match last.difference(batch, self.position..self.end, || mirror.is_compacted(self.replica.topic.id)) {
             Ok(None) => Ok(()),
             Ok(Some(offset)) => Err(self.replica.truncated(&format!("offset {offset} differs from the mirrored one"))),

@@ -43,6 +43,7 @@ impl LastRecord {
                 None => unknown.end = from,
             }
         }
+
         let Some((header, batch)) = last else { return Ok(None) };
         let mut found = None;
         hash_records(&header, &batch, |record| found = Some(record))?;
@@ -73,7 +74,14 @@ impl LastRecord {
                         later.get_or_insert(record.offset);
                     }
                 })?;
-                Ok(if differs { Some(self.offset) } else { later.filter(|_| !is_compacted()) })
+
+                if differs {
+                    Ok(Some(self.offset))
+                } else if later.is_some() && !is_compacted() {
+                    Ok(later)
+                } else {
+                    Ok(None)
+                }
             }
         }
     }
@@ -88,6 +96,7 @@ async fn read_until_records(
         let slice = log.read_to_log_end(offsets.start, SEARCH_BYTES).await?;
         offsets.start = if slice.next_offset > offsets.start { slice.next_offset } else { offsets.end };
         let bytes = read_slice(slice).await?;
+
         let mut last = None;
         for batch in RecordBatches::new(&bytes) {
             let (header, batch) = batch.map_err(RecordError::from)?;
@@ -111,6 +120,7 @@ fn hash_records(header: &BatchHeader, batch: &[u8], mut visit: impl FnMut(LastRe
         for header in record.each_header() {
             header.hash(&mut hasher);
         }
+
         visit(LastRecord {
             offset: header.offset(record.offset_delta),
             timestamp: header.timestamp(record.timestamp_delta),

@@ -109,6 +109,7 @@ impl Fetchers {
         let cluster = &self.broker.cluster;
         let mut versions = cluster.catalog.watch();
         let mut assigned: Option<(Arc<CatalogImage>, OwnShards)> = None;
+
         loop {
             let image = cluster.catalog.image();
             let shards = OwnShards::of(&cluster.membership);
@@ -120,13 +121,16 @@ impl Fetchers {
             if !is_current || self.assignments.lock().values().any(Assignment::has_panicked) {
                 self.assign(&image, &shards);
             }
-            assigned = (!self.assignments.lock().is_empty()).then_some((image, shards));
+            let has_mirrors = !self.assignments.lock().is_empty();
+            assigned = has_mirrors.then_some((image, shards));
+
             tokio::select! {
                 () = stopping.cancelled() => break,
                 Ok(()) = versions.changed() => {}
                 () = tokio::time::sleep(OWNER_INTERVAL), if assigned.is_some() => {}
             }
         }
+
         self.assignments.lock().clear();
     }
 
@@ -144,8 +148,9 @@ impl Fetchers {
     /// The partitions of a mirror that are not writable yet, as far as this broker leads them under a lease.
     pub fn progress(&self, mirror: &str, leases: &ConfirmedLeases) -> Vec<PartitionProgress> {
         let assignments = self.assignments.lock();
-        assignments
-            .get(mirror)
-            .map_or_else(Vec::new, |assignment| report::progress(assignment, &self.broker.cluster, leases))
+        match assignments.get(mirror) {
+            Some(assignment) => report::progress(assignment, &self.broker.cluster, leases),
+            None => Vec::new(),
+        }
     }
 }

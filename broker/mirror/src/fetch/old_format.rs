@@ -10,6 +10,12 @@ use lockgate_log::records::{self, RecordView};
 use lockgate_log::store::Offset;
 use twox_hash::XxHash32;
 
+/// Position of a message's length, after its offset.
+const LENGTH_AT: usize = 8;
+/// Size of the offset and the length, which the length does not count.
+const PREFIX_BYTES: usize = 12;
+/// The records of a converted batch are smaller than this, so that its length fits into 32 bits.
+const BODY_BYTES: usize = 1 << 30;
 /// Position of the format's version, in messages and in batches.
 const MAGIC_AT: usize = 16;
 /// Position of the checksum of an lz4 frame's header, after the magic number and two bytes of flags.
@@ -32,8 +38,8 @@ pub(super) fn is_old_format(bytes: &[u8]) -> bool {
 
 /// The first message and the rest. `None` if it is not complete.
 pub(super) fn split_message(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let length = u32::from_be_bytes(*bytes.get(8..)?.first_chunk()?);
-    bytes.split_at_checked(length as usize + 12)
+    let length = u32::from_be_bytes(*bytes.get(LENGTH_AT..)?.first_chunk()?);
+    bytes.split_at_checked(length as usize + PREFIX_BYTES)
 }
 
 /// The batch with the same records and codec as one whole message. `None` if the message is damaged.
@@ -41,9 +47,10 @@ pub(super) fn convert(message: &[u8]) -> Option<(BatchHeader, Vec<u8>)> {
     let outer = Message::parse(message)?;
     let codec = outer.attributes.codec().filter(|codec| *codec != Codec::Zstd)?;
     let inner = if codec == Codec::None { Cow::Borrowed(message) } else { Cow::Owned(outer.decompress(codec)?) };
+
     let mut rest = &*inner;
     let mut plain = Vec::new();
-    let mut header = records::build_batch(&[]).0;
+    let (mut header, _) = records::build_batch(&[]);
     while !rest.is_empty() {
         let (bytes, after) = split_message(rest)?;
         let message = Message::parse(bytes).filter(|message| message.attributes.codec() == Some(Codec::None))?;
@@ -53,20 +60,28 @@ pub(super) fn convert(message: &[u8]) -> Option<(BatchHeader, Vec<u8>)> {
             header.base_timestamp = timestamp;
             header.max_timestamp = timestamp;
         }
-        let offset_delta = i32::try_from(message.offset.checked_sub(header.base_offset)?).ok();
-        let offset_delta = offset_delta.filter(|delta| *delta > header.last_offset_delta)?;
+
+        let offset_delta = i32::try_from(message.offset.checked_sub(header.base_offset)?).ok()?;
+        if offset_delta <= header.last_offset_delta {
+            return None;
+        }
         let timestamp_delta = timestamp.checked_sub(header.base_timestamp)?;
         let Message { key, value, .. } = message;
         records::encode(&mut plain, &RecordView { timestamp_delta, offset_delta, key, value, headers: NO_HEADERS });
+
         header.last_offset_delta = offset_delta;
         header.max_timestamp = header.max_timestamp.max(timestamp);
         header.count += 1;
         rest = after;
     }
+    if header.count <= 0 {
+        return None;
+    }
+
     // In format 1 the inner offsets are relative, and in format 0 this changes nothing.
-    header.base_offset = outer.offset.checked_sub(header.last_offset_delta.into()).filter(|_| header.count > 0)?;
+    header.base_offset = outer.offset.checked_sub(header.last_offset_delta.into())?;
     header.attributes = Attributes::new(codec, outer.attributes.log_append_time());
-    let body = codec::compress(codec, &plain).ok().filter(|body| body.len() < 1 << 30)?;
+    let body = codec::compress(codec, &plain).ok().filter(|body| body.len() < BODY_BYTES)?;
     header.seal(&body);
     Some((header, [&header.encode()[..], &body].concat()))
 }
@@ -78,7 +93,11 @@ impl<'a> Message<'a> {
         let crc = bytes.try_get_u32().ok()?;
         let mut actual = flate2::Crc::new();
         actual.update(bytes);
-        let format = bytes.try_get_u8().ok().filter(|format| *format <= 1 && actual.sum() == crc)?;
+        if actual.sum() != crc {
+            return None;
+        }
+
+        let format = bytes.try_get_u8().ok().filter(|format| *format <= 1)?;
         // Codec and timestamp type have the same bits as in a batch.
         let attributes = Attributes(bytes.try_get_u8().ok()?.into());
         let timestamp = if format == 0 { NO_TIMESTAMP } else { bytes.try_get_i64().ok()? };
@@ -89,16 +108,19 @@ impl<'a> Message<'a> {
 
     fn decompress(&self, codec: Codec) -> Option<Vec<u8>> {
         let mut value = Cow::Borrowed(self.value?);
-        let mut inner = Vec::new();
         // With format 0, Kafka computes this checksum wrongly (KIP-57). The message's CRC covers the same bytes.
         if codec == Codec::Lz4 && self.format == 0 && value.len() > LZ4_CHECKSUM_AT {
             let checksum = XxHash32::oneshot(0, &value[LZ4_CHECKSUM_AT - 2..LZ4_CHECKSUM_AT]) >> 8;
             value.to_mut()[LZ4_CHECKSUM_AT] = checksum as u8;
         }
-        codec::decompress(codec, &value, &mut inner).ok().map(|()| inner)
+
+        let mut inner = Vec::new();
+        codec::decompress(codec, &value, &mut inner).ok()?;
+        Some(inner)
     }
 }
 
+/// Takes a length and that many bytes. Returns `Some(None)` for null (a negative length), and `None` if bytes are missing.
 fn take_nullable<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let Ok(length) = usize::try_from(bytes.try_get_i32().ok()?) else { return Some(None) };
     bytes.split_off(..length).map(Some)

@@ -103,8 +103,8 @@ impl Replica {
     }
 
     pub(super) fn check_topic_id(&self, found: Option<Uuid>) -> Result<(), Failure> {
-        match self.source_id.zip(found) {
-            Some((known, found)) if known != found => Err(diverged(format!(
+        match (self.source_id, found) {
+            (Some(known), Some(found)) if known != found => Err(diverged(format!(
                 "topic '{}' was recreated at the source: its id is {found}, not {known}",
                 self.key.topic
             ))),
@@ -112,6 +112,7 @@ impl Replica {
         }
     }
 
+    /// Fails if the source ends below the local log. If that lasts for `delay`, the source counts as truncated.
     pub(super) fn check_source_end(&mut self, source_end: Offset, end: Offset, delay: Duration) -> Result<(), Failure> {
         if source_end >= end {
             self.shorter_since = None;

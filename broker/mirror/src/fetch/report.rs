@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::assignment::{Assignment, LedPartition};
+use super::assignment::Assignment;
 use super::context::BrokerContext;
 use crate::control::stored_problems;
 
@@ -47,10 +47,12 @@ pub(super) fn progress(
 ) -> Vec<PartitionProgress> {
     let image = cluster.catalog.image();
     let now = Instant::now();
-    let progress = |(id, partition): (&PartitionId, &LedPartition)| {
+
+    let mut progress = Vec::new();
+    for (id, partition) in &assignment.partitions {
         let status = partition.status.lock();
-        let end = durable_end(cluster, &image, *id, leases)?;
-        Some(PartitionProgress {
+        let Some(end) = durable_end(cluster, &image, *id, leases) else { continue };
+        progress.push(PartitionProgress {
             topic: id.topic,
             partition: id.index,
             end,
@@ -60,9 +62,9 @@ pub(super) fn progress(
             reached_stop: status.stop_offset.is_some_and(|stop| end >= stop),
             lost_offsets: status.lost_offsets,
             error: status.error.clone(),
-        })
-    };
-    assignment.partitions.iter().filter_map(progress).collect()
+        });
+    }
+    progress
 }
 
 /// `None` unless the partition is open and this broker has its lease.
@@ -74,13 +76,15 @@ fn durable_end(
 ) -> Option<Offset> {
     let topic = image.topic_by_id(id.topic)?;
     let end = cluster.partition(topic, id.index).ok()?.bounds().high_watermark;
-    cluster.check_lease(topic, id.index, leases).ok().map(|()| end)
+    cluster.check_lease(topic, id.index, leases).ok()?;
+    Some(end)
 }
 
 pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> ObservedMirror {
     let cluster = &broker.cluster;
     let image = cluster.catalog.image();
     let now = Instant::now();
+
     let mut states = BTreeMap::from(["mirroring", "failing", "paused", "stopped"].map(|state| (state, 0)));
     let mut topics = BTreeMap::new();
     for (id, partition) in &assignment.partitions {
@@ -93,24 +97,32 @@ pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> Observ
             _ => "mirroring",
         };
         *states.entry(state).or_default() += 1;
-        let new = || ObservedMirrorTopic { name: topic.name.to_string(), ..ObservedMirrorTopic::default() };
-        let observed = topics.entry(&topic.name).or_insert_with(new);
+
+        let observed = topics
+            .entry(&topic.name)
+            .or_insert_with(|| ObservedMirrorTopic { name: topic.name.to_string(), ..ObservedMirrorTopic::default() });
         observed.lag_seconds = observed.lag_seconds.max(status.lag(now).as_secs());
-        if let Some((source_end, end)) =
-            status.source_end.zip(durable_end(cluster, &image, *id, &ConfirmedLeases::NONE))
+        if let Some(end) = durable_end(cluster, &image, *id, &ConfirmedLeases::NONE)
+            && let Some(source_end) = status.source_end
         {
-            observed.lag_records = Some(observed.lag_records.unwrap_or(0).saturating_add((source_end - end).max(0)));
+            let lag = (source_end - end).max(0);
+            observed.lag_records = Some(observed.lag_records.unwrap_or(0).saturating_add(lag));
         }
     }
-    let usage = &assignment.usage;
+
     // Only the controller reports the problems, so that they are counted once.
-    let problems =
-        cluster.catalog.leads().then(|| stored_problems(&image, &assignment.mirror, false, broker.clock.now_ms()));
-    let problems = problems.iter().flat_map(|problems| {
-        MirrorProblem::REASONS.map(|reason| (reason, problems.iter().filter(|it| it.reason == reason).count() as u64))
-    });
+    let mut problems = Vec::new();
+    if cluster.catalog.leads() {
+        let stored = stored_problems(&image, &assignment.mirror, false, broker.clock.now_ms());
+        for reason in MirrorProblem::REASONS {
+            let count = stored.iter().filter(|problem| problem.reason == reason).count();
+            problems.push((reason, count as u64));
+        }
+    }
+
+    let usage = &assignment.usage;
     ObservedMirror {
-        problems: problems.collect(),
+        problems,
         name: assignment.mirror.name.clone(),
         topics: topics.into_values().collect(),
         partitions: states.into_iter().collect(),

@@ -39,6 +39,7 @@ impl Router {
         let mut waiting = Vec::new();
         let mut refresh_at = Instant::now() + self.context.broker.timing.metadata_interval;
         let mut retry_at = None;
+
         loop {
             tokio::select! {
                 biased;
@@ -61,23 +62,24 @@ impl Router {
         }
     }
 
+    /// Looks up the leaders of these partitions, and starts to fetch from them.
     async fn route(&mut self, mut replicas: Vec<Replica>) {
         replicas.retain(|replica| !replica.is_released());
-        self.stop_topics(replicas.extract_if(.., |replica| replica.divergence.is_some()).collect()).await;
+        let diverged = replicas.extract_if(.., |replica| replica.divergence.is_some()).collect();
+        self.stop_topics(diverged).await;
         if replicas.is_empty() {
             return;
         }
+
         let topics = replicas.iter().map(|replica| replica.key.topic.as_str()).collect();
         let (source, metadata) = match self.metadata(topics).await {
             Ok(found) => found,
             Err(error) => {
-                let failure = Failure::Source(error);
-                for replica in replicas {
-                    self.context.fail(replica, &failure);
-                }
+                self.fail_all(replicas, &Failure::Source(error));
                 return;
             }
         };
+
         let mut by_leader: HashMap<&str, Vec<Replica>> = HashMap::new();
         for replica in replicas {
             match leader_of(&metadata, &replica) {
@@ -85,12 +87,10 @@ impl Router {
                 Err(failure) => self.context.fail(replica, &failure),
             }
         }
+
         for (server, replicas) in by_leader {
             let Some(fetcher) = self.fetcher(&source, server) else {
-                let failure = Failure::TooManyBrokers(MIRROR_SOURCE_BROKERS);
-                for replica in replicas {
-                    self.context.fail(replica, &failure);
-                }
+                self.fail_all(replicas, &Failure::TooManyBrokers(MIRROR_SOURCE_BROKERS));
                 continue;
             };
             self.tasks.spawn(start(
@@ -100,6 +100,12 @@ impl Router {
                 replicas,
                 fetcher,
             ));
+        }
+    }
+
+    fn fail_all(&self, replicas: Vec<Replica>, failure: &Failure) {
+        for replica in replicas {
+            self.context.fail(replica, failure);
         }
     }
 
@@ -113,15 +119,18 @@ impl Router {
                 tracing::debug!(mirror = self.context.mirror.name, %topic, %error, "topic not stopped: it is retried");
             }
         }
+
         for replica in diverged {
             self.context.retry(replica);
         }
     }
 
+    /// Sends new metadata to all fetchers, so that they notice changed leaders.
     async fn refresh(&mut self) {
         let image = self.context.broker.cluster.catalog.image();
         let mirrored = image.topics_of_mirror(self.context.mirror.id).filter(|(_, origin)| origin.state.is_mirrored());
         let topics = mirrored.map(|(_, origin)| origin.source_name.as_str()).collect();
+
         // The fetchers report a source that cannot be reached.
         let Ok((_, metadata)) = self.metadata(topics).await else { return };
         for fetcher in self.fetchers.values() {
@@ -139,6 +148,7 @@ impl Router {
                 self.source.insert(Source::new(&spec.source, secrets, credentials, Some(source_cluster_id))?).clone()
             }
         };
+
         let topics: Vec<_> = topics.into_iter().map(str::to_owned).collect();
         let metadata = source.metadata(Some(&topics)).await?;
         self.fetchers.retain(|server, _| metadata.brokers.values().any(|listed| listed == server));
@@ -146,6 +156,7 @@ impl Router {
         Ok((source, Arc::new(metadata)))
     }
 
+    /// The inbox of a source broker's fetcher, which is started if necessary. `None` if there are too many fetchers.
     fn fetcher(&mut self, source: &Source, server: &str) -> Option<UnboundedSender<FetcherMessage>> {
         if !self.fetchers.contains_key(server) && self.fetchers.len() < MIRROR_SOURCE_BROKERS {
             let (sender, inbox) = unbounded_channel();
@@ -165,6 +176,7 @@ pub(super) fn leader_of<'a>(metadata: &'a SourceMetadata, replica: &Replica) -> 
         return Err(replica.refused(error));
     }
     replica.check_topic_id(topic.id)?;
+
     match metadata.leader(replica.key.topic.as_str(), replica.key.index) {
         Some(server) => Ok(server),
         None if replica.key.index as usize >= topic.partitions.len() => {

@@ -49,10 +49,13 @@ pub(super) struct FetchSession {
 impl FetchSession {
     pub(super) fn add(&mut self, key: FetchKey, position: FetchPosition) {
         // A source that still has the partition in the session would not repeat its high watermark.
-        if self.forgotten.contains_key(&key) || self.by_topic_id && position.topic_id.is_none() {
+        if self.forgotten.contains_key(&key) || (self.by_topic_id && position.topic_id.is_none()) {
             self.restart();
         }
-        self.names.extend(position.topic_id.map(|id| (id, key.topic.clone())));
+
+        if let Some(id) = position.topic_id {
+            self.names.insert(id, key.topic.clone());
+        }
         self.changed.insert(key.clone());
         self.positions.insert(key, position);
     }
@@ -70,7 +73,9 @@ impl FetchSession {
 
     /// Notes that a partition got records up to `offset`.
     pub(super) fn advance(&mut self, key: &FetchKey, offset: Offset) {
-        if let Some(position) = self.positions.get_mut(key).filter(|position| position.offset != offset) {
+        if let Some(position) = self.positions.get_mut(key)
+            && position.offset != offset
+        {
             position.offset = offset;
             self.changed.insert(key.clone());
             self.last_served = Some(key.clone());
@@ -88,23 +93,31 @@ impl FetchSession {
     pub(super) fn request(&mut self, max_bytes: usize, supports_topic_ids: bool) -> (FetchRequest, bool) {
         let changed = std::mem::take(&mut self.changed);
         let forgotten = std::mem::take(&mut self.forgotten);
-        let request = match self.epoch {
-            FIRST_EPOCH => {
-                self.by_topic_id = supports_topic_ids && self.positions.values().all(|at| at.topic_id.is_some());
-                let after = self.last_served.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
-                let before = self.last_served.iter().flat_map(|last| self.positions.range(..=last));
-                sessionless_request(self.positions.range((after, Bound::Unbounded)).chain(before), max_bytes)
-            }
-            _ => sessionless_request(changed.iter().filter_map(|key| self.positions.get_key_value(key)), max_bytes)
-                .with_forgotten_topics_data(forgotten_topics(forgotten)),
+
+        let request = if self.epoch == FIRST_EPOCH {
+            self.by_topic_id = supports_topic_ids && self.positions.values().all(|at| at.topic_id.is_some());
+            self.full_request(max_bytes)
+        } else {
+            let positions = changed.iter().filter_map(|key| self.positions.get_key_value(key));
+            sessionless_request(positions, max_bytes).with_forgotten_topics_data(forgotten_topics(forgotten))
         };
         (request.with_session_id(self.id).with_session_epoch(self.epoch), self.by_topic_id)
+    }
+
+    /// A request with all partitions, in which the one that was served last comes last.
+    fn full_request(&self, max_bytes: usize) -> FetchRequest {
+        let Some(last) = &self.last_served else { return sessionless_request(&self.positions, max_bytes) };
+        let after = self.positions.range((Bound::Excluded(last), Bound::Unbounded));
+        let before = self.positions.range(..=last);
+        sessionless_request(after.chain(before), max_bytes)
     }
 
     /// Takes a response without an error. Returns false if it lacks partitions that it has to report.
     pub(super) fn accept(&mut self, response: &FetchResponse) -> bool {
         let reported: usize = response.responses.iter().map(|topic| topic.partitions.len()).sum();
         let is_complete = self.epoch != FIRST_EPOCH || reported >= self.positions.len();
+
+        // The id 0 means that the source keeps no session.
         self.id = response.session_id;
         self.epoch = if self.id == 0 || !is_complete { FIRST_EPOCH } else { self.epoch.checked_add(1).unwrap_or(1) };
         is_complete
@@ -143,6 +156,7 @@ pub(super) fn sessionless_request<'a>(
             ),
         }
     }
+
     FetchRequest::default()
         .with_min_bytes(1)
         .with_max_bytes(max_bytes as i32)
@@ -156,8 +170,11 @@ fn forgotten_topics(partitions: BTreeMap<FetchKey, Option<Uuid>>) -> Vec<Forgott
     for (key, id) in partitions {
         topics.entry((key.topic, id.unwrap_or_default())).or_default().push(key.index);
     }
-    let topic = |((name, id), partitions): ((StrBytes, Uuid), Vec<i32>)| {
-        ForgottenTopic::default().with_topic(name.into()).with_topic_id(id).with_partitions(partitions)
-    };
-    topics.into_iter().map(topic).collect()
+
+    topics
+        .into_iter()
+        .map(|((name, id), partitions)| {
+            ForgottenTopic::default().with_topic(name.into()).with_topic_id(id).with_partitions(partitions)
+        })
+        .collect()
 }

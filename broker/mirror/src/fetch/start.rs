@@ -35,8 +35,8 @@ pub(super) async fn open_cursors(
     replicas: Vec<Replica>,
 ) -> Vec<Cursor> {
     let logs = ask_leader(source, metadata, &replicas).await;
-    let opening = replicas.into_iter().zip(logs).map(|(replica, log)| open(Arc::clone(mirror), replica, log));
-    let opening: Vec<_> = opening.collect();
+    let opening: Vec<_> =
+        replicas.into_iter().zip(logs).map(|(replica, log)| open(Arc::clone(mirror), replica, log)).collect();
     stream::iter(opening).buffer_unordered(LOCAL_JOBS).filter_map(future::ready).collect().await
 }
 
@@ -47,25 +47,39 @@ pub(super) fn leader_epoch(metadata: &SourceMetadata, replica: &Replica) -> Opti
 
 async fn ask_leader(source: &Source, metadata: &SourceMetadata, replicas: &[Replica]) -> Vec<LeaderLog> {
     let partitions: Vec<_> = replicas.iter().map(Replica::source_partition).collect();
-    let earlier_epoch = |(at, replica): (usize, &Replica)| {
-        let (epoch, _) = replica.last_epoch.filter(|(epoch, _)| Some(*epoch) < leader_epoch(metadata, replica))?;
-        let topic = replica.key.topic.to_string();
-        Some((at, EpochQuery { topic, partition: replica.key.index, leader_epoch: epoch }))
-    };
-    let (asked, epochs): (Vec<_>, Vec<_>) = replicas.iter().enumerate().filter_map(earlier_epoch).unzip();
+
+    // Only the partitions that have a new leader epoch are asked where the old one ends.
+    let mut asked = Vec::new();
+    let mut epochs = Vec::new();
+    for (at, replica) in replicas.iter().enumerate() {
+        if let Some((epoch, _)) = replica.last_epoch
+            && let Some(current) = leader_epoch(metadata, replica)
+            && epoch < current
+        {
+            let topic = replica.key.topic.to_string();
+            asked.push(at);
+            epochs.push(EpochQuery { topic, partition: replica.key.index, leader_epoch: epoch });
+        }
+    }
+
     let (starts, ends, epoch_ends) = tokio::join!(
         source.list_offsets(metadata, &partitions, OffsetQuery::LogStart),
         source.list_offsets(metadata, &partitions, OffsetQuery::HighWatermark),
         source.epoch_ends(metadata, &epochs),
     );
+
     let mut epoch_ends: HashMap<_, _> = asked.into_iter().zip(epoch_ends).collect();
-    let log = |(at, (log_start, high_watermark))| LeaderLog {
-        leader_epoch: leader_epoch(metadata, &replicas[at]),
-        log_start,
-        high_watermark,
-        epoch_end: epoch_ends.remove(&at).unwrap_or(Ok(None)),
-    };
-    starts.into_iter().zip(ends).enumerate().map(log).collect()
+    starts
+        .into_iter()
+        .zip(ends)
+        .enumerate()
+        .map(|(at, (log_start, high_watermark))| LeaderLog {
+            leader_epoch: leader_epoch(metadata, &replicas[at]),
+            log_start,
+            high_watermark,
+            epoch_end: epoch_ends.remove(&at).unwrap_or(Ok(None)),
+        })
+        .collect()
 }
 
 async fn open(mirror: Arc<MirrorContext>, mut replica: Replica, leader: LeaderLog) -> Option<Cursor> {
@@ -86,7 +100,8 @@ async fn open(mirror: Arc<MirrorContext>, mut replica: Replica, leader: LeaderLo
                 source,
                 has_response: false,
                 stop_offset: None,
-                stalled: (position, 0),
+                checked_position: position,
+                stalled_checks: 0,
             })
         }
         Err(failure) => {
@@ -110,20 +125,25 @@ async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog)
     let log = mirror.broker.cluster.partition(&replica.topic, replica.key.index)?;
     let bounds = log.bounds();
     let mut end = bounds.log_end;
+
     check_epoch_end(replica, leader.epoch_end, end)?;
     replica.check_source_end(high_watermark, end, mirror.broker.timing.truncation_delay)?;
     if log_start > high_watermark {
         return Err(Failure::Deleted(log_start));
     }
+
     let last_record = match replica.last_record {
         Some((below, last_record)) if below == end => last_record,
         _ => LastRecord::find(&log, bounds.log_start..end).await?,
     };
     replica.last_record = Some((end, last_record));
+
     let has_begun = end > 0 || replica.status.lock().source_end.is_some();
     if log_start > end && has_begun && !mirror.is_repartition_topic(replica) {
         mirror.note_loss(replica, end, log_start).await?;
     }
+
+    // A log without records begins where the source's does. Any other one gets a gap if it ends below that.
     let mut begun_at = end;
     if last_record.is_none() && bounds.log_start < log_start {
         let log = Arc::clone(&log);
@@ -135,6 +155,7 @@ async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog)
         end = log_start;
         replica.last_epoch = None;
     }
+
     replica.status.lock().source_end = Some(high_watermark);
     // The first response brings the last stable offset.
     Ok(AlignedLog { log, end, last_record, source: SourceBounds { log_start, last_stable: log_start, high_watermark } })
@@ -151,9 +172,13 @@ fn check_epoch_end(
         Err(SourceError::Unsupported { .. }) => None,
         found => found?,
     };
-    match found.zip(replica.last_epoch) {
-        Some((end_offset, (epoch, seen))) if (0..seen.min(end)).contains(&end_offset) => Err(replica
-            .truncated(&format!("leader epoch {epoch} ends at offset {end_offset}, below the mirrored end {end}"))),
-        _ => Ok(()),
+
+    if let Some(end_offset) = found
+        && let Some((epoch, seen)) = replica.last_epoch
+        && (0..seen.min(end)).contains(&end_offset)
+    {
+        let evidence = format!("leader epoch {epoch} ends at offset {end_offset}, below the mirrored end {end}");
+        return Err(replica.truncated(&evidence));
     }
+    Ok(())
 }

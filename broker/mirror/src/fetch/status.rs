@@ -70,6 +70,7 @@ impl PartitionStatus {
             self.has_caught_up = true;
             return;
         }
+
         self.lose_contact();
         if let Some((_, at)) = self.earlier_end.take_if(|(end, _)| position >= *end) {
             self.caught_up = CaughtUp::At(at);
@@ -87,8 +88,11 @@ impl PartitionStatus {
     }
 
     pub(super) fn lag(&self, now: Instant) -> Duration {
+        if self.stop_offset.is_some() {
+            return Duration::ZERO;
+        }
+
         match &self.caught_up {
-            _ if self.stop_offset.is_some() => Duration::ZERO,
             CaughtUp::At(at) => now.saturating_duration_since(*at),
             CaughtUp::AtLastContact(contact) => {
                 let silence = now.saturating_duration_since(*contact.lock());

@@ -24,22 +24,31 @@ impl Stop {
     pub(super) fn in_batch(self, batch: &SourceBatch<'_>, from: Offset) -> Result<Option<Offset>, RecordError> {
         let offsets = batch.offsets();
         if let Some(offset) = self.offset {
-            return Ok((offset <= offsets.end).then_some(offset.max(from)));
+            return Ok(if offset <= offsets.end { Some(offset.max(from)) } else { None });
         }
         if batch.header.max_timestamp <= self.at_ms || offsets.end <= from {
             return Ok(None);
         }
-        let mut found = (batch.kind == BatchKind::Control).then_some(offsets.start);
-        if batch.kind == BatchKind::Records && !batch.header.attributes.transactional() {
+
+        let mut found = None;
+        if batch.kind == BatchKind::Control {
+            found = Some(offsets.start);
+        } else if batch.kind == BatchKind::Records && !batch.header.attributes.transactional() {
             each_record(batch, |offset, timestamp| {
-                found = found.or((offset >= from && timestamp > self.at_ms).then_some(offset));
+                if found.is_none() && offset >= from && timestamp > self.at_ms {
+                    found = Some(offset);
+                }
             })?;
         }
-        if found.is_none_or(|offset| offsets.contains(&offset)) { Ok(found) } else { Err(RecordError::Malformed) }
+
+        match found {
+            Some(offset) if !offsets.contains(&offset) => Err(RecordError::Malformed),
+            _ => Ok(found),
+        }
     }
 }
 
-/// Visits the offsets and timestamps.
+/// Calls `visit` with the offset and the timestamp of each record.
 pub(super) fn each_record(batch: &SourceBatch<'_>, mut visit: impl FnMut(Offset, i64)) -> Result<(), RecordError> {
     let header = &batch.header;
     let codec = header.attributes.codec().ok_or(RecordError::UnknownCodec)?;
@@ -53,22 +62,29 @@ pub(super) fn each_record(batch: &SourceBatch<'_>, mut visit: impl FnMut(Offset,
 /// The markers of a partition, as far as they were fetched.
 #[derive(Default)]
 pub(super) struct Markers {
-    /// The offset of each producer's last marker up to the stop, and whether the producer has a later one.
-    producers: HashMap<i64, (Offset, bool)>,
+    producers: HashMap<i64, ProducerMarkers>,
     /// All markers below this offset are known.
     pub(super) known_until: Offset,
     /// Producer and offset of the batch whose marker is looked for.
     pub(super) awaited: Option<(i64, Offset)>,
 }
 
+#[derive(Default)]
+struct ProducerMarkers {
+    /// The offset of the producer's last marker up to the stop.
+    last_in_time: Offset,
+    /// Whether the producer has a marker after the stop.
+    has_later: bool,
+}
+
 impl Markers {
     pub(super) fn add(&mut self, batch: &SourceBatch<'_>, stop: Stop) {
         self.known_until = self.known_until.max(batch.offsets().end);
         if batch.kind == BatchKind::Control {
-            let (last, has_later) = self.producers.entry(batch.header.producer_id).or_default();
-            *has_later |= batch.header.max_timestamp > stop.at_ms;
-            if !*has_later {
-                *last = batch.header.base_offset.max(*last);
+            let markers = self.producers.entry(batch.header.producer_id).or_default();
+            markers.has_later |= batch.header.max_timestamp > stop.at_ms;
+            if !markers.has_later {
+                markers.last_in_time = markers.last_in_time.max(batch.header.base_offset);
             }
         }
     }
@@ -76,10 +92,11 @@ impl Markers {
     /// Whether the transaction of a producer's batch has ended up to the stop; `None` until its marker is known.
     pub(super) fn is_in_time(&self, (producer, offset): (i64, Offset), high_watermark: Offset) -> Option<bool> {
         match self.producers.get(&producer) {
-            Some((last, _)) if *last > offset => Some(true),
-            Some((_, true)) => Some(false),
+            Some(markers) if markers.last_in_time > offset => Some(true),
+            Some(markers) if markers.has_later => Some(false),
             // Some services do not show their markers. A transaction without one up to the high watermark counts as in time.
-            _ => (self.known_until >= high_watermark).then_some(true),
+            _ if self.known_until >= high_watermark => Some(true),
+            _ => None,
         }
     }
 }

@@ -33,6 +33,21 @@ struct SourceAccess {
     invalid: Vec<String>,
 }
 
+/// An item that has to change here, so that it is as at the source.
+struct AccessChange<'a> {
+    item: &'a AccessItem,
+    /// Whether the source has the item. If not, it is removed.
+    stays: bool,
+}
+
+impl AccessChange<'_> {
+    /// Returns false for a new denying ACL, and for the removal of anything else.
+    fn may_allow_more(&self) -> bool {
+        let denies = matches!(self.item, AccessItem::Acl(acl) if acl.permission == Permission::Deny);
+        if self.stays { !denies } else { denies }
+    }
+}
+
 impl AccessFollower {
     /// Reads the source, and with `applies` makes the copies equal to it.
     pub(crate) async fn follow(
@@ -45,38 +60,31 @@ impl AccessFollower {
         let spec = &mirror.spec;
         let mut access = SourceAccess::default();
         let mut findings = Findings::default();
-        let mut note = |kind: &str, read: Result<(), SourceError>| match read {
-            Err(error @ SourceError::Connection(_)) => Err(error),
-            read => {
-                let problem =
-                    |error| MirrorProblem::new(MirrorProblem::ACCESS, None, format!("{kind} are not copied: {error}"));
-                findings.problems.extend(read.as_ref().err().map(problem));
-                Ok(read.is_ok())
-            }
-        };
+
         if spec.acls || spec.cluster_acls {
-            access.has_acls = note("ACLs", access.read_acls(services, mirror, source).await)?;
+            access.has_acls = was_read("ACLs", access.read_acls(services, mirror, source).await, &mut findings)?;
         }
         if spec.quotas {
-            access.has_quotas = note("quotas", access.read_quotas(source).await)?;
+            access.has_quotas = was_read("quotas", access.read_quotas(source).await, &mut findings)?;
         }
         if spec.users {
-            access.has_users = note("users", self.read_users(services, source, &mut access).await)?;
+            access.has_users = was_read("users", self.read_users(services, source, &mut access).await, &mut findings)?;
         }
+
         if applies && let Err(reason) = access.apply(services, mirror).await? {
             findings.problems.push(MirrorProblem::new(MirrorProblem::ACCESS, None, reason));
         }
+
         let image = services.cluster.catalog.image();
-        let differing = access.items.iter().filter(|(item, wanted)| {
+        let mut differing = Vec::new();
+        for (item, wanted) in &access.items {
             let present = item.records(&image);
-            !present.is_empty() && present != **wanted && !is_own(&image, mirror, item)
-        });
-        let differing = differing.map(|(item, _)| item.to_string()).collect();
-        for (items, text) in [(access.invalid, "not copied"), (differing, "different here, and not from this mirror")] {
-            let named = items.iter().take(NAMED_ITEMS).map(|item| printable(item)).collect::<Vec<_>>().join("; ");
-            let count = items.len();
-            findings.warnings.extend((count > 0).then(|| format!("{count} ACLs, quotas or users are {text}: {named}")));
+            if !present.is_empty() && present != *wanted && !is_own(&image, mirror, item) {
+                differing.push(item.to_string());
+            }
         }
+        warn_of(&access.invalid, "not copied", &mut findings);
+        warn_of(&differing, "different here, and not from this mirror", &mut findings);
         Ok(findings)
     }
 
@@ -86,12 +94,18 @@ impl AccessFollower {
         source: &Source,
         access: &mut SourceAccess,
     ) -> Result<(), SourceError> {
-        if let Some(changed) = source.users(Some(self.users.0).filter(|known| *known != 0)).await? {
+        let (fingerprint, _) = self.users;
+        let known = if fingerprint == 0 { None } else { Some(fingerprint) };
+        if let Some(changed) = source.users(known).await? {
             self.users = changed;
         }
-        for (name, credentials) in self.users.1.iter().filter(|(name, _)| !FIRST_USERS.contains(&name.as_str())) {
+
+        let (_, users) = &self.users;
+        for (name, credentials) in users.iter().filter(|(name, _)| !FIRST_USERS.contains(&name.as_str())) {
             match checked_user(services, name, credentials) {
-                Ok(records) => _ = access.items.insert(AccessItem::User(name.clone()), records),
+                Ok(records) => {
+                    access.items.insert(AccessItem::User(name.clone()), records);
+                }
                 Err(reason) => access.invalid.push(format!("user {name} ({reason})")),
             }
         }
@@ -99,6 +113,29 @@ impl AccessFollower {
     }
 }
 
+/// Returns whether a kind of items could be read. A failed connection ends the round, and other errors become problems.
+fn was_read(kind: &str, read: Result<(), SourceError>, findings: &mut Findings) -> Result<bool, SourceError> {
+    match read {
+        Ok(()) => Ok(true),
+        Err(error @ SourceError::Connection(_)) => Err(error),
+        Err(error) => {
+            let message = format!("{kind} are not copied: {error}");
+            findings.problems.push(MirrorProblem::new(MirrorProblem::ACCESS, None, message));
+            Ok(false)
+        }
+    }
+}
+
+fn warn_of(items: &[String], text: &str, findings: &mut Findings) {
+    if items.is_empty() {
+        return;
+    }
+    let named = items.iter().take(NAMED_ITEMS).map(|item| printable(item)).collect::<Vec<_>>().join("; ");
+    let count = items.len();
+    findings.warnings.push(format!("{count} ACLs, quotas or users are {text}: {named}"));
+}
+
+/// Whether the item was copied from this mirror's source.
 fn is_own(image: &CatalogImage, mirror: &Mirror, item: &AccessItem) -> bool {
     image.copied_access.get(item) == Some(&mirror.source_cluster_id)
 }
@@ -107,6 +144,7 @@ impl SourceAccess {
     async fn read_acls(&mut self, services: &Services, mirror: &Mirror, source: &Source) -> Result<(), SourceError> {
         let mut acls = source.acls().await?;
         acls.retain(|acl| selects_acl(mirror, acl.resource_type == ResourceType::Cluster.code()));
+
         let mut items = Vec::new();
         for (acl, checked) in acls.iter().zip(checked_acls(services, &acls).await) {
             let name = format!("ACL of {} on {}", acl.principal, acl.resource_name);
@@ -122,6 +160,7 @@ impl SourceAccess {
                 }
             }
         }
+
         self.items.extend(items);
         Ok(())
     }
@@ -129,7 +168,9 @@ impl SourceAccess {
     async fn read_quotas(&mut self, source: &Source) -> Result<(), SourceError> {
         for entry in source.quotas().await? {
             match checked_quota(&entry) {
-                Ok((entity, records)) => _ = self.items.insert(AccessItem::Quota(entity), records),
+                Ok((entity, records)) => {
+                    self.items.insert(AccessItem::Quota(entity), records);
+                }
                 Err(reason) => self.invalid.push(format!("a quota ({reason})")),
             }
         }
@@ -144,21 +185,38 @@ impl SourceAccess {
         }
     }
 
-    /// The next items to change, each with whether it stays. No prefix of them allows more than both the old and the new ACLs.
-    fn changes(&self, image: &CatalogImage, mirror: &Mirror) -> Vec<(AccessItem, bool)> {
-        let changed = self.items.iter().filter(|(item, wanted)| {
+    /// The next items to change. Those that take rights away come first, so that no state in between allows more than both
+    /// the old and the new ACLs.
+    fn changes(&self, image: &CatalogImage, mirror: &Mirror) -> Vec<AccessItem> {
+        let mut changes = Vec::new();
+        for (item, wanted) in &self.items {
             let present = item.records(image);
-            present != **wanted && (present.is_empty() || is_own(image, mirror, item))
-        });
-        let removed = image.copied_access.keys().filter(|item| {
-            is_own(image, mirror, item) && self.is_followed(mirror, item) && !self.items.contains_key(item)
-        });
-        let mut changes =
-            Vec::from_iter(changed.map(|(item, _)| (item, true)).chain(removed.map(|item| (item, false))));
-        changes.sort_by_key(|(item, stays)| {
-            matches!(item, AccessItem::Acl(acl) if acl.permission == Permission::Deny) != *stays
-        });
-        changes.into_iter().take(ACCESS_AT_ONCE).map(|(item, stays)| (item.clone(), stays)).collect()
+            if present != *wanted && (present.is_empty() || is_own(image, mirror, item)) {
+                changes.push(AccessChange { item, stays: true });
+            }
+        }
+        for item in image.copied_access.keys() {
+            if is_own(image, mirror, item) && self.is_followed(mirror, item) && !self.items.contains_key(item) {
+                changes.push(AccessChange { item, stays: false });
+            }
+        }
+
+        changes.sort_by_key(AccessChange::may_allow_more);
+        changes.into_iter().take(ACCESS_AT_ONCE).map(|change| change.item.clone()).collect()
+    }
+
+    /// The records that remove these items, and add them again if the source has them.
+    fn records(&self, image: &CatalogImage, mirror: &Mirror, changes: &[AccessItem]) -> Vec<CatalogRecord> {
+        let mut records = Vec::new();
+        for item in changes {
+            records.extend(item.removal(image));
+            if let Some(wanted) = self.items.get(item) {
+                let source_cluster_id = mirror.source_cluster_id.clone();
+                records.extend(wanted.iter().cloned());
+                records.push(CatalogRecord::AccessCopied { item: item.clone(), source_cluster_id });
+            }
+        }
+        records
     }
 
     /// Makes the copies equal to the source, in as many changes of the catalog as that takes. The inner error names a limit.
@@ -169,17 +227,7 @@ impl SourceAccess {
                 let is_current =
                     image.mirror_by_id(mirror.id).is_some_and(|now| now.is_running() && now.spec == mirror.spec);
                 let changes = if is_current { self.changes(image, mirror) } else { Vec::new() };
-                let mut records = Vec::new();
-                for (item, _) in &changes {
-                    records.extend(item.removal(image));
-                    if let Some(wanted) = self.items.get(item) {
-                        let item = item.clone();
-                        let source_cluster_id = mirror.source_cluster_id.clone();
-                        records.extend(
-                            wanted.iter().cloned().chain([CatalogRecord::AccessCopied { item, source_cluster_id }]),
-                        );
-                    }
-                }
+                let records = self.records(image, mirror, &changes);
                 check_limits(image, &records).map(|()| (records, changes))
             });
             let changes = match changed.await {
@@ -188,8 +236,9 @@ impl SourceAccess {
                 Err(ChangeError::Refused(reason)) => return Ok(Err(reason)),
                 Err(ChangeError::Catalog(error)) => return Err(error.into()),
             };
-            for (item, stays) in changes {
-                let operation = if stays { "copy from source" } else { "remove as at source" };
+
+            for item in changes {
+                let operation = if self.items.contains_key(&item) { "copy from source" } else { "remove as at source" };
                 services.audit().log_change(&session, operation, &item.to_string());
             }
         }

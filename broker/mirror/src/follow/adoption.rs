@@ -8,7 +8,6 @@ use lockgate_catalog::{CatalogError, CatalogRecord, ChangeError, Topic};
 use lockgate_log::store::PartitionId;
 use lockgate_services::Services;
 use lockgate_services::cluster::ClusterServices;
-use uuid::Uuid;
 
 use super::configs::overrides;
 use super::limits::TOPICS_AT_ONCE;
@@ -23,9 +22,15 @@ pub(super) async fn topic_ends(
     if topics.is_empty() {
         return Vec::new();
     }
+
     let ends = local_ends(cluster, topics, sealed).await;
-    let end = |topic: Uuid, index| ends.get(&PartitionId { topic, index }).copied();
-    topics.iter().map(|topic| (0..topic.partitions).map(|index| end(topic.id, index)).collect()).collect()
+    topics
+        .iter()
+        .map(|topic| {
+            let ids = (0..topic.partitions).map(|index| PartitionId { topic: topic.id, index });
+            ids.map(|id| ends.get(&id).copied()).collect()
+        })
+        .collect()
 }
 
 /// The topic as it is while it is checked. `origin` has the ends that it must have.
@@ -38,23 +43,22 @@ pub(super) fn sealed(topic: &Topic, origin: TopicMirror) -> Topic {
 /// and the next round finds it diverged.
 pub(super) async fn finish(services: &Services, mirror: &Mirror) -> Result<(), CatalogError> {
     let image = services.cluster.catalog.image();
-    let is_adopting = |origin: &TopicMirror| matches!(origin.state, TopicMirrorState::Adopting { .. });
-    let adopting = image.topics_of_mirror(mirror.id).filter(|(_, origin)| is_adopting(origin));
-    let topics: Vec<_> = adopting.map(|(topic, _)| Arc::clone(topic)).collect();
+    let topics: Vec<_> = image
+        .topics_of_mirror(mirror.id)
+        .filter(|(_, origin)| matches!(origin.state, TopicMirrorState::Adopting { .. }))
+        .map(|(topic, _)| Arc::clone(topic))
+        .collect();
     let ends = topic_ends(&services.cluster, &topics, true).await;
-    let decide = |(topic, ends): (Arc<Topic>, Option<Vec<i64>>)| {
-        let origin = topic.mirror.as_deref()?;
-        let TopicMirrorState::Adopting { previous } = &origin.state else { return None };
-        let decided = if ends? == origin.adopted_ends {
-            let mut adopted = topic.with_mirror_state(TopicMirrorState::Mirroring);
-            adopted.configs.extend(overrides(&mirror.spec, topic.name.as_str()));
-            adopted
-        } else {
-            Topic { mirror: previous.clone(), ..Topic::clone(&topic) }
-        };
-        Some((topic, decided))
-    };
-    let changes: Vec<_> = topics.into_iter().zip(ends).filter_map(decide).collect();
+
+    let mut changes = Vec::new();
+    for (topic, ends) in topics.into_iter().zip(ends) {
+        if let Some(ends) = ends
+            && let Some(decided) = decide(mirror, &topic, &ends)
+        {
+            changes.push((topic, decided));
+        }
+    }
+
     for topic in replace_topics(services, mirror, &changes).await? {
         match topic.active_mirror() {
             Some(_) => tracing::info!(mirror = %mirror.name, topic = %topic.name, "mirror continues in existing topic"),
@@ -62,6 +66,19 @@ pub(super) async fn finish(services: &Services, mirror: &Mirror) -> Result<(), C
         }
     }
     Ok(())
+}
+
+/// Returns the topic as a mirrored one if it has the expected ends, and otherwise as it was before the seal.
+fn decide(mirror: &Mirror, topic: &Topic, ends: &[i64]) -> Option<Topic> {
+    let origin = topic.mirror.as_deref()?;
+    let TopicMirrorState::Adopting { previous } = &origin.state else { return None };
+    if ends != origin.adopted_ends {
+        return Some(Topic { mirror: previous.clone(), ..topic.clone() });
+    }
+
+    let mut adopted = topic.with_mirror_state(TopicMirrorState::Mirroring);
+    adopted.configs.extend(overrides(&mirror.spec, topic.name.as_str()));
+    Some(adopted)
 }
 
 /// Replaces each topic that is still as it was read, while the mirror runs. Returns the new ones.

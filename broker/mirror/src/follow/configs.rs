@@ -49,9 +49,12 @@ impl ConfigRules<'_> {
         let mut configs = current.cloned().unwrap_or_default();
         let mut warnings = Vec::new();
         let overrides = overrides(self.spec, name);
-        let is_followed =
-            |config: &&ConfigDefinition| !NOT_COPIED.contains(&config.name) && !overrides.contains_key(config.name);
-        for config in TOPIC_CONFIGS.iter().filter(is_followed) {
+
+        for config in TOPIC_CONFIGS.iter().filter(|config| !NOT_COPIED.contains(&config.name)) {
+            if overrides.contains_key(config.name) {
+                continue;
+            }
+
             let default = self.defaults.value_of(config);
             let wanted = match source.get(config.name).map(|found| value_to_set(config, found, default)) {
                 Some(Ok(wanted)) => wanted,
@@ -63,6 +66,7 @@ impl ConfigRules<'_> {
                 None if RETENTION.contains(&config.name) => continue,
                 None => None,
             };
+
             if current.is_some() && !self.spec.follow_retention && RETENTION.contains(&config.name) {
                 let here = configs.get(config.name).map_or(default, String::as_str);
                 let there = wanted.as_deref().unwrap_or(default);
@@ -75,11 +79,13 @@ impl ConfigRules<'_> {
                 }
                 continue;
             }
+
             match wanted {
                 Some(value) => configs.insert(config.name.to_owned(), value),
                 None => configs.remove(config.name),
             };
         }
+
         configs.extend(overrides);
         (configs, warnings)
     }
@@ -93,6 +99,7 @@ fn value_to_set(config: &ConfigDefinition, found: &SourceConfig, default: &str) 
     if !is_needed {
         return Ok(None);
     }
+
     if found.value.len() > MAX_CONFIG_VALUE_BYTES {
         return Err(format!("its value is longer than {MAX_CONFIG_VALUE_BYTES} bytes"));
     }
@@ -105,9 +112,14 @@ pub(super) fn overrides(spec: &MirrorSpec, name: &str) -> Configs {
     if name == SCHEMAS_TOPIC {
         return [(CLEANUP_POLICY.to_owned(), COMPACT.to_owned())].into();
     }
-    let normalized =
-        |(name, value): (&String, &String)| Some((name.clone(), normalize(topic_config::find(name)?.kind, value)));
-    spec.topic_configs.iter().filter_map(normalized).collect()
+
+    let mut configs = Configs::new();
+    for (key, value) in &spec.topic_configs {
+        if let Some(definition) = topic_config::find(key) {
+            configs.insert(key.clone(), normalize(definition.kind, value));
+        }
+    }
+    configs
 }
 
 #[cfg(test)]

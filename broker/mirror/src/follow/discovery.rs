@@ -66,6 +66,8 @@ pub(crate) fn topic_findings(topics: &[MirrorTopicStatus]) -> Findings {
             ));
         }
     }
+
+    // `extend` limits the number of findings.
     let mut limited = Findings::default();
     limited.extend(found);
     limited
@@ -73,19 +75,20 @@ pub(crate) fn topic_findings(topics: &[MirrorTopicStatus]) -> Findings {
 
 pub(super) fn missing_topics(catalog: &Catalog, mirror: &Mirror, metadata: &SourceMetadata) -> Findings {
     let image = catalog.image();
-    let missing = image.topics_of_mirror(mirror.id).filter(|(_, origin)| {
-        let error = metadata
-            .topics
-            .get(&origin.source_name)
-            .map_or(Some(ResponseError::UnknownTopicOrPartition), |it| it.error);
-        origin.state.is_mirrored()
-            && matches!(error, Some(ResponseError::UnknownTopicOrPartition | ResponseError::TopicAuthorizationFailed))
-    });
-    let problems = missing.map(|(topic, origin)| {
-        let message = unavailable_warning(&origin.source_name, ResponseError::UnknownTopicOrPartition);
-        MirrorProblem::new(MirrorProblem::MISSING_TOPIC, Some(topic.name.as_str()), message)
-    });
-    Findings { problems: problems.collect(), warnings: Vec::new() }
+    let mut problems = Vec::new();
+    for (topic, origin) in image.topics_of_mirror(mirror.id) {
+        let is_missing = metadata.topics.get(&origin.source_name).is_none_or(|found| {
+            matches!(
+                found.error,
+                Some(ResponseError::UnknownTopicOrPartition | ResponseError::TopicAuthorizationFailed)
+            )
+        });
+        if origin.state.is_mirrored() && is_missing {
+            let message = unavailable_warning(&origin.source_name, ResponseError::UnknownTopicOrPartition);
+            problems.push(MirrorProblem::new(MirrorProblem::MISSING_TOPIC, Some(topic.name.as_str()), message));
+        }
+    }
+    Findings { problems, warnings: Vec::new() }
 }
 
 /// Asks for all topics of the source only if the spec has a wildcard.
@@ -97,6 +100,7 @@ pub(super) async fn read_metadata(
     if mirror.spec.topics.iter().any(|pattern| has_wildcard(pattern)) {
         return source.metadata(None).await;
     }
+
     let mut names: BTreeSet<_> = named_topics(&mirror.spec).map(str::to_owned).collect();
     let image = catalog.image();
     names.extend(image.topics_of_mirror(mirror.id).map(|(_, origin)| origin.source_name.clone()));
@@ -125,28 +129,18 @@ impl<'a> Discovery<'a> {
         if found.is_empty() {
             return Ok(statuses);
         }
-        let origins = match self.source.mirrors(&MirrorRequest::Origins).await {
-            Ok(origins) => origins,
-            Err(error @ SourceError::Connection(_)) => return Err(error.into()),
-            Err(error) => {
-                self.warnings
-                    .push(format!("cannot ask the source whether it has copies of this cluster's topics: {error}"));
-                Vec::new()
-            }
-        };
-        let copies = way_back::copies_of(&self.services.cluster.id, origins);
+
+        let copies = self.copies_at_source().await?;
         let mut ends = self.ends_of_existing(&image, &found, &copies).await;
+
         let mut creations = Vec::new();
         let mut adoptions = Vec::new();
         for (mut status, topic) in found {
             let copy = copies.get(&status.source_name);
-            // A prefix would copy the copies without end. A rename adds one topic, as for a recovery from a standby.
-            let is_renamed = |copy: &MirrorTopicStatus| {
-                self.mirror.spec.rename.contains_key(&status.source_name)
-                    && status.name != copy.source_name
-                    && image.topic(&status.name).is_none()
-            };
-            if copy.is_some_and(|copy| !copy.state.is_final() && !is_renamed(copy)) {
+            if let Some(copy) = copy
+                && !copy.state.is_final()
+                && !self.is_renamed(&image, &status, copy)
+            {
                 statuses.push(skipped(status, MIRRORED_FROM_HERE.to_owned()));
                 continue;
             }
@@ -154,6 +148,7 @@ impl<'a> Discovery<'a> {
                 creations.push((status, topic.id));
                 continue;
             };
+
             let config = local.log_config(&self.services.topic_defaults(&image));
             let existing = ExistingTopic { topic: local, config, ends: ends.remove(&local.id) };
             match way_back::place(self.mirror, topic, copy, existing) {
@@ -174,14 +169,38 @@ impl<'a> Discovery<'a> {
                 }
             }
         }
+
         if !self.is_dry_run {
             adoption::replace_topics(self.services, self.mirror, &adoptions).await?;
         }
         for chunk in creations.chunks(TOPICS_AT_ONCE) {
             statuses.extend(self.create(chunk).await);
         }
+
         statuses.sort_by(|one, other| one.source_name.cmp(&other.source_name));
         Ok(statuses)
+    }
+
+    /// Asks the source which of its topics are copies of this cluster's.
+    async fn copies_at_source(&mut self) -> Result<HashMap<String, MirrorTopicStatus>, FollowError> {
+        let origins = match self.source.mirrors(&MirrorRequest::Origins).await {
+            Ok(origins) => origins,
+            Err(error @ SourceError::Connection(_)) => return Err(error.into()),
+            Err(error) => {
+                self.warnings
+                    .push(format!("cannot ask the source whether it has copies of this cluster's topics: {error}"));
+                Vec::new()
+            }
+        };
+        Ok(way_back::copies_of(&self.services.cluster.id, origins))
+    }
+
+    /// Whether `rename` gives a free name to the source's copy of one of this cluster's topics. That adds one topic, as for
+    /// a recovery from a standby. A prefix does not count, because it would copy the copies without end.
+    fn is_renamed(&self, image: &CatalogImage, status: &MirrorTopicStatus, copy: &MirrorTopicStatus) -> bool {
+        self.mirror.spec.rename.contains_key(&status.source_name)
+            && status.name != copy.source_name
+            && image.topic(&status.name).is_none()
     }
 
     /// The selected topics without a local one, and those of them that are skipped because of the source.
@@ -195,11 +214,14 @@ impl<'a> Discovery<'a> {
             image.topics_of_mirror(self.mirror.id).map(|(_, origin)| origin.source_name.as_str()).collect();
         let is_new = |name: &str| !known.contains(name) && !released.contains(name);
         let is_missing = |topic: &SourceTopic| topic.error == Some(ResponseError::UnknownTopicOrPartition);
-        for name in named_topics(spec).filter(|name| is_new(name) && metadata.topics.get(*name).is_none_or(is_missing))
-        {
-            self.warnings
-                .push(format!("topic '{name}' does not exist at the source, or the mirror may not describe it"));
+
+        for name in named_topics(spec) {
+            if is_new(name) && metadata.topics.get(name).is_none_or(is_missing) {
+                self.warnings
+                    .push(format!("topic '{name}' does not exist at the source, or the mirror may not describe it"));
+            }
         }
+
         let mut found = Vec::new();
         let mut refused = Vec::new();
         for (name, topic) in &metadata.topics {
@@ -211,6 +233,7 @@ impl<'a> Discovery<'a> {
             {
                 continue;
             }
+
             let status = MirrorTopicStatus {
                 name: local_name(spec, name),
                 source_name: name.clone(),
@@ -226,6 +249,7 @@ impl<'a> Discovery<'a> {
                 self.warnings.push(reason);
                 break;
             }
+
             match topic.error {
                 Some(error) => {
                     let reason = format!("the source answers {}", code_name(error));
@@ -248,9 +272,11 @@ impl<'a> Discovery<'a> {
     /// With this cluster as the source, a wildcard also matches the copies, and then the copies of those.
     fn is_own_copy(&self, image: &CatalogImage, source_name: &str) -> bool {
         let own_id = &*self.services.cluster.id;
-        let Some(topic) = image.topic(source_name).filter(|_| self.mirror.source_cluster_id == own_id) else {
+        if self.mirror.source_cluster_id != own_id {
             return false;
-        };
+        }
+
+        let Some(topic) = image.topic(source_name) else { return false };
         topic.mirror.as_ref().is_some_and(|origin| origin.mirror == self.mirror.id)
             || topic.active_mirror().is_some_and(|origin| origin.source_cluster_id == own_id)
     }
@@ -264,8 +290,13 @@ impl<'a> Discovery<'a> {
         let mut topics: Vec<Arc<Topic>> = Vec::new();
         for (status, _) in found {
             let copy = copies.get(&status.source_name);
-            topics.extend(image.topic(&status.name).filter(|topic| way_back::may_continue(topic, copy)).cloned());
+            if let Some(topic) = image.topic(&status.name)
+                && way_back::may_continue(topic, copy)
+            {
+                topics.push(Arc::clone(topic));
+            }
         }
+
         let ends = adoption::topic_ends(&self.services.cluster, &topics, false).await;
         topics.iter().zip(ends).filter_map(|(topic, ends)| Some((topic.id, ends?))).collect()
     }
@@ -274,6 +305,7 @@ impl<'a> Discovery<'a> {
     async fn create(&mut self, topics: &[(MirrorTopicStatus, Option<Uuid>)]) -> Vec<MirrorTopicStatus> {
         let names: Vec<_> = topics.iter().map(|(status, _)| status.source_name.clone()).collect();
         let described = self.source.topic_configs(&names).await;
+
         let mut statuses = Vec::new();
         let mut attempted = Vec::new();
         let mut wanted = Vec::new();
@@ -294,6 +326,7 @@ impl<'a> Discovery<'a> {
                 Err(reason) => statuses.push(skipped(status, reason)),
             }
         }
+
         let created = create_mirrored_topics(self.services, wanted, self.is_dry_run).await;
         for (status, result) in attempted.into_iter().zip(created) {
             if result.is_ok() && !self.is_dry_run {
@@ -318,6 +351,7 @@ impl<'a> Discovery<'a> {
             Ok(source) => (source, format!("the source reports no valid {CLEANUP_POLICY}")),
             Err(error) => (SourceConfigs::new(), error.to_string()),
         };
+
         let image = self.services.cluster.catalog.image();
         let rules = ConfigRules { spec: &self.mirror.spec, defaults: self.services.topic_defaults(&image) };
         let (configs, _) = rules.follow(&status.name, None, &source);

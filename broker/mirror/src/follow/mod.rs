@@ -42,7 +42,8 @@ pub(crate) enum FollowError {
 }
 
 fn limit_warnings(mut warnings: Vec<String>) -> Vec<String> {
-    if let Some(more @ 1..) = warnings.len().checked_sub(limits::MAX_WARNINGS) {
+    if warnings.len() > limits::MAX_WARNINGS {
+        let more = warnings.len() - limits::MAX_WARNINGS;
         warnings.truncate(limits::MAX_WARNINGS);
         warnings.push(format!("{more} more warnings are not shown"));
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
-use lockgate_catalog::mirrors::{Findings, Mirror, TopicMirror};
+use lockgate_catalog::mirrors::{Findings, Mirror};
 use lockgate_catalog::{Catalog, Topic};
 use lockgate_common::extensions::{MirrorProblem, matches_pattern};
 use lockgate_coordinator::group::MirroredOffset;
@@ -45,7 +45,8 @@ pub(crate) async fn copy_offsets(
     source: &Source,
     last: Option<&[Uuid]>,
 ) -> Result<OffsetsRound, FollowError> {
-    run(services, mirror, source, last, if last.is_some() { Purpose::LastCopy } else { Purpose::Copy }).await
+    let purpose = if last.is_some() { Purpose::LastCopy } else { Purpose::Copy };
+    run(services, mirror, source, last, purpose).await
 }
 
 /// What [`copy_offsets`] would find. Stores nothing, since that could overwrite the last copy.
@@ -65,14 +66,16 @@ pub(crate) async fn unmatched_groups(mirror: &Mirror, source: &Source) -> Result
 }
 
 fn unmatched(patterns: &[String], groups: &BTreeSet<String>) -> Vec<String> {
-    let unmatched = patterns.iter().filter(|pattern| !groups.iter().any(|group| matches_pattern(pattern, group)));
-    let warning = |pattern: &String| {
-        format!(
-            "'{}' matches no group of the source, or the mirror's user may not describe them there",
-            printable(pattern)
-        )
-    };
-    unmatched.map(warning).collect()
+    patterns
+        .iter()
+        .filter(|pattern| !groups.iter().any(|group| matches_pattern(pattern, group)))
+        .map(|pattern| {
+            format!(
+                "'{}' matches no group of the source, or the mirror's user may not describe them there",
+                printable(pattern)
+            )
+        })
+        .collect()
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -104,6 +107,7 @@ async fn run(
         round: OffsetsRound::default(),
         transient: None,
     };
+
     let mut groups = selected_groups(&mirror.spec.groups, source).await?;
     // A group exists if the source has listed it, or if it turns out to have offsets.
     let mut existing =
@@ -115,15 +119,20 @@ async fn run(
         );
         groups.truncate(MAX_GROUPS);
     }
-    let read = |(group, is_share): (String, Option<bool>)| async move {
-        let offsets = read_group(source, &group, is_share, purpose == Purpose::LastCopy).await;
-        (group, offsets)
-    };
+
     let mut groups = groups.into_iter().peekable();
     while groups.peek().is_some() {
-        let part: Vec<_> = groups.by_ref().take(GROUPS_AT_ONCE).map(read).collect();
+        let mut part = Vec::new();
+        for (group, is_share) in groups.by_ref().take(GROUPS_AT_ONCE) {
+            part.push(async move {
+                let offsets = read_group(source, &group, is_share, purpose == Purpose::LastCopy).await;
+                (group, offsets)
+            });
+        }
+
         for (group, offsets) in join_all(part).await {
-            if !offsets.as_ref().is_ok_and(|read| read.offsets.is_empty()) {
+            let has_no_offsets = offsets.as_ref().is_ok_and(|read| read.offsets.is_empty());
+            if !has_no_offsets {
                 existing.insert(group.clone());
             }
             copy.add(group, offsets)?;
@@ -132,6 +141,7 @@ async fn run(
             copy.store().await?;
         }
     }
+
     copy.round.findings.warnings = unmatched(&mirror.spec.groups, &existing);
     match copy.transient {
         Some(problem) if purpose == Purpose::LastCopy => Err(FollowError::Incomplete(problem)),
@@ -147,20 +157,25 @@ pub(super) fn topics_by_source_name(
     if mirror.spec.groups.is_empty() {
         return HashMap::new();
     }
+
     let only: Option<BTreeSet<_>> = only.map(|ids| ids.iter().collect());
-    let is_wanted = |topic: &Topic, origin: &TopicMirror| {
-        only.as_ref().map_or(origin.state.is_mirrored(), |ids| ids.contains(&topic.id))
-    };
     let image = catalog.image();
-    let topics = image.topics_of_mirror(mirror.id).filter(|(topic, origin)| is_wanted(topic, origin));
-    topics.map(|(topic, origin)| (origin.source_name.clone(), Arc::clone(topic))).collect()
+    image
+        .topics_of_mirror(mirror.id)
+        .filter(|(topic, origin)| match &only {
+            Some(ids) => ids.contains(&topic.id),
+            None => origin.state.is_mirrored(),
+        })
+        .map(|(topic, origin)| (origin.source_name.clone(), Arc::clone(topic)))
+        .collect()
 }
 
-/// The groups, and whether each is a share group. Named ones need no list, which hides those that the mirror may not describe, so their
-/// kind may be unknown.
+/// The selected groups, and whether each is a share group. That is `None` for a named group that the source has not listed:
+/// the list is read only for wildcards, and it hides the groups that the mirror may not describe.
 async fn selected_groups(patterns: &[String], source: &Source) -> Result<Vec<(String, Option<bool>)>, SourceError> {
     let named = patterns.iter().filter(|pattern| !has_wildcard(pattern));
     let mut groups: BTreeMap<_, _> = named.map(|name| (name.clone(), None)).collect();
+
     if patterns.iter().any(|pattern| has_wildcard(pattern)) {
         let listed = source.list_groups(&source.metadata(Some(&[])).await?).await?;
         for (group, protocol_type) in listed {
@@ -214,28 +229,29 @@ impl OffsetCopy<'_> {
         let ReadOffsets { offsets: read, is_share } = match read {
             Ok(read) => read,
             Err(error) => {
-                match error.code() {
-                    Some(code) => {
-                        self.report(&group, &error.to_string(), code == ResponseError::GroupAuthorizationFailed)
-                    }
-                    // The round ends if the source does not answer, because each further group could take a timeout.
-                    None => return Err(error),
-                }
+                // The round ends if the source does not answer, because each further group could take a timeout.
+                let Some(code) = error.code() else { return Err(error) };
+                self.report(&group, &error.to_string(), code == ResponseError::GroupAuthorizationFailed);
                 return Ok(());
             }
         };
-        let local = |GroupOffset { topic, partition, offset, metadata }| {
-            let topic = self.topics.get(&topic).filter(|topic| (0..topic.partitions).contains(&partition))?;
-            let metadata = if metadata.len() <= MAX_OFFSET_METADATA_BYTES { metadata } else { String::new() };
-            Some(MirroredOffset { topic: topic.id, partition, offset, metadata })
-        };
-        let offsets: Vec<_> = read.into_iter().filter_map(local).collect();
+
+        let offsets: Vec<_> = read.into_iter().filter_map(|offset| self.local_offset(offset)).collect();
+
         if !offsets.is_empty() {
             self.round.seen.insert(group.clone(), offsets.iter().map(|offset| offset.topic).collect());
             self.bytes += offsets.iter().map(encoded_bytes).sum::<usize>();
             self.batch.push(GroupOffsets { group, offsets, is_share });
         }
         Ok(())
+    }
+
+    /// Translates an offset to the local topic. Returns `None` if its partition is not mirrored.
+    fn local_offset(&self, at_source: GroupOffset) -> Option<MirroredOffset> {
+        let GroupOffset { topic, partition, offset, metadata } = at_source;
+        let topic = self.topics.get(&topic).filter(|topic| (0..topic.partitions).contains(&partition))?;
+        let metadata = if metadata.len() <= MAX_OFFSET_METADATA_BYTES { metadata } else { String::new() };
+        Some(MirroredOffset { topic: topic.id, partition, offset, metadata })
     }
 
     fn report(&mut self, group: &str, reason: &str, is_lasting: bool) {
@@ -245,9 +261,9 @@ impl OffsetCopy<'_> {
     fn note(&mut self, message: String, is_lasting: bool) {
         self.round.warnings.push(message.clone());
         if is_lasting {
-            self.round.findings.problems.push(MirrorProblem::new(MirrorProblem::GROUP_OFFSETS, None, message))
-        } else {
-            _ = self.transient.get_or_insert(message);
+            self.round.findings.problems.push(MirrorProblem::new(MirrorProblem::GROUP_OFFSETS, None, message));
+        } else if self.transient.is_none() {
+            self.transient = Some(message);
         }
     }
 
@@ -257,26 +273,36 @@ impl OffsetCopy<'_> {
         if batch.is_empty() {
             return Ok(());
         }
-        let topics = self.unchanged_topics(&batch).await?;
+        self.fit_to_copies(&mut batch).await?;
+
+        let only_compares = self.purpose == Purpose::Compare;
+        for (group, stored) in store_offsets(self.services, self.mirror.created_ms, only_compares, batch).await {
+            match stored {
+                Ok(true) => self.round.groups += 1,
+                Ok(false) => {}
+                Err(error) => self.report(&group, &error.to_string(), error.is_lasting()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Lowers offsets to the local ends, and drops those of recreated topics and of partitions without a leader.
+    async fn fit_to_copies(&mut self, batch: &mut [GroupOffsets]) -> Result<(), SourceError> {
+        let topics = self.unchanged_topics(batch).await?;
         let ends = local_ends(&self.services.cluster, &topics, false).await;
         let unchanged: BTreeSet<_> = topics.iter().map(|topic| topic.id).collect();
-        for GroupOffsets { group, offsets, .. } in &mut batch {
+
+        for GroupOffsets { group, offsets, .. } in batch {
             offsets.retain(|offset| unchanged.contains(&offset.topic));
             let count = offsets.len();
             offsets.retain_mut(|offset| {
-                let end = ends.get(&PartitionId { topic: offset.topic, index: offset.partition });
-                end.map(|end| offset.offset = offset.offset.min(*end)).is_some()
+                let id = PartitionId { topic: offset.topic, index: offset.partition };
+                let Some(&end) = ends.get(&id) else { return false };
+                offset.offset = offset.offset.min(end);
+                true
             });
             if offsets.len() < count {
                 self.report(group, "a mirrored partition has no leader", false);
-            }
-        }
-        for (group, stored) in
-            store_offsets(self.services, self.mirror.created_ms, self.purpose == Purpose::Compare, batch).await
-        {
-            match stored {
-                Ok(is_copied) => self.round.groups += u64::from(is_copied),
-                Err(error) => self.report(&group, &error.to_string(), error.is_lasting()),
             }
         }
         Ok(())

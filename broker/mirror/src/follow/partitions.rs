@@ -9,7 +9,7 @@ use super::topics::recreation;
 use crate::control::PROMOTION_SEALED;
 use crate::source::SourceMetadata;
 
-/// Returns a problem for each topic that cannot get them.
+/// Adds the missing partitions, and returns a problem for each topic that cannot get them.
 pub(super) async fn add_partitions(
     services: &Services,
     mirror: &Mirror,
@@ -23,16 +23,21 @@ pub(super) async fn add_partitions(
         let name = topic.name.as_str();
         let known = mirror.findings.problems.iter().find(|problem| problem.is_missing_partitions_of(name));
         let is_sealed = origin.state == PROMOTION_SEALED;
-        let found = metadata.topics.get(&origin.source_name);
-        let found = found.filter(|found| found.error.is_none() && recreation(topic, found).is_none());
-        let Some(found) = found.filter(|_| origin.state.is_mirrored() || is_sealed) else {
-            findings.problems.extend(known.cloned());
-            continue;
+        let is_followed = origin.state.is_mirrored() || is_sealed;
+
+        let found = match metadata.topics.get(&origin.source_name) {
+            Some(found) if is_followed && found.error.is_none() && recreation(topic, found).is_none() => found,
+            // The topic cannot be compared with its source, so an earlier problem stays.
+            _ => {
+                findings.problems.extend(known.cloned());
+                continue;
+            }
         };
         let count = i32::try_from(found.partitions.len()).unwrap_or(i32::MAX);
         if count <= topic.partitions {
             continue;
         }
+
         let reason = match add_mirrored_partitions(services, &mirror.name, name, count, is_dry_run || is_sealed).await {
             // The controller has added them during this dry run.
             Err(_) if catalog.image().topic(name).is_some_and(|now| now.partitions >= count) => continue,
@@ -48,6 +53,7 @@ pub(super) async fn add_partitions(
                 continue;
             }
         };
+
         let message = format!("{name} has only {} of the source's {count} partitions: {reason}", topic.partitions);
         findings.problems.push(MirrorProblem::new(MirrorProblem::MISSING_PARTITIONS, Some(name), message));
     }

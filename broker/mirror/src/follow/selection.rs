@@ -51,6 +51,24 @@ pub(super) fn local_name(spec: &MirrorSpec, source_name: &str) -> String {
 
 /// Checks all parts of a spec that select, name and configure topics and groups.
 pub(crate) fn validate_spec(spec: &MirrorSpec) -> Result<(), String> {
+    validate_patterns(spec)?;
+    validate_names(spec)?;
+    validate_stop_offsets(spec)?;
+
+    let changes_names = !spec.rename.is_empty() || !spec.topic_prefix.is_empty();
+    if spec.acls && changes_names {
+        return Err(
+            "acls excludes rename and topic_prefix: the source's ACLs would apply to other topics here".to_owned()
+        );
+    }
+
+    for (name, value) in &spec.topic_configs {
+        topic_config::validate(name, value).map_err(|error| format!("invalid topic_configs: {}", printable(&error)))?;
+    }
+    Ok(())
+}
+
+fn validate_patterns(spec: &MirrorSpec) -> Result<(), String> {
     let counts = [
         ("topics", spec.topics.len()),
         ("exclude_topics", spec.exclude_topics.len()),
@@ -60,6 +78,7 @@ pub(crate) fn validate_spec(spec: &MirrorSpec) -> Result<(), String> {
     if let Some((field, count)) = counts.into_iter().find(|(_, count)| *count > MAX_PATTERNS) {
         return Err(format!("{field} has {count} entries, the limit is {MAX_PATTERNS}; use `*` or several mirrors"));
     }
+
     if spec.topics.is_empty() && !spec.schemas {
         return Err("topics is empty; name at least one topic, or `*` for all".to_owned());
     }
@@ -74,37 +93,37 @@ pub(crate) fn validate_spec(spec: &MirrorSpec) -> Result<(), String> {
     if let Some(name) = spec.topics.iter().find(|name| is_internal(name)) {
         return Err(format!("'{name}' in topics is internal to the source and is never mirrored; remove it"));
     }
+
     if spec.groups.iter().any(|group| group.is_empty() || group.len() > MAX_NAME_BYTES) {
         return Err(format!("each entry of groups must have 1 to {MAX_NAME_BYTES} bytes"));
     }
-    validate_names(spec)?;
+    Ok(())
+}
+
+fn validate_stop_offsets(spec: &MirrorSpec) -> Result<(), String> {
     for (key, offset) in &spec.stop_at_offsets {
-        let is_partition = |text: &str| text.parse().is_ok_and(|index: i32| index >= 0 && index.to_string() == text);
-        if *offset < 0
-            || !key.rsplit_once(':').is_some_and(|(topic, index)| selects(spec, topic) && is_partition(index))
-        {
+        let is_valid_key =
+            key.rsplit_once(':').is_some_and(|(topic, index)| selects(spec, topic) && is_partition_index(index));
+        if *offset < 0 || !is_valid_key {
             return Err(format!(
                 "invalid entry '{}' in stop_at_offsets: must be TOPIC:PARTITION of a selected topic, with an offset from 0 on",
                 printable(key)
             ));
         }
     }
-    if spec.acls && !(spec.rename.is_empty() && spec.topic_prefix.is_empty()) {
-        return Err(
-            "acls excludes rename and topic_prefix: the source's ACLs would apply to other topics here".to_owned()
-        );
-    }
-    let check = |(name, value): (&String, &String)| topic_config::validate(name, value);
-    spec.topic_configs
-        .iter()
-        .try_for_each(check)
-        .map_err(|error| format!("invalid topic_configs: {}", printable(&error)))
+    Ok(())
+}
+
+/// Whether the text is a number without a sign or leading zeros.
+fn is_partition_index(text: &str) -> bool {
+    text.parse().is_ok_and(|index: i32| index >= 0 && index.to_string() == text)
 }
 
 fn validate_names(spec: &MirrorSpec) -> Result<(), String> {
     TopicName::parse(&format!("{}x", spec.topic_prefix)).map_err(|_| {
         format!("invalid topic_prefix '{}': must be the beginning of a topic name", printable(&spec.topic_prefix))
     })?;
+
     for (from, to) in &spec.rename {
         for name in [from, to] {
             TopicName::parse(name).map_err(|error| format!("invalid name in rename: {error}"))?;
@@ -116,6 +135,7 @@ fn validate_names(spec: &MirrorSpec) -> Result<(), String> {
             return Err(format!("rename gives topics '{from}' and '{other}' the same name '{to}'"));
         }
     }
+
     if spec.schemas && spec.rename.contains_key(SCHEMAS_TOPIC) {
         return Err(format!(
             "the registry reads only {SCHEMAS_TOPIC}; to rename it, list it in topics instead of schemas"

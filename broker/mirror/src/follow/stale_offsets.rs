@@ -25,15 +25,18 @@ pub(crate) async fn remove_stale_offsets(
     if topics.is_empty() {
         return Ok(());
     }
+
+    // The candidates are the copied offsets that the last round has not seen.
     let ids = BTreeSet::from_iter(topics.values().map(|topic| topic.id));
-    let mut stale = Vec::new();
     let mut unseen = copied_groups(services).await;
     unseen.retain_mut(|(group, copied)| {
         copied.retain(|id| ids.contains(id) && seen.get(group).is_none_or(|seen| !seen.contains(id)));
         !copied.is_empty() && matches_any(&mirror.spec.groups, group)
     });
+
+    let mut stale = Vec::new();
     for (group, mut copied) in unseen {
-        // A list also hides a group whose permission was removed, so the source has to say that it has no offsets.
+        // The source's list also hides a group whose permission was removed, so each group is asked for its offsets.
         let read = match read_group(source, &group, None, false).await {
             Err(error) if error.code().is_none() => return Err(error.into()),
             Err(_) => continue,
@@ -50,6 +53,7 @@ pub(crate) async fn remove_stale_offsets(
     if stale.is_empty() {
         return Ok(());
     }
+
     // The copy of a deleted topic stays, and so do its offsets.
     let metadata = source.metadata(Some(&Vec::from_iter(topics.keys().cloned()))).await?;
     let present = topics.values().filter(|topic| {
@@ -58,9 +62,10 @@ pub(crate) async fn remove_stale_offsets(
     });
     let present = BTreeSet::from_iter(present.map(|topic| topic.id));
     for (_, copied) in &mut stale {
-        *copied = &*copied & &present;
+        copied.retain(|id| present.contains(id));
     }
     stale.retain(|(_, copied)| !copied.is_empty());
+
     remove_copied_offsets(services, mirror.created_ms, stale).await;
     Ok(())
 }

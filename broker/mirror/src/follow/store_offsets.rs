@@ -92,6 +92,7 @@ pub(super) async fn store_offsets(
     mut groups: Vec<GroupOffsets>,
 ) -> BTreeMap<String, Stored> {
     let mut results = BTreeMap::new();
+
     // This is checked before any request, because a broker of an earlier release would store start offsets as committed ones.
     if !only_compares
         && groups.iter().any(|group| group.is_share && !group.offsets.is_empty())
@@ -100,6 +101,8 @@ pub(super) async fn store_offsets(
         let refused = groups.extract_if(.., |group| group.is_share);
         results.extend(refused.map(|group| (group.group, Err(StoreOffsetsError::Other(error.reason.clone())))));
     }
+
+    // The key `None` stands for this broker.
     let mut by_broker: BTreeMap<Option<Address>, Vec<GroupOffsets>> = BTreeMap::new();
     for group in groups.into_iter().filter(|group| !group.offsets.is_empty()) {
         match services.group_coordinator_location(&group.group) {
@@ -110,6 +113,7 @@ pub(super) async fn store_offsets(
             }
         }
     }
+
     let sent: Vec<_> = by_broker
         .into_iter()
         .map(|(peer, groups)| send(services, peer, mirror_created_ms, only_compares, groups))
@@ -155,6 +159,7 @@ fn split(groups: Vec<GroupOffsets>) -> Vec<Vec<GroupOffsets>> {
                 requests.push(std::mem::take(&mut request));
                 bytes = 0;
             }
+
             bytes += encoded_bytes(&offset);
             match request.last_mut().filter(|last| last.group == group) {
                 Some(last) => last.offsets.push(offset),
@@ -165,6 +170,7 @@ fn split(groups: Vec<GroupOffsets>) -> Vec<Vec<GroupOffsets>> {
             }
         }
     }
+
     requests.push(request);
     requests
 }
@@ -172,24 +178,34 @@ fn split(groups: Vec<GroupOffsets>) -> Vec<Vec<GroupOffsets>> {
 /// Stores all groups concurrently, so that they share flushes.
 pub(crate) async fn answer_store_offsets(services: &Services, request: StoreOffsetsRequest) -> StoreOffsetsResponse {
     let StoreOffsetsRequest { mirror_created_ms, groups, only_compares } = request;
-    let store = |GroupOffsets { group, offsets, is_share }| async move {
-        let group = Arc::from(group);
-        let refused = |code| match code {
-            ResponseError::InvalidCommitOffsetSize => StoreOffsetsError::LimitReached,
-            code => StoreOffsetsError::Other(format!("its coordinator here answers {}", code_name(code))),
-        };
-        if services.groups.is_behind_source(&group, mirror_created_ms, &offsets).map_err(refused)? {
-            return Err(StoreOffsetsError::BehindSource);
-        }
-        let stored = match is_share {
-            _ if only_compares => Ok(true),
-            true => services.store_mirrored_share_offsets(&group, mirror_created_ms, offsets).await,
-            false => services.store_mirrored_offsets(&group, mirror_created_ms, offsets).await,
-        };
-        stored.map_err(refused)
-    };
-    let stores: Vec<_> = groups.into_iter().map(store).collect();
+    let stores: Vec<_> =
+        groups.into_iter().map(|group| store_group(services, group, mirror_created_ms, only_compares)).collect();
     join_all(stores).await
+}
+
+async fn store_group(services: &Services, copied: GroupOffsets, mirror_created_ms: i64, only_compares: bool) -> Stored {
+    let GroupOffsets { group, offsets, is_share } = copied;
+    let group = Arc::from(group);
+    if services.groups.is_behind_source(&group, mirror_created_ms, &offsets).map_err(refused)? {
+        return Err(StoreOffsetsError::BehindSource);
+    }
+    if only_compares {
+        return Ok(true);
+    }
+
+    let stored = if is_share {
+        services.store_mirrored_share_offsets(&group, mirror_created_ms, offsets).await
+    } else {
+        services.store_mirrored_offsets(&group, mirror_created_ms, offsets).await
+    };
+    stored.map_err(refused)
+}
+
+fn refused(code: ResponseError) -> StoreOffsetsError {
+    match code {
+        ResponseError::InvalidCommitOffsetSize => StoreOffsetsError::LimitReached,
+        code => StoreOffsetsError::Other(format!("its coordinator here answers {}", code_name(code))),
+    }
 }
 
 #[cfg(test)]

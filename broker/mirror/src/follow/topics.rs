@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
-use lockgate_catalog::mirrors::{Findings, Mirror, TopicMirror};
+use lockgate_catalog::mirrors::{Findings, Mirror};
 use lockgate_catalog::{Catalog, Topic, TopicName};
 use lockgate_common::extensions::{MirrorState, MirrorTopicStatus};
 use lockgate_services::Services;
@@ -46,10 +46,15 @@ pub(super) enum Recreation {
 
 pub(super) fn recreation(topic: &Topic, source: &SourceTopic) -> Option<Recreation> {
     let known_id = topic.mirror.as_ref()?.source_id;
-    match known_id.zip(source.id) {
-        _ if source.error.is_some() => None,
-        Some((known, found)) => (known != found).then_some(Recreation::OtherId),
-        None => (source.partitions.len() < topic.partitions as usize).then_some(Recreation::FewerPartitions),
+    if source.error.is_some() {
+        return None;
+    }
+
+    match (known_id, source.id) {
+        (Some(known), Some(found)) if known == found => None,
+        (Some(_), Some(_)) => Some(Recreation::OtherId),
+        _ if source.partitions.len() < topic.partitions as usize => Some(Recreation::FewerPartitions),
+        _ => None,
     }
 }
 
@@ -77,27 +82,30 @@ impl Follower {
         // This comes before the source is asked: a topic must not stay sealed because the source is down.
         adoption::finish(services, mirror).await?;
         let metadata = read_metadata(&services.cluster.catalog, mirror, source).await?;
+
         let mut round = TopicsRound::default();
         if thorough || mirror.state == MirrorState::Mirroring {
             let mut discovery = Discovery::new(services, mirror, source, false);
             round.skipped = discovery.run(&metadata).await?;
-            if let Some(reason) = discovery.postponed.filter(|_| thorough) {
+            if thorough && let Some(reason) = discovery.postponed {
                 return Err(FollowError::Incomplete(reason));
             }
             round.warnings = discovery.warnings;
             round.skipped.retain(|topic| topic.state == MirrorState::Skipped);
             adoption::finish(services, mirror).await?;
         }
+
         round.findings = topic_findings(&round.skipped);
         round.findings.extend(missing_topics(&services.cluster.catalog, mirror, &metadata));
         round.warnings.extend(diverged_registry_warning(&services.cluster.catalog, mirror));
+
         let present = self.stop_recreated(services, mirror, &metadata, &mut round.warnings).await?;
         round.findings.extend(add_partitions(services, mirror, &metadata, false).await);
         self.follow_configs(services, mirror, source, &present, thorough, &mut round.warnings).await?;
         Ok(TopicsRound { warnings: limit_warnings(round.warnings), ..round })
     }
 
-    /// Returns the topics that the source still has.
+    /// Stops the topics that were recreated at the source. Returns those that the source still has.
     async fn stop_recreated(
         &mut self,
         services: &Services,
@@ -109,14 +117,15 @@ impl Follower {
         let mut present = HashSet::new();
         for topic in mirrored_topics(&services.cluster.catalog, mirror) {
             let name = source_name(&topic);
-            let found = metadata.topics.get(name).ok_or(ResponseError::UnknownTopicOrPartition);
-            let found = match found.and_then(|found| found.error.map_or(Ok(found), Err)) {
-                Ok(found) => found,
-                Err(error) => {
-                    warnings.push(unavailable_warning(name, error));
-                    continue;
-                }
+            let Some(found) = metadata.topics.get(name) else {
+                warnings.push(unavailable_warning(name, ResponseError::UnknownTopicOrPartition));
+                continue;
             };
+            if let Some(error) = found.error {
+                warnings.push(unavailable_warning(name, error));
+                continue;
+            }
+
             match recreation(&topic, found) {
                 // One broker of the source may not know of added partitions yet.
                 Some(Recreation::FewerPartitions) if !shrunk_before.contains(&topic.id) => {
@@ -142,9 +151,56 @@ impl Follower {
     ) -> Result<(), FollowError> {
         let topics = mirrored_topics(&services.cluster.catalog, mirror);
         let due = self.next_to_compare(&topics, present, thorough);
+        let mut followed = self.read_configs(services, mirror, source, &due).await;
+        self.config_warnings.retain(|id, problems| present.contains(id) && !problems.is_empty());
+
+        let mut changes = Vec::new();
+        for topic in topics {
+            if let Some(known) = self.config_warnings.get(&topic.id) {
+                warnings.extend_from_slice(known);
+            }
+
+            // A change of the spec applies to all topics at once.
+            let mut configs = followed.remove(&topic.id).unwrap_or_else(|| topic.configs.clone());
+            configs.extend(overrides(&mirror.spec, topic.name.as_str()));
+            if configs == topic.configs {
+                continue;
+            }
+
+            if let Err(error) = services.check_topic_rules(&topic, &configs) {
+                let problem = format!("configs are not followed: {error}");
+                let known = self.config_warnings.entry(topic.id).or_default();
+                known.push(problem.clone());
+                known.dedup();
+                if !warnings.contains(&problem) {
+                    warnings.push(problem);
+                }
+                continue;
+            }
+            let changed = Topic { configs, ..Topic::clone(&topic) };
+            changes.push((topic, changed));
+        }
+
+        for topic in adoption::replace_topics(services, mirror, &changes).await? {
+            tracing::info!(mirror = %mirror.name, topic = %topic.name, configs = ?topic.configs, "mirrored topic reconfigured");
+            let resource = format!("Topic:{} configs={:?}", topic.name, topic.configs);
+            services.audit().log_change(&mirror_session(&mirror.name), "AlterConfigs", &resource);
+        }
+        Ok(())
+    }
+
+    /// Asks the source for the configs of these topics, and returns those that their copies should have.
+    async fn read_configs(
+        &mut self,
+        services: &Services,
+        mirror: &Mirror,
+        source: &Source,
+        due: &[Arc<Topic>],
+    ) -> HashMap<Uuid, Configs> {
         let image = services.cluster.catalog.image();
         let rules = ConfigRules { spec: &mirror.spec, defaults: services.topic_defaults(&image) };
-        let mut followed: HashMap<Uuid, Configs> = HashMap::new();
+
+        let mut followed = HashMap::new();
         for chunk in due.chunks(TOPICS_AT_ONCE) {
             let names: Vec<_> = chunk.iter().map(|topic| source_name(topic).to_owned()).collect();
             let described = source.topic_configs(&names).await;
@@ -160,39 +216,20 @@ impl Follower {
                 self.config_warnings.insert(topic.id, problems);
             }
         }
-        self.config_warnings.retain(|id, problems| present.contains(id) && !problems.is_empty());
-        let mut changes = Vec::new();
-        for topic in topics {
-            warnings.extend(self.config_warnings.get(&topic.id).into_iter().flatten().cloned());
-            // A change of the spec applies to all topics at once.
-            let mut configs = followed.remove(&topic.id).unwrap_or_else(|| topic.configs.clone());
-            configs.extend(overrides(&mirror.spec, topic.name.as_str()));
-            if configs != topic.configs {
-                if let Err(error) = services.check_topic_rules(&topic, &configs) {
-                    let problem = format!("configs are not followed: {error}");
-                    self.config_warnings.entry(topic.id).or_default().push(problem.clone());
-                    self.config_warnings.entry(topic.id).and_modify(Vec::dedup);
-                    warnings.extend(Some(problem).filter(|problem| !warnings.contains(problem)));
-                    continue;
-                }
-                let changed = Topic { configs, ..Topic::clone(&topic) };
-                changes.push((topic, changed));
-            }
-        }
-        for topic in adoption::replace_topics(services, mirror, &changes).await? {
-            tracing::info!(mirror = %mirror.name, topic = %topic.name, configs = ?topic.configs, "mirrored topic reconfigured");
-            let resource = format!("Topic:{} configs={:?}", topic.name, topic.configs);
-            services.audit().log_change(&mirror_session(&mirror.name), "AlterConfigs", &resource);
-        }
-        Ok(())
+        followed
     }
 
     /// The topics whose configs this round compares. They take turns, so that a round costs the same however many there are.
     fn next_to_compare(&mut self, topics: &[Arc<Topic>], present: &HashSet<Uuid>, all: bool) -> Vec<Arc<Topic>> {
-        let (before, after) =
-            topics.split_at(topics.partition_point(|topic| Some(&topic.name) <= self.compared.as_ref()));
-        let due = after.iter().chain(before).filter(|topic| present.contains(&topic.id));
-        let due: Vec<_> = due.take(if all { usize::MAX } else { TOPICS_AT_ONCE }).cloned().collect();
+        let next = match &self.compared {
+            Some(last) => topics.partition_point(|topic| topic.name <= *last),
+            None => 0,
+        };
+        let (before, after) = topics.split_at(next);
+
+        let count = if all { usize::MAX } else { TOPICS_AT_ONCE };
+        let due: Vec<_> =
+            after.iter().chain(before).filter(|topic| present.contains(&topic.id)).take(count).cloned().collect();
         self.compared = due.last().map(|topic| topic.name.clone());
         due
     }
@@ -200,8 +237,9 @@ impl Follower {
 
 fn diverged_registry_warning(catalog: &Catalog, mirror: &Mirror) -> Option<String> {
     let image = catalog.image();
-    let is_registry = |origin: &TopicMirror| origin.diverged.as_ref().is_some_and(|old| old.name == SCHEMAS_TOPIC);
-    let (copy, _) = image.topics_of_mirror(mirror.id).find(|(_, origin)| is_registry(origin))?;
+    let (copy, _) = image
+        .topics_of_mirror(mirror.id)
+        .find(|(_, origin)| origin.diverged.as_ref().is_some_and(|old| old.name == SCHEMAS_TOPIC))?;
     Some(format!(
         "topic '{SCHEMAS_TOPIC}' has diverged, and the registry does not read its copy '{}': schema ids in mirrored records may \
          be unknown here or mean other schemas; see \"Diverged schemas\" in docs/schema-registry.md",

@@ -46,6 +46,7 @@ fn is_copy_of(copy: &MirrorTopicStatus, topic: &Topic) -> bool {
     copy.source_topic_id == Some(topic.id.to_string())
 }
 
+/// Decides what to do with a topic of the source whose local name is taken.
 /// `copy` is what the source has recorded if it has mirrored its topic from this cluster, in a final state.
 pub(super) fn place(
     mirror: &Mirror,
@@ -62,6 +63,8 @@ pub(super) fn place(
         ));
     }
     let Some(ends) = ends else { return Placement::Unknown };
+
+    // Only the registry's topic gets here without a copy at the source. It can be used if it is empty.
     let Some(copy) = copy.filter(|copy| is_copy_of(copy, topic)) else {
         return if ends == [0] {
             Placement::InPlace(ends)
@@ -72,6 +75,7 @@ pub(super) fn place(
             ))
         };
     };
+
     let shared = shared_ends(mirror, source, copy, topic);
     // The source's cleaner may have removed tombstones, whose keys would then live on here. For the registry that only
     // keeps a deleted schema, while a copy under another name would let it give out ids twice.
@@ -81,15 +85,20 @@ pub(super) fn place(
     if ends == shared && ends.len() <= source.partitions.len() && !may_miss_tombstones {
         return Placement::InPlace(ends);
     }
-    let ranges =
-        (0..).zip(shared.into_iter().zip(ends)).map(|(partition, (start, end))| OffsetRange { partition, start, end });
-    let only_here = ranges.filter(|range| range.start < range.end).collect();
+
+    let mut only_here = Vec::new();
+    for (partition, (start, end)) in (0..).zip(shared.into_iter().zip(ends)) {
+        if start < end {
+            only_here.push(OffsetRange { partition, start, end });
+        }
+    }
     Placement::Diverged(DivergedTopic { name: name.to_string(), only_here })
 }
 
 /// For each local partition, the offset below which both sides are known to have the same records.
 fn shared_ends(mirror: &Mirror, source: &SourceTopic, copy: &MirrorTopicStatus, topic: &Topic) -> Vec<i64> {
     let recorded: HashMap<_, _> = copy.partitions.iter().filter_map(|one| Some((one.partition, one.end?))).collect();
+
     // An earlier way back may have got further than the source's record says.
     let earlier = topic.mirror.as_deref().filter(|origin| {
         origin.source_cluster_id == mirror.source_cluster_id
@@ -100,8 +109,14 @@ fn shared_ends(mirror: &Mirror, source: &SourceTopic, copy: &MirrorTopicStatus, 
         Some(TopicMirrorState::Ended { ends, .. }) => ends.as_slice(),
         _ => &[],
     };
-    let end = |index: i32| recorded.get(&index).max(earlier.get(index as usize)).map_or(0, |end| 0.max(*end));
-    (0..topic.partitions).map(end).collect()
+
+    (0..topic.partitions)
+        .map(|index| {
+            let recorded_end = recorded.get(&index).copied().unwrap_or(0);
+            let earlier_end = earlier.get(index as usize).copied().unwrap_or(0);
+            recorded_end.max(earlier_end).max(0)
+        })
+        .collect()
 }
 
 #[cfg(test)]

@@ -32,6 +32,7 @@ impl Source {
             .with_permission_type(ANY);
         let response = self.shared.any_broker.call(DESCRIBE_ACLS, &request).await?;
         SourceError::check_code(response.error_code, || DESCRIBE_ACLS.name.to_owned())?;
+
         let acls = response.resources.iter().flat_map(|resource| {
             resource.acls.iter().map(|acl| {
                 AclCreation::default()
@@ -50,11 +51,13 @@ impl Source {
     pub async fn quotas(&self) -> Result<Vec<EntryData>> {
         let response = self.shared.any_broker.call(DESCRIBE_QUOTAS, &DescribeClientQuotasRequest::default()).await?;
         SourceError::check_code(response.error_code, || DESCRIBE_QUOTAS.name.to_owned())?;
-        let entries = response.entries.into_iter().flatten().map(|entry| {
-            let parts = entry.entity.into_iter();
-            let entity =
-                parts.map(|it| EntityData::default().with_entity_type(it.entity_type).with_entity_name(it.entity_name));
-            let ops = entry.values.into_iter().map(|it| OpData::default().with_key(it.key).with_value(it.value));
+
+        let entries = response.entries.unwrap_or_default().into_iter().map(|entry| {
+            let entity = entry.entity.into_iter().map(|part| {
+                EntityData::default().with_entity_type(part.entity_type).with_entity_name(part.entity_name)
+            });
+            let ops =
+                entry.values.into_iter().map(|quota| OpData::default().with_key(quota.key).with_value(quota.value));
             EntryData::default().with_entity(entity.collect()).with_ops(ops.collect())
         });
         Ok(entries.collect())
@@ -66,12 +69,16 @@ impl Source {
         if !self.shared.dialer.settings.has_tls() {
             return Err(unusable("Credentials travel only over TLS; connect to the source with it."));
         }
+
         let json = self.command(CREDENTIALS_TAG, &CredentialsQuery { known }, "the request for its users").await?;
         let json = json.ok_or_else(|| unusable("Users can be copied only from Lockgate 0.3.0 or newer."))?;
         check_size(self.shared.any_broker.server(), &json, "the list of its users")?;
+
         // The parser's message could quote a secret.
         let malformed = |_| SourceError::malformed(self.shared.any_broker.server(), "its users cannot be read");
         let Credentials { fingerprint, users } = serde_json::from_slice(&json).map_err(malformed)?;
-        users.map(|users| Ok((fingerprint, serde_json::from_value(users).map_err(malformed)?))).transpose()
+        let Some(users) = users else { return Ok(None) };
+        let users = serde_json::from_value(users).map_err(malformed)?;
+        Ok(Some((fingerprint, users)))
     }
 }

@@ -30,13 +30,14 @@ impl Source {
     pub async fn topic_configs(&self, topics: &[String]) -> Vec<Result<BTreeMap<String, SourceConfig>>> {
         let mut results = Vec::new();
         for names in topics.chunks(TOPICS_PER_REQUEST) {
-            let resource = |name: &String| {
+            let resources = names.iter().map(|name| {
                 DescribeConfigsResource::default()
                     .with_resource_type(TOPIC_RESOURCE)
                     .with_resource_name(name.clone().into())
                     .with_configuration_keys(None)
-            };
-            let request = DescribeConfigsRequest::default().with_resources(names.iter().map(resource).collect());
+            });
+            let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+
             let connection = &self.shared.any_broker;
             match connection.call(DESCRIBE_CONFIGS, &request).await {
                 Ok(response) => {
@@ -57,10 +58,11 @@ pub(super) fn configs_of(
     response: &DescribeConfigsResponse,
     topic: &str,
 ) -> Result<BTreeMap<String, SourceConfig>> {
-    let result = response.results.iter().find(|result| result.resource_name.as_str() == topic);
-    let result =
-        result.ok_or_else(|| SourceError::malformed(server, &format!("DescribeConfigs lacks the topic {topic}")))?;
+    let Some(result) = response.results.iter().find(|result| result.resource_name.as_str() == topic) else {
+        return Err(SourceError::malformed(server, &format!("DescribeConfigs lacks the topic {topic}")));
+    };
     SourceError::check_code(result.error_code, || format!("DescribeConfigs for {topic}"))?;
+
     // Lists of throttled replicas grow with the partitions during a reassignment, and mean nothing here.
     let configs = result.configs.iter().filter(|config| !config.name.ends_with(".throttled.replicas"));
     let configs = configs.filter_map(|config| Some((config, config.value.as_ref()?)));
@@ -68,6 +70,7 @@ pub(super) fn configs_of(
     if bytes > MAX_CONFIG_BYTES || result.configs.len() > MAX_CONFIGS {
         return Err(SourceError::malformed(server, &format!("the configs of {topic} are too many or too long")));
     }
+
     let configs = configs.map(|(config, value)| {
         let is_set_on_topic = config.config_source == SET_ON_TOPIC;
         (config.name.to_string(), SourceConfig { value: value.to_string(), is_set_on_topic })

@@ -27,14 +27,18 @@ impl Api {
     }
 
     fn version_for<R: Request>(self, connection: &Connection) -> Result<i16> {
-        let unsupported = || SourceError::Unsupported { server: printable(connection.server()), request: self.name };
-        connection.version_of::<R>(self.versions).ok_or_else(unsupported)
+        connection
+            .version_of::<R>(self.versions)
+            .ok_or_else(|| SourceError::Unsupported { server: printable(connection.server()), request: self.name })
     }
 }
 
 /// Version 5 is the first with the log start offset.
 const FETCH_BY_NAME: Api = Api::new("Fetch", 5, 12);
 const FETCH_BY_ID: Api = Api::new("Fetch", 13, 17);
+
+/// The next login waits this many times as long as the last one took, up to the longest back-off.
+const LOGIN_PAUSE_FACTOR: u32 = 4;
 
 /// Opens the connections of one source.
 pub(super) struct Dialer {
@@ -50,7 +54,10 @@ pub(super) struct Dialer {
 
 impl Dialer {
     pub(super) fn new(settings: SourceSettings, cluster_id: Option<&str>) -> Self {
-        let cluster_id = cluster_id.map_or_else(OnceLock::new, |id| OnceLock::from(id.to_owned()));
+        let cluster_id = match cluster_id {
+            Some(id) => OnceLock::from(id.to_owned()),
+            None => OnceLock::new(),
+        };
         Self {
             settings,
             cluster_id,
@@ -126,7 +133,8 @@ impl SourceConnection {
     /// Whether [`Self::fetch`] can name topics by their ids.
     pub async fn supports_topic_ids(&self) -> Result<bool> {
         let mut state = self.state.lock().await;
-        Ok(FETCH_BY_ID.version_for::<FetchRequest>(self.connected(&mut state).await?).is_ok())
+        let connection = self.connected(&mut state).await?;
+        Ok(FETCH_BY_ID.version_for::<FetchRequest>(connection).is_ok())
     }
 
     /// Sends a request whose topics have both names and ids. The response has what `by_topic_id` selects, and is not checked.
@@ -135,6 +143,7 @@ impl SourceConnection {
         let mut state = self.state.lock().await;
         let connection = self.connected(&mut state).await?;
         let version = api.version_for::<FetchRequest>(connection)?;
+
         let expected = usize::try_from(request.max_bytes).unwrap_or(0);
         connection.set_budget(ResponseBudget { expected, excess: self.dialer.excess.clone() });
         send(&mut state, api, version, request).await
@@ -146,6 +155,7 @@ impl SourceConnection {
             let version = api.version_for::<R>(self.connected(&mut state).await?)?;
             send(&mut state, api, version, request).await
         };
+
         timeout(SOURCE_CALL_TIMEOUT, call).await.unwrap_or_else(|_| {
             let seconds = SOURCE_CALL_TIMEOUT.as_secs();
             let server = printable(self.server());
@@ -163,10 +173,12 @@ impl SourceConnection {
                 if let Some(not_before) = state.not_before {
                     sleep_until(not_before).await;
                 }
+
                 let start = Instant::now();
                 let connected = Box::pin(self.connect(&mut state.attempts)).await;
                 // A source that ends each connection at once must not have us spend all time on logins.
-                state.not_before = Some(Instant::now() + (4 * start.elapsed()).min(Backoff::LONGEST));
+                let pause = (LOGIN_PAUSE_FACTOR * start.elapsed()).min(Backoff::LONGEST);
+                state.not_before = Some(Instant::now() + pause);
                 connected.inspect_err(|_| state.failed())?
             }
         };
@@ -175,7 +187,11 @@ impl SourceConnection {
 
     async fn connect(&self, attempts: &mut usize) -> Result<Connection> {
         let connector = self.dialer.settings.connector().await?;
-        let servers = self.server.clone().map_or_else(|| self.dialer.all_servers(), |server| vec![server]);
+        let servers = match &self.server {
+            Some(server) => vec![server.clone()],
+            None => self.dialer.all_servers(),
+        };
+
         let mut failure = None;
         for _ in 0..servers.len() {
             let server = &servers[*attempts % servers.len()];
@@ -184,7 +200,7 @@ impl SourceConnection {
                 Ok(connection) => return Ok(connection),
                 // Other brokers would refuse too, and some sources lock a user after a few failures.
                 Err(error @ (SourceError::Authentication(_) | SourceError::Settings(_))) => return Err(error),
-                // A server that answers says more than one that is down.
+                // The error of a server that answers is more useful than that of one that is down.
                 Err(error @ SourceError::Connection(_)) => failure = failure.or(Some(error)),
                 Err(error) => failure = Some(error),
             }

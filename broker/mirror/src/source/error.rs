@@ -45,8 +45,10 @@ impl SourceError {
 
     /// Fails unless `code` is zero.
     pub(super) fn check_code(code: i16, what: impl FnOnce() -> String) -> Result<()> {
-        ResponseError::try_from_code(code)
-            .map_or(Ok(()), |error| Err(Self::Refused { what: printable(&what()), error }))
+        match ResponseError::try_from_code(code) {
+            Some(error) => Err(Self::Refused { what: printable(&what()), error }),
+            None => Ok(()),
+        }
     }
 }
 

@@ -29,6 +29,8 @@ pub fn read_responses(selector: u8, body: &Bytes) {
             }
         }
     }
+
+    // No error may pass on the source's control characters.
     let errors = [
         metadata.and_then(Result::err),
         decode(selector, body).and_then(|response| configs::configs_of("b:1", &response, "t").err()),
@@ -39,6 +41,8 @@ pub fn read_responses(selector: u8, body: &Bytes) {
     for error in errors.into_iter().flatten() {
         assert!(!error.to_string().contains(char::is_control), "{error:?}");
     }
+
+    // These only have to be decoded without a panic.
     decode::<ApiVersionsResponse>(selector, body);
     decode::<DescribeClusterResponse>(selector, body);
     decode::<FetchResponse>(selector, body);

@@ -83,7 +83,7 @@ impl Source {
         self.read_offsets(group, OffsetKind::Committed { require_stable }).await
     }
 
-    /// The start offsets of a share group. None if it is another kind of group, or the source has no share groups.
+    /// The start offsets of a share group. The list is empty for other groups, and if the source has no share groups.
     pub async fn share_start_offsets(&self, group: &str) -> Result<Vec<GroupOffset>> {
         self.read_offsets(group, OffsetKind::ShareStart).await
     }
@@ -97,12 +97,12 @@ impl Source {
                 result => return result,
             }
         }
+
         let request = FindCoordinatorRequest::default().with_key(group.to_owned().into());
         let connection = &self.shared.any_broker;
         let found = connection.call(FIND_COORDINATOR, &request).await?;
         SourceError::check_code(found.error_code, || format!("FindCoordinator for group {group}"))?;
-        let server = server_address(&found.host, found.port);
-        let server = server
+        let server = server_address(&found.host, found.port)
             .ok_or_else(|| SourceError::malformed(connection.server(), "FindCoordinator has no valid address"))?;
         self.offsets_from(&server, group, kind).await
     }
@@ -129,6 +129,7 @@ impl Source {
                 }
             }
         };
+
         let mut coordinators = self.shared.coordinators.lock();
         if coordinators.len() >= SOURCE_GROUPS {
             coordinators.clear();
@@ -144,6 +145,7 @@ pub(super) fn offsets_of(group: &str, response: OffsetFetchResponse) -> Result<V
     }
     let what = || format!("OffsetFetch for group {group}");
     SourceError::check_code(response.error_code, what)?;
+
     let hidden = [ResponseError::TopicAuthorizationFailed.code(), ResponseError::UnknownTopicOrPartition.code()];
     let mut offsets = Vec::new();
     for topic in response.topics.iter().filter(|topic| TopicName::parse(&topic.name).is_ok()) {
@@ -167,6 +169,7 @@ pub(super) fn start_offsets_of(group: &str, response: DescribeShareGroupOffsetsR
     // Kafka answers UNSUPPORTED_VERSION while its share groups are switched off.
     let absent = [ResponseError::GroupIdNotFound.code(), ResponseError::UnsupportedVersion.code()];
     let hidden = [ResponseError::TopicAuthorizationFailed.code(), ResponseError::UnknownTopicOrPartition.code()];
+
     let mut offsets = Vec::new();
     for described in response.groups.iter().filter(|described| !absent.contains(&described.error_code)) {
         SourceError::check_code(described.error_code, what)?;

@@ -61,40 +61,60 @@ impl SourceMetadata {
         if response.brokers.len() > SOURCE_BROKERS {
             return Err(malformed(format!("Metadata has more than {SOURCE_BROKERS} brokers")));
         }
-        let brokers = response.brokers.iter();
-        let brokers = brokers.filter_map(|broker| Some((broker.node_id.0, server_address(&broker.host, broker.port)?)));
-        let mut metadata = Self { cluster_id, brokers: brokers.collect(), topics: BTreeMap::new() };
+
+        let brokers = response
+            .brokers
+            .iter()
+            .filter_map(|broker| Some((broker.node_id.0, server_address(&broker.host, broker.port)?)))
+            .collect();
+        let mut metadata = Self { cluster_id, brokers, topics: BTreeMap::new() };
+
         let wanted: Option<HashSet<&str>> = asked.map(|names| names.iter().map(String::as_str).collect());
         for topic in response.topics {
             let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
-            let is_valid = || names::TopicName::parse(&name).is_ok();
-            if wanted.as_ref().map_or_else(is_valid, |wanted| wanted.contains(name.as_str())) {
+            let is_wanted = match &wanted {
+                Some(wanted) => wanted.contains(name.as_str()),
+                None => names::TopicName::parse(&name).is_ok(),
+            };
+            if is_wanted {
                 let topic = metadata.read_topic(topic);
                 let topic = topic.ok_or_else(|| malformed(format!("partitions of {name} are missing or repeated")))?;
                 metadata.topics.insert(name, topic);
             }
         }
+
         match asked.unwrap_or_default().iter().find(|name| !metadata.topics.contains_key(*name)) {
             Some(name) => Err(malformed(format!("Metadata lacks the topic {name}"))),
             None => Ok(metadata),
         }
     }
 
+    /// Returns `None` if a partition is missing or repeated.
     fn read_topic(&self, mut topic: MetadataResponseTopic) -> Option<SourceTopic> {
-        let being_created = topic.partitions.is_empty().then_some(ResponseError::LeaderNotAvailable);
-        let error = ResponseError::try_from_code(topic.error_code).or(being_created);
+        let mut error = ResponseError::try_from_code(topic.error_code);
         if error.is_some() {
             topic.partitions.clear();
+        } else if topic.partitions.is_empty() {
+            // The topic is still being created.
+            error = Some(ResponseError::LeaderNotAvailable);
         }
+
         topic.partitions.sort_unstable_by_key(|partition| partition.partition_index);
-        let partitions = topic.partitions.iter().zip(0..).map(|(partition, index)| {
-            (partition.partition_index == index).then(|| SourcePartition {
-                leader: Some(partition.leader_id.0).filter(|id| *id >= 0 && self.brokers.contains_key(id)),
-                leader_epoch: Some(partition.leader_epoch).filter(|epoch| *epoch >= 0),
-            })
-        });
-        let id = Some(topic.topic_id).filter(|id| !id.is_nil());
-        Some(SourceTopic { id, is_internal: topic.is_internal, error, partitions: partitions.collect::<Option<_>>()? })
+        let mut partitions = Vec::new();
+        for (partition, index) in topic.partitions.iter().zip(0..) {
+            if partition.partition_index != index {
+                return None;
+            }
+            let leader = partition.leader_id.0;
+            let has_leader = leader >= 0 && self.brokers.contains_key(&leader);
+            partitions.push(SourcePartition {
+                leader: has_leader.then_some(leader),
+                leader_epoch: (partition.leader_epoch >= 0).then_some(partition.leader_epoch),
+            });
+        }
+
+        let id = if topic.topic_id.is_nil() { None } else { Some(topic.topic_id) };
+        Some(SourceTopic { id, is_internal: topic.is_internal, error, partitions })
     }
 }
 
@@ -105,6 +125,7 @@ impl Source {
         let dialer = &self.shared.dialer;
         let response = connection.call(METADATA, &metadata_request(topics)).await?;
         let metadata = SourceMetadata::from_response(connection.server(), response, topics)?;
+
         dialer.check_cluster_id("A bootstrap server", &metadata.cluster_id)?;
         *dialer.known_brokers.lock() = metadata.brokers.values().cloned().collect();
         Ok(metadata)
@@ -116,10 +137,10 @@ pub(super) fn topic_name(name: &str) -> TopicName {
 }
 
 pub(super) fn metadata_request(topics: Option<&[String]>) -> MetadataRequest {
-    let topic = |name: &String| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
-    MetadataRequest::default()
-        .with_topics(topics.map(|names| names.iter().map(topic).collect()))
-        .with_allow_auto_topic_creation(false)
+    let topics = topics.map(|names| {
+        names.iter().map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name)))).collect()
+    });
+    MetadataRequest::default().with_topics(topics).with_allow_auto_topic_creation(false)
 }
 
 /// The cluster id of a response. It is checked because the catalog stores it, and the status shows it.

@@ -14,8 +14,10 @@ impl Source {
     /// The answer to a request that changes nothing. Empty if the source does not know mirrors. Its texts are the source's own:
     /// show them through [`printable`](super::printable).
     pub async fn mirrors(&self, request: &MirrorRequest) -> Result<Vec<MirrorStatus>> {
-        let json = self.command(MIRROR_TAG, request, "the request for its mirrors").await?;
-        json.map_or(Ok(Vec::new()), |json| statuses_of(self.shared.any_broker.server(), &json))
+        match self.command(MIRROR_TAG, request, "the request for its mirrors").await? {
+            Some(json) => statuses_of(self.shared.any_broker.server(), &json),
+            None => Ok(Vec::new()),
+        }
     }
 
     /// The JSON with which the source answers one of Lockgate's commands; `None` if it does not know it.
@@ -37,7 +39,7 @@ pub(super) fn statuses_of(server: &str, json: &[u8]) -> Result<Vec<MirrorStatus>
         .map_err(|error| SourceError::malformed(server, &format!("the status of its mirrors: {error}")))
 }
 
-/// Refuses JSON that is too large: two bytes of it may become a struct of some hundred.
+/// Refuses JSON that is too large. Its elements are counted too, because `{}` may become a struct of hundreds of bytes.
 pub(super) fn check_size(server: &str, json: &[u8], what: &str) -> Result<()> {
     let count = |wanted: &[u8]| json.iter().filter(|byte| wanted.contains(byte)).count();
     if json.len() > SOURCE_LIST_BYTES || count(b"{[") > SOURCE_ARRAY_ELEMENTS || count(b",") > SOURCE_RESPONSE_FIELDS {

@@ -114,6 +114,7 @@ impl Source {
                 (server, response)
             });
         }
+
         let mut responses = futures_util::stream::iter(calls).buffer_unordered(limits::SOURCE_PARALLEL_REQUESTS);
         while let Some((server, response)) = responses.next().await {
             each(&server, response);

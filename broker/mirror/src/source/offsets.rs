@@ -15,6 +15,11 @@ const LIST_OFFSETS: Api = Api::new("ListOffsets", 2, 7);
 const EPOCH_ENDS: Api = Api::new("OffsetForLeaderEpoch", 2, 4);
 /// The replica id of a client.
 const CONSUMER: BrokerId = BrokerId(-1);
+/// The timestamps with which ListOffsets asks for the start and for the end of a log.
+const EARLIEST: i64 = -2;
+const LATEST: i64 = -1;
+const READ_UNCOMMITTED: i8 = 0;
+const READ_COMMITTED: i8 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetQuery {
@@ -37,12 +42,14 @@ struct LeaderQuestions<'a, T> {
     api: Api,
     /// The question about each partition, by the `host:port` of its leader, its topic and its index.
     questions: BTreeMap<&'a str, BTreeMap<&'a str, BTreeMap<i32, Question>>>,
+    /// The answers so far, by their places in the caller's list.
     answers: HashMap<usize, Result<T>>,
     count: usize,
 }
 
 struct Question {
     current_epoch: i32,
+    /// Where the partition is in the caller's list, which may have it more than once.
     places: Vec<usize>,
 }
 
@@ -57,6 +64,7 @@ impl<'a, T: Clone> LeaderQuestions<'a, T> {
                 this.answers.insert(place, Err(SourceError::Refused { what, error }));
                 continue;
             };
+
             let current_epoch = metadata.partition(topic, partition).and_then(|known| known.leader_epoch).unwrap_or(-1);
             let of_topic = this.questions.entry(server).or_default().entry(topic).or_default();
             of_topic.entry(partition).or_insert(Question { current_epoch, places: Vec::new() }).places.push(place);
@@ -96,14 +104,15 @@ impl Source {
         query: OffsetQuery,
     ) -> Vec<Result<Option<i64>>> {
         let (timestamp, isolation_level) = match query {
-            OffsetQuery::LogStart => (-2, 0),
-            OffsetQuery::HighWatermark => (-1, 0),
-            OffsetQuery::LastStable => (-1, 1),
+            OffsetQuery::LogStart => (EARLIEST, READ_UNCOMMITTED),
+            OffsetQuery::HighWatermark => (LATEST, READ_UNCOMMITTED),
+            OffsetQuery::LastStable => (LATEST, READ_COMMITTED),
             // Negative timestamps select other queries.
-            OffsetQuery::Timestamp(timestamp) => (timestamp.max(0), 1),
+            OffsetQuery::Timestamp(timestamp) => (timestamp.max(0), READ_COMMITTED),
         };
         let names = partitions.iter().map(|(topic, partition)| (topic.as_str(), *partition)).collect();
         let mut asked = LeaderQuestions::new(LIST_OFFSETS, metadata, names);
+
         let mut requests = Vec::new();
         for (server, topics) in &asked.questions {
             let mut request =
@@ -121,19 +130,25 @@ impl Source {
             }
             requests.push(((*server).to_owned(), request));
         }
+
         self.call_brokers(LIST_OFFSETS, requests, |server, response| {
-            for topic in response.iter().flat_map(|response| &response.topics) {
+            let response = match response {
+                Ok(response) => response,
+                Err(error) => return asked.finish(server, Some(error)),
+            };
+            for topic in &response.topics {
                 for partition in &topic.partitions {
-                    let offset = Some(partition.offset).filter(|offset| *offset >= 0);
-                    let value = if offset.is_some() || timestamp >= 0 {
-                        Ok(offset)
+                    let value = if partition.offset >= 0 {
+                        Ok(Some(partition.offset))
+                    } else if timestamp >= 0 {
+                        Ok(None)
                     } else {
                         Err(SourceError::malformed(server, "ListOffsets has a negative offset"))
                     };
                     asked.answer(server, &topic.name, partition.partition_index, partition.error_code, value);
                 }
             }
-            asked.finish(server, response.err());
+            asked.finish(server, None);
         })
         .await;
         asked.into_answers()
@@ -144,6 +159,7 @@ impl Source {
     pub async fn epoch_ends(&self, metadata: &SourceMetadata, queries: &[EpochQuery]) -> Vec<Result<Option<i64>>> {
         let names = queries.iter().map(|query| (query.topic.as_str(), query.partition)).collect();
         let mut asked = LeaderQuestions::new(EPOCH_ENDS, metadata, names);
+
         let mut requests = Vec::new();
         for (server, topics) in &asked.questions {
             let mut request = OffsetForLeaderEpochRequest::default().with_replica_id(CONSUMER);
@@ -160,14 +176,20 @@ impl Source {
             }
             requests.push(((*server).to_owned(), request));
         }
+
         self.call_brokers(EPOCH_ENDS, requests, |server, response| {
-            for topic in response.iter().flat_map(|response| &response.topics) {
+            let response = match response {
+                Ok(response) => response,
+                Err(error) => return asked.finish(server, Some(error)),
+            };
+            for topic in &response.topics {
                 for partition in &topic.partitions {
-                    let known = Some(partition.end_offset).filter(|end| partition.leader_epoch >= 0 && *end >= 0);
+                    let is_known = partition.leader_epoch >= 0 && partition.end_offset >= 0;
+                    let known = is_known.then_some(partition.end_offset);
                     asked.answer(server, &topic.topic, partition.partition, partition.error_code, Ok(known));
                 }
             }
-            asked.finish(server, response.err());
+            asked.finish(server, None);
         })
         .await;
         asked.into_answers()

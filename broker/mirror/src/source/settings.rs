@@ -53,6 +53,7 @@ impl SourceSettings {
                 current: ResolvedSettings::new(source.clone(), secrets.clone(), None)?.into(),
             });
         };
+
         // A named credential allows no other settings.
         // Otherwise a request could have its secret sent to an address of the request's choice.
         let only_name = MirrorSource { credential: Some(name.clone()), ..MirrorSource::default() };
@@ -60,6 +61,7 @@ impl SourceSettings {
             *source == only_name && *secrets == MirrorSecrets::default(),
             "A named credential has its own bootstrap servers, TLS, SASL and secrets; remove those from the mirror.",
         )?;
+
         let credential = credentials.get(name).ok_or_else(|| {
             invalid(format!(
                 "The broker's config file has no section [mirror_credentials.{name}]; add it on all brokers."
@@ -80,9 +82,15 @@ impl SourceSettings {
 
     pub(super) fn warnings(&self) -> Vec<String> {
         let current = self.current.lock();
-        let login = current.connector.login.as_ref().filter(|_| current.source.tls.is_none());
-        let exposed = login.map(Login::mechanism).filter(|name| !name.starts_with("SCRAM") && *name != "GSSAPI");
-        exposed.map(|name| format!("{name} sends its secret to the source without TLS.")).into_iter().collect()
+        let Some(login) = &current.connector.login else { return Vec::new() };
+
+        let name = login.mechanism();
+        let sends_secret = !name.starts_with("SCRAM") && name != "GSSAPI";
+        if sends_secret && current.source.tls.is_none() {
+            vec![format!("{name} sends its secret to the source without TLS.")]
+        } else {
+            Vec::new()
+        }
     }
 
     /// The connector for a new connection. The files of a named credential may have been replaced since the last one.
@@ -108,9 +116,11 @@ impl ResolvedSettings {
             "The client key is set without a client certificate.",
         )?;
         require(source.sasl.is_some() || secrets.password.is_none(), "The password is set without SASL.")?;
-        let login = match &source.sasl {
-            Some(sasl) => Some(login(sasl, secrets.password.as_ref())?),
-            None => named.map(login_without_password).transpose()?.flatten(),
+
+        let login = match (&source.sasl, named) {
+            (Some(sasl), _) => Some(login(sasl, secrets.password.as_ref())?),
+            (None, Some(credential)) => login_without_password(credential)?,
+            (None, None) => None,
         };
         let connector = Connector {
             tls: source.tls.as_ref().map(|tls| tls_credentials(tls, secrets.client_key.as_ref())).transpose()?,
@@ -136,19 +146,25 @@ fn read_credential(name: &str, credential: &MirrorCredential) -> Result<(MirrorS
         let bundle = read(key, file)?.as_deref().map(pem::certificate_bundle).transpose();
         bundle.map_err(|error| unusable(key, error.to_string()))
     };
+
     let tls = MirrorTls {
         ca_certificate: certificates("ca_file", &credential.ca_file)?,
         client_certificate: certificates("certificate_file", &credential.certificate_file)?,
     };
+
     let token_endpoint_ca_certificate = certificates("token_endpoint_ca_file", &credential.token_endpoint_ca_file)?;
-    let sasl = credential.mechanism.filter(|_| credential.password_file.is_some()).map(|mechanism| MirrorSasl {
-        mechanism: login_mechanism(mechanism).name().to_owned(),
-        username: credential.username.clone().unwrap_or_default(),
-        token_endpoint: credential.token_endpoint.clone(),
-        token_endpoint_ca_certificate,
-        scope: credential.scope.clone(),
-        extensions: extensions(credential),
-    });
+    let sasl = match credential.mechanism {
+        Some(mechanism) if credential.password_file.is_some() => Some(MirrorSasl {
+            mechanism: login_mechanism(mechanism).name().to_owned(),
+            username: credential.username.clone().unwrap_or_default(),
+            token_endpoint: credential.token_endpoint.clone(),
+            token_endpoint_ca_certificate,
+            scope: credential.scope.clone(),
+            extensions: extensions(credential),
+        }),
+        _ => None,
+    };
+
     let secrets = MirrorSecrets {
         password: read("password_file", &credential.password_file)?.map(Secret::new),
         client_key: read("key_file", &credential.key_file)?.map(Secret::new),
@@ -188,6 +204,7 @@ fn login_without_password(credential: &MirrorCredential) -> Result<Option<Login>
         service_name: credential.service_name.clone(),
         ..SaslSettings::default()
     };
+
     let role = credential.aws_role_arn.clone().map(|arn| AwsRole { arn, ..AwsRole::default() });
     Ok(Some(settings.login(&AwsIdentity { profile: None, role }, address::is_allowed)?))
 }
@@ -197,6 +214,7 @@ fn check_servers(servers: &[String]) -> Result<()> {
         (1..=SOURCE_BOOTSTRAP_SERVERS).contains(&servers.len()),
         format!("The source needs 1 to {SOURCE_BOOTSTRAP_SERVERS} bootstrap servers, or a named credential."),
     )?;
+
     for server in servers {
         // What stands before an @ may be a password.
         let shown = server.rsplit('@').next().unwrap_or_default();
@@ -227,6 +245,7 @@ fn tls_credentials(tls: &MirrorTls, key: Option<&Secret>) -> Result<TlsCredentia
     require(tls.client_certificate.is_none() || key.is_some(), "The client certificate is set without a client key.")?;
     let is_short = key.is_none_or(|key| key.expose().len() <= SOURCE_PEM_BYTES);
     require(is_short, format!("The client key is longer than {SOURCE_PEM_BYTES} bytes."))?;
+
     let ca_pem = tls.ca_certificate.clone().or_else(system_authorities);
     let credentials = TlsCredentials {
         ca_pem: ca_pem.ok_or_else(|| invalid("The broker's machine has no CA certificates; set the source's CA."))?,
@@ -244,13 +263,16 @@ fn login(sasl: &MirrorSasl, password: Option<&Secret>) -> Result<Login> {
     // PLAIN separates its fields with this character.
     let has_zero = sasl.username.contains('\0') || password.expose().contains('\0');
     require(!has_zero, "The user name and the password must not contain a NUL character.")?;
+
     let texts =
         sasl.extensions.iter().flat_map(|(name, value)| [name, value]).chain(&sasl.token_endpoint).chain(&sasl.scope);
     let length = texts.map(String::len).sum::<usize>() + sasl.username.len() + password.expose().len();
     require(length <= SOURCE_LOGIN_BYTES, format!("The SASL settings are longer than {SOURCE_LOGIN_BYTES} bytes."))?;
+
     if sasl.mechanism.eq_ignore_ascii_case(TokenLogin::MECHANISM) {
         return token_login(sasl, password);
     }
+
     let mechanism: SaslMechanism = sasl.mechanism.parse().map_err(|_| {
         invalid(format!(
             "The SASL mechanism {:?} is not one of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER; other logins need a \

@@ -10,7 +10,7 @@ use std::slice;
 use std::sync::Arc;
 
 use lockgate_catalog::mirrors::{Findings, Mirror, TopicMirrorState};
-use lockgate_catalog::{CatalogImage, Topic};
+use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
 use lockgate_common::extensions::MirrorState;
 use lockgate_log::store::PartitionId;
 use serde::{Deserialize, Serialize};
@@ -38,6 +38,7 @@ impl Waiting {
         Self { topics: BTreeMap::new(), others: Some(reason.to_string()) }
     }
 
+    /// Fails if any topic has a reason to wait.
     fn on_topics(topics: BTreeMap<Uuid, String>) -> Result<(), Self> {
         let others = Some("waits for other topics that are being promoted".to_owned());
         if topics.is_empty() { Ok(()) } else { Err(Self { topics, others }) }
@@ -60,6 +61,7 @@ pub(super) struct Promotion {
     still: Option<(Ends, Instant)>,
 }
 
+/// What one attempt to advance a promotion works with.
 struct Step<'a> {
     control: &'a Control,
     mirror: &'a Mirror,
@@ -77,15 +79,21 @@ impl Promotion {
     ) -> Result<(), Waiting> {
         let step = Step { control, mirror, source };
         let still = self.still.take();
+
         if step.topics_in(&PROMOTION_SEALED).is_empty() {
             let topics = step.topics_in(&TopicMirrorState::Promoting);
             if topics.is_empty() && mirror.state != MirrorState::Promoting {
                 return step.promote_at_stop().await;
             }
+
             step.check_other_topics(&step.image())?;
             let progress = step.progress().await;
             let ends = step.equal_ends(&topics, &progress).await?;
-            let since = still.filter(|(before, _)| *before == ends).map_or_else(Instant::now, |(_, since)| since);
+
+            let since = match still {
+                Some((before, since)) if before == ends => since,
+                _ => Instant::now(),
+            };
             if since.elapsed() < limits::STILL_TIME && !have_reached_stop(&topics, &progress) {
                 self.still = Some((ends, since));
                 return Err(Waiting::on("waits to see that the source's topics do not grow"));
@@ -124,16 +132,19 @@ impl Step<'_> {
         if topics.is_empty() {
             return Ok(());
         }
+
         if !have_reached_stop(&topics, &self.progress().await) {
             return if stop_at_ms <= services.clock.now_ms() { Err(Waiting::default()) } else { Ok(()) };
         }
-        let promote = |image: &CatalogImage| {
-            let unchanged = image.mirror_by_id(self.mirror.id).filter(|now| ***now == *self.mirror);
-            let promoting =
-                unchanged.map(|it| Mirror { is_forced: true, ..transitions::with_state(it, MirrorState::Promoting) });
-            promoting.map(Mirror::into_record).into_iter().collect()
-        };
-        store(services, promote).await.map(drop).map_err(Waiting::on)
+
+        let stored = store(services, |image| match image.mirror_by_id(self.mirror.id) {
+            Some(current) if **current == *self.mirror => {
+                let promoting = Mirror { is_forced: true, ..transitions::with_state(current, MirrorState::Promoting) };
+                vec![promoting.into_record()]
+            }
+            _ => Vec::new(),
+        });
+        stored.await.map(drop).map_err(Waiting::on)
     }
 
     /// Waits while the whole mirror is promoted and one of its topics is not being promoted yet.
@@ -153,12 +164,18 @@ impl Step<'_> {
     /// The ends of the partitions, if each is complete.
     async fn equal_ends(&self, topics: &[Arc<Topic>], progress: &Progress) -> Result<Ends, Waiting> {
         let at_source = self.source_ends(topics, progress).await?;
-        let reasons = topics.iter().filter_map(|topic| {
-            let missing = |id| Some((id, incomplete(progress.get(&id), at_source.get(&id))?));
-            let (id, reason) = partitions(topic).find_map(missing)?;
-            Some((topic.id, format!("partition {}: {reason}", id.index)))
-        });
-        Waiting::on_topics(reasons.collect())?;
+
+        let mut reasons = BTreeMap::new();
+        for topic in topics {
+            for id in partitions(topic) {
+                if let Some(reason) = incomplete(progress.get(&id), at_source.get(&id)) {
+                    reasons.insert(topic.id, format!("partition {}: {reason}", id.index));
+                    break;
+                }
+            }
+        }
+        Waiting::on_topics(reasons)?;
+
         let ids = topics.iter().flat_map(|topic| partitions(topic));
         Ok(ids.filter_map(|id| Some((id, progress.get(&id)?.end))).collect())
     }
@@ -186,18 +203,24 @@ impl Step<'_> {
         // In this order, equal offsets prove that no transaction was open in between.
         let last_stable = self.source.list_offsets(&metadata, &asked, OffsetQuery::LastStable).await;
         let high_watermarks = self.source.list_offsets(&metadata, &asked, OffsetQuery::HighWatermark).await;
+
         let mut ends = HashMap::new();
         let mut reasons = BTreeMap::new();
         for ((id, last_stable), high_watermark) in ids.into_iter().zip(last_stable).zip(high_watermarks) {
-            match last_stable.and_then(|last_stable| Ok(last_stable.zip(high_watermark?))) {
-                Ok(Some((last_stable, high_watermark))) => {
-                    _ = ends.insert(id, SourceEnd { last_stable, high_watermark })
+            match (last_stable, high_watermark) {
+                (Ok(Some(last_stable)), Ok(Some(high_watermark))) => {
+                    ends.insert(id, SourceEnd { last_stable, high_watermark });
                 }
-                Ok(None) => _ = reasons.insert(id.topic, format!("partition {}: the source names no end", id.index)),
-                Err(error) => _ = reasons.insert(id.topic, format!("partition {}: {error}", id.index)),
+                (Err(error), _) | (_, Err(error)) => {
+                    reasons.insert(id.topic, format!("partition {}: {error}", id.index));
+                }
+                _ => {
+                    reasons.insert(id.topic, format!("partition {}: the source names no end", id.index));
+                }
             }
         }
-        Waiting::on_topics(reasons).map(|()| ends)
+        Waiting::on_topics(reasons)?;
+        Ok(ends)
     }
 
     /// Takes over the last changes of the source, and seals the topics unless there are new ones or new partitions.
@@ -207,23 +230,33 @@ impl Step<'_> {
         let offsets = copy_offsets(services, self.mirror, self.source, None).await.map_err(Waiting::on)?;
         remove_stale_offsets(services, self.mirror, self.source, &offsets.seen).await.map_err(Waiting::on)?;
         AccessFollower::default().follow(services, self.mirror, self.source, true).await.map_err(Waiting::on)?;
-        let sizes: Vec<_> = topics.iter().map(|topic| (topic.id, topic.partitions)).collect();
-        let seal = |image: &CatalogImage| {
-            let promoting = active_topics(image, self.mirror).filter(|(_, it)| it.state == TopicMirrorState::Promoting);
-            let promoting: Vec<_> = promoting.map(|(topic, _)| topic).collect();
-            let is_same = promoting.iter().map(|topic| (topic.id, topic.partitions)).eq(sizes.iter().copied())
-                && image.mirror_by_id(self.mirror.id).is_some_and(|now| **now == *self.mirror)
-                && self.check_other_topics(image).is_ok();
-            match (is_same, promoting.is_empty()) {
-                (false, _) => Vec::new(),
-                (true, true) => end_promotion(image, self.mirror, &[], &Ends::new(), 0).unwrap_or_default(),
-                (true, false) => promoting.iter().map(|topic| topic_record(topic, PROMOTION_SEALED)).collect(),
-            }
-        };
-        if !store(services, seal).await.map_err(Waiting::on)? {
+
+        let is_stored = store(services, |image| self.seal_records(image, topics)).await.map_err(Waiting::on)?;
+        if !is_stored {
             return Err(Waiting::on("waits for topics or partitions that were just added"));
         }
         Ok(())
+    }
+
+    /// The records that seal the topics. There are none if the mirror or its topics have changed since the comparison.
+    fn seal_records(&self, image: &CatalogImage, compared: &[Arc<Topic>]) -> Vec<CatalogRecord> {
+        let promoting: Vec<_> = active_topics(image, self.mirror)
+            .filter(|(_, origin)| origin.state == TopicMirrorState::Promoting)
+            .map(|(topic, _)| topic)
+            .collect();
+
+        let compared_sizes = compared.iter().map(|topic| (topic.id, topic.partitions));
+        let is_same = promoting.iter().map(|topic| (topic.id, topic.partitions)).eq(compared_sizes)
+            && image.mirror_by_id(self.mirror.id).is_some_and(|now| **now == *self.mirror)
+            && self.check_other_topics(image).is_ok();
+        if !is_same {
+            return Vec::new();
+        }
+
+        if promoting.is_empty() {
+            return end_promotion(image, self.mirror, &[], &Ends::new(), 0).unwrap_or_default();
+        }
+        promoting.iter().map(|topic| topic_record(topic, PROMOTION_SEALED)).collect()
     }
 
     /// Copies the groups' offsets and records the ends, or unseals the topics if the source has grown.
@@ -233,66 +266,97 @@ impl Step<'_> {
         if topics.is_empty() {
             return Ok(());
         }
+
         let ends = local_ends(&services.cluster, &topics, true).await;
         let unanswered = topics.iter().filter_map(|topic| {
             let id = partitions(topic).find(|id| !ends.contains_key(id))?;
             Some((topic.id, format!("partition {}: waits for its leader to store its end", id.index)))
         });
         Waiting::on_topics(unanswered.collect())?;
+
         let progress = self.progress().await;
-        // After a stop the source runs on, so its groups have no last offsets to copy.
         let ids: Vec<_> = topics.iter().map(|topic| topic.id).collect();
         let copied = if have_reached_stop(&topics, &progress) {
+            // After a stop the source runs on, so its groups have no last offsets to copy.
             Ok(Findings::default())
         } else {
-            let copied = copy_offsets(services, self.mirror, self.source, Some(&ids)).await;
-            copied
-                .map(|it| it.findings)
+            copy_offsets(services, self.mirror, self.source, Some(&ids))
+                .await
+                .map(|offsets| offsets.findings)
                 .map_err(|error| Waiting::on(format!("waits for the groups' last offsets: {error}")))
         };
+
         // The ends are compared after the offsets were copied, so that no offset belongs to a
         // transaction whose records are missing here.
-        let differs = |(id, at): (&PartitionId, &SourceEnd)| {
-            ends.get(id).is_none_or(|end| (at.last_stable, at.high_watermark) != (*end, *end))
-        };
         let waiting = match self.source_ends(&topics, &progress).await {
-            Ok(at_source) if at_source.iter().any(differs) => Waiting::on("the source's topics have grown again"),
-            Ok(_) => {
-                let only = (self.mirror.state != MirrorState::Promoting).then_some(&ids[..]);
-                let checked = problems::of_promotion(services, self.mirror, self.source, only, copied?).await;
-                let (findings, problems) = checked.map_err(Waiting::on)?;
-                let now_ms = services.clock.now_ms();
-                let end = |image: &CatalogImage| {
-                    let Some(current) = image.mirror_by_id(self.mirror.id).filter(|it| it.is_running()) else {
-                        return Vec::new();
-                    };
-                    let is_cancelled = !problems.is_empty() && !current.is_forced;
-                    let mut mirror = Mirror::clone(current);
-                    if only.is_none() || is_cancelled {
-                        mirror.findings = findings.clone();
-                    }
-                    let mut image = image.clone();
-                    image.apply(&mirror.clone().into_record());
-                    let records = if is_cancelled {
-                        Some(mirror.cancel_records(&image, MirrorState::Mirroring))
-                    } else {
-                        end_promotion(&image, &mirror, &topics, &ends, now_ms)
-                    };
-                    let changed = (mirror != **current).then(|| mirror.into_record());
-                    records.map(|records| changed.into_iter().chain(records).collect()).unwrap_or_default()
-                };
-                let is_stored = store(services, end).await.map_err(Waiting::on)?;
-                return if is_stored { Ok(()) } else { Err(Waiting::default()) };
+            Ok(at_source) if are_equal(&ends, &at_source) => {
+                return self.end_or_cancel(&topics, &ids, &ends, copied?).await;
             }
+            Ok(_) => Waiting::on("the source's topics have grown again"),
             Err(waiting) => waiting,
         };
-        let unseal = |image: &CatalogImage| {
-            let unchanged = topics.iter().filter(|topic| is_unchanged(image, topic));
-            unchanged.map(|topic| topic_record(topic, TopicMirrorState::Promoting)).collect()
-        };
-        store(services, unseal).await.map_err(Waiting::on)?;
+        self.unseal(&topics).await?;
         Err(waiting)
     }
+
+    /// Makes the sealed topics writable. A problem cancels the promotion instead, unless it is forced.
+    async fn end_or_cancel(
+        &self,
+        topics: &[Arc<Topic>],
+        ids: &[Uuid],
+        ends: &Ends,
+        groups: Findings,
+    ) -> Result<(), Waiting> {
+        let services = &self.control.services;
+        let is_whole_mirror = self.mirror.state == MirrorState::Promoting;
+        let only = if is_whole_mirror { None } else { Some(ids) };
+        let (findings, problems) =
+            problems::of_promotion(services, self.mirror, self.source, only, groups).await.map_err(Waiting::on)?;
+
+        let now_ms = services.clock.now_ms();
+        let stored = store(services, |image| {
+            let Some(current) = image.mirror_by_id(self.mirror.id).filter(|it| it.is_running()) else {
+                return Vec::new();
+            };
+
+            let is_cancelled = !problems.is_empty() && !current.is_forced;
+            let mut mirror = Mirror::clone(current);
+            if is_whole_mirror || is_cancelled {
+                mirror.findings = findings.clone();
+            }
+            let mut image = image.clone();
+            image.apply(&mirror.clone().into_record());
+
+            let records = if is_cancelled {
+                Some(mirror.cancel_records(&image, MirrorState::Mirroring))
+            } else {
+                end_promotion(&image, &mirror, topics, ends, now_ms)
+            };
+            let Some(mut records) = records else { return Vec::new() };
+            if mirror != **current {
+                records.insert(0, mirror.into_record());
+            }
+            records
+        });
+
+        let is_stored = stored.await.map_err(Waiting::on)?;
+        if is_stored { Ok(()) } else { Err(Waiting::default()) }
+    }
+
+    async fn unseal(&self, topics: &[Arc<Topic>]) -> Result<(), Waiting> {
+        let stored = store(&self.control.services, |image| {
+            let unchanged = topics.iter().filter(|topic| is_unchanged(image, topic));
+            unchanged.map(|topic| topic_record(topic, TopicMirrorState::Promoting)).collect()
+        });
+        stored.await.map(drop).map_err(Waiting::on)
+    }
+}
+
+/// Whether each of the source's partitions ends where its copy does, without an open transaction.
+fn are_equal(ends: &Ends, at_source: &HashMap<PartitionId, SourceEnd>) -> bool {
+    at_source
+        .iter()
+        .all(|(id, source)| ends.get(id).is_some_and(|&end| source.last_stable == end && source.high_watermark == end))
 }
 
 /// How the source's topic differs from its copy. Further partitions are added before the seal, or else they are a problem.
@@ -304,9 +368,14 @@ pub(super) fn mismatch(topic: &Topic, metadata: &SourceMetadata) -> Option<Strin
     if let Some(error) = at_source.error {
         return Some(format!("the source answers {}; if its topic is gone, fail this one over", code_name(error)));
     }
-    if origin.source_id.zip(at_source.id).is_some_and(|(known, current)| known != current) {
+
+    if let Some(known) = origin.source_id
+        && let Some(current) = at_source.id
+        && known != current
+    {
         return Some("the source's topic was recreated".to_owned());
     }
+
     let count = at_source.partitions.len();
     (count < topic.partitions as usize).then(|| format!("the source's topic has {count} partitions"))
 }
@@ -315,6 +384,7 @@ pub(super) fn mismatch(topic: &Topic, metadata: &SourceMetadata) -> Option<Strin
 pub(super) fn incomplete(progress: Option<&PartitionProgress>, at_source: Option<&SourceEnd>) -> Option<String> {
     let Some(progress) = progress else { return Some("waits for a leader".to_owned()) };
     let &SourceEnd { last_stable, high_watermark } = at_source?;
+
     if last_stable < high_watermark {
         Some(format!("waits for the source's open transaction at offset {last_stable}"))
     } else if progress.end == high_watermark && progress.verified {

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::Fetcher;
 use crate::fetch::cursor::{Appends, Cursor, SourceBounds};
+use crate::fetch::replica::Failure;
 use crate::fetch::router::leader_of;
 use crate::fetch::session::FetchKey;
 use crate::fetch::start::leader_epoch;
@@ -29,6 +30,7 @@ impl Fetcher {
         for cursor in self.finished.extract_if(.., |cursor| cursor.replica.is_released() || has_lost_records(cursor)) {
             self.mirror.fail(cursor.replica, &LogError::NotLeader.into());
         }
+
         let mut ended = Vec::new();
         let mut stopped = Vec::new();
         let mut stalled = Vec::new();
@@ -37,19 +39,25 @@ impl Fetcher {
                 ended.push(key.clone());
                 continue;
             }
+
             // Before the first response, the source's bounds are older than the last fetch.
             if cursor.has_response {
                 cursor.stop_if_complete(&self.mirror, self.requested_ms);
-                stopped.extend(cursor.stop_offset.map(|_| key.clone()));
+                if cursor.stop_offset.is_some() {
+                    stopped.push(key.clone());
+                }
             }
-            let is_stalled = cursor.position == cursor.stalled.0
+
+            let is_stalled = cursor.position == cursor.checked_position
                 && cursor.position < cursor.source.last_stable
                 && cursor.markers.awaited.is_none();
-            cursor.stalled = (cursor.position, if is_stalled { cursor.stalled.1 + 1 } else { 0 });
-            if cursor.stalled.1 >= STALLED_CHECKS {
-                stalled.push((cursor.stalled.1, key.clone()));
+            cursor.checked_position = cursor.position;
+            cursor.stalled_checks = if is_stalled { cursor.stalled_checks + 1 } else { 0 };
+            if cursor.stalled_checks >= STALLED_CHECKS {
+                stalled.push((cursor.stalled_checks, key.clone()));
             }
         }
+
         for key in &ended {
             self.fail(key, &LogError::NotLeader.into());
         }
@@ -57,38 +65,52 @@ impl Fetcher {
             self.publish(key);
         }
         self.follow_log_starts();
+
+        // The partitions that have stalled for longest come first.
         stalled.sort_unstable_by(|a, b| b.cmp(a));
         self.probe(stalled.into_iter().map(|(_, key)| key).collect()).await;
     }
 
     pub(super) fn check_leaders(&mut self, metadata: &SourceMetadata) {
-        let check = |cursor: &Cursor| {
-            let epoch = leader_epoch(metadata, &cursor.replica);
-            let server = leader_of(metadata, &cursor.replica)?;
-            let is_outdated = epoch < cursor.leader_epoch;
-            if is_outdated || epoch == cursor.leader_epoch && server == self.connection.server() {
-                Ok(())
-            } else {
-                Err(cursor.replica.refused(ResponseError::NotLeaderOrFollower))
+        let mut failed = Vec::new();
+        for (key, cursor) in &self.cursors {
+            if let Err(failure) = self.check_leader(cursor, metadata) {
+                failed.push((key.clone(), failure));
             }
-        };
-        let failed: Vec<_> =
-            self.cursors.iter().filter_map(|(key, cursor)| Some((key.clone(), check(cursor).err()?))).collect();
+        }
         for (key, failure) in &failed {
             self.fail(key, failure);
         }
     }
 
+    /// Fails if the partition has another leader or leader epoch, unless the metadata is older than the cursor's.
+    fn check_leader(&self, cursor: &Cursor, metadata: &SourceMetadata) -> Result<(), Failure> {
+        let epoch = leader_epoch(metadata, &cursor.replica);
+        let server = leader_of(metadata, &cursor.replica)?;
+
+        let is_outdated = cursor.leader_epoch.is_some_and(|known| epoch.is_none_or(|epoch| epoch < known));
+        let is_unchanged = epoch == cursor.leader_epoch && server == self.connection.server();
+        if is_outdated || is_unchanged {
+            Ok(())
+        } else {
+            Err(cursor.replica.refused(ResponseError::NotLeaderOrFollower))
+        }
+    }
+
     fn follow_log_starts(&mut self) {
         self.deletions.try_join_next();
-        let moved = |cursor: &Cursor| {
+
+        let mut deletions = Vec::new();
+        for cursor in self.cursors.values() {
             // A source that has not been compared may be another topic.
             let is_due = cursor.is_verified()
                 && cursor.source.log_start > cursor.log.bounds().log_start
                 && self.mirror.follows_log_start(&cursor.replica);
-            is_due.then(|| delete_records(Arc::clone(&cursor.log), cursor.source.log_start))
-        };
-        let deletions: Vec<_> = self.cursors.values().filter_map(moved).collect();
+            if is_due {
+                deletions.push(delete_records(Arc::clone(&cursor.log), cursor.source.log_start));
+            }
+        }
+
         if self.deletions.is_empty() && !deletions.is_empty() {
             let logs = Arc::clone(&self.mirror.broker.cluster.logs);
             let deleted = stream::iter(deletions).buffer_unordered(DELETION_JOBS).count();
@@ -104,10 +126,11 @@ impl Fetcher {
         let mut probes = 0;
         for key in stalled {
             let Some(cursor) = self.cursors.get_mut(&key) else { continue };
-            cursor.stalled.1 = 0;
+            cursor.stalled_checks = 0;
             if !self.mirror.is_compacted(cursor.replica.topic.id) {
                 continue;
             }
+
             if let Some(end) = self.empty_until(&key).await
                 && let Some(cursor) = self.cursors.get_mut(&key)
             {
@@ -117,6 +140,7 @@ impl Fetcher {
                     Err(failure) => self.fail(&key, &failure),
                 }
             }
+
             probes += 1;
             if probes == PROBES {
                 break;
@@ -128,21 +152,32 @@ impl Fetcher {
     /// alone does not prove that, because a source may be loading the records from a bucket. So the response has to come
     /// sooner than such a wait ends, and the source's time index has to agree.
     async fn empty_until(&self, key: &FetchKey) -> Option<Offset> {
-        let cursor = self.cursors.get(key).filter(|_| self.mirror.usage.budget.delay(Instant::now()).is_zero())?;
+        let cursor = self.cursors.get(key)?;
+        if !self.mirror.usage.budget.delay(Instant::now()).is_zero() {
+            return None;
+        }
+
         let (request, by_topic_id) = self.session.single_request(key);
         let started = Instant::now();
         let response = self.connection.fetch(&request, by_topic_id).await.ok()?;
         let has_waited = started.elapsed() >= STORED_RECORDS_WAIT || response.throttle_time_ms != 0;
         let is_empty = self.charge(&response) == 0 && response.error_code == 0 && !has_waited;
-        let data = response.responses.first()?.partitions.first().filter(|data| is_empty && data.error_code == 0)?;
-        let bounds = Some(SourceBounds::of(data)).filter(|bounds| bounds.log_start <= cursor.position)?;
+        let data = response.responses.first()?.partitions.first()?;
+        let bounds = SourceBounds::of(data);
+        if !is_empty || data.error_code != 0 || bounds.log_start > cursor.position {
+            return None;
+        }
+
+        // Ask the time index for the first record that is later than all local ones.
         let newest = cursor.log.offset_of_max_timestamp().await.ok()?;
         let later = OffsetQuery::Timestamp(newest.map_or(0, |newest| newest.timestamp.saturating_add(1).max(0)));
         let partition = cursor.replica.source_partition();
         let metadata = self.source.metadata(Some(std::slice::from_ref(&partition.0))).await.ok()?;
         let found = self.source.list_offsets(&metadata, &[partition], later).await.pop()?.ok()?;
+
         let offsets = cursor.position..bounds.last_stable;
-        (!offsets.is_empty() && found.is_none_or(|found| !offsets.contains(&found))).then_some(offsets.end)
+        let has_record = found.is_some_and(|found| offsets.contains(&found));
+        if offsets.is_empty() || has_record { None } else { Some(offsets.end) }
     }
 }
 

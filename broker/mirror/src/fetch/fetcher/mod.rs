@@ -84,13 +84,18 @@ impl Fetcher {
         let check_interval = self.mirror.broker.timing.check_interval;
         let mut fetch_at = Instant::now();
         let mut check_at = Instant::now() + check_interval;
+
         loop {
             let now = Instant::now();
             let allowed_at = fetch_at.max(now + self.mirror.usage.budget.delay(now));
             tokio::select! {
                 biased;
                 message = inbox.recv() => match message {
-                    Some(FetcherMessage::Add(cursors)) => { for cursor in cursors { self.add(cursor); } }
+                    Some(FetcherMessage::Add(cursors)) => {
+                        for cursor in cursors {
+                            self.add(cursor);
+                        }
+                    }
                     Some(FetcherMessage::Metadata(metadata)) => self.check_leaders(&metadata),
                     None => break,
                 },
@@ -107,6 +112,7 @@ impl Fetcher {
                 }
             }
         }
+
         for cursor in self.cursors.into_values().chain(self.finished) {
             cursor.replica.status.lock().lose_contact();
             self.mirror.retry(cursor.replica);
@@ -121,6 +127,7 @@ impl Fetcher {
         if self.cursors.get(&key).is_some_and(|known| !known.replica.is_released()) {
             return self.mirror.fail(cursor.replica, &Failure::Duplicate);
         }
+
         self.remove(&key);
         self.session.add(key.clone(), cursor.fetch_position());
         self.cursors.insert(key, cursor);
@@ -156,11 +163,13 @@ impl Fetcher {
         let supports_topic_ids = self.connection.supports_topic_ids().await?;
         let (request, by_topic_id) = self.session.request(self.mirror.usage.budget.fetch_bytes(), supports_topic_ids);
         let request = request.with_max_wait_ms(self.mirror.broker.timing.fetch_wait.as_millis() as i32);
+
         let started = Instant::now();
         let requested_ms = self.mirror.broker.clock.now_ms();
         let response = self.connection.fetch(&request, by_topic_id).await?;
         let received = Instant::now();
         let bytes = self.charge(&response);
+
         if let Some(error) = ResponseError::try_from_code(response.error_code) {
             return Err(SourceError::Refused { what: format!("Fetch from {}", self.connection.server()), error });
         }
@@ -172,15 +181,19 @@ impl Fetcher {
             let reason = "a fetch response lacks partitions".to_owned();
             return Err(SourceError::Malformed { server, reason });
         }
+
         let copied = self.copy_response(&response, bytes, requested_ms).await;
         if !is_withheld {
             *self.contact.lock() = received;
             self.requested_ms = requested_ms;
         }
-        let interval = match copied {
-            Copied { has_advanced: false, .. } => EMPTY_FETCH_INTERVAL,
-            Copied { has_backlog: false, .. } => LINGER,
-            Copied { .. } => Duration::ZERO,
+
+        let interval = if !copied.has_advanced {
+            EMPTY_FETCH_INTERVAL
+        } else if copied.has_backlog {
+            Duration::ZERO
+        } else {
+            LINGER
         };
         Ok((started + interval).max(received + throttle))
     }
@@ -195,19 +208,23 @@ impl Fetcher {
 
     async fn copy_response(&mut self, response: &FetchResponse, bytes: usize, requested_ms: i64) -> Copied {
         let room = Arc::clone(&self.undurable).acquire_many_owned(bytes.min(MIRROR_UNDURABLE_BYTES) as u32).await;
+
         let mut copied = Copied { appended: Appends::new(), has_advanced: false, has_backlog: false };
         for topic in &response.responses {
             let Some(name) = self.session.topic_name(topic) else { continue };
             for data in &topic.partitions {
                 let key = FetchKey { topic: name.clone(), index: data.partition_index };
                 let size = size_of_records(data);
-                let cursor = self.cursors.get(&key).filter(|_| size > 0);
-                if let Some(turn) = cursor.and_then(|cursor| cursor.log.throttle(size)) {
+                if size > 0
+                    && let Some(cursor) = self.cursors.get(&key)
+                    && let Some(turn) = cursor.log.throttle(size)
+                {
                     turn.await;
                 }
                 self.copy_partition(&key, data, requested_ms, &mut copied).await;
             }
         }
+
         self.flush(std::mem::take(&mut copied.appended.unflushed), room);
         copied
     }
@@ -218,6 +235,7 @@ impl Fetcher {
             self.remove(key);
             return;
         }
+
         let before = cursor.fetch_offset();
         if let Err(failure) = cursor.copy(&self.mirror, data, &mut copied.appended).await {
             return self.fail(key, &failure);
@@ -233,16 +251,19 @@ impl Fetcher {
         let Some(cursor) = self.cursors.get_mut(key) else { return };
         // The key of a response refers to its frame, and must not be kept.
         self.session.advance(&cursor.replica.key, cursor.fetch_offset());
+
         let is_verified = cursor.is_verified();
         let replica = &mut cursor.replica;
         let mut status = replica.status.lock();
         if status.released {
             return;
         }
+
         let source_end = cursor.stop_offset.unwrap_or(cursor.source.high_watermark);
         status.observe(cursor.position, source_end, &self.contact, Instant::now());
         status.verified = is_verified;
         status.stop_offset = cursor.stop_offset;
+
         // Only progress clears the error. Otherwise a batch that always fails would look repaired by each comparison before it.
         if is_verified && (cursor.position > cursor.first_end || cursor.position >= cursor.source.last_stable) {
             status.error = None;
@@ -250,9 +271,11 @@ impl Fetcher {
             replica.backoff.reset();
         }
         drop(status);
-        if cursor.stop_offset.is_some() {
-            let finished = self.remove(key);
-            self.finished.extend(finished);
+
+        if cursor.stop_offset.is_some()
+            && let Some(finished) = self.remove(key)
+        {
+            self.finished.push(finished);
         }
     }
 
