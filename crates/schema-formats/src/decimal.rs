@@ -23,6 +23,7 @@ impl Decimal {
         if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
             return None;
         }
+
         let exponent = i64::from(exponent.parse::<i32>().ok()?) - fraction.len() as i64;
         Some(Self::new(mantissa.starts_with('-'), &digits, exponent))
     }
@@ -38,10 +39,13 @@ impl Decimal {
         if magnitude.len() > MAX_DECIMAL_DIGITS / 2 || scale.unsigned_abs() > MAX_DECIMAL_DIGITS as u64 {
             return None;
         }
+
         let is_negative = sign_byte(bytes) != 0;
         if is_negative {
             negate(&mut magnitude);
         }
+
+        // Each long division by 10^16 leaves the next 16 digits as its remainder, from the right.
         let mut groups = Vec::new();
         while magnitude.iter().any(|byte| *byte != 0) {
             let mut rest = 0u64;
@@ -53,7 +57,9 @@ impl Decimal {
             groups.push(format!("{rest:016}"));
         }
         groups.reverse();
-        Some(Self::new(is_negative, &groups.concat(), -scale)).filter(|number| number.precision() <= MAX_DECIMAL_DIGITS)
+
+        let number = Self::new(is_negative, &groups.concat(), -scale);
+        (number.precision() <= MAX_DECIMAL_DIGITS).then_some(number)
     }
 
     /// The shortest big-endian two's complement of the digits. `None` beyond [`MAX_DECIMAL_DIGITS`].
@@ -61,6 +67,8 @@ impl Decimal {
         if self.precision() > MAX_DECIMAL_DIGITS {
             return None;
         }
+
+        // For each digit, the bytes are multiplied by ten, and the digit is added.
         let mut bytes = vec![0u8; self.precision() / 2 + 1];
         for digit in self.digits.bytes() {
             let mut carry = u16::from(digit - b'0');
@@ -70,6 +78,7 @@ impl Decimal {
                 carry = value >> 8;
             }
         }
+
         if self.is_negative {
             negate(&mut bytes);
         }
@@ -102,7 +111,7 @@ impl Decimal {
     }
 }
 
-/// A JSON number.
+/// Prints the decimal as a JSON number.
 impl fmt::Display for Decimal {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sign = if self.is_negative { "-" } else { "" };

@@ -26,15 +26,18 @@ pub(crate) enum Json<'a> {
 
 /// Whether both texts are JSON with the same content. Numbers are compared by their exact values, so `1.0` equals `1`.
 pub fn is_same_json(first: &str, second: &str) -> bool {
-    let comparable = |text| {
-        let mut out = String::new();
-        Json::parse(text).ok()?.write(&mut out, |out, number| match Decimal::parse(number) {
-            Some(decimal) => push(out, format_args!("{:?}", decimal.normalized())),
-            None => out.push_str(number),
-        });
-        Some(out)
-    };
-    comparable(first).is_some_and(|first| Some(first) == comparable(second))
+    let Some(first) = comparable_text(first) else { return false };
+    comparable_text(second) == Some(first)
+}
+
+/// A text that is the same for all spellings of this JSON. `None` if it is invalid.
+fn comparable_text(text: &str) -> Option<String> {
+    let mut out = String::new();
+    Json::parse(text).ok()?.write(&mut out, |out, number| match Decimal::parse(number) {
+        Some(decimal) => push(out, format_args!("{:?}", decimal.normalized())),
+        None => out.push_str(number),
+    });
+    Some(out)
 }
 
 impl<'a> Json<'a> {
@@ -95,15 +98,17 @@ impl<'a> Json<'a> {
         }
     }
 
+    /// The memory that the copy from [`Self::detached`] takes.
     pub(crate) fn detached_bytes(&self) -> usize {
-        let entry = |(key, value): &(Cow<'_, str>, Self)| NODE_BYTES + key.len() + value.detached_bytes();
-        NODE_BYTES
-            + match self {
-                Self::Null | Self::Bool(_) => 0,
-                Self::Number(text) | Self::String(text) => text.len(),
-                Self::Array(items) => items.iter().map(Self::detached_bytes).sum(),
-                Self::Object(entries) => entries.iter().map(entry).sum(),
+        let contents: usize = match self {
+            Self::Null | Self::Bool(_) => 0,
+            Self::Number(text) | Self::String(text) => text.len(),
+            Self::Array(items) => items.iter().map(Self::detached_bytes).sum(),
+            Self::Object(entries) => {
+                entries.iter().map(|(key, value)| NODE_BYTES + key.len() + value.detached_bytes()).sum()
             }
+        };
+        NODE_BYTES + contents
     }
 
     fn shrink(&mut self) {
@@ -201,13 +206,14 @@ pub(crate) fn without_comments(text: &str) -> Cow<'_, str> {
         let rest = &text[at..];
         let comment = match rest.as_bytes() {
             [b'/', b'/', ..] => Some(rest.find(['\n', '\r']).unwrap_or(rest.len())),
-            [b'/', b'*', ..] => rest[2..].find("*/").map(|length| length + 4),
+            [b'/', b'*', ..] => rest[2..].find("*/").map(|length| length + "/**/".len()),
             [b'/', ..] => None,
             _ => {
                 at += string_length(rest);
                 continue;
             }
         };
+
         // The parser reports a slash that starts no comment.
         let Some(length) = comment else { break };
         out.push_str(&text[copied..at]);
@@ -215,25 +221,29 @@ pub(crate) fn without_comments(text: &str) -> Cow<'_, str> {
         at += length;
         copied = at;
     }
+
     if copied == 0 { Cow::Borrowed(text) } else { Cow::Owned(out + &text[copied..]) }
 }
 
 /// The length of the string at the start of `text`, with its quotes.
 pub fn string_length(text: &str) -> usize {
     let mut is_escaped = false;
-    let end = text.bytes().skip(1).position(|byte| {
-        let is_end = byte == b'"' && !is_escaped;
+    for (index, byte) in text.bytes().enumerate().skip(1) {
+        if byte == b'"' && !is_escaped {
+            return index + 1;
+        }
         is_escaped = byte == b'\\' && !is_escaped;
-        is_end
-    });
-    end.map_or(text.len(), |end| end + 2)
+    }
+    text.len()
 }
 
-/// The rest of a text. serde_json gives a visitor only the rounded value of a number, but in the order of the text.
+/// Finds the digits of each number in the rest of a text. serde_json gives a visitor only the rounded value of a number, but
+/// it visits the numbers in the order of the text.
 struct NumberTokens<'a>(&'a str);
 
 impl<'a> NumberTokens<'a> {
     fn take(&mut self) -> Json<'a> {
+        // Skip to the next number that is outside of strings.
         while let Some(start) = self.0.find(|letter| matches!(letter, '"' | '-' | '0'..='9')) {
             self.0 = &self.0[start..];
             if !self.0.starts_with('"') {
@@ -241,6 +251,7 @@ impl<'a> NumberTokens<'a> {
             }
             self.0 = &self.0[string_length(self.0)..];
         }
+
         let length = self.0.find(|letter| !matches!(letter, '0'..='9' | '-' | '+' | '.' | 'e' | 'E'));
         let (token, rest) = self.0.split_at(length.unwrap_or(self.0.len()));
         self.0 = rest;
@@ -308,6 +319,8 @@ impl<'a> Visitor<'a> for JsonVisitor<'_, 'a> {
         while let Some(Json::String(key)) = access.next_key_seed(JsonVisitor(self.0))? {
             entries.push((key, access.next_value_seed(JsonVisitor(self.0))?));
         }
+
+        // The sort is stable, so after the reversal the last of equal keys is the one that stays.
         entries.reverse();
         entries.sort_by(|(left, _), (right, _)| left.cmp(right));
         entries.dedup_by(|(left, _), (right, _)| left == right);

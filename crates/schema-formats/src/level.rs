@@ -56,15 +56,15 @@ impl CompatibilityLevel {
     /// A sentence for each place where `new` is incompatible with `old`, which has this version.
     pub fn check(self, new: &Schema, old: &Schema, version: i32, budget: &Budget) -> Result<Vec<String>, SchemaError> {
         let mut messages = Vec::new();
-        if !matches!(self, Self::None | Self::Forward | Self::ForwardTransitive) {
-            let problems = new.reading_problems(old, budget)?.into_iter();
-            messages
-                .extend(problems.map(|problem| format!("{problem} (reader: new schema, writer: version {version})")));
+        if matches!(self, Self::Backward | Self::BackwardTransitive | Self::Full | Self::FullTransitive) {
+            for problem in new.reading_problems(old, budget)? {
+                messages.push(format!("{problem} (reader: new schema, writer: version {version})"));
+            }
         }
-        if !matches!(self, Self::None | Self::Backward | Self::BackwardTransitive) {
-            let problems = old.reading_problems(new, budget)?.into_iter();
-            messages
-                .extend(problems.map(|problem| format!("{problem} (reader: version {version}, writer: new schema)")));
+        if matches!(self, Self::Forward | Self::ForwardTransitive | Self::Full | Self::FullTransitive) {
+            for problem in old.reading_problems(new, budget)? {
+                messages.push(format!("{problem} (reader: version {version}, writer: new schema)"));
+            }
         }
         Ok(messages)
     }

@@ -109,7 +109,7 @@ pub enum SchemaError {
 }
 
 impl SchemaError {
-    /// Libraries quote their input, which may be megabytes.
+    /// Shortens the reason, because libraries quote their input, which may be megabytes.
     fn new(reason: impl fmt::Display) -> Self {
         Self::Invalid(shortened(reason.to_string()))
     }
@@ -168,6 +168,7 @@ impl Schema {
         if text.len() > MAX_SCHEMA_BYTES && !budget.is_for_stored() {
             return Err(SchemaError::new(format!("the schema has more than {MAX_SCHEMA_BYTES} bytes")));
         }
+
         with_large_stack(|| {
             Ok(Self(match kind {
                 SchemaType::Avro => Format::Avro(Box::new(avro::AvroSchema::parse(text, references, budget)?)),
@@ -185,7 +186,10 @@ impl Schema {
         match &self.0 {
             Format::Avro(schema) => schema.validate(),
             Format::Json(schema) => with_large_stack(|| schema.validate(budget))?,
-            Format::Protobuf(schema) => schema.defect.clone().map_or(Ok(()), Err),
+            Format::Protobuf(schema) => match &schema.defect {
+                Some(defect) => Err(defect.clone()),
+                None => Ok(()),
+            },
         }
     }
 
@@ -235,7 +239,14 @@ impl Schema {
 
     /// Why this schema cannot read all records that were written with `writer`. Empty if it can.
     pub fn reading_problems(&self, writer: &Self, budget: &Budget) -> Result<Vec<Incompatibility>, SchemaError> {
-        let compare = || match (&self.0, &writer.0) {
+        budget.spend(1)?;
+        let mut problems = budget.temporarily(|| with_large_stack(|| self.compare(writer, budget)))??;
+        problems.truncate(MAX_INCOMPATIBILITIES);
+        Ok(problems)
+    }
+
+    fn compare(&self, writer: &Self, budget: &Budget) -> Result<Vec<Incompatibility>, SchemaError> {
+        match (&self.0, &writer.0) {
             (Format::Avro(reader), Format::Avro(writer)) => avro::compare(reader, writer, budget),
             (Format::Json(reader), Format::Json(writer)) => json::compare(reader, writer, budget),
             (Format::Protobuf(reader), Format::Protobuf(writer)) => protobuf::compare(reader, writer, budget),
@@ -244,11 +255,7 @@ impl Schema {
                 let writer = writer.kind().name();
                 Ok(vec![Incompatibility::new("schemaType", format!("the writer has {writer}, the reader {reader}"))])
             }
-        };
-        budget.spend(1)?;
-        let mut problems = budget.temporarily(|| with_large_stack(compare))??;
-        problems.truncate(MAX_INCOMPATIBILITIES);
-        Ok(problems)
+        }
     }
 }
 

@@ -20,7 +20,7 @@ pub fn float(bytes: &[u8]) -> Option<String> {
 /// The number that a key or value may be, although it seems to name a schema: every small `long` starts with the magic byte and an
 /// id. `header` is the record's header for the id, which leaves no doubt.
 pub fn framed_lookalike(data: &[u8], header: Option<&[u8]>) -> Option<i64> {
-    integer(data).filter(|_| data.len() == size_of::<i64>() && header.is_none())
+    if data.len() == size_of::<i64>() && header.is_none() { integer(data) } else { None }
 }
 
 #[cfg(test)]

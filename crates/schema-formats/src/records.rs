@@ -10,6 +10,8 @@ use crate::{Format, Schema, SchemaError};
 
 /// Larger doubles have no fraction.
 const LARGEST_WITH_FRACTION: f64 = (1u64 << 52) as f64 - 0.5;
+/// The most digits that an integer of 64 bits has.
+const INTEGER_DIGITS: usize = 20;
 
 /// How JSON shows the logical types of Avro.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +39,7 @@ impl Schema {
         notation: Notation,
     ) -> Result<EncodedRecord, SchemaError> {
         let record = Json::parse(text)?;
+
         let bytes = match &self.0 {
             Format::Avro(schema) => return schema.encode(&record, text.len(), notation),
             Format::Json(schema) => {
@@ -47,8 +50,7 @@ impl Schema {
                 record.to_text().into_bytes()
             }
             Format::Protobuf(schema) => {
-                let mut number = |text: &str| exact_integer(text).unwrap_or_else(|| nearest_number(text));
-                let bytes = schema.encode(&record.to_value(&mut number), message)?;
+                let bytes = schema.encode(&record.to_value(&mut exact_or_nearest), message)?;
                 if let Some(probe) = with_fractions(&record, |text| exact_integer(text).is_none()) {
                     let reason = "an integer field has a number with a fraction, or beyond 64 bits";
                     schema.encode(&probe, message).map_err(|_| SchemaError::new(reason))?;
@@ -88,13 +90,21 @@ fn has_fraction(text: &str) -> Option<bool> {
     Some(Decimal::parse(text)?.normalized().scale() > 0)
 }
 
+fn exact_or_nearest(text: &str) -> Value {
+    exact_integer(text).unwrap_or_else(|| nearest_number(text))
+}
+
 /// An integer of 64 bits in any spelling, such as `9007199254740993.0`. Zero keeps its sign.
 fn exact_integer(text: &str) -> Option<Value> {
-    let number = Decimal::parse(text)?.rescaled(20, 0)?;
+    let number = Decimal::parse(text)?.rescaled(INTEGER_DIGITS, 0)?;
+    if number.precision() == 0 {
+        return Some(nearest_number(text));
+    }
+
     let digits = number.to_string();
-    match number.precision() {
-        0 => Some(nearest_number(text)),
-        _ => digits.parse::<i64>().map(Value::from).or_else(|_| digits.parse::<u64>().map(Value::from)).ok(),
+    match digits.parse::<i64>() {
+        Ok(signed) => Some(signed.into()),
+        Err(_) => digits.parse::<u64>().ok().map(Value::from),
     }
 }
 
@@ -107,12 +117,14 @@ fn with_fractions(record: &Json<'_>, is_no_integer: impl Fn(&str) -> bool) -> Op
         let Some(number) = nearest.as_f64().filter(|number| number.fract() == 0.0 && is_no_integer(text)) else {
             return nearest;
         };
+
         // Different numbers stay different, for `uniqueItems`.
         let largest = LARGEST_WITH_FRACTION - f64::from(replaced);
         replaced += 1;
         let magnitude = if number == 0.0 { f64::MIN_POSITIVE } else { number.abs().next_down().min(largest) };
         magnitude.copysign(number).into()
     });
+
     (replaced > 0).then_some(probe)
 }
 

@@ -23,14 +23,20 @@ pub(super) struct Renamed<'a> {
 impl<'a> Renamed<'a> {
     pub(super) fn new(reader: &'a AvroSchema, writer: &'a AvroSchema, budget: &'a Budget) -> Result<Self, SchemaError> {
         let mut renamed = Self { types: &writer.types, names: HashMap::new(), fields: HashMap::new(), failure: None };
+
         let mut field_aliases = HashMap::<&Name, HashMap<&str, &str>>::new();
         let mut names = HashMap::new();
-        for (named, name) in reader.types.iter().filter_map(|named| Some((named, named.name.as_ref()?))) {
+        for named in &reader.types {
+            let Some(name) = &named.name else { continue };
             budget.spend(named.steps + named.aliases.iter().map(Name::steps).sum::<usize>())?;
             names.extend(named.aliases.iter().map(|alias| (alias, name)));
-            let aliases =
-                named.fields().iter().flat_map(|(name, field)| field.aliases.iter().map(move |alias| (alias, name)));
-            let aliases: HashMap<_, _> = aliases.map(|(alias, name)| (alias.as_str(), name.as_str())).collect();
+
+            let mut aliases = HashMap::new();
+            for (field_name, field) in named.fields() {
+                for alias in &field.aliases {
+                    aliases.insert(alias.as_str(), field_name.as_str());
+                }
+            }
             budget.reserve((named.aliases.len() + aliases.len()) * ENTRY_BYTES)?;
             if !aliases.is_empty() {
                 field_aliases.insert(name, aliases);
@@ -39,6 +45,7 @@ impl<'a> Renamed<'a> {
         if (names.is_empty() && field_aliases.is_empty()) || differ_only_in_annotations(reader, writer, budget)? {
             return Ok(renamed);
         }
+
         renamed.names = names;
         for id in 0..writer.types.len() {
             budget.spend(writer.types[id].steps)?;
@@ -47,6 +54,7 @@ impl<'a> Renamed<'a> {
             }
             renamed.check_union(id, budget)?;
         }
+
         if let Some(path) = Defaults::new(&writer.types, Purpose::Copying, budget).first_unusable()? {
             let reason = "the writer's default has the wrong type, so Java cannot apply aliases to its schema; remove the \
                           reader's aliases";
@@ -63,6 +71,7 @@ impl<'a> Renamed<'a> {
     ) -> Result<(), SchemaError> {
         let record = &self.types[id];
         budget.reserve((record.fields().len() + 1) * ENTRY_BYTES)?;
+
         let fields = self.fields.entry(id).or_default();
         for (name, field) in record.fields() {
             let name = aliases.get(name.as_str()).copied().unwrap_or(name);
@@ -107,13 +116,14 @@ fn differ_only_in_annotations(reader: &AvroSchema, writer: &AvroSchema, budget: 
         let entries = object.entries().iter().map(|(key, value)| (key.as_ref(), value));
         entries.filter(|(key, _)| !matches!(*key, "doc" | "aliases"))
     }
+
     fn is_equal(left: &Json<'_>, right: &Json<'_>) -> bool {
         match (left, right) {
             (Json::Array(left), Json::Array(right)) => {
                 left.len() == right.len() && left.iter().zip(right).all(|(left, right)| is_equal(left, right))
             }
             (Json::Object(_), Json::Object(_)) => {
-                entries(left).map(|entry| entry.0).eq(entries(right).map(|entry| entry.0))
+                entries(left).map(|(key, _)| key).eq(entries(right).map(|(key, _)| key))
                     && entries(left).zip(entries(right)).all(|((key, left), (_, right))| match key {
                         "type" | "fields" | "items" | "values" => is_equal(left, right),
                         _ => left == right,
@@ -122,6 +132,7 @@ fn differ_only_in_annotations(reader: &AvroSchema, writer: &AvroSchema, budget: 
             _ => left == right,
         }
     }
+
     if reader.types.len() != writer.types.len() {
         return Ok(false);
     }

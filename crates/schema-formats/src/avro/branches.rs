@@ -23,7 +23,7 @@ impl<'a> Branches<'a> {
     }
 }
 
-/// The unions that a comparison has come to.
+/// A cache of the branches of the unions that a comparison has visited.
 #[derive(Default)]
 pub(super) struct Unions<'a>(HashMap<TypeId, Rc<Branches<'a>>>);
 
@@ -37,6 +37,7 @@ impl<'a> Unions<'a> {
         if let Some(known) = self.0.get(&union) {
             return Ok(known.clone());
         }
+
         let mut branches = Branches::default();
         for (position, id) in types[union].branches().iter().enumerate() {
             let Some(name) = &types[*id].name else {
@@ -50,8 +51,9 @@ impl<'a> Unions<'a> {
                 branches.records.push(*id);
             }
         }
+
         let branches = Rc::new(branches);
-        // Most unions are small, and their tables would take more memory than the schema.
+        // Small unions are not cached: most are small, and their tables would take more memory than the schema.
         if branches.positions.len() > 2 {
             budget.reserve((branches.positions.len() + 2) * 2 * ENTRY_BYTES)?;
             self.0.insert(union, branches.clone());

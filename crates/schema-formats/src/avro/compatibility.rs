@@ -25,14 +25,19 @@ pub(crate) fn compare(
     if reader.resolved == writer.resolved {
         return Ok(Vec::new());
     }
+
     let problems =
         budget.temporarily(|| walk(reader, writer, &mut SpecificationRules::new(reader, writer, budget)?, budget))?;
     if !problems.is_empty() {
         return Ok(problems);
     }
+
     let mut java = JavaRules::new(reader, writer, budget)?;
     let problems = walk(reader, writer, &mut java, budget)?;
-    Ok(if problems.is_empty() { java.failure.into_iter().collect() } else { problems })
+    match java.failure {
+        Some(failure) if problems.is_empty() => Ok(vec![failure]),
+        _ => Ok(problems),
+    }
 }
 
 /// How a reader resolves a writer's schema. The first id is always the reader's.
@@ -73,9 +78,10 @@ fn walk<'a>(
         seen: HashSet::new(),
         problems: Vec::new(),
     };
+
     walk.enqueue(reader.root, writer.root, None)?;
     while walk.problems.len() < MAX_INCOMPATIBILITIES
-        && let Some((reader, writer, path)) = walk.pending.pop_front()
+        && let Some(PendingPair { reader, writer, path }) = walk.pending.pop_front()
     {
         walk.compare(reader, writer, path)?;
     }
@@ -85,15 +91,28 @@ fn walk<'a>(
 /// The index of the last segment, or `None` for the root.
 type Path = Option<usize>;
 
+struct Segment<'a> {
+    parent: Path,
+    separator: &'static str,
+    name: &'a str,
+}
+
+/// Two types that are still to be compared.
+struct PendingPair {
+    reader: TypeId,
+    writer: TypeId,
+    path: Path,
+}
+
 struct Walk<'w, 'a, R> {
     readers: &'a Types,
     writers: &'a Types,
     rules: &'w mut R,
     budget: &'w Budget,
     root: String,
-    /// The segments of all paths, each with the path before it and its separator.
-    segments: Vec<(Path, &'static str, &'a str)>,
-    pending: VecDeque<(TypeId, TypeId, Path)>,
+    /// The segments of all paths.
+    segments: Vec<Segment<'a>>,
+    pending: VecDeque<PendingPair>,
     seen: HashSet<(TypeId, TypeId)>,
     problems: Vec<Incompatibility>,
 }
@@ -104,37 +123,45 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
         let are_named = self.readers[reader].name.is_some() && self.writers[writer].name.is_some();
         if !are_named || self.seen.insert((reader, writer)) {
             self.budget.reserve(ENTRY_BYTES)?;
-            self.pending.push_back((reader, writer, path));
+            self.pending.push_back(PendingPair { reader, writer, path });
         }
         Ok(())
     }
 
     fn extend(&mut self, path: Path, separator: &'static str, name: &'a str) -> Result<Path, SchemaError> {
         self.budget.reserve(ENTRY_BYTES / 2)?;
-        self.segments.push((path, separator, name));
+        self.segments.push(Segment { parent: path, separator, name });
         Ok(Some(self.segments.len() - 1))
     }
 
     fn report(&mut self, path: Path, reason: &str) {
-        if self.problems.len() < MAX_INCOMPATIBILITIES {
-            let indexes: Vec<_> = std::iter::successors(path, |index| self.segments[*index].0).collect();
-            let mut text = self.root.clone();
-            for (_, separator, name) in indexes.into_iter().rev().map(|index| self.segments[index]) {
-                if text.len() < PATH_BYTES {
-                    text.extend([separator, name]);
-                }
-            }
-            self.problems.push(Incompatibility::new(&text, reason));
+        if self.problems.len() >= MAX_INCOMPATIBILITIES {
+            return;
         }
+
+        let indexes: Vec<_> = std::iter::successors(path, |index| self.segments[*index].parent).collect();
+        let mut text = self.root.clone();
+        for index in indexes.into_iter().rev() {
+            let Segment { separator, name, .. } = self.segments[index];
+            if text.len() < PATH_BYTES {
+                text.extend([separator, name]);
+            }
+        }
+        self.problems.push(Incompatibility::new(&text, reason));
     }
 
     fn compare(&mut self, reader: TypeId, writer: TypeId, path: Path) -> Result<(), SchemaError> {
         let own = &self.readers[reader];
         let written = &self.writers[writer];
         self.budget.spend(written.steps)?;
+
         match (&own.kind, &written.kind) {
             (_, Kind::Union(_)) if self.rules.needs_no_resolution(reader, writer)? => {}
-            (_, Kind::Union(branches)) => branches.iter().try_for_each(|branch| self.enqueue(reader, *branch, path))?,
+            (_, Kind::Union(branches)) => {
+                for branch in branches {
+                    self.enqueue(reader, *branch, path)?;
+                }
+            }
             (Kind::Union(_), _) => match self.rules.branch(reader, writer)? {
                 Some(branch) => self.enqueue(branch, writer, path)?,
                 None => {
@@ -148,10 +175,12 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
                 self.report(path, &format!("the writer's type {written} cannot be read as {own}{}", R::NOTE));
             }
             (Kind::Array(own), Kind::Array(written)) => {
-                self.extend(path, "[]", "").and_then(|path| self.enqueue(*own, *written, path))?
+                let path = self.extend(path, "[]", "")?;
+                self.enqueue(*own, *written, path)?;
             }
             (Kind::Map(own), Kind::Map(written)) => {
-                self.extend(path, "{}", "").and_then(|path| self.enqueue(*own, *written, path))?
+                let path = self.extend(path, "{}", "")?;
+                self.enqueue(*own, *written, path)?;
             }
             (Kind::Record(_), _) => self.compare_fields(own, writer, path)?,
             (Kind::Enum { symbols: known, has_default: false }, Kind::Enum { symbols, .. }) => {
@@ -170,13 +199,15 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
         for (name, field) in record.fields() {
             let reason = match self.rules.source(name, field, writer) {
                 Some(written) => {
-                    self.extend(path, ".", name).and_then(|path| self.enqueue(field.kind, written.kind, path))?;
+                    let path = self.extend(path, ".", name)?;
+                    self.enqueue(field.kind, written.kind, path)?;
                     continue;
                 }
                 None if field.default.is_none() => format!("the reader has no default for it{}", R::NOTE),
                 None if self.rules.can_use_default(field)? => continue,
                 None => unusable_default(&self.readers[field.kind]),
             };
+
             let path = self.extend(path, ".", name)?;
             self.report(path, &format!("the writer lacks this field, and {reason}"));
             if self.problems.len() == MAX_INCOMPATIBILITIES {

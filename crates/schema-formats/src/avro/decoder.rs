@@ -28,6 +28,7 @@ impl AvroSchema {
         let mut decoder =
             Decoder { types: &self.types, notation, order, input: Input(bytes), out: String::new(), limit };
         decoder.value(self.root, 0)?;
+
         match decoder.input.0.len() {
             0 => Ok(decoder.out),
             left => Err(SchemaError::new(format!("{left} bytes follow the record"))),
@@ -46,20 +47,26 @@ impl<'a> Input<'a> {
         self.take(N)?.try_into().map_err(SchemaError::new)
     }
 
+    /// Reads a zigzag varint: each byte has seven bits, and the lowest bit of all is the sign.
     fn number<T: TryFrom<i64>>(&mut self, what: &str) -> Result<T, SchemaError> {
         let mut zigzag = 0u64;
         for shift in (0..64).step_by(7) {
             let [byte] = self.array()?;
             zigzag |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 && (shift < 63 || byte <= 1) {
-                return T::try_from((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64)).map_err(|_| invalid(what));
+
+            let is_last = byte < 0x80;
+            let overflows = shift == 63 && byte > 1;
+            if is_last && !overflows {
+                let number = (zigzag >> 1) as i64 ^ -((zigzag & 1) as i64);
+                return T::try_from(number).map_err(|_| invalid(what));
             }
         }
         Err(invalid(what))
     }
 
     fn bytes(&mut self) -> Result<&'a [u8], SchemaError> {
-        self.number("length").and_then(|length| self.take(length))
+        let length = self.number("length")?;
+        self.take(length)
     }
 
     fn text(&mut self) -> Result<&'a str, SchemaError> {
@@ -69,6 +76,7 @@ impl<'a> Input<'a> {
     /// The number of items in the next block of an array or map; 0 at its end.
     fn block(&mut self) -> Result<u64, SchemaError> {
         let count: i64 = self.number("count")?;
+        // A negative count is followed by the block's size in bytes.
         if count < 0 {
             self.number::<u64>("size of a block")?;
         }
@@ -101,6 +109,7 @@ impl Decoder<'_> {
         if self.out.len() > self.limit {
             return Err(SchemaError::new(format!("the record has more than {} MiB as JSON", self.limit >> 20)));
         }
+
         match &self.types[id].kind {
             Kind::Union(branches) => {
                 let branch = self.input.choice(branches, "branch of a union")?;
@@ -145,10 +154,12 @@ impl Decoder<'_> {
 
     /// Prints a key and its value, and returns where they are.
     fn entry(&mut self, key: &str, id: TypeId, depth: usize) -> Result<Range<usize>, SchemaError> {
+        // The brace keeps `push_key` from writing a comma. `finish_object` drops it.
         self.out.push('{');
         let start = self.out.len();
         push_key(&mut self.out, key);
-        self.value(id, depth + 1).map(|()| start..self.out.len())
+        self.value(id, depth + 1)?;
+        Ok(start..self.out.len())
     }
 
     /// Replaces the entries that were printed from `start` on by an object that has them in this order.
@@ -165,7 +176,8 @@ impl Decoder<'_> {
     fn scalar(&mut self, scalar: &Type) -> Result<(), SchemaError> {
         let input = &mut self.input;
         let out = &mut self.out;
-        let logical = scalar.logical.filter(|_| self.notation == Notation::Logical);
+        let logical = if self.notation == Notation::Logical { scalar.logical } else { None };
+
         match &scalar.kind {
             Kind::Boolean => match input.array()? {
                 [byte @ (0 | 1)] => push(out, byte == 1),
@@ -203,21 +215,27 @@ fn push_integer(out: &mut String, number: i64, logical: Option<Logical>) {
 
 /// Bytes that are no value of their logical type are printed as they are.
 fn push_bytes(out: &mut String, bytes: &[u8], logical: Option<Logical>) {
+    match logical.and_then(|logical| logical_json(bytes, logical)) {
+        Some(json) => out.push_str(&json),
+        None => push_string(out, &bytes.iter().copied().map(char::from).collect::<String>()),
+    }
+}
+
+fn logical_json(bytes: &[u8], logical: Logical) -> Option<String> {
     let quoted = |text: String| format!("\"{text}\"");
-    let printed = logical.and_then(|logical| match logical {
+    match logical {
         Logical::Decimal { scale, .. } => Some(Decimal::from_bytes(bytes, scale.try_into().ok()?)?.to_string()),
         Logical::BigDecimal => {
             let mut input = Input(bytes);
             let digits = input.bytes().ok()?;
             let scale = input.number("scale").ok()?;
-            Some(Decimal::from_bytes(digits, scale).filter(|_| input.0.is_empty())?.to_string())
+            if !input.0.is_empty() {
+                return None;
+            }
+            Some(Decimal::from_bytes(digits, scale)?.to_string())
         }
         Logical::Uuid => print_uuid(bytes).map(quoted),
         Logical::Duration => print_duration(bytes).map(quoted),
         Logical::Temporal(_) => None,
-    });
-    match printed {
-        Some(json) => out.push_str(&json),
-        None => push_string(out, &bytes.iter().copied().map(char::from).collect::<String>()),
     }
 }

@@ -29,7 +29,7 @@ impl<'a> Defaults<'a> {
         Self { types, purpose, budget, known: HashMap::new() }
     }
 
-    /// False without a default.
+    /// Whether the field has a default that Java can use.
     pub(super) fn is_usable(&mut self, field: &Field) -> Result<bool, SchemaError> {
         self.field(field, 0)
     }
@@ -51,14 +51,13 @@ impl<'a> Defaults<'a> {
         let Some(default) = &field.default else { return Ok(false) };
         if let (Kind::Float | Kind::Double, Json::String(text)) = (&self.types[field.kind].kind, default) {
             self.budget.spend(steps_for(text.len()))?;
-            let is_special = matches!(text.trim_start_matches(['-', '+']), "NaN" | "Infinity");
-            return Ok(
-                is_special || text.trim().trim_end_matches(['f', 'F', 'd', 'D']).parse().is_ok_and(f64::is_finite)
-            );
+            return Ok(is_java_float(text));
         }
+
         if let Some(known) = self.known.get(&std::ptr::from_ref(field)) {
             return Ok(*known);
         }
+
         self.budget.reserve(ENTRY_BYTES / 2)?;
         // A default that needs itself is endless.
         self.known.insert(field, false);
@@ -67,24 +66,27 @@ impl<'a> Defaults<'a> {
         Ok(is_usable)
     }
 
+    /// Whether Java accepts this JSON as a value of the type.
     fn value(&mut self, id: TypeId, json: &Json<'_>, depth: usize) -> Result<bool, SchemaError> {
         check_depth(depth)?;
+        self.budget.spend(match json {
+            Json::String(text) | Json::Number(text) => steps_for(text.len()),
+            _ => 1,
+        })?;
+
         let types = self.types;
         let is_reading = self.purpose == Purpose::Reading;
-        self.budget.spend(if let Json::String(text) | Json::Number(text) = json {
-            steps_for(text.len())
-        } else {
-            1
-        })?;
         Ok(match (&types[id].kind, json) {
             (Kind::Int, _) if !is_reading => json.integer::<i32>().is_some(),
             (Kind::Long, _) if !is_reading => json.integer::<i64>().is_some(),
             (Kind::Enum { symbols, .. }, Json::String(symbol)) => !is_reading || symbols.position(symbol).is_some(),
             (Kind::Enum { .. }, _) => false,
             (Kind::Array(item), Json::Array(items)) => self.all(*item, items.iter(), depth)?,
-            (Kind::Map(item), Json::Object(entries)) => self.all(*item, entries.iter().map(|entry| &entry.1), depth)?,
+            (Kind::Map(item), Json::Object(entries)) => {
+                self.all(*item, entries.iter().map(|(_, value)| value), depth)?
+            }
             (Kind::Array(item), _) => {
-                is_reading && self.all(*item, json.entries().iter().map(|entry| &entry.1), depth)?
+                is_reading && self.all(*item, json.entries().iter().map(|(_, value)| value), depth)?
             }
             (Kind::Map(_), _) => is_reading && json.items().is_empty(),
             (Kind::Record(_), _) if !is_reading && !matches!(json, Json::Object(_)) => false,
@@ -131,6 +133,12 @@ impl<'a> Defaults<'a> {
         }
         Ok(true)
     }
+}
+
+/// Whether Java parses the text as a floating-point number, which may have a suffix as in `1.5f`.
+fn is_java_float(text: &str) -> bool {
+    let is_special = matches!(text.trim_start_matches(['-', '+']), "NaN" | "Infinity");
+    is_special || text.trim().trim_end_matches(['f', 'F', 'd', 'D']).parse().is_ok_and(f64::is_finite)
 }
 
 /// Java looks at the type of the JSON value only for these kinds.

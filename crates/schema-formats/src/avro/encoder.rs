@@ -64,7 +64,9 @@ impl<'a> Place<'a> {
 
 impl fmt::Display for Place<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.parent.map_or(Ok(()), |parent| parent.fmt(formatter))?;
+        if let Some(parent) = self.parent {
+            parent.fmt(formatter)?;
+        }
         match self.segment {
             Segment::Root => formatter.write_str("$"),
             Segment::Field(name) => write!(formatter, ".{name}"),
@@ -100,6 +102,7 @@ impl<'a> Encoder<'a> {
             ));
         }
         self.steps_left -= 1;
+
         let mut loss = Loss::None;
         match (&self.types[id].kind, json) {
             (Kind::Union(branches), _) => loss = self.union(id, branches, json, place)?,
@@ -146,6 +149,7 @@ impl<'a> Encoder<'a> {
         if let Some((unknown, _)) = given.entries().iter().find(|(key, _)| fields.position(key).is_none()) {
             return Err(place.child(Segment::Field(unknown)).error("is not in the schema"));
         }
+
         let mut loss = Loss::None;
         for (name, field) in &fields.entries {
             let place = place.child(Segment::Field(name));
@@ -173,45 +177,59 @@ impl<'a> Encoder<'a> {
         if let Some(known) = self.choices.get(&key) {
             return self.branch(branches, known.clone()?, place);
         }
+
         let named = match json.entries() {
-            [(name, value)] => branches.iter().position(|branch| self.types[*branch].label() == *name).zip(Some(value)),
+            [(name, value)] => branches
+                .iter()
+                .position(|branch| self.types[*branch].label() == *name)
+                .map(|position| (position, value)),
             _ => None,
         };
+        let unnamed = (0..branches.len()).map(|position| (position, json));
+        // Only the choices for values with parts are remembered.
+        let has_parts = matches!(json, Json::Array(_) | Json::Object(_));
+
         let start = self.out.len();
         let had_warning = self.warning.is_some();
-        let mut best = None::<(Loss, Choice<'a>)>;
+        let mut best: Option<(Loss, Choice<'a>)> = None;
         let mut reasons = Vec::new();
-        let has_parts = matches!(json, Json::Array(_) | Json::Object(_));
-        for (attempt, choice) in
-            named.into_iter().chain((0..branches.len()).map(|position| (position, json))).enumerate()
-        {
-            if matches!(self.types[branches[choice.0]].kind, Kind::Null)
-                && *choice.1 != Json::Null
-                && branches.len() > 1
-            {
+        for (attempt, choice) in named.into_iter().chain(unnamed).enumerate() {
+            let (position, value) = choice;
+            let is_null_branch = matches!(self.types[branches[position]].kind, Kind::Null);
+            if is_null_branch && *value != Json::Null && branches.len() > 1 {
                 continue;
             }
+
+            let is_named = attempt == 0 && named.is_some();
             match self.branch(branches, choice, place) {
-                Ok(loss) if loss == Loss::None || (attempt == 0 && named.is_some()) => {
-                    self.choices.extend(has_parts.then_some((key, Ok(choice))));
+                Ok(loss) if loss == Loss::None || is_named => {
+                    if has_parts {
+                        self.choices.insert(key, Ok(choice));
+                    }
                     return Ok(loss);
                 }
-                Ok(loss) => best = best.filter(|best| best.0 <= loss).or(Some((loss, choice))),
+                Ok(loss) if best.is_none_or(|(least, _)| loss < least) => best = Some((loss, choice)),
                 Err(error) if self.steps_left == 0 => return Err(error),
-                Err(error) => reasons.extend((reasons.len() < REPORTED_BRANCHES).then(|| error.to_string())),
+                Err(error) if reasons.len() < REPORTED_BRANCHES => reasons.push(error.to_string()),
+                Ok(_) | Err(_) => {}
             }
+
+            // Undo the attempt.
             self.out.truncate(start);
-            self.warning.take_if(|_| !had_warning);
-        }
-        reasons.dedup();
-        let choice = best.map(|(_, choice)| choice).ok_or_else(|| {
-            if reasons.is_empty() {
-                place.error("has a union without branches")
-            } else {
-                SchemaError::new(reasons.join(", and "))
+            if !had_warning {
+                self.warning = None;
             }
-        });
-        self.choices.extend(has_parts.then(|| (key, choice.clone())));
+        }
+
+        reasons.dedup();
+        let choice = match best {
+            Some((_, choice)) => Ok(choice),
+            None if reasons.is_empty() => Err(place.error("has a union without branches")),
+            None => Err(SchemaError::new(reasons.join(", and "))),
+        };
+        if has_parts {
+            self.choices.insert(key, choice.clone());
+        }
         self.branch(branches, choice?, place)
     }
 

@@ -61,9 +61,11 @@ impl<'a> JavaRules<'a> {
         if let Some(known) = self.attempts.get(&(reader, writer)) {
             return Ok(*known);
         }
+
         let record = &self.readers[reader];
         self.budget.spend(record.steps)?;
         self.budget.reserve(ENTRY_BYTES / 2)?;
+
         // A recursive record fits until its other fields are tried.
         let mut attempt = Attempt::Fits;
         self.attempts.insert((reader, writer), attempt);
@@ -84,6 +86,7 @@ impl<'a> JavaRules<'a> {
                 _ => {}
             }
         }
+
         self.attempts.insert((reader, writer), attempt);
         Ok(attempt)
     }
@@ -94,6 +97,7 @@ impl<'a> JavaRules<'a> {
         check_depth(self.depth)?;
         let written = &self.writer.types[writer];
         self.budget.spend(written.name.as_ref().map_or(1, |name| name.steps()))?;
+
         let mut parts = Vec::new();
         let resolves = match (&self.readers[reader].kind, &written.kind) {
             (_, Kind::Union(branches)) => {
@@ -102,9 +106,13 @@ impl<'a> JavaRules<'a> {
                 }
                 true
             }
-            (Kind::Union(_), _) => {
-                self.branch(reader, writer)?.inspect(|branch| parts.push((*branch, writer))).is_some()
-            }
+            (Kind::Union(_), _) => match self.branch(reader, writer)? {
+                Some(branch) => {
+                    parts.push((branch, writer));
+                    true
+                }
+                None => false,
+            },
             (Kind::Array(own), Kind::Array(written)) | (Kind::Map(own), Kind::Map(written)) => {
                 parts.push((*own, *written));
                 true
@@ -112,8 +120,12 @@ impl<'a> JavaRules<'a> {
             (Kind::Record(_), Kind::Record(_)) => self.attempt(reader, writer)? != Attempt::FieldMissing,
             _ => self.has_kind_and_name(reader, writer),
         };
+
+        // The parts do not change the result. They are visited only to find a default at which Java fails.
         if self.has_unusable_default {
-            parts.into_iter().try_for_each(|(reader, writer)| self.resolves(reader, writer).map(drop))?;
+            for (reader, writer) in parts {
+                self.resolves(reader, writer)?;
+            }
         }
         self.depth -= 1;
         Ok(resolves)
@@ -121,9 +133,11 @@ impl<'a> JavaRules<'a> {
 
     fn has_kind_and_name(&self, reader: TypeId, writer: TypeId) -> bool {
         let own = &self.readers[reader];
-        let name = || self.writer.name(writer).map(|name| name.short.as_str());
-        own.kind.reads(&self.writer.types[writer].kind)
-            && (matches!(own.kind, Kind::Record(_)) || own.short_name() == name())
+        if !own.kind.reads(&self.writer.types[writer].kind) {
+            return false;
+        }
+        matches!(own.kind, Kind::Record(_))
+            || own.short_name() == self.writer.name(writer).map(|name| name.short.as_str())
     }
 
     fn first_that_fits<'r>(
@@ -148,8 +162,11 @@ impl<'a> Rules<'a> for JavaRules<'a> {
 
     fn matches(&self, reader: TypeId, writer: TypeId) -> bool {
         // With another scale, Java reads another number.
-        let decimals = self.readers[reader].decimal().zip(self.writer.types[writer].decimal());
-        self.has_kind_and_name(reader, writer) && decimals.is_none_or(|(own, written)| own.1 == written.1)
+        let has_same_scale = match (self.readers[reader].decimal(), self.writer.types[writer].decimal()) {
+            (Some((_, own_scale)), Some((_, written_scale))) => own_scale == written_scale,
+            _ => true,
+        };
+        self.has_kind_and_name(reader, writer) && has_same_scale
     }
 
     fn branch(&mut self, union: TypeId, writer: TypeId) -> Result<Option<TypeId>, SchemaError> {
@@ -157,14 +174,21 @@ impl<'a> Rules<'a> for JavaRules<'a> {
         let written = &self.writer.types[writer].kind;
         let branches = self.unions.get(readers, union, self.budget)?;
         let has_kind = |branch: &TypeId| readers[*branch].kind.name() == written.name();
+
         let Some(name) = self.writer.name(writer) else {
-            let promoted = || branches.unnamed.iter().copied().find(|branch| readers[*branch].kind.reads(written));
-            return Ok(branches.unnamed.iter().copied().find(has_kind).or_else(promoted));
+            // A branch of the same kind wins over one to which the writer's kind is promoted.
+            if let Some(same) = branches.unnamed.iter().copied().find(has_kind) {
+                return Ok(Some(same));
+            }
+            return Ok(branches.unnamed.iter().copied().find(|branch| readers[*branch].kind.reads(written)));
         };
+
         let exact = branches.positions.get(name).map(|position| readers[union].branches()[*position]).filter(has_kind);
         if !matches!(written, Kind::Record(_)) {
             return Ok(exact);
         }
+
+        // Java also tries the records before the exact one, and may fail at their defaults.
         if self.has_unusable_default {
             for record in branches.records.iter().take_while(|record| Some(**record) != exact) {
                 self.attempt(*record, writer)?;
@@ -173,6 +197,7 @@ impl<'a> Rules<'a> for JavaRules<'a> {
         if exact.is_some() {
             return Ok(exact);
         }
+
         match self.first_that_fits(branches.namesakes(name, None).iter().rev(), writer)? {
             Some(namesake) => Ok(Some(namesake)),
             None => self.first_that_fits(branches.records.iter(), writer),

@@ -39,8 +39,14 @@ impl Logical {
     pub(super) fn of(schema: &Json<'_>, kind: &Kind) -> Option<Self> {
         Some(match (schema.text("logicalType")?, kind) {
             ("decimal", Kind::Bytes | Kind::Fixed(_)) => {
-                let precision = schema.get("precision")?.integer().filter(|precision| *precision > 0)?;
-                let scale = schema.get("scale").map_or(Some(0), Json::integer).filter(|scale| *scale <= precision)?;
+                let precision = schema.get("precision")?.integer()?;
+                let scale = match schema.get("scale") {
+                    Some(scale) => scale.integer()?,
+                    None => 0,
+                };
+                if precision == 0 || scale > precision {
+                    return None;
+                }
                 Self::Decimal { precision, scale }
             }
             ("big-decimal", Kind::Bytes) => Self::BigDecimal,
@@ -51,7 +57,12 @@ impl Logical {
             ("time-micros", Kind::Long) => Self::Temporal(Temporal::Time(6)),
             (name, Kind::Long) => {
                 let (name, unit) = name.rsplit_once('-')?;
-                let digits = [("millis", 3), ("micros", 6), ("nanos", 9)].into_iter().find(|known| known.0 == unit)?.1;
+                let digits = match unit {
+                    "millis" => 3,
+                    "micros" => 6,
+                    "nanos" => 9,
+                    _ => return None,
+                };
                 match name {
                     "timestamp" => Self::Temporal(Temporal::Timestamp(digits)),
                     "local-timestamp" => Self::Temporal(Temporal::LocalTimestamp(digits)),
@@ -73,7 +84,7 @@ impl Temporal {
         }
     }
 
-    /// `None` also for a time that is more precise than the type.
+    /// Returns `None` for an invalid text, and for a time that is more precise than the type.
     pub(super) fn parse(self, text: &str) -> Option<i64> {
         let full = match self {
             Self::Date => format!("{text}T00:00:00Z"),
@@ -81,11 +92,15 @@ impl Temporal {
             Self::Timestamp(_) => text.replacen(' ', "T", 1),
             Self::LocalTimestamp(_) => text.replacen(' ', "T", 1) + "Z",
         };
+
         // The parser drops digits after the ninth.
         let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
         let is_cut = fraction.bytes().take_while(u8::is_ascii_digit).skip(9).any(|digit| digit != b'0');
         let nanos = OffsetDateTime::parse(&full, &Rfc3339).ok()?.unix_timestamp_nanos();
-        (!is_cut && nanos % self.unit_nanos() == 0).then(|| (nanos / self.unit_nanos()).try_into().ok())?
+        if is_cut || nanos % self.unit_nanos() != 0 {
+            return None;
+        }
+        (nanos / self.unit_nanos()).try_into().ok()
     }
 
     /// `None` outside the years 0 to 9999, and for a time outside a day.
@@ -97,6 +112,7 @@ impl Temporal {
             let fraction = &format!("{:09}", at.nanosecond())[..usize::from(digits)];
             format!("{:02}:{:02}:{:02}.{fraction}", at.hour(), at.minute(), at.second())
         };
+
         match self {
             Self::Date => Some(date),
             Self::Time(digits) => (0..DAY_NANOS).contains(&nanos).then(|| time(digits)),
@@ -119,7 +135,10 @@ impl Temporal {
 
 pub(super) fn parse_uuid(text: &str) -> Option<Vec<u8>> {
     let has_groups = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && !text.starts_with('+');
-    let number = u128::from_str_radix(&text.replace('-', ""), 16).ok().filter(|_| has_groups)?;
+    if !has_groups {
+        return None;
+    }
+    let number = u128::from_str_radix(&text.replace('-', ""), 16).ok()?;
     Some(number.to_be_bytes().into())
 }
 
@@ -128,23 +147,33 @@ pub(super) fn print_uuid(bytes: &[u8]) -> Option<String> {
     Some([&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-"))
 }
 
-/// ISO 8601, stored as months, days and milliseconds.
+/// Parses a duration of ISO 8601 into Avro's three numbers: months, days and milliseconds.
 pub(super) fn parse_duration(text: &str) -> Option<Vec<u8>> {
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
         let pattern =
             r"^P(?:(\d+)Y)?(?:(\d+)M)?(?:(\d+)W)?(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:\.(\d{1,3}))?S)?)?$";
         Regex::new(pattern).expect("the pattern is valid")
     });
-    let found = PATTERN.captures(text).filter(|_| !text.ends_with(['P', 'T']))?;
-    let part = |index| found.get(index).map_or(Some(0), |digits| digits.as_str().parse::<u32>().ok().map(u64::from));
-    let millis = part(8)? * 10u64.pow(3 - found.get(8).map_or(0, |digits| digits.as_str().chars().count() as u32));
-    let parts = [
-        part(1)? * 12 + part(2)?,
-        part(3)? * 7 + part(4)?,
-        ((part(5)? * 60 + part(6)?) * 60 + part(7)?) * 1_000 + millis,
-    ];
-    let parts = parts.into_iter().map(|part| u32::try_from(part).ok().map(u32::to_le_bytes));
-    Some(parts.collect::<Option<Vec<_>>>()?.concat())
+    if text.ends_with(['P', 'T']) {
+        return None;
+    }
+    let found = PATTERN.captures(text)?;
+
+    let mut numbers = [0u64; 8];
+    for (number, group) in numbers.iter_mut().zip(found.iter().skip(1)) {
+        if let Some(digits) = group {
+            *number = digits.as_str().parse::<u32>().ok()?.into();
+        }
+    }
+    let [years, months, weeks, days, hours, minutes, seconds, fraction] = numbers;
+    let fraction_digits = found.get(8).map_or(0, |digits| digits.as_str().chars().count() as u32);
+    let millis = ((hours * 60 + minutes) * 60 + seconds) * 1_000 + fraction * 10u64.pow(3 - fraction_digits);
+
+    let mut bytes = Vec::new();
+    for part in [years * 12 + months, weeks * 7 + days, millis] {
+        bytes.extend(u32::try_from(part).ok()?.to_le_bytes());
+    }
+    Some(bytes)
 }
 
 pub(super) fn print_duration(bytes: &[u8]) -> Option<String> {

@@ -39,31 +39,44 @@ pub(crate) struct AvroSchema {
 
 impl AvroSchema {
     pub(crate) fn parse(text: &str, references: &[ReferencedText], budget: &Budget) -> Result<Self, SchemaError> {
-        let schema = budget.temporarily(|| {
-            let text = without_comments(text);
-            let json = Json::parse_within(&text, budget)?;
-            let texts = references.iter().map(|reference| reference.text.trim_start_matches('\u{feff}'));
-            let texts: Vec<_> = texts.map(without_comments).collect();
-            let referenced = references.iter().zip(&texts).map(|(reference, text)| {
-                Json::parse_within(text, budget)
-                    .map_err(|error| described(error, |reason| format!("reference {}: {reason}", reference.name)))
-            });
-            let referenced = referenced.collect::<Result<Vec<_>, _>>()?;
-            let definitions = Definitions::collect(&json, &referenced, budget)?;
-            let parsed = parser::parse(&json, &definitions, budget)?;
-            let print = |style| printer::print(&json, &definitions, style, budget);
-            let text = print(Style::Stored)?;
-            let resolved = print(Style::Resolved)?;
-            let bytes = parsed.bytes + text.len() + resolved.len();
-            let parser::Parsed { types, root, invalid_name, .. } = parsed;
-            Ok((Self { text, resolved, types, root, invalid_name }, bytes))
-        });
-        schema.and_then(|(schema, bytes)| budget.reserve(bytes).map(|()| schema))
+        // The memory for parsing is given back, and only that of the finished schema stays reserved.
+        let (schema, bytes) = budget.temporarily(|| Self::build(text, references, budget))?;
+        budget.reserve(bytes)?;
+        Ok(schema)
+    }
+
+    /// Returns the schema, and the memory that it takes.
+    fn build(text: &str, references: &[ReferencedText], budget: &Budget) -> Result<(Self, usize), SchemaError> {
+        let text = without_comments(text);
+        let json = Json::parse_within(&text, budget)?;
+
+        let texts: Vec<_> = references
+            .iter()
+            .map(|reference| without_comments(reference.text.trim_start_matches('\u{feff}')))
+            .collect();
+        let mut referenced = Vec::new();
+        for (reference, text) in references.iter().zip(&texts) {
+            let json = Json::parse_within(text, budget)
+                .map_err(|error| described(error, |reason| format!("reference {}: {reason}", reference.name)))?;
+            referenced.push(json);
+        }
+
+        let definitions = Definitions::collect(&json, &referenced, budget)?;
+        let parsed = parser::parse(&json, &definitions, budget)?;
+        let text = printer::print(&json, &definitions, Style::Stored, budget)?;
+        let resolved = printer::print(&json, &definitions, Style::Resolved, budget)?;
+
+        let bytes = parsed.bytes + text.len() + resolved.len();
+        let parser::Parsed { types, root, invalid_name, .. } = parsed;
+        Ok((Self { text, resolved, types, root, invalid_name }, bytes))
     }
 
     /// Other registries have stored schemas with any names, so only new ones are checked.
     pub(crate) fn validate(&self) -> Result<(), SchemaError> {
-        self.invalid_name.clone().map_or(Ok(()), Err)
+        match &self.invalid_name {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
     }
 }
 

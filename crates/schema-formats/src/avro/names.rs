@@ -72,19 +72,26 @@ impl<'a> Definitions<'a> {
         is_defined: impl Fn(TypeName<'a>) -> bool,
     ) -> Result<(TypeName<'a>, Option<&'a Json<'a>>), SchemaError> {
         let candidates = [TypeName::parse(name, namespace), TypeName::parse(name, "")];
-        let earlier = |name| {
-            if is_defined(name) {
-                Some((name, None))
-            } else {
-                self.referenced.get(&name).map(|definition| (name, Some(*definition)))
+        for candidate in candidates {
+            if is_defined(candidate) {
+                return Ok((candidate, None));
             }
-        };
-        let later = |name| self.own.get(&name).map(|definition| (name, Some(*definition)));
-        let found = candidates.into_iter().find_map(earlier).or_else(|| candidates.into_iter().find_map(later));
-        found.ok_or_else(|| SchemaError::new(format!("type {name:?} is neither defined nor in a reference")))
+            if let Some(definition) = self.referenced.get(&candidate) {
+                return Ok((candidate, Some(*definition)));
+            }
+        }
+
+        // The definition may come later in this schema.
+        for candidate in candidates {
+            if let Some(definition) = self.own.get(&candidate) {
+                return Ok((candidate, Some(*definition)));
+            }
+        }
+        Err(SchemaError::new(format!("type {name:?} is neither defined nor in a reference")))
     }
 }
 
+/// Collects the definitions of all named types, at any depth.
 fn by_name<'a>(schemas: &'a [Json<'a>], budget: &Budget) -> Result<ByName<'a>, SchemaError> {
     let mut found = ByName::new();
     let mut pending = vec![(schemas, "")];
@@ -92,6 +99,7 @@ fn by_name<'a>(schemas: &'a [Json<'a>], budget: &Budget) -> Result<ByName<'a>, S
         let Some((schema, earlier)) = siblings.split_last() else { continue };
         budget.spend(2)?;
         pending.push((earlier, namespace));
+
         if schema.text("type").is_some_and(|kind| NAMED.contains(&kind))
             && let Ok(name) = TypeName::of(schema, namespace)
         {
@@ -100,9 +108,13 @@ fn by_name<'a>(schemas: &'a [Json<'a>], budget: &Budget) -> Result<ByName<'a>, S
             found.insert(name, schema);
             namespace = name.namespace;
         }
+
         pending.push((schema.items(), namespace));
-        let children = ["fields", "type", "items", "values"].into_iter().filter_map(|key| schema.get(key));
-        pending.extend(children.map(|child| (std::slice::from_ref(child), namespace)));
+        for key in ["fields", "type", "items", "values"] {
+            if let Some(child) = schema.get(key) {
+                pending.push((std::slice::from_ref(child), namespace));
+            }
+        }
     }
     Ok(found)
 }

@@ -38,6 +38,7 @@ pub(super) fn parse<'a>(
         bytes: 0,
         depth: 0,
     };
+
     let root = parser.schema(schema, "")?;
     parser.types.shrink_to_fit();
     Ok(Parsed { types: parser.types, root, invalid_name: parser.invalid_name, bytes: parser.bytes })
@@ -72,7 +73,8 @@ impl<'a> Parser<'a> {
 
     fn copy(&mut self, name: &str) -> Result<String, SchemaError> {
         self.budget.spend(4 * steps_for(name.len()))?;
-        self.reserve(NAME_BYTES + name.len()).map(|()| name.to_owned())
+        self.reserve(NAME_BYTES + name.len())?;
+        Ok(name.to_owned())
     }
 
     fn name(&mut self, name: TypeName<'a>) -> Result<Name, SchemaError> {
@@ -102,13 +104,18 @@ impl<'a> Parser<'a> {
         let mut primitives = [Null, Boolean, Int, Long, Float, Double, Bytes, String].into_iter();
         if let Some(kind) = primitives.find(|kind| kind.name() == name) {
             let logical = Logical::of(schema, &kind);
-            if let Some(shared) = self.primitives.get(name).filter(|_| logical.is_none()) {
+            if logical.is_none()
+                && let Some(shared) = self.primitives.get(name)
+            {
                 return Ok(*shared);
             }
             let id = self.add(Type { logical, ..Type::unnamed(kind) })?;
-            self.primitives.extend(logical.is_none().then_some((name, id)));
+            if logical.is_none() {
+                self.primitives.insert(name, id);
+            }
             return Ok(id);
         }
+
         match self.definitions.find(name, namespace, |name| self.defined.contains_key(&name))? {
             (name, Some(definition)) => self.named(definition, name),
             (name, None) => Ok(self.defined[&name].0),
@@ -117,18 +124,22 @@ impl<'a> Parser<'a> {
 
     fn union(&mut self, branches: &'a [Json<'a>], namespace: &'a str) -> Result<TypeId, SchemaError> {
         let mut ids = Vec::new();
-        let mut seen = HashSet::new();
+        let mut seen_named = HashSet::new();
+        let mut seen_kinds = HashSet::new();
         for branch in branches {
             let id = self.schema(branch, namespace)?;
             let branch = &self.types[id];
             if branch.name.is_none() && matches!(branch.kind, Kind::Union(_)) {
                 return Err(SchemaError::new("a union contains another union"));
             }
-            if !seen.insert(if branch.name.is_some() { Ok(id) } else { Err(branch.kind.name()) }) {
+            let is_new =
+                if branch.name.is_some() { seen_named.insert(id) } else { seen_kinds.insert(branch.kind.name()) };
+            if !is_new {
                 return Err(SchemaError::new(format!("a union contains {} twice", branch.label())));
             }
             ids.push(id);
         }
+
         self.reserve(ids.capacity() * size_of::<TypeId>())?;
         self.add(Type::unnamed(Kind::Union(ids)))
     }
@@ -139,6 +150,7 @@ impl<'a> Parser<'a> {
             let inner = object.get(key).ok_or_else(|| SchemaError::new(format!("type {kind} needs {key:?}")))?;
             self.schema(inner, namespace)
         };
+
         let kind = match kind {
             "array" => Kind::Array(inner("items")?),
             "map" => Kind::Map(inner("values")?),
@@ -160,7 +172,8 @@ impl<'a> Parser<'a> {
                 Err(SchemaError::new(format!("type {name} is defined twice, in different ways")))
             };
         }
-        // Its fields may refer to it.
+
+        // The type is defined before its fields are parsed, because they may refer to it.
         let placeholder = Type { name: Some(self.name(name)?), ..Type::unnamed(Kind::Null) };
         let id = self.add(placeholder)?;
         self.defined.insert(name, (id, object));
@@ -177,6 +190,8 @@ impl<'a> Parser<'a> {
             Some(Json::Array(items)) => Ok(items),
             _ => Err(invalid(&format!("has no {key:?}"))),
         };
+
+        // The type's own name comes first, and then those of its symbols or fields.
         let mut names = vec![name.name];
         let mut steps = steps_for(name.len());
         let kind = match object.text("type") {
@@ -186,12 +201,19 @@ impl<'a> Parser<'a> {
             }
             Some("enum") => {
                 let symbols = list("symbols")?.iter().map(Json::as_str).collect::<Option<Vec<_>>>();
-                names.extend(symbols.ok_or_else(|| invalid("has a symbol that is not a string"))?);
-                let symbols = names[1..].iter().map(|symbol| Ok((self.copy(symbol)?, ())));
-                let symbols = NamedList::new(symbols.collect::<Result<_, SchemaError>>()?)
-                    .map_err(|symbol| invalid(&format!("has the symbol {symbol} twice")))?;
+                let symbols = symbols.ok_or_else(|| invalid("has a symbol that is not a string"))?;
+                let mut entries = Vec::new();
+                for symbol in symbols {
+                    names.push(symbol);
+                    entries.push((self.copy(symbol)?, ()));
+                }
+                let symbols =
+                    NamedList::new(entries).map_err(|symbol| invalid(&format!("has the symbol {symbol} twice")))?;
+
                 let default = object.text("default");
-                if let Some(default) = default.filter(|default| symbols.position(default).is_none()) {
+                if let Some(default) = default
+                    && symbols.position(default).is_none()
+                {
                     return Err(invalid(&format!("has the default {default}, which is not among its symbols")));
                 }
                 Kind::Enum { symbols, has_default: default.is_some() }
@@ -208,6 +230,7 @@ impl<'a> Parser<'a> {
             }
         };
         steps += names.iter().map(|name| 2 * steps_for(name.len())).sum::<usize>();
+
         if self.invalid_name.is_none() && !self.definitions.is_referenced(name) {
             self.invalid_name = names.iter().find(|name| !is_valid_name(name)).map(|name| {
                 invalid(&format!(
@@ -215,17 +238,23 @@ impl<'a> Parser<'a> {
                 ))
             });
         }
-        let aliases = aliases(object).map(|alias| TypeName::parse(alias, name.namespace));
-        let aliases = aliases.filter(|alias| alias.len() <= MAX_NAME_BYTES).map(|alias| self.name(alias));
-        let aliases = aliases.collect::<Result<_, _>>()?;
+
+        let aliases = aliases(object)
+            .map(|alias| TypeName::parse(alias, name.namespace))
+            .filter(|alias| alias.len() <= MAX_NAME_BYTES)
+            .map(|alias| self.name(alias))
+            .collect::<Result<_, _>>()?;
         Ok(Type { logical: Logical::of(object, &kind), kind, name: None, aliases, steps })
     }
 
     fn field(&mut self, field: &'a Json<'a>, record: TypeName<'a>) -> Result<(&'a str, Field), SchemaError> {
-        let (name, kind) = (field.text("name").zip(field.get("type")))
-            .ok_or_else(|| SchemaError::new(format!("a field of {record} lacks \"name\" or \"type\"")))?;
-        let kind = self.schema(kind, record.namespace);
-        let kind = kind.map_err(|error| described(error, |reason| format!("{reason}, in field {name}")))?;
+        let (Some(name), Some(kind)) = (field.text("name"), field.get("type")) else {
+            return Err(SchemaError::new(format!("a field of {record} lacks \"name\" or \"type\"")));
+        };
+        let kind = self
+            .schema(kind, record.namespace)
+            .map_err(|error| described(error, |reason| format!("{reason}, in field {name}")))?;
+
         let aliases = aliases(field).map(|alias| self.copy(alias)).collect::<Result<_, _>>()?;
         self.reserve(size_of::<Field>() + field.get("default").map_or(0, Json::detached_bytes))?;
         Ok((name, Field { kind, aliases, default: field.get("default").map(Json::detached) }))
@@ -233,30 +262,38 @@ impl<'a> Parser<'a> {
 
     /// Whether two definitions of one name, or two parts of them, agree.
     fn is_same(&self, first: &Type, second: &Type) -> bool {
-        let is_same = |first: TypeId, second: TypeId| {
-            let pair = [&self.types[first], &self.types[second]];
-            first == second || (pair.iter().all(|part| part.name.is_none()) && self.is_same(pair[0], pair[1]))
-        };
-        first.logical == second.logical
-            && match (&first.kind, &second.kind) {
-                (Kind::Array(first), Kind::Array(second)) | (Kind::Map(first), Kind::Map(second)) => {
-                    is_same(*first, *second)
-                }
-                (Kind::Union(first), Kind::Union(second)) => {
-                    first.len() == second.len() && first.iter().zip(second).all(|pair| is_same(*pair.0, *pair.1))
-                }
-                (Kind::Record(first), Kind::Record(second)) => {
-                    let mut fields = first.entries.iter().zip(&second.entries).map(|pair| (&pair.0.1, &pair.1.1));
-                    first.names().eq(second.names())
-                        && fields
-                            .all(|(first, second)| is_same(first.kind, second.kind) && first.default == second.default)
-                }
-                (Kind::Enum { symbols: first, .. }, Kind::Enum { symbols: second, .. }) => {
-                    first.entries == second.entries
-                }
-                (Kind::Fixed(first), Kind::Fixed(second)) => first == second,
-                (first, second) => first.name() == second.name(),
+        if first.logical != second.logical {
+            return false;
+        }
+
+        match (&first.kind, &second.kind) {
+            (Kind::Array(first), Kind::Array(second)) | (Kind::Map(first), Kind::Map(second)) => {
+                self.is_same_part(*first, *second)
             }
+            (Kind::Union(first), Kind::Union(second)) => {
+                first.len() == second.len()
+                    && first.iter().zip(second).all(|(first, second)| self.is_same_part(*first, *second))
+            }
+            (Kind::Record(first), Kind::Record(second)) => {
+                first.names().eq(second.names())
+                    && first.entries.iter().zip(&second.entries).all(|((_, first), (_, second))| {
+                        self.is_same_part(first.kind, second.kind) && first.default == second.default
+                    })
+            }
+            (Kind::Enum { symbols: first, .. }, Kind::Enum { symbols: second, .. }) => first.entries == second.entries,
+            (Kind::Fixed(first), Kind::Fixed(second)) => first == second,
+            (first, second) => first.name() == second.name(),
+        }
+    }
+
+    /// A named part agrees only with itself. Others are compared by their contents.
+    fn is_same_part(&self, first: TypeId, second: TypeId) -> bool {
+        if first == second {
+            return true;
+        }
+        let first = &self.types[first];
+        let second = &self.types[second];
+        first.name.is_none() && second.name.is_none() && self.is_same(first, second)
     }
 }
 

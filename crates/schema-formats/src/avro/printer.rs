@@ -31,6 +31,7 @@ pub(super) fn print<'a>(
 ) -> Result<String, SchemaError> {
     let mut printer = Printer { definitions, style, budget, defined: HashSet::new(), depth: 0, out: String::new() };
     printer.schema(schema, "")?;
+
     budget.spend(printer.out.len() / 4)?;
     budget.reserve(printer.out.capacity())?;
     printer.out.shrink_to_fit();
@@ -105,9 +106,12 @@ impl<'a> Printer<'a> {
             _ if PRIMITIVES.contains(&kind) && others(object, &RESERVED).next().is_some() => None,
             _ => return self.name(kind, namespace),
         };
+
         self.out.push('{');
         self.copy(object, ["type"]);
-        if let Some((key, inner)) = inner.and_then(|key| Some((key, object.get(key)?))) {
+        if let Some(key) = inner
+            && let Some(inner) = object.get(key)
+        {
             push_key(&mut self.out, key);
             self.schema(inner, namespace)?;
         }
@@ -120,6 +124,7 @@ impl<'a> Printer<'a> {
         if !self.defined.insert(name) {
             return self.shortest_name(name, enclosing);
         }
+
         self.out.push('{');
         self.copy(object, ["type"]);
         push_key(&mut self.out, "name");
@@ -129,13 +134,15 @@ impl<'a> Printer<'a> {
             push_string(&mut self.out, name.namespace);
         }
         self.copy(object, ["doc"]);
+
         if matches!(object.text("type"), Some("record" | "error")) {
             push_key(&mut self.out, "fields");
-            let fields = object.get("fields").into_iter().flat_map(Json::items);
+            let fields = object.get("fields").map(Json::items).unwrap_or_default();
             self.list(fields, |printer, field| printer.field(field, name.namespace))?;
         }
         self.copy(object, ["symbols", "default", "size"]);
         self.copy(object, others(object, &RESERVED).filter(|key| *key != "default"));
+
         if aliases(object).next().is_some() {
             push_key(&mut self.out, "aliases");
             let aliases = aliases(object).map(|alias| TypeName::parse(alias, name.namespace));
@@ -152,22 +159,28 @@ impl<'a> Printer<'a> {
             push_key(&mut self.out, "type");
             self.schema(kind, namespace)?;
         }
+
         self.copy(field, ["doc", "default"]);
-        self.copy(field, (field.text("order") != Some("ascending")).then_some("order"));
+        if field.text("order") != Some("ascending") {
+            self.copy(field, ["order"]);
+        }
         self.copy(field, ["aliases"]);
         self.copy(field, others(field, &["name", "type", "doc", "default", "order", "aliases"]));
         self.out.push('}');
         Ok(())
     }
 
+    /// Prints those of the keys that the object has, with their values.
     fn copy<'k>(&mut self, from: &Json<'_>, keys: impl IntoIterator<Item = &'k str>) {
-        for (key, value) in keys.into_iter().filter_map(|key| Some((key, from.get(key)?))) {
+        for key in keys {
+            let Some(value) = from.get(key) else { continue };
             push_key(&mut self.out, key);
             value.write_normalized(&mut self.out);
         }
     }
 }
 
+/// The keys of an object that are not among the `known` ones.
 fn others<'a>(object: &'a Json<'a>, known: &'a [&str]) -> impl Iterator<Item = &'a str> {
     object.entries().iter().map(|(key, _)| key.as_ref()).filter(|key| !known.contains(key))
 }

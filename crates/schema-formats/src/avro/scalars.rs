@@ -24,6 +24,7 @@ pub(super) struct Written {
     pub(super) warning: Option<&'static str>,
 }
 
+/// Writes a zigzag varint.
 pub(super) fn write_long(out: &mut Vec<u8>, number: i64) {
     prost::encoding::encode_varint(((number << 1) ^ (number >> 63)) as u64, out);
 }
@@ -35,22 +36,11 @@ pub(super) fn write_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 
 /// The error and the warning follow the value's path in a message.
 pub(super) fn write(out: &mut Vec<u8>, scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<Written, String> {
-    let invalid = || format!("is not a valid {}", scalar.label());
+    let invalid = || not_valid(scalar);
     match (&scalar.kind, json) {
         (Kind::Null, Json::Null) => {}
         (Kind::Boolean, Json::Bool(value)) => out.push(u8::from(*value)),
-        (Kind::Int | Kind::Long, _) => {
-            let number = match (scalar.logical, json) {
-                (Some(Logical::Temporal(temporal)), Json::String(text)) => match (notation, temporal.parse(text)) {
-                    (Notation::Logical, Some(number)) => Some(number),
-                    (Notation::Logical, None) => return Err(format!("is not a valid {}", temporal.example())),
-                    (Notation::Underlying, _) => return Err(format!("{}; text needs --logical-types", invalid())),
-                },
-                _ => json.integer(),
-            };
-            let fits = |number: &i64| matches!(scalar.kind, Kind::Long) || i32::try_from(*number).is_ok();
-            write_long(out, number.filter(fits).ok_or_else(invalid)?);
-        }
+        (Kind::Int | Kind::Long, _) => write_long(out, integer_of(scalar, json, notation)?),
         (Kind::Float | Kind::Double, _) => {
             return write_float(out, matches!(scalar.kind, Kind::Double), json).ok_or_else(invalid);
         }
@@ -58,24 +48,51 @@ pub(super) fn write(out: &mut Vec<u8>, scalar: &Type, json: &Json<'_>, notation:
         (Kind::Enum { symbols, .. }, Json::String(symbol)) => {
             write_long(out, symbols.position(symbol).ok_or_else(invalid)? as i64)
         }
-        (Kind::Bytes | Kind::Fixed(_), _) => {
-            let (bytes, written) = bytes_of(scalar, json, notation)?.ok_or_else(invalid)?;
-            match scalar.size() {
-                None => write_bytes(out, &bytes),
-                Some(size) if scalar.decimal().is_some() => {
-                    let digits = shortest(&bytes);
-                    let padding =
-                        size.checked_sub(digits.len()).ok_or_else(|| format!("does not fit into {size} bytes"))?;
-                    out.extend(std::iter::repeat_n(sign_byte(digits), padding).chain(digits.iter().copied()));
-                }
-                Some(size) if size == bytes.len() => out.extend(bytes),
-                Some(_) => return Err(invalid()),
-            }
-            return Ok(written);
-        }
+        (Kind::Bytes | Kind::Fixed(_), _) => return write_binary(out, scalar, json, notation),
         _ => return Err(invalid()),
     }
     Ok(Written::default())
+}
+
+fn not_valid(scalar: &Type) -> String {
+    format!("is not a valid {}", scalar.label())
+}
+
+/// The value of an int or a long. With the logical notation, a date or a time may be given as text.
+fn integer_of(scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<i64, String> {
+    let number = if let Some(Logical::Temporal(temporal)) = scalar.logical
+        && let Json::String(text) = json
+    {
+        if notation == Notation::Underlying {
+            return Err(format!("{}; text needs --logical-types", not_valid(scalar)));
+        }
+        temporal.parse(text).ok_or_else(|| format!("is not a valid {}", temporal.example()))?
+    } else {
+        json.integer().ok_or_else(|| not_valid(scalar))?
+    };
+
+    if matches!(scalar.kind, Kind::Int) && i32::try_from(number).is_err() {
+        return Err(not_valid(scalar));
+    }
+    Ok(number)
+}
+
+/// Writes bytes or a fixed. A decimal is extended to the size of its fixed.
+fn write_binary(out: &mut Vec<u8>, scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<Written, String> {
+    let (bytes, written) = bytes_of(scalar, json, notation)?.ok_or_else(|| not_valid(scalar))?;
+
+    match scalar.size() {
+        None => write_bytes(out, &bytes),
+        Some(size) if scalar.decimal().is_some() => {
+            let digits = shortest(&bytes);
+            let padding = size.checked_sub(digits.len()).ok_or_else(|| format!("does not fit into {size} bytes"))?;
+            out.extend(std::iter::repeat_n(sign_byte(digits), padding));
+            out.extend(digits);
+        }
+        Some(size) if size == bytes.len() => out.extend(bytes),
+        Some(_) => return Err(not_valid(scalar)),
+    }
+    Ok(written)
 }
 
 fn write_float(out: &mut Vec<u8>, is_double: bool, json: &Json<'_>) -> Option<Written> {
@@ -83,6 +100,7 @@ fn write_float(out: &mut Vec<u8>, is_double: bool, json: &Json<'_>) -> Option<Wr
     let double: f64 = text.parse().ok()?;
     let float: f32 = text.parse().ok()?;
     let (stored, printed) = if is_double { (double, double) } else { (float.into(), widened(float)) };
+
     // JSON has no numbers for NaN and infinity, so these, and only these, are strings.
     let given = Decimal::parse(text).map(|given| given.normalized());
     let written = match json {
@@ -91,19 +109,24 @@ fn write_float(out: &mut Vec<u8>, is_double: bool, json: &Json<'_>) -> Option<Wr
         }
         Json::Number(_) if stored.is_finite() => {
             let equals = |text: String| Decimal::parse(&text).map(|number| number.normalized()) == given;
-            let loss = if is_double { Loss::NearestDouble } else { Loss::NearestFloat };
+            let (loss, warning) = if is_double {
+                (Loss::NearestDouble, "has more digits than a double holds, and is rounded")
+            } else {
+                (Loss::NearestFloat, "has more digits than a float holds, and is rounded")
+            };
+
             // The value is exact if both the printed and the stored number are the given one.
-            match equals(format!("{printed:e}")) {
-                true if equals(format!("{stored:.40e}")) => Written::default(),
-                true => Written { loss, warning: None },
-                false if is_double => {
-                    Written { loss, warning: Some("has more digits than a double holds, and is rounded") }
-                }
-                false => Written { loss, warning: Some("has more digits than a float holds, and is rounded") },
+            if !equals(format!("{printed:e}")) {
+                Written { loss, warning: Some(warning) }
+            } else if !equals(format!("{stored:.40e}")) {
+                Written { loss, warning: None }
+            } else {
+                Written::default()
             }
         }
         _ => return None,
     };
+
     if is_double {
         out.extend(double.to_le_bytes())
     } else {
@@ -128,7 +151,9 @@ fn bytes_of(scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<Option
         }
         (_, Json::String(text)) => {
             let bytes = text.chars().map(|point| u8::try_from(point).ok()).collect::<Option<Vec<_>>>();
-            return bytes.map(|bytes| check_decimal(scalar, text, &bytes).map(|written| (bytes, written))).transpose();
+            let Some(bytes) = bytes else { return Ok(None) };
+            let written = check_decimal(scalar, text, &bytes)?;
+            return Ok(Some((bytes, written)));
         }
         _ => return Ok(None),
     };
@@ -139,11 +164,13 @@ fn decimal_bytes(scalar: &Type, text: &str) -> Result<Vec<u8>, String> {
     let number = Decimal::parse(text).ok_or("is not a valid decimal, such as 12.34")?;
     let too_long = || format!("has more than {MAX_DECIMAL_DIGITS} digits");
     let Some((precision, scale)) = scalar.decimal() else {
+        // A big decimal stores its scale after its digits.
         let mut bytes = Vec::new();
         write_bytes(&mut bytes, &number.to_bytes().ok_or_else(too_long)?);
         write_long(&mut bytes, i32::try_from(number.scale()).map_err(|_| too_long())?.into());
         return Ok(bytes);
     };
+
     number.rescaled(precision, scale).and_then(|number| number.to_bytes()).ok_or_else(|| {
         let whole = precision.min(MAX_DECIMAL_DIGITS).saturating_sub(scale);
         format!(
@@ -152,7 +179,7 @@ fn decimal_bytes(scalar: &Type, text: &str) -> Result<Vec<u8>, String> {
     })
 }
 
-/// In Avro's JSON encoding, the string for a decimal has its bytes. People write its digits.
+/// Catches a common mistake: in Avro's JSON encoding, the string for a decimal has its bytes, but people write its digits.
 fn check_decimal(scalar: &Type, text: &str, bytes: &[u8]) -> Result<Written, String> {
     if let Some((precision, scale)) = scalar.decimal() {
         let fits = match Decimal::from_bytes(bytes, 0) {
@@ -166,6 +193,7 @@ fn check_decimal(scalar: &Type, text: &str, bytes: &[u8]) -> Result<Written, Str
             ));
         }
     }
+
     // One or two bytes are often digits by chance.
     let is_decimal = matches!(scalar.logical, Some(Logical::Decimal { .. } | Logical::BigDecimal));
     Ok(if is_decimal && text.len() > 2 && Decimal::parse(text).is_some() {

@@ -38,32 +38,53 @@ impl<'a> Rules<'a> for SpecificationRules<'a> {
     fn matches(&self, reader: TypeId, writer: TypeId) -> bool {
         let own = &self.readers[reader];
         let written = &self.writers[writer];
-        let has_alias = |name| self.by_alias.get(name).is_some_and(|types| types.contains(&reader));
-        own.kind.reads(&written.kind)
-            && own.decimal().zip(written.decimal()).is_none_or(|(own, written)| own == written)
-            && (own.short_name() == written.short_name() || written.name.as_ref().is_some_and(has_alias))
+        if !own.kind.reads(&written.kind) {
+            return false;
+        }
+        if let Some(own) = own.decimal()
+            && let Some(written) = written.decimal()
+            && own != written
+        {
+            return false;
+        }
+        if own.short_name() == written.short_name() {
+            return true;
+        }
+
+        let Some(name) = &written.name else { return false };
+        self.by_alias.get(name).is_some_and(|types| types.contains(&reader))
     }
 
     fn branch(&mut self, union: TypeId, writer: TypeId) -> Result<Option<TypeId>, SchemaError> {
         let branches = self.unions.get(self.readers, union, self.budget)?;
         let matches = |branch: &TypeId| self.matches(*branch, writer);
         let Some(name) = &self.writers[writer].name else { return Ok(branches.unnamed.iter().copied().find(matches)) };
-        // Types in different namespaces may have the same short name.
+
+        // The full name comes first, because types in different namespaces may have the same short name.
         let all = self.readers[union].branches();
         if let Some(exact) = branches.positions.get(name).map(|position| all[*position]).filter(matches) {
             return Ok(Some(exact));
         }
+
         let namesakes = branches.namesakes(name, self.writers[writer].size());
         let first = namesakes.iter().position(matches);
         self.budget.spend(first.unwrap_or(namesakes.len()) * name.steps())?;
-        let mut best = None;
-        for candidate in self.by_alias.get(name).into_iter().flatten().chain(first.map(|index| &namesakes[index])) {
+
+        // Among that namesake and the types with the name as an alias, the earliest branch wins.
+        let namesake = first.map(|index| &namesakes[index]);
+        let with_alias = self.by_alias.get(name).into_iter().flatten();
+        let mut best: Option<usize> = None;
+        for candidate in with_alias.chain(namesake) {
             let Some(own) = &self.readers[*candidate].name else { continue };
             self.budget.spend(own.steps() + name.steps())?;
-            let position = branches.positions.get(own).filter(|_| matches(candidate));
-            best = best.into_iter().chain(position).min();
+            if let Some(&position) = branches.positions.get(own)
+                && matches(candidate)
+                && best.is_none_or(|best| position < best)
+            {
+                best = Some(position);
+            }
         }
-        Ok(best.map(|position| all[*position]))
+        Ok(best.map(|position| all[position]))
     }
 
     fn source(&self, name: &str, field: &Field, writer: TypeId) -> Option<&'a Field> {

@@ -10,7 +10,7 @@ use crate::exact_json::Json;
 
 /// An index into [`Types`].
 pub(super) type TypeId = usize;
-/// A named type is here once, in the order of first use.
+/// All types of a schema. Each named type is here once, in the order of first use.
 pub(super) type Types = Vec<Type>;
 
 pub(super) struct Type {
@@ -161,7 +161,7 @@ impl Type {
         if let Kind::Fixed(size) = self.kind { Some(size) } else { None }
     }
 
-    /// Precision and scale.
+    /// The precision and the scale, if this is a decimal.
     pub(super) fn decimal(&self) -> Option<(usize, usize)> {
         if let Some(Logical::Decimal { precision, scale }) = self.logical { Some((precision, scale)) } else { None }
     }

@@ -11,10 +11,11 @@ use serde_json::Value;
 
 use super::compatibility::{ConstraintKind, ENTRY_BYTES, KEYWORDS_STEPS, NODE_STEPS, too_deep};
 use super::documents::address;
-use super::members::item_keywords;
+use super::members::item_schema;
 use super::node::{DEPENDENCIES, Node};
 use super::patterns::{COMPILATION_STEPS, NFA_BYTES};
 use super::scalars::{self, Types, weight};
+use super::unevaluated::prefix_length;
 use crate::limits::MAX_COMPARISON_DEPTH;
 use crate::{Budget, SchemaError};
 
@@ -23,10 +24,13 @@ type Constraint<'a> = (Node<'a>, ConstraintKind);
 type Pair = [(usize, ConstraintKind); 2];
 
 pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget) -> Verdict {
-    let assumed = IndexSet::new();
-    let failed = HashSet::new();
-    let patterns = HashMap::new();
-    let mut comparison = KeywordComparison { assumed, failed, patterns, budget, depth: 0 };
+    let mut comparison = KeywordComparison {
+        assumed: IndexSet::new(),
+        failed: HashSet::new(),
+        patterns: HashMap::new(),
+        budget,
+        depth: 0,
+    };
     match budget.temporarily(|| comparison.schemas(reader.ignoring_drafts(), writer.ignoring_drafts())) {
         Err(SchemaError::Invalid(_)) => Ok(false),
         verdict => verdict,
@@ -42,12 +46,24 @@ struct KeywordComparison<'a> {
     depth: usize,
 }
 
-pub(super) fn all<T>(items: impl IntoIterator<Item = T>, check: impl FnMut(T) -> Verdict) -> Verdict {
-    items.into_iter().map(check).find(|verdict| *verdict != Ok(true)).unwrap_or(Ok(true))
+/// Works like [`Iterator::all`], with a check that can fail.
+pub(super) fn all<T>(items: impl IntoIterator<Item = T>, mut check: impl FnMut(T) -> Verdict) -> Verdict {
+    for item in items {
+        if !check(item)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
-pub(super) fn any<T>(items: impl IntoIterator<Item = T>, check: impl FnMut(T) -> Verdict) -> Verdict {
-    items.into_iter().map(check).find(|verdict| *verdict != Ok(false)).unwrap_or(Ok(false))
+/// Works like [`Iterator::any`], with a check that can fail.
+pub(super) fn any<T>(items: impl IntoIterator<Item = T>, mut check: impl FnMut(T) -> Verdict) -> Verdict {
+    for item in items {
+        if check(item)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 impl<'a> KeywordComparison<'a> {
@@ -55,12 +71,14 @@ impl<'a> KeywordComparison<'a> {
         self.with_constraints(writer, |this, written| this.schema_from(reader, written))
     }
 
+    /// Whether each constraint of the reader follows from one of the writer.
     fn schema_from(&mut self, reader: Node<'a>, written: &[Constraint<'a>]) -> Verdict {
         self.with_constraints(reader, |this, needed| {
             all(needed, |needed| any(written, |written| this.pair(*needed, *written)))
         })
     }
 
+    /// Calls `check` with the constraints of a schema, including those of its `allOf` and `$ref`.
     fn with_constraints(
         &mut self,
         schema: Node<'a>,
@@ -75,16 +93,21 @@ impl<'a> KeywordComparison<'a> {
                 continue;
             }
             self.budget.reserve(ENTRY_BYTES)?;
+
             if scalars::has_assertions(node) || self.open_references(node)?.iter().any(|url| !url.is_null()) {
                 found.push((node, ConstraintKind::Keywords(Types::of_schema(node))));
             }
-            let choices = ["anyOf", "oneOf"].into_iter().filter(|keyword| node.keyword(keyword).is_array());
-            found.extend(choices.map(|keyword| (node, ConstraintKind::Choice(keyword))));
+            for keyword in ["anyOf", "oneOf"] {
+                if node.keyword(keyword).is_array() {
+                    found.push((node, ConstraintKind::Choice(keyword)));
+                }
+            }
             pending.extend(node.list("allOf").chain(node.targets("$ref", self.budget)?));
         }
         if found.is_empty() {
             found.push((schema.anything(), ConstraintKind::Keywords(Types::ALL)));
         }
+
         let verdict = check(self, &found);
         self.budget.release(seen.len() * ENTRY_BYTES);
         verdict
@@ -101,18 +124,22 @@ impl<'a> KeywordComparison<'a> {
         if self.depth > MAX_COMPARISON_DEPTH {
             return Err(too_deep());
         }
+
         let pair = [reader, writer].map(|(node, kind)| (address(node.value), kind));
         let before = self.assumed.len();
         if self.failed.contains(&pair) {
             return Ok(false);
         }
-        if *reader.0.value == true || !self.assumed.insert(pair) {
+        let (reader_node, _) = reader;
+        if *reader_node.value == true || !self.assumed.insert(pair) {
             return Ok(true);
         }
+
         self.budget.reserve(ENTRY_BYTES)?;
         self.depth += 1;
         let is_compatible = self.new_pair(reader, writer)?;
         self.depth -= 1;
+
         if !is_compatible {
             // Later pairs may have relied on this one.
             self.budget.release((self.assumed.len() - before - 1) * ENTRY_BYTES);
@@ -123,19 +150,24 @@ impl<'a> KeywordComparison<'a> {
     }
 
     fn new_pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>) -> Verdict {
-        match (reader.1, writer.1) {
-            (_, ConstraintKind::Choice(keyword)) => all(writer.0.list(keyword).enumerate(), |(index, branch)| {
-                self.with_constraints(branch, |this, written| match reader.1 {
-                    ConstraintKind::Choice(keyword) if this.any_branch(reader.0, keyword, index, written)? => Ok(true),
+        let (reader_node, reader_kind) = reader;
+        let (writer_node, writer_kind) = writer;
+
+        match (reader_kind, writer_kind) {
+            (_, ConstraintKind::Choice(keyword)) => all(writer_node.list(keyword).enumerate(), |(index, branch)| {
+                self.with_constraints(branch, |this, written| match reader_kind {
+                    ConstraintKind::Choice(keyword) if this.any_branch(reader_node, keyword, index, written)? => {
+                        Ok(true)
+                    }
                     _ => any(written, |written| this.pair(reader, *written)),
                 })
             }),
             (ConstraintKind::Choice(keyword), ConstraintKind::Keywords(types)) => all(types.each(), |only| {
-                self.any_branch(reader.0, keyword, 0, &[(writer.0, ConstraintKind::Keywords(only))])
+                self.any_branch(reader_node, keyword, 0, &[(writer_node, ConstraintKind::Keywords(only))])
             }),
             (ConstraintKind::Keywords(_), ConstraintKind::Keywords(Types::NONE)) => Ok(true),
             (ConstraintKind::Keywords(accepted), ConstraintKind::Keywords(types)) => {
-                Ok(types.without(accepted) == Types::NONE && self.keywords(reader.0, writer.0, types)?)
+                Ok(types.without(accepted) == Types::NONE && self.keywords(reader_node, writer_node, types)?)
             }
         }
     }
@@ -151,48 +183,66 @@ impl<'a> KeywordComparison<'a> {
     fn keywords(&mut self, reader: Node<'a>, writer: Node<'a>, types: Types) -> Verdict {
         let steps = scalars::steps(reader) + scalars::steps(writer) + weight(reader.keyword("if"));
         self.budget.spend(KEYWORDS_STEPS + steps)?;
-        let written = ["$ref", "$dynamicRef", "$recursiveRef"].map(|keyword| writer.keyword(keyword));
-        let mut references = self.open_references(reader)?.into_iter().zip(written);
-        Ok(references.all(|(needed, written)| needed.is_null() || needed == written)
+
+        Ok(self.references(reader, writer)?
             && scalars::compare(reader, writer, types, "").is_empty()
             && (!types.has(Types::OBJECT) || self.objects(reader, writer)?)
             && (!types.has(Types::ARRAY) || self.arrays(reader, writer)?)
-            && all(reader.child("not"), |excluded| {
-                any(writer.child("not"), |written| self.schemas(written, excluded))
-            })?
-            && all(reader.get("if"), |condition| {
-                Ok(condition == writer.keyword("if")
-                    && all(["then", "else"], |keyword| self.children(reader, writer, keyword))?)
-            })?)
+            && self.negations(reader, writer)?
+            && self.conditions(reader, writer)?)
+    }
+
+    fn references(&self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
+        let needed = self.open_references(reader)?;
+        let written = ["$ref", "$dynamicRef", "$recursiveRef"].map(|keyword| writer.keyword(keyword));
+        Ok(needed.into_iter().zip(written).all(|(needed, written)| needed.is_null() || needed == written))
+    }
+
+    /// The writer has to exclude at least what the reader excludes.
+    fn negations(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
+        let Some(excluded) = reader.child("not") else { return Ok(true) };
+        let Some(written) = writer.child("not") else { return Ok(false) };
+        self.schemas(written, excluded)
+    }
+
+    fn conditions(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
+        let Some(condition) = reader.get("if") else { return Ok(true) };
+        Ok(condition == writer.keyword("if")
+            && self.children(reader, writer, "then")?
+            && self.children(reader, writer, "else")?)
     }
 
     fn children(&mut self, reader: Node<'a>, writer: Node<'a>, keyword: &str) -> Verdict {
-        all(reader.child(keyword), |needed| self.schemas(needed, writer.child(keyword).unwrap_or(writer.anything())))
+        let Some(needed) = reader.child(keyword) else { return Ok(true) };
+        self.schemas(needed, writer.child(keyword).unwrap_or(writer.anything()))
     }
 
     fn objects(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
-        let keys = |keyword| reader.entries(keyword).chain(writer.entries(keyword)).map(|(key, _)| key);
-        let of_pattern = |object: Node<'a>, pattern: &str| {
-            object.keyword("patternProperties").get(pattern).map_or(other_properties(object), |own| object.with(own))
-        };
-        let has_default = |name: &str| reader.keyword("properties")[name].get("default").is_some();
+        // A default stands in for a required property.
         let missing = self.missing(reader.keyword("required"), writer.keyword("required"))?;
-        Ok(missing.into_iter().all(has_default)
-            && all(keys("properties"), |name| {
-                let needed = self.of_property(reader, name)?;
-                let written = self.of_property(writer, name)?;
-                all(needed, |needed| any(&written, |written| self.schemas(needed, *written)))
-            })?
+        if missing.into_iter().any(|name| reader.keyword("properties")[name].get("default").is_none()) {
+            return Ok(false);
+        }
+
+        let keys = |keyword| reader.entries(keyword).chain(writer.entries(keyword)).map(|(key, _)| key);
+        Ok(all(keys("properties"), |name| self.property(reader, writer, name))?
             && all(keys("patternProperties"), |key| self.schemas(of_pattern(reader, key), of_pattern(writer, key)))?
             && self.schemas(other_properties(reader), other_properties(writer))?
             && self.children(reader, writer, "propertyNames")?
             && all(reader.dependencies(), |(name, needed)| self.dependency(needed, writer, name))?)
     }
 
+    fn property(&mut self, reader: Node<'a>, writer: Node<'a>, name: &str) -> Verdict {
+        let needed = self.of_property(reader, name)?;
+        let written = self.of_property(writer, name)?;
+        all(needed, |needed| any(&written, |written| self.schemas(needed, *written)))
+    }
+
     /// All schemas that the property has to satisfy. A pattern that the library refuses matches nothing.
     fn of_property(&mut self, object: Node<'a>, name: &str) -> Result<Vec<Node<'a>>, SchemaError> {
         let mut found = Vec::from_iter(object.keyword("properties").get(name).map(|own| object.with(own)));
         self.budget.spend(4 + name.len() / 16)?;
+
         for (pattern, schema) in object.entries("patternProperties") {
             self.budget.spend((2 + pattern.len() / 8) * (1 + name.len()))?;
             if !self.patterns.contains_key(pattern) {
@@ -201,16 +251,23 @@ impl<'a> KeywordComparison<'a> {
                 let compiled = RegexBuilder::new(pattern).size_limit(NFA_BYTES).dfa_size_limit(NFA_BYTES).build();
                 self.patterns.insert(pattern, compiled.ok());
             }
-            found.extend(self.patterns[pattern].as_ref().filter(|regex| regex.is_match(name)).map(|_| schema));
+            if let Some(regex) = &self.patterns[pattern]
+                && regex.is_match(name)
+            {
+                found.push(schema);
+            }
         }
+
         Ok(if found.is_empty() { vec![other_properties(object)] } else { found })
     }
 
     fn dependency(&mut self, needed: Node<'a>, writer: Node<'a>, name: &str) -> Verdict {
         let is_list = needed.value.is_array();
-        let mut written = DEPENDENCIES.into_iter().filter_map(|keyword| writer.keyword(keyword).get(name));
-        let written =
-            written.find(|value| value.is_array() == is_list).map_or(writer.anything(), |own| writer.with(own));
+        let written = DEPENDENCIES
+            .into_iter()
+            .filter_map(|keyword| writer.keyword(keyword).get(name))
+            .find(|value| value.is_array() == is_list)
+            .map_or(writer.anything(), |own| writer.with(own));
         if is_list { Ok(self.missing(needed.value, written.value)?.is_empty()) } else { self.schemas(needed, written) }
     }
 
@@ -223,17 +280,22 @@ impl<'a> KeywordComparison<'a> {
     }
 
     fn arrays(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
-        let prefix = |array: Node<'a>| array.items_of(item_keywords(array).0);
-        let item = |array: Node<'a>, index: usize| {
-            let own = prefix(array).get(index).map(|value| array.with(value));
-            own.or(array.child(item_keywords(array).1)).or(array.child("unevaluatedItems")).unwrap_or(array.anything())
-        };
-        let limit = |array: Node<'_>, keyword, otherwise| array.keyword(keyword).as_f64().unwrap_or(otherwise);
-        let last = prefix(reader).len().max(prefix(writer).len());
-        Ok(limit(reader, "minContains", 1.0) <= limit(writer, "minContains", 1.0)
-            && limit(reader, "maxContains", f64::MAX) >= limit(writer, "maxContains", f64::MAX)
-            && all(0..=last, |index| self.schemas(item(reader, index), item(writer, index)))?
+        let last = prefix_length(reader).max(prefix_length(writer));
+        Ok(reader.number_or("minContains", 1.0) <= writer.number_or("minContains", 1.0)
+            && reader.number_or("maxContains", f64::MAX) >= writer.number_or("maxContains", f64::MAX)
+            && all(0..=last, |index| self.schemas(of_item(reader, index), of_item(writer, index)))?
             && self.children(reader, writer, "contains")?)
+    }
+}
+
+fn of_item(array: Node<'_>, index: usize) -> Node<'_> {
+    item_schema(array, index).or(array.child("unevaluatedItems")).unwrap_or(array.anything())
+}
+
+fn of_pattern<'a>(object: Node<'a>, pattern: &str) -> Node<'a> {
+    match object.keyword("patternProperties").get(pattern) {
+        Some(own) => object.with(own),
+        None => other_properties(object),
     }
 }
 

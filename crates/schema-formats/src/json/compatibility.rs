@@ -33,42 +33,56 @@ pub(super) type Problems = Vec<Incompatibility>;
 pub(super) type Checked = Result<Problems, SchemaError>;
 
 pub(crate) fn compare(reader: &JsonSchema, writer: &JsonSchema, budget: &Budget) -> Checked {
-    let compare = |undeclared| {
-        let [reader, writer] = [reader, writer].map(|schema| schema.documents.root(undeclared));
-        match budget.temporarily(|| Comparison::new(budget).schemas(reader, writer, "#")) {
-            Err(SchemaError::Invalid(reason)) => Ok(vec![Incompatibility::new("#", reason)]),
-            Ok(problems) if !problems.is_empty() && passes_despite(&problems, reader, writer, budget)? => {
-                Ok(Problems::new())
-            }
-            checked => checked,
-        }
-    };
-    // Without `$schema`, some validators use draft 7 and others the latest one.
-    let depends_on_draft = |schema: &JsonSchema| {
-        schema.documents.depends_on_draft && Dialect::declared_by(&schema.documents.values[0]).is_none()
-    };
-    let problems = compare(Dialect::AllKeywords)?;
+    let problems = compare_as(Dialect::AllKeywords, reader, writer, budget)?;
     if !problems.is_empty() || !(depends_on_draft(reader) || depends_on_draft(writer)) {
         return Ok(problems);
     }
+
     let hint = "without \"$schema\", validators may use draft 7, which ignores later keywords and all beside $ref";
-    let with_hint =
-        |problem: Incompatibility| Incompatibility::new(&problem.path, format!("{} ({hint})", problem.reason));
-    Ok(compare(Dialect::Draft7)?.into_iter().map(with_hint).collect())
+    let problems = compare_as(Dialect::Draft7, reader, writer, budget)?;
+    Ok(problems
+        .into_iter()
+        .map(|problem| Incompatibility::new(&problem.path, format!("{} ({hint})", problem.reason)))
+        .collect())
 }
 
+/// Without `$schema`, some validators use draft 7 and others the latest one. Returns whether that matters for this schema.
+fn depends_on_draft(schema: &JsonSchema) -> bool {
+    schema.documents.depends_on_draft && Dialect::declared_by(&schema.documents.values[0]).is_none()
+}
+
+/// Compares the schemas, with `undeclared` as the dialect of those without `$schema`.
+fn compare_as(undeclared: Dialect, reader: &JsonSchema, writer: &JsonSchema, budget: &Budget) -> Checked {
+    let reader = reader.documents.root(undeclared);
+    let writer = writer.documents.root(undeclared);
+    match budget.temporarily(|| Comparison::new(budget).schemas(reader, writer, "#")) {
+        Err(SchemaError::Invalid(reason)) => Ok(vec![Incompatibility::new("#", reason)]),
+        Ok(problems) if !problems.is_empty() && passes_despite(&problems, reader, writer, budget)? => {
+            Ok(Problems::new())
+        }
+        checked => checked,
+    }
+}
+
+/// Whether the other methods accept a pair in which the comparison by structure has found problems.
 fn passes_despite(
     problems: &Problems,
     reader: Node<'_>,
     writer: Node<'_>,
     budget: &Budget,
 ) -> Result<bool, SchemaError> {
-    let lacks_counterexample = || match budget.temporarily(|| counterexample::find(reader, writer, problems, budget)) {
+    if exhaustive::is_compatible(reader, writer, budget)? {
+        return Ok(true);
+    }
+    if !by_keyword::is_compatible(reader, writer, budget)? {
+        return Ok(false);
+    }
+
+    match budget.temporarily(|| counterexample::find(reader, writer, problems, budget)) {
+        Ok(document) => Ok(document.is_none()),
         Err(SchemaError::Invalid(_)) => Ok(false),
-        found => found.map(|document| document.is_none()),
-    };
-    Ok(exhaustive::is_compatible(reader, writer, budget)?
-        || by_keyword::is_compatible(reader, writer, budget)? && lacks_counterexample()?)
+        Err(error) => Err(error),
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -115,10 +129,16 @@ pub(super) struct Comparison<'a> {
 
 impl<'a> Comparison<'a> {
     pub(super) fn new(budget: &'a Budget) -> Self {
-        let assumed = IndexSet::new();
-        let failed = HashMap::new();
-        let patterns = Patterns::new(budget);
-        Self { assumed, failed, evaluators: HashMap::new(), patterns, budget, is_exact: false, depth: 0, held_bytes: 0 }
+        Self {
+            assumed: IndexSet::new(),
+            failed: HashMap::new(),
+            evaluators: HashMap::new(),
+            patterns: Patterns::new(budget),
+            budget,
+            is_exact: false,
+            depth: 0,
+            held_bytes: 0,
+        }
     }
 
     /// Counts entries of a list that is needed until the current pair has been compared.
@@ -132,7 +152,8 @@ impl<'a> Comparison<'a> {
     pub(super) fn scoped<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let before = self.held_bytes;
         let result = work(self);
-        self.budget.release(std::mem::replace(&mut self.held_bytes, before) - before);
+        self.budget.release(self.held_bytes - before);
+        self.held_bytes = before;
         result
     }
 
@@ -162,6 +183,7 @@ impl<'a> Comparison<'a> {
         })
     }
 
+    /// Lists the constraints of a schema, including those of its `allOf` and of its references.
     pub(super) fn constraints(
         &mut self,
         node: Node<'a>,
@@ -176,7 +198,8 @@ impl<'a> Comparison<'a> {
                 continue;
             }
             self.hold(1 + node.items_of("allOf").len())?;
-            let closing = unevaluated::is_closing(node).then_some(node).or(closing);
+
+            let closing = if unevaluated::is_closing(node) { Some(node) } else { closing };
             let mut asserts = scalars::has_assertions(node);
             pending.extend(node.list("allOf").map(|part| (part, closing)));
             for keyword in node.reference_keywords() {
@@ -185,14 +208,17 @@ impl<'a> Comparison<'a> {
                     _ => asserts = true,
                 }
             }
-            let choices = ["anyOf", "oneOf"].into_iter().filter(|keyword| node.keyword(keyword).is_array());
-            let kinds = asserts.then(|| ConstraintKind::Keywords(Types::of_schema(node))).into_iter();
-            found.extend(kinds.chain(choices.map(ConstraintKind::Choice)).map(|kind| Constraint {
-                node,
-                kind,
-                closing,
-            }));
+
+            if asserts {
+                found.push(Constraint { node, kind: ConstraintKind::Keywords(Types::of_schema(node)), closing });
+            }
+            for keyword in ["anyOf", "oneOf"] {
+                if node.keyword(keyword).is_array() {
+                    found.push(Constraint { node, kind: ConstraintKind::Choice(keyword), closing });
+                }
+            }
         }
+
         if found.is_empty() {
             found.push(Constraint { node: node.anything(), kind: ConstraintKind::Keywords(Types::ALL), closing });
         }
@@ -210,11 +236,13 @@ impl<'a> Comparison<'a> {
         any_of(written.iter().map(|written| self.pair(needed, *written, path)))
     }
 
+    /// Compares two constraints, unless their result is already known or assumed.
     fn pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         self.budget.spend(5)?;
         if self.depth > MAX_COMPARISON_DEPTH {
             return Err(too_deep());
         }
+
         let pair = Pair {
             reader: address(reader.node.value),
             reader_kind: reader.kind,
@@ -224,16 +252,19 @@ impl<'a> Comparison<'a> {
             is_exact: self.is_exact,
         };
         if let Some(problems) = self.failed.get(&pair) {
-            return self.budget.spend(size_of_problems(problems) / 64).map(|()| problems.clone());
+            self.budget.spend(size_of_problems(problems) / 64)?;
+            return Ok(problems.clone());
         }
         let before = self.assumed.len();
         if *reader.node.value == true || !self.assumed.insert(pair) {
             return Ok(Problems::new());
         }
+
         self.budget.reserve(ENTRY_BYTES)?;
         self.depth += 1;
         let problems = self.scoped(|this| this.new_pair(reader, writer, path))?;
         self.depth -= 1;
+
         if !problems.is_empty() {
             // Later pairs may have relied on this one.
             self.budget.release((self.assumed.len() - before) * ENTRY_BYTES);
@@ -287,7 +318,9 @@ impl<'a> Comparison<'a> {
         if branches.is_empty() {
             return problem(path, format!("the reader's {keyword} is empty"));
         }
-        any_of((0..branches.len()).map(|index| (first + index) % branches.len()).map(|index| {
+
+        any_of((0..branches.len()).map(|attempt| {
+            let index = (first + attempt) % branches.len();
             self.schema_from(reader.with(&branches[index]), written, &shortened(format!("{path}/{keyword}/{index}")))
         }))
     }
@@ -297,6 +330,7 @@ impl<'a> Comparison<'a> {
             return Ok(Problems::new());
         }
         self.budget.spend(KEYWORDS_STEPS + scalars::steps(reader) + scalars::steps(writer.node))?;
+
         let mut problems = scalars::compare(reader, writer.node, types, path);
         for keyword in reader.reference_keywords() {
             problems.extend(self.open_reference(reader, writer.node, keyword, &format!("{path}/{keyword}"))?);
@@ -307,18 +341,24 @@ impl<'a> Comparison<'a> {
         if types.has(Types::ARRAY) {
             problems.extend(self.arrays(reader, writer, path)?);
         }
-        // The writer has to exclude at least what the reader excludes.
-        if let Some(excluded) = reader.child("not")
-            && !writer.node.child("not").map_or(Ok(false), |written| self.implies(excluded, written))?
-        {
-            problems.push(Incompatibility::new(&format!("{path}/not"), "the reader excludes more than the writer"));
-        }
-        problems.extend(all_of(
-            ["then", "else"].into_iter().map(|keyword| self.consequence(reader, writer, keyword, path)),
-        )?);
+        problems.extend(self.negation(reader, writer.node, path)?);
+        let consequences = ["then", "else"].into_iter().map(|keyword| self.consequence(reader, writer, keyword, path));
+        problems.extend(all_of(consequences)?);
+
         problems.dedup();
         problems.truncate(MAX_INCOMPATIBILITIES);
         Ok(problems)
+    }
+
+    /// The writer has to exclude at least what the reader excludes.
+    fn negation(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
+        let Some(excluded) = reader.child("not") else { return Ok(Problems::new()) };
+        if let Some(written) = writer.child("not")
+            && self.implies(excluded, written)?
+        {
+            return Ok(Problems::new());
+        }
+        problem(&format!("{path}/not"), "the reader excludes more than the writer")
     }
 
     /// A reference with no known target, or with several, has to be the same on both sides.
@@ -327,6 +367,7 @@ impl<'a> Comparison<'a> {
         if needed.len() == 1 {
             return Ok(Problems::new());
         }
+
         let written = writer.targets(keyword, self.budget)?;
         if reader.keyword(keyword) != writer.keyword(keyword) || needed.len() != written.len() {
             return problem(
@@ -334,6 +375,7 @@ impl<'a> Comparison<'a> {
                 format!("the writer does not have the reference {} with the same targets", reader.keyword(keyword)),
             );
         }
+
         self.hold(needed.len())?;
         all_of(needed.into_iter().zip(written).map(|(needed, written)| self.schemas(needed, written, path)))
     }
@@ -348,12 +390,17 @@ impl<'a> Comparison<'a> {
             Some(written) => self.implies(written, condition)?,
             None => false,
         };
-        let written = writer.node.child(keyword).filter(|_| is_covered).unwrap_or(reader.anything());
+
+        let written = match writer.node.child(keyword) {
+            Some(written) if is_covered => written,
+            _ => reader.anything(),
+        };
         let mut known = self.constraints(written, writer.closing)?;
         known.push(writer);
         if keyword == "then" {
             known.extend(self.constraints(condition, None)?);
         }
+
         let problems = self.schema_from(needed, &known, &shortened(format!("{path}/{keyword}")))?;
         if problems.is_empty() || is_covered {
             Ok(problems)
@@ -381,6 +428,7 @@ fn size_of_problems(problems: &Problems) -> usize {
     problems.iter().map(|problem| 96 + problem.path.len() + problem.reason.len()).sum()
 }
 
+/// Collects the problems of all checks, and stops at the limit.
 pub(super) fn all_of(checks: impl Iterator<Item = Checked>) -> Checked {
     let mut problems = Problems::new();
     for checked in checks {
@@ -393,11 +441,13 @@ pub(super) fn all_of(checks: impl Iterator<Item = Checked>) -> Checked {
     Ok(problems)
 }
 
-/// No problems if one attempt has none. Otherwise those of the attempt that got deepest, with the fewest. There must be an attempt.
+/// Returns no problems if one attempt has none. Otherwise it returns those of the attempt that got deepest into the schema,
+/// and among equally deep ones those of the attempt with the fewest. There must be at least one attempt.
 pub(super) fn any_of(attempts: impl Iterator<Item = Checked>) -> Checked {
     let depth = |problems: &Problems| {
         (problems.iter().map(|problem| problem.path.matches('/').count()).min(), Reverse(problems.len()))
     };
+
     let mut best = None;
     for attempt in attempts {
         let problems = attempt?;

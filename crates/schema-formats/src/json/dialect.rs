@@ -41,6 +41,7 @@ impl Dialect {
     pub(super) fn applies(self, keyword: &str, schema: &Value) -> bool {
         let since = match keyword {
             "$ref" => return true,
+            // Up to draft 7, all keywords beside `$ref` are ignored.
             _ if self <= Self::Draft7 && schema["$ref"].is_string() => return false,
             "$recursiveRef" => return matches!(self, Self::Draft2019 | Self::AllKeywords),
             "const" | "contains" | "propertyNames" => Self::Draft6,

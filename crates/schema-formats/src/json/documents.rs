@@ -56,15 +56,18 @@ pub(super) struct Documents {
 
 impl Documents {
     pub(super) fn new(root: Value, references: &[ReferencedText], budget: &Budget) -> Result<Self, SchemaError> {
-        let referenced = references.iter().map(|reference| {
-            parse(reference.text.trim_start_matches('\u{feff}'), budget).map_err(|error| match error {
+        let mut values = vec![root];
+        let mut names = vec![String::new()];
+        for reference in references {
+            let value = parse(reference.text.trim_start_matches('\u{feff}'), budget).map_err(|error| match error {
                 SchemaError::Invalid(reason) => SchemaError::new(format!("reference {}: {reason}", reference.name)),
                 other => other,
-            })
-        });
-        let values = std::iter::once(Ok(root)).chain(referenced).collect::<Result<_, _>>()?;
-        let names = std::iter::once(String::new()).chain(references.iter().map(|one| one.name.clone())).collect();
+            })?;
+            values.push(value);
+            names.push(reference.name.clone());
+        }
         let unindexed = Self { values, names, ..Self::default() };
+
         let mut index = Self::default();
         for document in 0..unindexed.values.len() {
             let root = Node::of_document(&unindexed, document, Dialect::AllKeywords);
@@ -76,18 +79,23 @@ impl Documents {
         Ok(Self { values: unindexed.values, names: unindexed.names, ..index })
     }
 
+    /// Adds the id and the anchors of one subschema to the index.
     fn add(&mut self, node: Node<'_>, root: Node<'_>, pointer: &str, budget: &Budget) -> Result<(), SchemaError> {
         let schema = node.value;
         let place = || (node.document, pointer.to_owned());
         let id = schema["$id"].as_str().or(schema["id"].as_str());
-        let dynamic =
-            [schema["$dynamicAnchor"].as_str(), (schema["$recursiveAnchor"] == true).then_some(RECURSIVE_ANCHOR)];
-        let anchors =
-            [schema["$anchor"].as_str(), id.and_then(|id| id.strip_prefix('#'))].into_iter().chain(dynamic).flatten();
+        let id_anchor = id.and_then(|id| id.strip_prefix('#'));
+        let recursive_anchor = (schema["$recursiveAnchor"] == true).then_some(RECURSIVE_ANCHOR);
+        let dynamic = [schema["$dynamicAnchor"].as_str(), recursive_anchor];
+        let anchors = [schema["$anchor"].as_str(), id_anchor].into_iter().chain(dynamic).flatten();
+
         for name in id.into_iter().chain(anchors.clone()) {
             budget.reserve(3 * (256 + pointer.len() + name.len()))?;
         }
-        if let Some(url) = id.filter(|id| !id.starts_with('#')) {
+
+        if let Some(url) = id
+            && !url.starts_with('#')
+        {
             self.add_url(url.trim_end_matches('#'), place());
         }
         for anchor in anchors {
@@ -115,8 +123,15 @@ impl Documents {
     /// The schema whose URL is this one, or else the longest end of it.
     pub(super) fn place_of(&self, url: &str) -> Option<&Place> {
         const MAX_SEGMENTS: usize = 32;
-        let mut ends = std::iter::successors(Some(url), |url| Some(url.split_once('/')?.1)).take(MAX_SEGMENTS);
-        ends.find_map(|end| self.urls.get(end)).or_else(|| self.file_names.get(file_name(url)))
+        let mut end = url;
+        for _ in 0..MAX_SEGMENTS {
+            if let Some(place) = self.urls.get(end) {
+                return Some(place);
+            }
+            let Some((_, rest)) = end.split_once('/') else { break };
+            end = rest;
+        }
+        self.file_names.get(file_name(url))
     }
 
     pub(super) fn resource(&self, url: &str) -> Option<&Value> {
@@ -124,6 +139,7 @@ impl Documents {
     }
 }
 
+/// Identifies a subschema by its place in memory.
 pub(super) fn address(value: &Value) -> usize {
     std::ptr::from_ref(value).addr()
 }
@@ -135,6 +151,7 @@ fn file_name(url: &str) -> &str {
 /// Parses JSON after counting what its tree needs, which can be 150 times the size of the text.
 pub(super) fn parse(text: &str, budget: &Budget) -> Result<Value, SchemaError> {
     budget.spend(text.len() / 2)?;
+
     let mut bytes = 2 * text.len();
     let mut in_string = false;
     let mut escaped = false;
@@ -148,10 +165,13 @@ pub(super) fn parse(text: &str, budget: &Budget) -> Result<Value, SchemaError> {
             b'"' => 16,
             _ => 0,
         };
-        in_string ^= byte == b'"' && !escaped;
+        if byte == b'"' && !escaped {
+            in_string = !in_string;
+        }
         escaped = byte == b'\\' && !escaped;
     }
     budget.reserve(bytes)?;
+
     serde_json::from_str(text).map_err(|error| SchemaError::new(format!("invalid JSON: {error}")))
 }
 
@@ -166,16 +186,21 @@ pub(super) fn visit<'a>(
     if pointer.len() > MAX_POINTER_BYTES {
         return Err(SchemaError::new(format!("a path has more than {MAX_POINTER_BYTES} bytes: #{pointer}")));
     }
+
     let Some(keywords) = node.value.as_object() else { return Ok(()) };
     each(node, pointer)?;
     for (keyword, value) in keywords {
         if APPLICATORS.contains(&keyword.as_str()) {
             visit(node.with(value), &format!("{pointer}/{keyword}"), budget, each)?;
-            for (index, item) in value.as_array().into_iter().flatten().enumerate() {
-                visit(node.with(item), &format!("{pointer}/{keyword}/{index}"), budget, each)?;
+            if let Value::Array(items) = value {
+                for (index, item) in items.iter().enumerate() {
+                    visit(node.with(item), &format!("{pointer}/{keyword}/{index}"), budget, each)?;
+                }
             }
-        } else if SCHEMA_MAPS.contains(&keyword.as_str()) {
-            for (key, entry) in value.as_object().into_iter().flatten() {
+        } else if SCHEMA_MAPS.contains(&keyword.as_str())
+            && let Value::Object(entries) = value
+        {
+            for (key, entry) in entries {
                 let key = key.replace('~', "~0").replace('/', "~1");
                 visit(node.with(entry), &format!("{pointer}/{keyword}/{key}"), budget, each)?;
             }

@@ -65,9 +65,15 @@ impl<'a> Applying<'a> {
         if !self.certain.is_empty() {
             return vec![Case { schemas: self.certain, ..Case::default() }];
         }
-        let possible = self.possible.into_iter().map(|(pattern, schema)| (Some(pattern), schema));
-        let all = possible.chain(self.additional.or(otherwise).map(|schema| (None, schema)));
-        all.map(|(pattern, schema)| Case { schemas: vec![schema], pattern, guards: Vec::new() }).collect()
+
+        let mut cases = Vec::new();
+        for (pattern, schema) in self.possible {
+            cases.push(Case { schemas: vec![schema], pattern: Some(pattern), ..Case::default() });
+        }
+        if let Some(schema) = self.additional.or(otherwise) {
+            cases.push(Case { schemas: vec![schema], ..Case::default() });
+        }
+        cases
     }
 }
 
@@ -76,15 +82,18 @@ impl<'a> Comparison<'a> {
         let name = match member {
             Member::Property(name) => name,
             Member::Item(index) => {
-                let (first, rest) = item_keywords(schema);
-                let own = schema.items_of(first).get(index).map(|value| schema.with(value)).or(schema.child(rest));
-                return self.hold(1).map(|()| Applying { certain: own.into_iter().collect(), ..Applying::default() });
+                self.hold(1)?;
+                return Ok(Applying { certain: Vec::from_iter(item_schema(schema, index)), ..Applying::default() });
             }
         };
         self.budget.spend(4 + name.text.unwrap_or_default().len() / 16)?;
-        let declared =
-            name.text.and_then(|text| schema.keyword("properties").get(text)).map(|value| schema.with(value));
-        let mut certain = Vec::from_iter(declared);
+
+        let mut certain = Vec::new();
+        if let Some(text) = name.text
+            && let Some(declared) = schema.keyword("properties").get(text)
+        {
+            certain.push(schema.with(declared));
+        }
         let mut possible = Vec::new();
         for (pattern, subschema) in schema.entries("patternProperties") {
             match self.matches(name, pattern)? {
@@ -94,17 +103,21 @@ impl<'a> Comparison<'a> {
             }
         }
         self.hold(certain.len() + possible.len())?;
-        let additional = schema.child("additionalProperties").filter(|_| certain.is_empty());
+
+        let additional = if certain.is_empty() { schema.child("additionalProperties") } else { None };
         Ok(Applying { certain, possible, additional })
     }
 
     fn matches(&mut self, name: Name<'a, '_>, pattern: &'a str) -> Result<Match, SchemaError> {
         self.budget.spend((1 + name.misses.len()) * (1 + pattern.len() / 32))?;
+        if name.matches == Some(pattern) {
+            return Ok(Match::Yes);
+        }
+        if name.misses.iter().any(|schema| schema.keyword("patternProperties").get(pattern).is_some()) {
+            return Ok(Match::No);
+        }
+
         Ok(match (name.text, name.matches) {
-            (_, Some(assumed)) if assumed == pattern => Match::Yes,
-            _ if name.misses.iter().any(|schema| schema.keyword("patternProperties").get(pattern).is_some()) => {
-                Match::No
-            }
             (Some(text), _) => self.patterns.matches(pattern, text)?,
             (None, Some(assumed)) if !self.patterns.may_overlap(assumed, pattern)? => Match::No,
             (None, _) => Match::Maybe,
@@ -147,6 +160,15 @@ impl<'a> Comparison<'a> {
                 _ => Ok(problems),
             }
         })
+    }
+}
+
+/// The subschema that an array's schema has for the item at this index.
+pub(super) fn item_schema(array: Node<'_>, index: usize) -> Option<Node<'_>> {
+    let (first, rest) = item_keywords(array);
+    match array.items_of(first).get(index) {
+        Some(own) => Some(array.with(own)),
+        None => array.child(rest),
     }
 }
 

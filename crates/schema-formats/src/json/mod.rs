@@ -42,6 +42,7 @@ impl JsonSchema {
         if !root.is_object() && !root.is_boolean() {
             return Err(SchemaError::new("a JSON Schema must be an object, true or false"));
         }
+
         let normalized = root.to_string();
         let documents = Arc::new(Documents::new(root, references, budget)?);
         Ok(Self { text: without_whitespace(text), normalized, documents, validator: OnceLock::new() })
@@ -57,11 +58,14 @@ impl JsonSchema {
 
     pub(crate) fn check_record(&self, record: &Value) -> Result<(), SchemaError> {
         let validator = self.validator.get_or_init(|| {
-            let options =
-                jsonschema::options().with_draft(self.dialect().draft()).with_base_uri("registry://subjects/");
-            let options = options.with_retriever(ReferenceRetriever(self.documents.clone()));
-            options.build(&self.documents.values[0]).map_err(SchemaError::new)
+            jsonschema::options()
+                .with_draft(self.dialect().draft())
+                .with_base_uri("registry://subjects/")
+                .with_retriever(ReferenceRetriever(self.documents.clone()))
+                .build(&self.documents.values[0])
+                .map_err(SchemaError::new)
         });
+
         let checked = validator.as_ref().map_err(Clone::clone)?.validate(record);
         checked.map_err(|error| SchemaError::new(format!("#{}: {}", error.instance_path(), error.masked())))
     }
@@ -79,10 +83,15 @@ impl Retrieve for ReferenceRetriever {
 fn without_whitespace(json: &str) -> String {
     let mut in_string = false;
     let mut escaped = false;
-    let is_kept = |character: &char| {
-        in_string ^= *character == '"' && !escaped;
-        escaped = *character == '\\' && !escaped;
-        in_string || !character.is_ascii_whitespace()
-    };
-    json.chars().filter(is_kept).collect()
+    let mut kept = String::new();
+    for character in json.chars() {
+        if character == '"' && !escaped {
+            in_string = !in_string;
+        }
+        escaped = character == '\\' && !escaped;
+        if in_string || !character.is_ascii_whitespace() {
+            kept.push(character);
+        }
+    }
+    kept
 }

@@ -39,6 +39,7 @@ impl<'a> Node<'a> {
         Self { ignores_drafts: true, ..self }
     }
 
+    /// The node for a value inside this schema. An `$id` that is not an anchor begins a new resource.
     pub(super) fn with(self, value: &'a Value) -> Self {
         if value["$id"].as_str().is_some_and(|id| !id.starts_with('#')) {
             Self { value, resource: value, dialect: Dialect::declared_by(value).unwrap_or(self.dialect), ..self }
@@ -52,12 +53,19 @@ impl<'a> Node<'a> {
     }
 
     pub(super) fn get(self, keyword: &str) -> Option<&'a Value> {
-        self.value.get(keyword).filter(|_| self.ignores_drafts || self.dialect.applies(keyword, self.value))
+        let value = self.value.get(keyword)?;
+        let applies = self.ignores_drafts || self.dialect.applies(keyword, self.value);
+        applies.then_some(value)
     }
 
     /// The value of a keyword, or null if it is missing.
     pub(super) fn keyword(self, keyword: &str) -> &'a Value {
         self.get(keyword).unwrap_or(&MISSING)
+    }
+
+    /// The value of a keyword that is a number, or `default` if there is none.
+    pub(super) fn number_or(self, keyword: &str, default: f64) -> f64 {
+        self.keyword(keyword).as_f64().unwrap_or(default)
     }
 
     /// Those of [`REFERENCE_KEYWORDS`] that this schema has.
@@ -92,7 +100,7 @@ impl<'a> Node<'a> {
 
     /// The schema of `contains`, in the drafts where the items that satisfy it count as evaluated.
     pub(super) fn evaluating_contains(self) -> Option<Self> {
-        self.child("contains").filter(|_| self.dialect >= Dialect::Draft2020)
+        if self.dialect >= Dialect::Draft2020 { self.child("contains") } else { None }
     }
 
     /// Whether it has keywords that count only because no draft is declared for it.
@@ -108,48 +116,63 @@ impl<'a> Node<'a> {
         let Some(reference) = self.keyword(keyword).as_str() else { return Ok(Vec::new()) };
         budget.spend(5 + reference.len() / 2)?;
         let Some(named) = self.resolve(reference, budget)? else { return Ok(Vec::new()) };
+
         let fragment = reference.split_once('#').map_or("", |(_, fragment)| fragment);
-        let is_dynamic = |node: &Self| match keyword {
-            "$dynamicRef" => node.value["$dynamicAnchor"] == fragment,
-            "$recursiveRef" => node.value["$recursiveAnchor"] == true,
+        let is_dynamic = match keyword {
+            "$dynamicRef" => named.value["$dynamicAnchor"] == fragment,
+            "$recursiveRef" => named.value["$recursiveAnchor"] == true,
             _ => false,
         };
-        if !is_dynamic(&named) {
+        if !is_dynamic {
             return Ok(vec![named]);
         }
+
         // The outermost resource with this anchor wins, and every way starts in the schema's own.
         let anchor = if keyword == "$dynamicRef" { fragment } else { RECURSIVE_ANCHOR };
         let root = &self.documents.values[0];
         let mut candidates = Vec::new();
-        for place in self.documents.dynamic_anchors.get(anchor).into_iter().flatten() {
-            match self.at(place, budget)? {
-                Some(node) if address(node.resource) == address(root) => return Ok(vec![node]),
-                other => candidates.extend(other),
+        let Some(places) = self.documents.dynamic_anchors.get(anchor) else { return Ok(candidates) };
+        for place in places {
+            let Some(node) = self.at(place, budget)? else { continue };
+            if address(node.resource) == address(root) {
+                return Ok(vec![node]);
             }
+            candidates.push(node);
         }
         Ok(candidates)
     }
 
     fn resolve(self, reference: &str, budget: &Budget) -> Result<Option<Self>, SchemaError> {
         let (url, fragment) = reference.split_once('#').unwrap_or((reference, ""));
-        let base = match url {
-            "" => Some(self.with(self.resource)),
-            _ => self.place_of(url, budget)?.map_or(Ok(None), |place| self.at(place, budget))?,
+        let base = if url.is_empty() {
+            self.with(self.resource)
+        } else if let Some(place) = self.place_of(url, budget)?
+            && let Some(node) = self.at(place, budget)?
+        {
+            node
+        } else {
+            return Ok(None);
         };
-        let Some(base) = base else { return Ok(None) };
+
         let fragment = percent_decode_str(fragment).decode_utf8_lossy();
         let document = self.root_of(base.document);
         // Generated schemas often give ids to subschemas, and still mean the whole document by `#`.
         if fragment.is_empty() || fragment.starts_with('/') {
             return Ok(base.descend(&fragment).or_else(|| document.descend(&fragment)));
         }
+
         let anchor = |node: Self| self.documents.anchors.get(&(address(node.value), fragment.to_string()));
-        anchor(base).or_else(|| anchor(document)).map_or(Ok(None), |place| self.at(place, budget))
+        match anchor(base).or_else(|| anchor(document)) {
+            Some(place) => self.at(place, budget),
+            None => Ok(None),
+        }
     }
 
     /// A relative URL means the document next to this one, if there is one.
     fn place_of(self, url: &str, budget: &Budget) -> Result<Option<&'a Place>, SchemaError> {
-        for base in self.resource["$id"].as_str().into_iter().chain([self.documents.names[self.document].as_str()]) {
+        let id = self.resource["$id"].as_str();
+        let name = self.documents.names[self.document].as_str();
+        for base in [id, Some(name)].into_iter().flatten() {
             budget.spend(base.len() / 4)?;
             if let Some(place) = self.documents.urls.get(&joined(base, url)) {
                 return Ok(Some(place));
@@ -169,17 +192,20 @@ impl<'a> Node<'a> {
 
     /// Follows a JSON pointer step by step, so that ids on the way count.
     fn descend(self, pointer: &str) -> Option<Self> {
-        pointer.split('/').skip(1).try_fold(self, |node, segment| {
+        let mut node = self;
+        for segment in pointer.split('/').skip(1) {
             let value = match node.value {
                 Value::Array(items) => items.get(segment.parse::<usize>().ok()?),
                 other if segment.contains('~') => other.get(segment.replace("~1", "/").replace("~0", "~")),
                 other => other.get(segment),
             };
-            value.map(|value| node.with(value))
-        })
+            node = node.with(value?);
+        }
+        Some(node)
     }
 }
 
+/// Resolves a relative URL against the folder of `base`.
 fn joined(base: &str, relative: &str) -> String {
     let mut segments: Vec<_> = base.split('/').collect();
     segments.pop();

@@ -13,38 +13,58 @@ use crate::Incompatibility;
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Types(u8);
 
+/// The names of the types, in the order of their bits.
 const TYPE_NAMES: [&str; 7] = ["null", "boolean", "integer", "number", "string", "array", "object"];
 
 impl Types {
     pub(super) const NONE: Self = Self(0);
     pub(super) const ALL: Self = Self(0x7f);
-    const NUMBER: Self = Self(0b1100);
+    const NULL: Self = Self(1);
+    const BOOLEAN: Self = Self(1 << 1);
+    const INTEGER: Self = Self(1 << 2);
+    const FRACTION: Self = Self(1 << 3);
+    const NUMBER: Self = Self(Self::INTEGER.0 | Self::FRACTION.0);
     const STRING: Self = Self(1 << 4);
     pub(super) const ARRAY: Self = Self(1 << 5);
     pub(super) const OBJECT: Self = Self(1 << 6);
 
     pub(super) fn of_schema(schema: Node<'_>) -> Self {
-        let named = |name: &Value| match TYPE_NAMES.iter().position(|known| name == known) {
-            _ if name == "number" => Self::NUMBER.0,
-            index => index.map_or(0, |index| 1 << index),
-        };
+        if *schema.value == false {
+            return Self::NONE;
+        }
+
         let declared = match schema.keyword("type") {
-            _ if *schema.value == false => 0,
-            Value::Null => Self::ALL.0,
-            Value::Array(names) => names.iter().fold(0, |types, name| types | named(name)),
-            name => named(name),
+            Value::Null => Self::ALL,
+            Value::Array(names) => names.iter().map(Self::named).fold(Self::NONE, Self::union),
+            name => Self::named(name),
         };
-        let listed =
-            listed_values(schema).map(|values| values.iter().fold(0, |types, value| types | Self::of_value(value).0));
-        Self(declared & listed.unwrap_or(Self::ALL.0))
+        let listed = match listed_values(schema) {
+            Some(values) => values.iter().map(Self::of_value).fold(Self::NONE, Self::union),
+            None => Self::ALL,
+        };
+        Self(declared.0 & listed.0)
+    }
+
+    fn named(name: &Value) -> Self {
+        if name == "number" {
+            return Self::NUMBER;
+        }
+        match TYPE_NAMES.iter().position(|known| name == known) {
+            Some(index) => Self(1 << index),
+            None => Self::NONE,
+        }
+    }
+
+    fn union(self, other: Self) -> Self {
+        Self(self.0 | other.0)
     }
 
     pub(super) fn of_value(value: &Value) -> Self {
         match value {
-            Value::Null => Self(1),
-            Value::Bool(_) => Self(1 << 1),
-            Value::Number(number) if number.as_f64().is_some_and(|number| number.fract() == 0.0) => Self(1 << 2),
-            Value::Number(_) => Self(1 << 3),
+            Value::Null => Self::NULL,
+            Value::Bool(_) => Self::BOOLEAN,
+            Value::Number(number) if number.as_f64().is_some_and(|number| number.fract() == 0.0) => Self::INTEGER,
+            Value::Number(_) => Self::FRACTION,
             Value::String(_) => Self::STRING,
             Value::Array(_) => Self::ARRAY,
             Value::Object(_) => Self::OBJECT,
@@ -54,7 +74,11 @@ impl Types {
     /// All values, if this is the type null or boolean.
     pub(super) fn values(self) -> Option<&'static [Value]> {
         static FEW: [Value; 3] = [Value::Null, Value::Bool(false), Value::Bool(true)];
-        [&FEW[..1], &FEW[1..]].into_iter().find(|values| Self::of_value(&values[0]) == self)
+        match self {
+            Self::NULL => Some(&FEW[..1]),
+            Self::BOOLEAN => Some(&FEW[1..]),
+            _ => None,
+        }
     }
 
     pub(super) fn has(self, other: Self) -> bool {
@@ -72,8 +96,11 @@ impl Types {
 
 impl fmt::Display for Types {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Self::ALL {
+            return formatter.write_str("any value");
+        }
         let names: Vec<_> = self.each().map(|one| TYPE_NAMES[one.0.trailing_zeros() as usize]).collect();
-        formatter.write_str(&if *self == Self::ALL { "any value".to_owned() } else { names.join(", ") })
+        formatter.write_str(&names.join(", "))
     }
 }
 
@@ -119,7 +146,7 @@ pub(super) fn assertions() -> impl Iterator<Item = &'static str> {
 }
 
 pub(super) fn has_assertions(node: Node<'_>) -> bool {
-    *node.value == false || node.value.is_object() && assertions().any(|keyword| node.get(keyword).is_some())
+    *node.value == false || (node.value.is_object() && assertions().any(|keyword| node.get(keyword).is_some()))
 }
 
 pub(super) fn listed_values(schema: Node<'_>) -> Option<&[Value]> {
@@ -143,64 +170,89 @@ pub(super) fn steps(schema: Node<'_>) -> usize {
 
 /// Compares the keywords that apply to `types`.
 pub(super) fn compare(reader: Node<'_>, writer: Node<'_>, types: Types, path: &str) -> Problems {
-    let differs = |keyword: &str| reader.get(keyword).is_some_and(|value| value != writer.keyword(keyword));
-    let mut stricter = vec![
-        ("pattern", types.has(Types::STRING) && differs("pattern")),
-        ("uniqueItems", types.has(Types::ARRAY) && *reader.keyword("uniqueItems") == true && differs("uniqueItems")),
-        (
-            "multipleOf",
-            types.has(Types::NUMBER) && !is_multiple(writer.keyword("multipleOf"), reader.keyword("multipleOf")),
-        ),
-    ];
-    for (min, max, _) in SIZES.into_iter().filter(|(_, _, sized)| types.has(*sized)) {
-        let sizes =
-            |keyword, otherwise| [reader, writer].map(|node| node.keyword(keyword).as_f64().unwrap_or(otherwise));
-        let [least, written_least] = sizes(min, 0.0);
-        let [most, written_most] = sizes(max, f64::MAX);
-        stricter.extend([(min, least > written_least), (max, most < written_most)]);
-    }
-    if types.has(Types::NUMBER) {
-        for (keywords, sign) in BOUNDS {
-            let needed = bound(reader, keywords, sign);
-            stricter.push((keywords[usize::from(needed.1)], needed > bound(writer, keywords, sign)));
-        }
-    }
-    let problem = |keyword: &str| {
+    let mut problems = Problems::new();
+    for keyword in stricter_keywords(reader, writer, types) {
         let written = match writer.get(keyword) {
             Some(value) if value.is_number() || value.is_boolean() || keyword == "pattern" => value.to_string(),
             _ => "none".to_owned(),
         };
         let reason = format!("the reader has {}, the writer {written}", reader.keyword(keyword));
-        Incompatibility::new(&format!("{path}/{keyword}"), reason)
-    };
-    let limits = stricter.into_iter().filter(|(_, is_stricter)| *is_stricter).map(|(keyword, _)| problem(keyword));
-    let lists =
-        ["const", "enum"].into_iter().filter_map(|keyword| compare_listed(reader, writer, keyword, types, path));
-    limits.chain(lists).collect()
+        problems.push(Incompatibility::new(&format!("{path}/{keyword}"), reason));
+    }
+
+    for keyword in ["const", "enum"] {
+        problems.extend(compare_listed(reader, writer, keyword, types, path));
+    }
+    problems
+}
+
+/// The keywords with which the reader restricts values of these types more than the writer does.
+fn stricter_keywords(reader: Node<'_>, writer: Node<'_>, types: Types) -> Vec<&'static str> {
+    let differs = |keyword: &str| reader.get(keyword).is_some_and(|value| value != writer.keyword(keyword));
+    let mut stricter = Vec::new();
+    if types.has(Types::STRING) && differs("pattern") {
+        stricter.push("pattern");
+    }
+    if types.has(Types::ARRAY) && *reader.keyword("uniqueItems") == true && differs("uniqueItems") {
+        stricter.push("uniqueItems");
+    }
+    if types.has(Types::NUMBER) && !is_multiple(writer.keyword("multipleOf"), reader.keyword("multipleOf")) {
+        stricter.push("multipleOf");
+    }
+
+    for (min, max, _) in SIZES.into_iter().filter(|(_, _, sized)| types.has(*sized)) {
+        if reader.number_or(min, 0.0) > writer.number_or(min, 0.0) {
+            stricter.push(min);
+        }
+        if reader.number_or(max, f64::MAX) < writer.number_or(max, f64::MAX) {
+            stricter.push(max);
+        }
+    }
+
+    if types.has(Types::NUMBER) {
+        for (keywords, sign) in BOUNDS {
+            let needed = bound(reader, keywords, sign);
+            if needed > bound(writer, keywords, sign) {
+                let [inclusive, exclusive] = keywords;
+                stricter.push(if needed.is_exclusive { exclusive } else { inclusive });
+            }
+        }
+    }
+    stricter
 }
 
 /// Whether a value satisfies the keywords without subschemas, apart from `type`. `None` if that is not certain.
 pub(super) fn accepts(schema: Node<'_>, value: &Value) -> Option<bool> {
     let is_small_integer = value.as_i64().is_some_and(|integer| i32::try_from(integer).is_ok());
     let is_exact = is_small_integer || matches!(value, Value::Null | Value::Bool(_) | Value::String(_));
+    if !is_exact {
+        return None;
+    }
+    if !is_within_limits(schema, value) {
+        return Some(false);
+    }
+
     let has_pattern = value.is_string() && schema.get("pattern").is_some();
-    is_exact.then(|| is_within_limits(schema, value)).filter(|accepts| !accepts || !has_pattern)
+    if has_pattern { None } else { Some(true) }
 }
 
 /// Whether a value satisfies the lists of values, and the limits of numbers and of lengths.
 pub(super) fn is_within_limits(schema: Node<'_>, value: &Value) -> bool {
     let is_within = match (value, value.as_f64()) {
         (Value::String(text), _) => {
-            let limit = |keyword, otherwise| schema.keyword(keyword).as_f64().unwrap_or(otherwise);
-            (limit("minLength", 0.0)..=limit("maxLength", f64::MAX)).contains(&(text.chars().count() as f64))
+            let lengths = schema.number_or("minLength", 0.0)..=schema.number_or("maxLength", f64::MAX);
+            lengths.contains(&(text.chars().count() as f64))
         }
         (_, Some(number)) => {
-            let is_within = |(keywords, sign)| bound(schema, keywords, sign) <= ((number * f64::from(sign), 0), false);
             let divides = number == 0.0 || is_multiple(&number.abs().into(), schema.keyword("multipleOf"));
-            divides && BOUNDS.into_iter().all(is_within)
+            divides
+                && BOUNDS
+                    .into_iter()
+                    .all(|(keywords, sign)| bound(schema, keywords, sign) <= Bound::inclusive(number * f64::from(sign)))
         }
         _ => true,
     };
+
     is_within
         && schema.get("const").is_none_or(|only| is_same(only, value))
         && schema.keyword("enum").as_array().is_none_or(|listed| listed.iter().any(|one| is_same(one, value)))
@@ -208,26 +260,46 @@ pub(super) fn is_within_limits(schema: Node<'_>, value: &Value) -> bool {
 
 /// 1 and 1.0 are the same value.
 pub(super) fn is_same(left: &Value, right: &Value) -> bool {
-    left == right || left.is_number() && left.as_f64() == right.as_f64()
+    left == right || (left.is_number() && left.as_f64() == right.as_f64())
 }
 
-/// A limit of numbers and whether it is exclusive. With `sign`, a greater result is stricter. The limit is a float and, for integers
-/// that a float cannot tell apart, the difference to it.
-fn bound(schema: Node<'_>, [inclusive, exclusive]: [&str; 2], sign: i8) -> ((f64, i128), bool) {
-    let limit = |keyword: &str| {
+/// A limit of numbers. A maximum is negated, so that the greater of two bounds is always the stricter one.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+struct Bound {
+    float: f64,
+    /// The difference to `float`, for integers that a float cannot tell apart.
+    difference: i128,
+    is_exclusive: bool,
+}
+
+impl Bound {
+    fn inclusive(float: f64) -> Self {
+        Self { float, difference: 0, is_exclusive: false }
+    }
+}
+
+/// The stricter of a schema's inclusive and exclusive limit on one side.
+fn bound(schema: Node<'_>, [inclusive, exclusive]: [&str; 2], sign: i8) -> Bound {
+    let limit = |keyword: &str, is_exclusive: bool| {
         let number = schema.keyword(keyword).as_number()?;
         let float = number.as_f64()?;
         let difference = number.as_i128().map_or(0, |integer| integer - float as i128);
-        Some((float * f64::from(sign), difference * i128::from(sign)))
+        Some(Bound { float: float * f64::from(sign), difference: difference * i128::from(sign), is_exclusive })
     };
+
     // In draft 4 the exclusive keyword is a boolean.
-    let first = limit(inclusive).map_or(((f64::MIN, 0), false), |limit| (limit, *schema.keyword(exclusive) == true));
-    limit(exclusive).map(|limit| (limit, true)).filter(|second| *second > first).unwrap_or(first)
+    let first = limit(inclusive, *schema.keyword(exclusive) == true).unwrap_or(Bound::inclusive(f64::MIN));
+    match limit(exclusive, true) {
+        Some(second) if second > first => second,
+        _ => first,
+    }
 }
 
+/// Whether `written` is a multiple of `needed`. It calculates with decimal digits, because floats such as 0.1 are not exact.
 fn is_multiple(written: &Value, needed: &Value) -> bool {
     let Some((divisor, needed_exponent)) = decimal(needed) else { return true };
     let Some((digits, exponent)) = decimal(written) else { return false };
+
     match u32::try_from(needed_exponent - exponent) {
         Ok(shift) => {
             10u128.checked_pow(shift).and_then(|power| power.checked_mul(divisor)).is_some_and(|all| digits % all == 0)
@@ -256,15 +328,16 @@ fn compare_listed(
     let listed = reader.get(keyword)?;
     let accepted: HashSet<_> =
         if keyword == "const" { HashSet::from([listed]) } else { listed.as_array()?.iter().collect() };
+
     let reason = match listed_values(writer) {
         None => "the reader accepts only listed values, and the writer has no list".to_owned(),
         Some(written) => {
             // A writer with both keywords allows only what is in both.
-            let is_allowed = |value| {
-                writer.get("const").and(writer.get("enum")).is_none() || writer.items_of("enum").contains(value)
-            };
-            let mut written = written.iter().filter(|value| types.has(Types::of_value(value)));
-            let missing = written.find(|value| !accepted.contains(value) && is_allowed(*value))?;
+            let has_both = writer.get("const").is_some() && writer.get("enum").is_some();
+            let missing = written
+                .iter()
+                .filter(|value| types.has(Types::of_value(value)) && !accepted.contains(value))
+                .find(|value| !has_both || writer.items_of("enum").contains(value))?;
             format!("the reader lacks the writer's value {missing}")
         }
     };

@@ -28,6 +28,27 @@ pub(super) struct Evaluator<'a> {
     is_open: bool,
 }
 
+impl<'a> Evaluator<'a> {
+    /// The ways in which it may evaluate a member for which it has no subschema.
+    fn other_cases(&self, member: Member<'a, '_>, is_nested: bool) -> Vec<Case<'a>> {
+        let case_of = |schema| Case { schemas: vec![schema], ..Case::default() };
+
+        let mut cases = Vec::new();
+        if matches!(member, Member::Item(_))
+            && let Some(contained) = self.node.evaluating_contains()
+        {
+            cases.push(case_of(contained));
+        }
+        if is_nested && let Some(unevaluated) = self.node.child(member.unevaluated_keyword()) {
+            cases.push(case_of(unevaluated));
+        }
+        if self.is_open {
+            cases.push(case_of(self.node.anything()));
+        }
+        cases
+    }
+}
+
 pub(super) type Evaluators<'a> = Rc<[Evaluator<'a>]>;
 
 pub(super) fn is_closing(schema: Node<'_>) -> bool {
@@ -39,14 +60,19 @@ impl<'a> Comparison<'a> {
         let Some(needed) = reader.child("unevaluatedProperties") else { return Ok(Problems::new()) };
         let own = self.evaluators(reader)?;
         let written = self.evaluators(writer.closing.unwrap_or(writer.node))?;
+
         let mut names = BTreeSet::new();
         for evaluator in own.iter().chain(written.iter()) {
             self.hold(1 + evaluator.node.entries("properties").count())?;
             names.extend(evaluator.node.entries("properties").map(|(name, _)| name));
         }
+
+        // `None` stands for all other names.
         all_of(names.into_iter().map(Some).chain([None]).map(|text| {
-            let path = text
-                .map_or_else(|| format!("{path}/unevaluatedProperties"), |name| format!("{path}/properties/{name}"));
+            let path = match text {
+                Some(name) => format!("{path}/properties/{name}"),
+                None => format!("{path}/unevaluatedProperties"),
+            };
             self.unevaluated(needed, &own, writer, Member::Property(Name { text, ..Name::default() }), &path)
         }))
     }
@@ -61,8 +87,9 @@ impl<'a> Comparison<'a> {
 
     /// The writer treats all items from this index on alike.
     pub(super) fn written_prefix(&mut self, writer: Constraint<'a>) -> Result<usize, SchemaError> {
-        let around = writer.closing.map(|closing| self.evaluators(closing)).transpose()?;
-        Ok(prefix_length(writer.node).max(around.map_or(0, |around| longest_prefix(&around))))
+        let own = prefix_length(writer.node);
+        let Some(closing) = writer.closing else { return Ok(own) };
+        Ok(own.max(longest_prefix(&self.evaluators(closing)?)))
     }
 
     /// The names that the writer's closing schema treats differently from all others.
@@ -91,8 +118,13 @@ impl<'a> Comparison<'a> {
                 Member::Item(_) => member,
             };
             let problems = this.case(needed, case, path)?;
-            for (index, evaluator) in evaluators.iter().enumerate().filter(|_| !problems.is_empty()) {
-                if this.scoped(|this| this.evaluates(evaluator, index > 0, writer, member, case))? {
+            if problems.is_empty() {
+                return Ok(problems);
+            }
+
+            for (index, evaluator) in evaluators.iter().enumerate() {
+                let is_nested = index > 0;
+                if this.scoped(|this| this.evaluates(evaluator, is_nested, writer, member, case))? {
                     return Ok(Problems::new());
                 }
             }
@@ -112,14 +144,18 @@ impl<'a> Comparison<'a> {
         let node = evaluator.node;
         // An open reference is the same on both sides.
         let mut names_it = evaluator.is_open
-            || is_nested && node.get(member.unevaluated_keyword()).is_some()
+            || (is_nested && node.get(member.unevaluated_keyword()).is_some())
             || self.applying(node, member)?.is_total();
-        if let (false, Member::Item(_), Some(contained)) = (names_it, member, node.evaluating_contains()) {
+        if !names_it
+            && matches!(member, Member::Item(_))
+            && let Some(contained) = node.evaluating_contains()
+        {
             names_it = self.case(contained, case, "#")?.is_empty();
         }
         if !names_it || evaluator.guards.is_empty() {
             return Ok(names_it);
         }
+
         let mut known = vec![writer];
         for guard in &case.guards {
             if let Guard::Holds(schema) | Guard::Chosen(schema, _) = guard {
@@ -143,6 +179,7 @@ impl<'a> Comparison<'a> {
         if let Guard::Holds(schema) | Guard::Chosen(schema, _) = needed {
             return self.follows(schema, known);
         }
+
         self.budget.spend(guards.len())?;
         for guard in guards {
             match (needed, *guard) {
@@ -165,31 +202,36 @@ impl<'a> Comparison<'a> {
     ) -> Result<Vec<Case<'a>>, SchemaError> {
         let evaluators = self.evaluators(closing)?;
         let mut places = evaluators.iter().filter(|evaluator| address(evaluator.node.value) == address(inside.value));
-        let given = places.next().filter(|_| places.next().is_none()).map_or(&[][..], |only| &only.guards);
+        // The guards of `inside` are known to hold only if it occurs once.
+        let given = match (places.next(), places.next()) {
+            (Some(only), None) => only.guards.as_slice(),
+            _ => &[],
+        };
+
         let mut cases = Vec::new();
         let mut certain = Vec::new();
         let mut is_total = false;
-        for (index, Evaluator { node, guards, is_open }) in evaluators.iter().enumerate() {
+        for (index, evaluator) in evaluators.iter().enumerate() {
+            let Evaluator { node, guards, .. } = evaluator;
             self.budget.spend(1 + guards.len() * given.len())?;
             if guards.iter().any(|guard| given.iter().any(|other| are_exclusive(*guard, *other))) {
                 continue;
             }
+
             let applying = self.applying(*node, member)?;
             if guards.is_empty() {
                 certain.extend(&applying.certain);
                 is_total |= applying.is_total();
             }
-            let contained = node.evaluating_contains().filter(|_| matches!(member, Member::Item(_)));
-            let nested = node.child(member.unevaluated_keyword()).filter(|_| index > 0);
-            let others = [contained, nested, is_open.then(|| node.anything())].into_iter().flatten();
-            let others =
-                others.filter(|_| !applying.is_total()).map(|schema| Case { schemas: vec![schema], ..Case::default() });
-            let others: Vec<_> = others.collect();
+
+            let is_nested = index > 0;
+            let others = if applying.is_total() { Vec::new() } else { evaluator.other_cases(member, is_nested) };
             for case in applying.cases(None).into_iter().chain(others) {
                 self.hold(1 + guards.len())?;
                 cases.push(Case { guards: guards.clone(), ..case });
             }
         }
+
         if !is_total {
             let rest = closing.child(member.unevaluated_keyword()).unwrap_or(closing.anything());
             cases.push(Case { schemas: vec![rest], ..Case::default() });
@@ -202,6 +244,7 @@ impl<'a> Comparison<'a> {
         if let Some(known) = self.evaluators.get(&address(schema.value)) {
             return Ok(known.clone());
         }
+
         let mut found = Vec::new();
         let mut unguarded = HashSet::new();
         self.add_evaluators(schema, &[], &mut Vec::new(), &mut unguarded, &mut found)?;
@@ -210,6 +253,7 @@ impl<'a> Comparison<'a> {
         Ok(found)
     }
 
+    /// `way` has the addresses of the schemas around this one, and `unguarded` those that were already found without a guard.
     fn add_evaluators(
         &mut self,
         node: Node<'a>,
@@ -226,7 +270,11 @@ impl<'a> Comparison<'a> {
         if way.contains(&own) || unguarded.contains(&own) {
             return Ok(());
         }
-        unguarded.extend(guards.is_empty().then_some(own));
+        if guards.is_empty() {
+            unguarded.insert(own);
+        }
+
+        // List the subschemas for the same value, each with the guard that it adds.
         let mut inner: Vec<_> = node.list("allOf").map(|part| (part, None)).collect();
         let mut is_open = false;
         for keyword in node.reference_keywords() {
@@ -235,15 +283,20 @@ impl<'a> Comparison<'a> {
                 _ => is_open = true,
             }
         }
+
         inner.extend(node.list("anyOf").map(|branch| (branch, Some(Guard::Holds(branch)))));
         inner.extend(node.list("oneOf").map(|branch| (branch, Some(Guard::Chosen(branch, own)))));
         if let Some(condition) = node.child("if") {
-            inner.extend(
-                [condition].into_iter().chain(node.child("then")).map(|part| (part, Some(Guard::Holds(condition)))),
-            );
-            inner.extend(node.child("else").map(|part| (part, Some(Guard::Fails(condition)))));
+            inner.push((condition, Some(Guard::Holds(condition))));
+            if let Some(part) = node.child("then") {
+                inner.push((part, Some(Guard::Holds(condition))));
+            }
+            if let Some(part) = node.child("else") {
+                inner.push((part, Some(Guard::Fails(condition))));
+            }
         }
         inner.extend(node.entries("dependentSchemas").map(|(name, part)| (part, Some(Guard::HasProperty(name)))));
+
         self.budget.reserve((1 + guards.len() + inner.len()) * 4 * size_of::<Guard<'_>>())?;
         found.push(Evaluator { node, guards: guards.to_vec(), is_open });
         way.push(own);
@@ -257,8 +310,8 @@ impl<'a> Comparison<'a> {
 
 /// Whether they are different branches of one `oneOf`.
 fn are_exclusive(left: Guard<'_>, right: Guard<'_>) -> bool {
-    matches!((left, right), (Guard::Chosen(one, choice), Guard::Chosen(other, same))
-        if choice == same && address(one.value) != address(other.value))
+    let (Guard::Chosen(left, left_choice), Guard::Chosen(right, right_choice)) = (left, right) else { return false };
+    left_choice == right_choice && address(left.value) != address(right.value)
 }
 
 pub(super) fn prefix_length(array: Node<'_>) -> usize {

@@ -1,11 +1,12 @@
 //! Checks of a new schema: against the meta-schema of its draft, and for the targets of `$ref`.
 
 use jsonschema::meta::MetaValidator;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::dialect::Dialect;
 use super::documents::{APPLICATORS, SCHEMA_MAPS, visit};
 use super::node::Node;
+use super::patterns::translation_steps;
 use super::scalars::weight;
 use crate::{Budget, SchemaError};
 
@@ -16,15 +17,19 @@ const MAX_SEARCHED_ITEMS: usize = 1_000;
 
 pub(super) fn check(root: Node<'_>, dialect: Dialect, budget: &Budget) -> Result<(), SchemaError> {
     visit(root, "", budget, &mut |node, _| budget.spend(validation_steps(node.value)))?;
+
     if !meta_validator(dialect).is_valid(root.value) {
         // For a whole schema, the validator would collect the errors of all subschemas.
         visit(root, "", budget, &mut |node, pointer| {
             budget.spend(validation_steps(node.value))?;
-            first_error(&without_subschemas(node.value), dialect)
-                .map_or(Ok(()), |error| Err(SchemaError::new(format!("#{pointer}{error}"))))
+            match first_error(&without_subschemas(node.value), dialect) {
+                Some(error) => Err(SchemaError::new(format!("#{pointer}{error}"))),
+                None => Ok(()),
+            }
         })?;
         return Err(SchemaError::new("the schema is not valid for its draft of JSON Schema"));
     }
+
     visit(root, "", budget, &mut |node, pointer| match node.value["$ref"].as_str() {
         Some(url) if node.targets("$ref", budget)?.is_empty() && !url.contains("://json-schema.org/") => {
             Err(SchemaError::new(format!("#{pointer}: $ref {url:?} is neither in the schema nor in its references")))
@@ -36,18 +41,30 @@ pub(super) fn check(root: Node<'_>, dialect: Dialect, budget: &Budget) -> Result
 /// The validator cannot be interrupted. It may compare all lists and objects in a list with each other, and parse a pattern again for
 /// each escape.
 fn validation_steps(schema: &Value) -> usize {
-    let dependencies =
-        ["dependencies", "dependentRequired"].into_iter().filter_map(|keyword| schema[keyword].as_object());
-    let lists =
-        [&schema["enum"], &schema["required"], &schema["type"]].into_iter().chain(dependencies.flat_map(Map::values));
-    let compared = lists.filter(|list| list.is_array()).map(|list| {
-        let containers =
-            list.as_array().into_iter().flatten().filter(|item| item.is_array() || item.is_object()).count();
-        weight(list) * (1 + containers / 8)
-    });
-    let patterns = schema["patternProperties"].as_object().into_iter().flat_map(Map::keys).map(String::as_str);
-    let parsed = patterns.chain(schema["pattern"].as_str()).map(super::patterns::translation_steps);
-    SUBSCHEMA_STEPS + compared.chain(parsed).sum::<usize>()
+    let mut steps = SUBSCHEMA_STEPS;
+    for keyword in ["enum", "required", "type"] {
+        steps += list_steps(&schema[keyword]);
+    }
+    for keyword in ["dependencies", "dependentRequired"] {
+        if let Value::Object(lists) = &schema[keyword] {
+            steps += lists.values().map(list_steps).sum::<usize>();
+        }
+    }
+
+    if let Value::Object(patterns) = &schema["patternProperties"] {
+        steps += patterns.keys().map(|pattern| translation_steps(pattern)).sum::<usize>();
+    }
+    if let Value::String(pattern) = &schema["pattern"] {
+        steps += translation_steps(pattern);
+    }
+    steps
+}
+
+/// The work of comparing the items of a list with each other.
+fn list_steps(list: &Value) -> usize {
+    let Value::Array(items) = list else { return 0 };
+    let containers = items.iter().filter(|item| item.is_array() || item.is_object()).count();
+    weight(list) * (1 + containers / 8)
 }
 
 fn meta_validator(dialect: Dialect) -> MetaValidator<'static> {
@@ -68,16 +85,23 @@ fn first_error(schema: &Value, dialect: Dialect) -> Option<String> {
 
 /// A small copy, in which each subschema is `{}`.
 fn without_subschemas(schema: &Value) -> Value {
-    let keywords = schema.as_object().into_iter().flatten();
-    let copy = |keyword: &str, value: &Value| match value {
+    let Value::Object(keywords) = schema else { return json!({}) };
+    keywords.iter().map(|(keyword, value)| (keyword.clone(), pruned_keyword(keyword, value))).collect()
+}
+
+fn pruned_keyword(keyword: &str, value: &Value) -> Value {
+    match value {
         Value::Object(entries) if SCHEMA_MAPS.contains(&keyword) => {
-            entries.iter().map(|(key, entry)| (key.clone(), pruned(entry, usize::from(entry.is_array())))).collect()
+            entries.iter().map(|(key, entry)| (key.clone(), emptied(entry))).collect()
         }
-        Value::Array(_) if APPLICATORS.contains(&keyword) => pruned(value, 1),
-        _ if APPLICATORS.contains(&keyword) => pruned(value, 0),
+        _ if APPLICATORS.contains(&keyword) => emptied(value),
         _ => pruned(value, usize::MAX),
-    };
-    keywords.map(|(keyword, value)| (keyword.clone(), copy(keyword, value))).collect()
+    }
+}
+
+/// Replaces a subschema, or each one in a list, by `{}`.
+fn emptied(value: &Value) -> Value {
+    if value.is_array() { pruned(value, 1) } else { pruned(value, 0) }
 }
 
 /// A copy whose lists are short, and whose lists and objects are empty below this number of levels.

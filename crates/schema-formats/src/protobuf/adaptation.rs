@@ -15,13 +15,16 @@ pub(super) fn allow_similar_names(file: &mut FileDescriptorProto) {
     let mut has_similar_names = false;
     each_message(&mut file.message_type, &mut |message| {
         let mut names = HashSet::new();
-        if !message.field.iter().all(|field| names.insert(field.name().replace('_', "").to_ascii_lowercase())) {
+        let are_distinct =
+            message.field.iter().all(|field| names.insert(field.name().replace('_', "").to_ascii_lowercase()));
+        if !are_distinct {
             has_similar_names = true;
             if !is_proto3 {
                 separate_json_names(&mut message.field);
             }
         }
     });
+
     // Records of proto3 are valid in proto2, where the pool only compares JSON names.
     if has_similar_names && is_proto3 && enums_start_with_zero(file) {
         file.syntax = None;
@@ -35,6 +38,7 @@ fn separate_json_names(fields: &mut [FieldDescriptorProto]) {
     for field in fields.iter() {
         *uses.entry(json_name(field)).or_default() += 1;
     }
+
     for field in fields.iter_mut().filter(|field| uses[&json_name(field)] > 1) {
         field.json_name = field.name.clone();
     }
@@ -58,6 +62,7 @@ pub(super) fn repair(file: &mut FileDescriptorProto, budget: &Budget) -> Result<
     if file.syntax() == "proto3" && !enums_start_with_zero(file) {
         file.syntax = None;
     }
+
     let mut repaired = repair_enums(&mut file.enum_type, file.message_type.iter().map(DescriptorProto::name), budget);
     each_message(&mut file.message_type, &mut |message| {
         message.reserved_range.clear();
@@ -80,8 +85,10 @@ fn repair_enums<'a>(
     if enums.is_empty() {
         return Ok(());
     }
+
     let mut names: HashSet<_> = siblings.map(str::to_owned).collect();
     names.extend(enums.iter().map(|values| values.name().to_owned()));
+
     for values in enums {
         values.reserved_range.clear();
         let prefix = values.name().to_owned();
@@ -99,7 +106,7 @@ fn repair_enums<'a>(
     Ok(())
 }
 
-/// Returns whether it kept all options.
+/// Removes the options for which `keep` is false, anywhere in the file. Returns whether it kept all.
 pub(super) fn retain_options(file: &mut FileDescriptorProto, keep: impl Fn(&UninterpretedOption) -> bool) -> bool {
     let mut kept_all = true;
     // Each kind of definition has its own type of options.
@@ -111,12 +118,14 @@ pub(super) fn retain_options(file: &mut FileDescriptorProto, keep: impl Fn(&Unin
             }
         };
     }
+
     retain_in!([&mut *file]);
     retain_in!(&mut file.extension);
     retain_in!(&mut file.service);
     retain_in!(file.service.iter_mut().flat_map(|service| &mut service.method));
     retain_in!(&mut file.enum_type);
     retain_in!(file.enum_type.iter_mut().flat_map(|values| &mut values.value));
+
     each_message(&mut file.message_type, &mut |message| {
         retain_in!([&mut *message]);
         retain_in!(message.field.iter_mut().chain(&mut message.extension));
@@ -126,6 +135,12 @@ pub(super) fn retain_options(file: &mut FileDescriptorProto, keep: impl Fn(&Unin
         retain_in!(message.enum_type.iter_mut().flat_map(|values| &mut values.value));
     });
     kept_all
+}
+
+/// Whether a message has an option with this part in its name, before options are resolved.
+pub(super) fn has_option(message: &DescriptorProto, name: &str) -> bool {
+    let Some(options) = &message.options else { return false };
+    options.uninterpreted_option.iter().flat_map(|option| &option.name).any(|part| part.name_part == name)
 }
 
 /// Visits these messages and all that are nested in them.

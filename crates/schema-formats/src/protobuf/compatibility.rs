@@ -22,12 +22,14 @@ pub(crate) fn compare(
     if own != written {
         return Ok(vec![Incompatibility::new("package", format!("the writer has {written:?}, the reader {own:?}"))]);
     }
+
     let name_bytes = reader.longest_name + writer.longest_name;
     let mut problems = Vec::new();
     let mut seen = HashSet::new();
     let by_name =
         |written: MessageDescriptor| (reader.file.parent_pool().get_message_by_name(written.full_name()), written);
     let mut pending: VecDeque<_> = writer.file.messages().map(by_name).collect();
+
     while problems.len() < MAX_INCOMPATIBILITIES
         && let Some((own, written)) = pending.pop_front()
     {
@@ -39,10 +41,12 @@ pub(crate) fn compare(
         if !seen.insert([&own, &written].map(|message| message.full_name().to_owned())) {
             continue;
         }
+
         // Messages with one short name can meet in every combination.
         let members = own.fields().len() + written.fields().len() + written.child_messages().len();
         budget.spend(members * (MEMBER_STEPS + name_bytes / 32))?;
         problems.extend(compare_messages(&own, &written));
+
         let before = pending.len();
         pending.extend(
             written
@@ -51,9 +55,14 @@ pub(crate) fn compare(
                 .map(by_name),
         );
         // Imported messages count as far as both sides use them. They may move to another package.
-        let kinds = written.fields().filter_map(|field| Some((own.get_field(field.number())?.kind(), field.kind())));
-        let shared = kinds.filter(|(own, written)| encoding(own) == encoding(written));
-        pending.extend(shared.filter_map(|(own, written)| Some((message_of(&own), message_of(&written)?))));
+        for field in written.fields() {
+            if let Some(own_field) = own.get_field(field.number())
+                && encoding(&own_field.kind()) == encoding(&field.kind())
+                && let Some(inner) = message_of(&field.kind())
+            {
+                pending.push_back((message_of(&own_field.kind()), inner));
+            }
+        }
         budget.reserve((1 + pending.len() - before) * PAIR_BYTES + name_bytes)?;
     }
     Ok(problems)
@@ -72,23 +81,25 @@ fn message_of(kind: &Kind) -> Option<MessageDescriptor> {
 fn compare_messages(reader: &MessageDescriptor, writer: &MessageDescriptor) -> Vec<Incompatibility> {
     let mut problems = Vec::new();
     let mut report = |path: &str, reason: &str| {
-        problems.extend((problems.len() < MAX_INCOMPATIBILITIES).then(|| Incompatibility::new(path, reason)));
+        if problems.len() < MAX_INCOMPATIBILITIES {
+            problems.push(Incompatibility::new(path, reason));
+        }
     };
     let is_required = |field: &FieldDescriptor| field.cardinality() == Cardinality::Required;
+
     for own in reader.fields() {
         let written = writer.get_field(own.number());
         if is_required(&own) && !written.as_ref().is_some_and(is_required) {
             report(own.full_name(), "the reader requires this field, and the writer does not");
         }
-        if let Some(reason) = written.and_then(|written| compare_fields(&own, &written)) {
+        if let Some(written) = written
+            && let Some(reason) = compare_fields(&own, &written)
+        {
             report(own.full_name(), &reason);
         }
     }
-    // The writer's oneofs that the reader has too, perhaps under another name.
-    let members =
-        reader.fields().filter(|own| declared_oneof(own).is_some()).filter_map(|own| writer.get_field(own.number()));
-    let oneofs = members.filter_map(|written| declared_oneof(&written)).chain(reader.oneofs());
-    let oneofs: HashSet<_> = oneofs.map(|oneof| oneof.name().to_owned()).collect();
+
+    let oneofs = oneofs_of_reader(reader, writer);
     for written in writer.fields().filter(|written| reader.get_field(written.number()).is_none()) {
         if is_required(&written) {
             report(written.full_name(), "the reader lacks this required field");
@@ -96,16 +107,39 @@ fn compare_messages(reader: &MessageDescriptor, writer: &MessageDescriptor) -> V
             report(written.full_name(), "the reader's oneof lacks this field, and would look unset");
         }
     }
+
     for oneof in reader.oneofs() {
-        let written = oneof.fields().filter_map(|own| writer.get_field(own.number()));
-        let place = |field: FieldDescriptor| {
-            declared_oneof(&field).map_or_else(|| field.name().to_owned(), |oneof| oneof.name().to_owned())
-        };
-        if written.map(place).collect::<HashSet<_>>().len() > 1 {
+        let slots: HashSet<_> = oneof
+            .fields()
+            .filter_map(|own| writer.get_field(own.number()))
+            .map(|written| slot_name(&written))
+            .collect();
+        if slots.len() > 1 {
             report(oneof.full_name(), "the writer may set several fields of the reader's oneof");
         }
     }
     problems
+}
+
+/// The names of the reader's oneofs, and the names that the writer has for them.
+fn oneofs_of_reader(reader: &MessageDescriptor, writer: &MessageDescriptor) -> HashSet<String> {
+    let mut names: HashSet<_> = reader.oneofs().map(|oneof| oneof.name().to_owned()).collect();
+    for own in reader.fields().filter(|own| declared_oneof(own).is_some()) {
+        if let Some(written) = writer.get_field(own.number())
+            && let Some(oneof) = declared_oneof(&written)
+        {
+            names.insert(oneof.name().to_owned());
+        }
+    }
+    names
+}
+
+/// The name of a field's oneof, or else its own. Fields for which this differs can be set at the same time.
+fn slot_name(field: &FieldDescriptor) -> String {
+    match declared_oneof(field) {
+        Some(oneof) => oneof.name().to_owned(),
+        None => field.name().to_owned(),
+    }
 }
 
 fn compare_fields(reader: &FieldDescriptor, writer: &FieldDescriptor) -> Option<String> {
@@ -115,6 +149,7 @@ fn compare_fields(reader: &FieldDescriptor, writer: &FieldDescriptor) -> Option<
     if encoding(&own) != encoding(&written) || reader.is_group() != writer.is_group() {
         return Some(format!("field {number} of type {} cannot be read as {}", type_name(&written), type_name(&own)));
     }
+
     // Repeated numbers are packed into one value. Of other types, a reader takes the last one.
     let is_number = !matches!(own, Kind::String | Kind::Bytes | Kind::Message(_));
     (is_number && reader.is_list() != writer.is_list()).then(|| format!("field {number} is repeated on one side only"))
@@ -131,13 +166,13 @@ fn encoding(kind: &Kind) -> String {
 }
 
 fn plain_encoding(kind: &Kind) -> String {
-    type_name(match kind {
-        Kind::Message(message) => return format!("message {}", message.name()),
-        Kind::Int32 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => &Kind::Int64,
-        Kind::Sint32 => &Kind::Sint64,
-        Kind::Sfixed32 => &Kind::Fixed32,
-        Kind::Sfixed64 => &Kind::Fixed64,
-        Kind::String => &Kind::Bytes,
-        other => other,
-    })
+    match kind {
+        Kind::Message(message) => format!("message {}", message.name()),
+        Kind::Int32 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => type_name(&Kind::Int64),
+        Kind::Sint32 => type_name(&Kind::Sint64),
+        Kind::Sfixed32 => type_name(&Kind::Fixed32),
+        Kind::Sfixed64 => type_name(&Kind::Fixed64),
+        Kind::String => type_name(&Kind::Bytes),
+        other => type_name(other),
+    }
 }

@@ -39,6 +39,7 @@ struct Scope {
     depth: usize,
 }
 
+/// What one file has, as far as it matters for its cost.
 struct Count<'a> {
     sizes: &'a mut Sizes,
     budget: &'a Budget,
@@ -72,33 +73,51 @@ impl Sizes {
             errors: 0,
             deepest: scope.depth,
         };
+
         count.members(scope, &file.message_type, &file.enum_type, &file.extension)?;
         for service in &file.service {
             let inner = count.define(scope, service.name());
             for method in &service.method {
                 let own = count.define(inner, method.name());
+                // A method names the types of its input and of its output.
                 count.use_types(own, 2);
             }
         }
-        let Count { definitions, name_bytes, uses, lookups, defaults, extensions, errors, deepest, .. } = count;
-        let tokens = source.option_tokens;
-        let name = self.longest_name;
-        let text = file.encoded_len();
-        let option_searches = self.extensions + self.most_oneof_fields + self.longest_default / 64;
-        let searches = defaults * self.most_values + extensions * self.most_ranges + tokens * option_searches;
-        let lookup_steps = (lookups + tokens * deepest / 4) * (1 + name / 64);
-        budget.spend(definitions * DEFINITION_STEPS + tokens * OPTION_TOKEN_STEPS + (name_bytes + text) / 32)?;
-        budget.spend(lookup_steps + searches / SEARCHES_PER_STEP)?;
-        budget.reserve(definitions * DEFINITION_BYTES + 3 * name_bytes + 4 * text + 2 * uses * name)?;
-        let errors = (errors + extensions * self.most_ranges) * (ERROR_BYTES + 2 * file.name().len() + 16 * deepest);
-        let copies = definitions * (DEFINITION_PEAK_BYTES + 6 * file.name().len()) + 6 * name_bytes + 4 * text;
-        let peak = copies + errors + 4 * uses * name + tokens * (OPTION_TOKEN_BYTES + 2 * name + 8 * deepest);
-        budget.reserve(peak)?;
-        Ok(peak)
+
+        count.charge(source)
     }
 }
 
 impl Count<'_> {
+    /// Turns the counts into work and memory. Returns the memory that is needed only while the file is added.
+    fn charge(self, source: &SourceFile) -> Result<usize, SchemaError> {
+        let Self { sizes, budget, definitions, name_bytes, uses, lookups, defaults, extensions, errors, deepest } =
+            self;
+        let tokens = source.option_tokens;
+        let longest_name = sizes.longest_name;
+        let file_bytes = source.descriptor.encoded_len();
+        let file_name_bytes = source.descriptor.name().len();
+
+        // The work consists of reading definitions, looking up names, and searching lists.
+        let option_searches = sizes.extensions + sizes.most_oneof_fields + sizes.longest_default / 64;
+        let searches = defaults * sizes.most_values + extensions * sizes.most_ranges + tokens * option_searches;
+        let lookup_steps = (lookups + tokens * deepest / 4) * (1 + longest_name / 64);
+        budget.spend(definitions * DEFINITION_STEPS + tokens * OPTION_TOKEN_STEPS + (name_bytes + file_bytes) / 32)?;
+        budget.spend(lookup_steps + searches / SEARCHES_PER_STEP)?;
+
+        // This memory stays in use.
+        budget.reserve(definitions * DEFINITION_BYTES + 3 * name_bytes + 4 * file_bytes + 2 * uses * longest_name)?;
+
+        // This memory is free again afterwards.
+        let possible_errors = errors + extensions * sizes.most_ranges;
+        let error_bytes = possible_errors * (ERROR_BYTES + 2 * file_name_bytes + 16 * deepest);
+        let copy_bytes = definitions * (DEFINITION_PEAK_BYTES + 6 * file_name_bytes) + 6 * name_bytes + 4 * file_bytes;
+        let option_bytes = tokens * (OPTION_TOKEN_BYTES + 2 * longest_name + 8 * deepest);
+        let peak = copy_bytes + error_bytes + 4 * uses * longest_name + option_bytes;
+        budget.reserve(peak)?;
+        Ok(peak)
+    }
+
     /// Returns the scope inside the definition.
     fn define(&mut self, scope: Scope, name: &str) -> Scope {
         let inner = Scope { name_bytes: scope.name_bytes + 1 + name.len(), depth: scope.depth + 1 };
@@ -126,13 +145,18 @@ impl Count<'_> {
         for extension in extensions {
             self.field(scope, extension);
         }
-        enums.iter().try_for_each(|values| self.enumeration(scope, values))?;
-        messages.iter().try_for_each(|message| self.message(scope, message))
+        for values in enums {
+            self.enumeration(scope, values)?;
+        }
+        for message in messages {
+            self.message(scope, message)?;
+        }
+        Ok(())
     }
 
     fn message(&mut self, scope: Scope, message: &DescriptorProto) -> Result<(), SchemaError> {
         let scope = self.define(scope, message.name());
-        // Its descriptors and tables are larger than those of a field.
+        // A message counts twice, because its descriptors and tables are larger than those of a field.
         self.definitions += 1;
         for field in &message.field {
             self.field(scope, field);
@@ -140,23 +164,33 @@ impl Count<'_> {
         for oneof in &message.oneof_decl {
             self.define(scope, oneof.name());
         }
+
         let in_oneofs = message.field.iter().filter(|field| field.oneof_index.is_some() && !field.proto3_optional());
         self.sizes.most_oneof_fields = self.sizes.most_oneof_fields.max(in_oneofs.count());
         let ranges = message.reserved_range.len() + message.extension_range.len();
         self.sizes.most_ranges = self.sizes.most_ranges.max(ranges);
         self.small_parts(scope, ranges + message.reserved_name.len());
+
         self.budget.spend(message.field.len() * ranges / SEARCHES_PER_STEP)?;
         for field in &message.field {
             self.errors +=
                 message.reserved_range.iter().filter(|range| (range.start..range.end).contains(&field.number)).count();
         }
+
         self.members(scope, &message.nested_type, &message.enum_type, &message.extension)
     }
 
     fn field(&mut self, scope: Scope, field: &FieldDescriptorProto) {
         let own = self.define(scope, field.name());
-        self.use_types(own, field.type_name.iter().chain(&field.extendee).count());
-        self.defaults += usize::from(field.type_name.is_some() && field.default_value.is_some());
+        if field.extendee.is_some() {
+            self.use_types(own, 1);
+        }
+        if field.type_name.is_some() {
+            self.use_types(own, 1);
+            if field.default_value.is_some() {
+                self.defaults += 1;
+            }
+        }
         self.sizes.longest_default = self.sizes.longest_default.max(field.default_value().len());
     }
 
@@ -166,13 +200,11 @@ impl Count<'_> {
         let ranges = &values.reserved_range;
         self.sizes.most_values = self.sizes.most_values.max(count);
         self.small_parts(scope, ranges.len() + values.reserved_name.len());
+
         // Each value is inserted into a sorted list, which moves all greater ones.
-        let out_of_order = values.value.iter().scan(None, |greatest, value| {
-            let is_late = value.number <= *greatest;
-            *greatest = value.number.max(*greatest);
-            Some(usize::from(is_late))
-        });
-        self.budget.spend(count * ranges.len() / SEARCHES_PER_STEP + out_of_order.sum::<usize>() * count / 256)?;
+        let moved_values = count_out_of_order(values) * count;
+        self.budget.spend(count * ranges.len() / SEARCHES_PER_STEP + moved_values / 256)?;
+
         for value in &values.value {
             self.define(scope, value.name());
             self.errors += ranges.iter().filter(|range| (range.start..=range.end).contains(&value.number)).count();
@@ -180,9 +212,22 @@ impl Count<'_> {
         Ok(())
     }
 
-    /// Ranges and reserved names, each of which is printed as a line.
+    /// Counts ranges and reserved names, each of which is printed as a line.
     fn small_parts(&mut self, scope: Scope, count: usize) {
         self.definitions += count.div_ceil(4);
         self.name_bytes += count * scope.depth;
     }
+}
+
+/// The number of an enum's values that are not greater than all before them.
+fn count_out_of_order(values: &EnumDescriptorProto) -> usize {
+    let mut greatest: Option<i32> = None;
+    let mut count = 0;
+    for value in &values.value {
+        match value.number {
+            Some(number) if greatest.is_none_or(|greatest| number > greatest) => greatest = Some(number),
+            _ => count += 1,
+        }
+    }
+    count
 }

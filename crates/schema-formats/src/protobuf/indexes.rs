@@ -31,16 +31,25 @@ impl ProtobufSchema {
     /// The number of indexes and the indexes are zigzag varints. No index means the first message.
     pub(super) fn encode_indexes(&self, message: &MessageDescriptor) -> Vec<u8> {
         let nesting = std::iter::successors(Some(message.clone()), MessageDescriptor::parent_message);
-        let indexes = nesting.filter_map(|message| match message.parent_message() {
-            Some(parent) => self.numbering.children(&parent).position(|child| child == message),
-            None => self.file.messages().position(|outermost| outermost == message),
-        });
-        let indexes = Some(indexes.collect::<Vec<_>>()).filter(|indexes| *indexes != [0]).unwrap_or_default();
+        let mut indexes: Vec<_> = nesting.filter_map(|message| self.index_of(&message)).collect();
+        indexes.reverse();
+        if indexes == [0] {
+            indexes.clear();
+        }
+
         let mut bytes = Vec::new();
-        for number in std::iter::once(indexes.len()).chain(indexes.into_iter().rev()) {
+        for number in std::iter::once(indexes.len()).chain(indexes) {
             encode_varint((number as u64) << 1, &mut bytes);
         }
         bytes
+    }
+
+    /// The position of a message among its siblings.
+    fn index_of(&self, message: &MessageDescriptor) -> Option<usize> {
+        match message.parent_message() {
+            Some(parent) => self.numbering.children(&parent).position(|child| child == *message),
+            None => self.file.messages().position(|outermost| outermost == *message),
+        }
     }
 
     /// Decodes a record as the message that it names. Of two readings, the second counts only if it fits better.
@@ -49,7 +58,8 @@ impl ProtobufSchema {
             .into_iter()
             .filter_map(|one| self.named_message(record, one))
             .collect();
-        readings.dedup_by(|left, right| left.0 == right.0);
+        readings.dedup_by(|(left, _), (right, _)| left == right);
+
         let is_ambiguous = readings.len() > 1;
         let decoded = readings.into_iter().map(|(message, bytes)| DynamicMessage::decode(message, bytes));
         let best = decoded.min_by_key(|decoded| match decoded {
@@ -63,9 +73,14 @@ impl ProtobufSchema {
     fn named_message<'a>(&self, mut bytes: &'a [u8], numbering: Numbering) -> Option<(MessageDescriptor, &'a [u8])> {
         let mut next = || usize::try_from(decode_varint(&mut bytes).ok()? >> 1).ok();
         let count = next()?;
-        let outermost = self.file.messages().nth(if count == 0 { 0 } else { next()? })?;
-        let message = (1..count).try_fold(outermost, |parent, _| numbering.children(&parent).nth(next()?))?;
-        (!message.is_map_entry()).then_some((message, bytes))
+        let outermost = if count == 0 { 0 } else { next()? };
+
+        let mut message = self.file.messages().nth(outermost)?;
+        for _ in 1..count {
+            let child = numbering.children(&message).nth(next()?)?;
+            message = child;
+        }
+        if message.is_map_entry() { None } else { Some((message, bytes)) }
     }
 }
 

@@ -68,6 +68,7 @@ fn confluent_meta() -> String {
         [("File", "file"), ("Message", "message"), ("Field", "field"), ("Enum", "enum"), ("EnumValue", "enum_value")];
     let options =
         places.map(|(place, name)| format!("extend google.protobuf.{place}Options {{ Meta {name}_meta = 1088; }}"));
+
     import("descriptor")
         + &message("Meta", "string doc; map<string, string> params; repeated string tags; repeated Rule rules")
         + &message("Rule", "string name; string doc; string expr; string sql")
@@ -78,6 +79,7 @@ fn import(file: &str) -> String {
     format!("import \"google/protobuf/{file}.proto\";")
 }
 
+/// Numbers the fields from 1 on: `int32 a; int32 b` becomes `int32 a = 1; int32 b = 2;`.
 fn numbered(fields: &str) -> String {
     fields.split(';').zip(1..).map(|(field, number)| format!("{field} = {number};")).collect()
 }

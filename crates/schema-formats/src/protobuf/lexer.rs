@@ -18,7 +18,7 @@ pub(super) enum Token {
     End,
 }
 
-/// Stands at one token.
+/// Reads a file token by token. `start` and `end` are the offsets of the current one.
 pub(super) struct Lexer<'a> {
     file_name: &'a str,
     text: &'a str,
@@ -34,7 +34,7 @@ pub(super) struct Lexer<'a> {
 }
 
 impl<'a> Lexer<'a> {
-    /// Stands before the first token.
+    /// The first call of [`Self::advance`] reads the first token.
     pub(super) fn new(file_name: &'a str, text: &'a str, budget: &'a Budget) -> Self {
         let token = Token::End;
         Self { file_name, text, token, start: 0, end: 0, in_text_format: false, count: 0, reserved_bytes: 0, budget }
@@ -72,6 +72,7 @@ impl<'a> Lexer<'a> {
     pub(super) fn advance(&mut self) -> Result<&'a str, SchemaError> {
         let spelling = self.spelling();
         self.skip_space()?;
+
         let rest = &self.text.as_bytes()[self.start..];
         let (token, length) = match rest {
             [] => (Token::End, 0),
@@ -86,6 +87,7 @@ impl<'a> Lexer<'a> {
                 return Err(self.error(format!("the character {character:?} is allowed only in strings and comments")));
             }
         };
+
         self.token = token;
         self.end = self.start + length;
         self.charge(1, length)?;
@@ -97,7 +99,7 @@ impl<'a> Lexer<'a> {
         loop {
             rest = rest.trim_start_matches([' ', '\t', '\n', '\r', '\x0b', '\x0c']);
             self.start = self.text.len() - rest.len();
-            if rest.starts_with("//") || self.in_text_format && rest.starts_with('#') {
+            if rest.starts_with("//") || (self.in_text_format && rest.starts_with('#')) {
                 rest = rest.split_once('\n').map_or("", |(_, after)| after);
             } else if let Some(comment) = rest.strip_prefix("/*") {
                 (_, rest) = comment.split_once("*/").ok_or_else(|| self.error("the comment has no end"))?;
@@ -114,11 +116,15 @@ fn is_in_word(byte: u8) -> bool {
 
 fn number_length(text: &[u8]) -> usize {
     let is_hex = matches!(text, [b'0', b'x' | b'X', ..]);
-    let continues = |pair: &&[u8]| match pair {
-        [b'e' | b'E', b'+' | b'-'] => !is_hex,
-        _ => is_in_word(pair[1]) || pair[1] == b'.',
-    };
-    1 + text.windows(2).take_while(continues).count()
+    let mut length = 1;
+    while let Some(&byte) = text.get(length) {
+        let is_sign_of_exponent = !is_hex && matches!((text[length - 1], byte), (b'e' | b'E', b'+' | b'-'));
+        if !is_in_word(byte) && byte != b'.' && !is_sign_of_exponent {
+            break;
+        }
+        length += 1;
+    }
+    length
 }
 
 /// The string at the start of `text`, and its length there.
@@ -142,10 +148,15 @@ fn unescape(rest: &mut &[u8], value: &mut Vec<u8>) -> Option<()> {
         value.push(code as u8);
         return Some(());
     }
+
     let character = match *rest.split_off_first()? {
-        b'x' | b'X' => return take_digits(rest, 16, 1, 2).map(|code| value.push(code as u8)),
+        b'x' | b'X' => {
+            value.push(take_digits(rest, 16, 1, 2)? as u8);
+            return Some(());
+        }
         b'u' => {
             let mut units = vec![take_digits(rest, 16, 4, 4)? as u16];
+            // A high surrogate of UTF-16 needs a second escape.
             if (0xd800..0xdc00).contains(&units[0]) {
                 *rest = rest.strip_prefix(b"\\u")?;
                 units.push(take_digits(rest, 16, 4, 4)? as u16);
@@ -168,8 +179,13 @@ fn unescape(rest: &mut &[u8], value: &mut Vec<u8>) -> Option<()> {
 }
 
 fn take_digits(rest: &mut &[u8], radix: u32, least: usize, most: usize) -> Option<u32> {
-    let digits = rest.iter().take(most).map_while(|byte| char::from(*byte).to_digit(radix));
-    let (count, number) = digits.fold((0, 0), |(count, number), digit| (count + 1, number * radix + digit));
+    let mut count = 0;
+    let mut number = 0;
+    for byte in rest.iter().take(most) {
+        let Some(digit) = char::from(*byte).to_digit(radix) else { break };
+        number = number * radix + digit;
+        count += 1;
+    }
     *rest = &rest[count..];
     (count >= least).then_some(number)
 }

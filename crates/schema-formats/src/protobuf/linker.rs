@@ -46,6 +46,7 @@ pub(super) fn link(
     let referenced =
         references.iter().map(|reference| (&*reference.name, reference.text.trim_start_matches('\u{feff}')));
     let texts = referenced.chain([(MAIN_FILE, text)]).collect();
+
     let mut defect = None;
     loop {
         // A pool that has refused a file is not usable any more.
@@ -70,27 +71,36 @@ struct Linker<'a> {
     exports: HashMap<String, BTreeSet<String>>,
     /// The first import that is not there. The schema is usable if it needs nothing from that file.
     missing_import: Option<SchemaError>,
+    /// The fidelity to try next if this attempt fails.
     next_attempt: Option<Fidelity>,
 }
 
 impl<'a> Linker<'a> {
     fn new(texts: &'a HashMap<&'a str, &'a str>, budget: &'a Budget) -> Self {
-        let (pool, sizes, exports) = Default::default();
-        Self { texts, budget, pool, sizes, exports, missing_import: None, next_attempt: None }
+        Self {
+            texts,
+            budget,
+            pool: DescriptorPool::default(),
+            sizes: Sizes::default(),
+            exports: HashMap::new(),
+            missing_import: None,
+            next_attempt: None,
+        }
     }
 
     fn link_main(&mut self, fidelity: Fidelity) -> Result<LinkedFile, SchemaError> {
         let mut source = SourceFile::parse(MAIN_FILE, self.texts[MAIN_FILE], self.budget)?;
         let header = Header::of(&source.descriptor);
         self.load_imports(&mut source)?;
+
         let mut extensions = source.descriptor.extension.clone();
         let mut declares_map_entries = false;
         adaptation::each_message(&mut source.descriptor.message_type, &mut |message| {
             extensions.extend_from_slice(&message.extension);
-            let options = message.options.iter().flat_map(|options| &options.uninterpreted_option);
-            declares_map_entries |= options.flat_map(|option| &option.name).any(|part| part.name_part == "map_entry");
+            declares_map_entries |= adaptation::has_option(message, "map_entry");
         });
         let lacks_meta_import = fidelity == Fidelity::Complete && self.import_meta(&mut source, &extensions)?;
+
         let defined: HashSet<_> = match fidelity {
             Fidelity::Complete => {
                 let imported = self.pool.all_extensions().map(|extension| extension.name().to_owned());
@@ -98,17 +108,17 @@ impl<'a> Linker<'a> {
             }
             Fidelity::WithoutCustomOptions | Fidelity::Repaired => HashSet::new(),
         };
-        let is_defined = |option: &UninterpretedOption| {
-            let mut custom = option.name.iter().filter(|part| part.is_extension);
-            custom.all(|part| part.name_part.rsplit('.').next().is_some_and(|name| defined.contains(name)))
-        };
-        let is_complete =
-            adaptation::retain_options(&mut source.descriptor, is_defined) && fidelity != Fidelity::Repaired;
+        let kept_all = adaptation::retain_options(&mut source.descriptor, |option| is_defined(option, &defined));
+        let is_complete = kept_all && fidelity != Fidelity::Repaired;
+
         self.next_attempt = match fidelity {
             Fidelity::Complete if !defined.is_empty() => Some(Fidelity::WithoutCustomOptions),
             Fidelity::Repaired => None,
-            _ => source.serialized.is_none().then_some(Fidelity::Repaired),
+            // Only a text can be repaired.
+            _ if source.serialized.is_some() => None,
+            _ => Some(Fidelity::Repaired),
         };
+
         let defect = source.defect.take();
         self.add(source, fidelity == Fidelity::Repaired)?;
         let file = self.pool.get_file_by_name(MAIN_FILE).expect("the file was added just now");
@@ -121,16 +131,23 @@ impl<'a> Linker<'a> {
         if !source.uses_meta || own.iter().any(|extension| extension.number() == META_NUMBER as i32) {
             return Ok(false);
         }
+
         let loaded = self.pool.all_extensions().find(|extension| extension.number() == META_NUMBER);
-        let name = loaded.map_or_else(|| META_FILE.to_owned(), |extension| extension.parent_file().name().to_owned());
+        let name = match loaded {
+            Some(extension) => extension.parent_file().name().to_owned(),
+            None => META_FILE.to_owned(),
+        };
+
         // References may define names of that file themselves.
         self.next_attempt = Some(Fidelity::WithoutCustomOptions);
         let is_lacking = !source.descriptor.dependency.contains(&name) && self.load(&name)?;
-        source.descriptor.dependency.extend(is_lacking.then_some(name));
+        if is_lacking {
+            source.descriptor.dependency.push(name);
+        }
         Ok(is_lacking)
     }
 
-    /// Returns whether there is such a file.
+    /// Adds a file and its imports to the pool. Returns whether there is such a file.
     fn load(&mut self, name: &str) -> Result<bool, SchemaError> {
         match self.exports.get(name) {
             Some(exports) if exports.is_empty() => {
@@ -139,6 +156,7 @@ impl<'a> Linker<'a> {
             Some(_) => return Ok(true),
             None => {}
         }
+
         let source = match self.texts.get(name) {
             Some(text) => Some(SourceFile::parse(name, text, self.budget)?),
             None => SourceFile::well_known(name, self.budget)?,
@@ -157,6 +175,7 @@ impl<'a> Linker<'a> {
         let mut exports = BTreeSet::from([file.name().to_owned()]);
         let mut declared = HashSet::new();
         self.exports.insert(file.name().to_owned(), BTreeSet::new());
+
         for (name, index) in file.dependency.iter().zip(0..) {
             self.budget.spend(10)?;
             if !declared.insert(name) {
@@ -167,7 +186,9 @@ impl<'a> Linker<'a> {
                     if visible.insert(exported.clone()) {
                         self.budget.reserve(5 * (64 + exported.len()))?;
                     }
-                    exports.extend(public.contains(&index).then(|| exported.clone()));
+                    if public.contains(&index) {
+                        exports.insert(exported.clone());
+                    }
                 }
             } else {
                 let error =
@@ -176,6 +197,7 @@ impl<'a> Linker<'a> {
                 source.defect.get_or_insert(error);
             }
         }
+
         file.dependency = visible.into_iter().collect();
         file.weak_dependency = Vec::new();
         self.exports.insert(file.name().to_owned(), exports);
@@ -188,11 +210,13 @@ impl<'a> Linker<'a> {
             source.option_tokens = 0;
         }
         adaptation::allow_similar_names(&mut source.descriptor);
+
         let name = source.descriptor.name().to_owned();
         let reserved = source.reserved_bytes;
         let peak = self.sizes.charge(&source, self.budget)?;
         let added = source.add_to(&mut self.pool);
         self.budget.release(reserved + peak);
+
         let Err(error) = added else { return Ok(()) };
         let reason = error.to_string();
         let path = error.path().unwrap_or_default();
@@ -205,4 +229,10 @@ impl<'a> Linker<'a> {
             _ => SchemaError::new(format!("{name}: {reason}")),
         })
     }
+}
+
+/// Whether each custom part of an option's name is one of the `defined` extensions.
+fn is_defined(option: &UninterpretedOption, defined: &HashSet<String>) -> bool {
+    let mut custom = option.name.iter().filter(|part| part.is_extension);
+    custom.all(|part| part.name_part.rsplit('.').next().is_some_and(|name| defined.contains(name)))
 }

@@ -47,6 +47,7 @@ impl ProtobufSchema {
         if source::descriptor_bytes(text).is_none() {
             return Self::parse_text(text, references, budget);
         }
+
         // A descriptor can hold what no text can, and the text is what gets stored.
         let print = |fidelity| {
             budget.temporarily(|| {
@@ -55,11 +56,13 @@ impl ProtobufSchema {
             })
         };
         let (printed, lacks_meta_import) = print(Fidelity::Complete)?;
-        let without_meta = || {
+
+        let mut normalized_without_meta = None;
+        if lacks_meta_import {
             let (printed, _) = print(Fidelity::WithoutCustomOptions)?;
-            budget.temporarily(|| Self::parse_text(&printed, references, budget).map(|schema| schema.normalized))
-        };
-        let normalized_without_meta = lacks_meta_import.then(without_meta).transpose()?;
+            let without_meta = budget.temporarily(|| Self::parse_text(&printed, references, budget))?;
+            normalized_without_meta = Some(without_meta.normalized);
+        }
         Ok(Self { normalized_without_meta, ..Self::parse_text(&printed, references, budget)? })
     }
 
@@ -68,12 +71,12 @@ impl ProtobufSchema {
         let linked = link(text, references, Fidelity::Complete, budget)?;
         // Printing would lose what the pool did not get.
         let normalized = if linked.is_complete { printer::print(&linked, budget)? } else { text.to_owned() };
+
         // The printer's text usually stands for a descriptor, as the serializer for Python sends it.
-        let numbering = if linked.declares_map_entries || linked.is_complete && normalized == text {
-            Numbering::Descriptor
-        } else {
-            Numbering::Declared
-        };
+        let is_printed = linked.is_complete && normalized == text;
+        let numbering =
+            if linked.declares_map_entries || is_printed { Numbering::Descriptor } else { Numbering::Declared };
+
         let LinkedFile { file, header, defect, longest_name, .. } = linked;
         let text = text.to_owned();
         Ok(Self { text, normalized, normalized_without_meta: None, defect, file, header, numbering, longest_name })
@@ -88,7 +91,13 @@ impl ProtobufSchema {
 
 /// A field's name in JSON, unless it has `json_name`.
 fn camel_case(name: &str) -> String {
-    let after_underscore = std::iter::once(false).chain(name.chars().map(|character| character == '_'));
-    let letters = name.chars().zip(after_underscore).filter(|(character, _)| *character != '_');
-    letters.map(|(character, is_first)| if is_first { character.to_ascii_uppercase() } else { character }).collect()
+    let mut camel = String::new();
+    let mut after_underscore = false;
+    for character in name.chars() {
+        if character != '_' {
+            camel.push(if after_underscore { character.to_ascii_uppercase() } else { character });
+        }
+        after_underscore = character == '_';
+    }
+    camel
 }

@@ -2,7 +2,7 @@
 //!
 //! Messages keep their order, because records name their message by its index.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{FieldDescriptorProto, FileDescriptorProto};
@@ -26,7 +26,7 @@ pub(super) fn print(linked: &LinkedFile, budget: &Budget) -> Result<String, Sche
 
 /// The oneof of a field, but not the one that stands for `optional` in proto3.
 pub(super) fn declared_oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
-    field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional())
+    if field.field_descriptor_proto().proto3_optional() { None } else { field.containing_oneof() }
 }
 
 pub(super) fn type_name(kind: &Kind) -> String {
@@ -51,6 +51,7 @@ fn named_type(kind: &Kind) -> String {
 }
 
 struct Printer<'a> {
+    /// The text so far, or the error of the budget, after which nothing more is printed.
     out: Result<String, SchemaError>,
     budget: &'a Budget,
     depth: usize,
@@ -94,6 +95,7 @@ impl Printer<'_> {
         if !file.package_name().is_empty() {
             self.line(format!("package {};", file.package_name()));
         }
+
         let public: HashSet<_> = header.public_dependency.iter().collect();
         let mut imports: Vec<_> = header.dependency.iter().zip(0..).collect();
         imports.sort();
@@ -102,6 +104,7 @@ impl Printer<'_> {
             self.line(format!("import {public}{};", quoted(name)));
         }
         self.options(&file.options());
+
         let groups = group_names(file.extensions().filter(ExtensionDescriptor::is_group).map(|field| field.kind()));
         for message in file.messages().filter(|message| !groups.contains(message.full_name())) {
             self.message(&message);
@@ -121,7 +124,7 @@ impl Printer<'_> {
         self.block(format!("message {}", message.name()), Some(message.options()), |printer| printer.members(message));
     }
 
-    fn members(&mut self, message: &MessageDescriptor) {
+    fn reservations(&mut self, message: &MessageDescriptor) {
         let last = |end: u32| end.saturating_sub(1).min(MAX_FIELD_NUMBER as u32);
         for range in message.reserved_ranges() {
             self.line(format!("reserved {} to {};", range.start, last(range.end)));
@@ -132,6 +135,21 @@ impl Printer<'_> {
         for range in message.extension_ranges() {
             self.line(format!("extensions {} to {};", range.start, last(range.end)));
         }
+    }
+
+    fn oneof(&mut self, oneof: &OneofDescriptor) {
+        let mut fields: Vec<_> = oneof.fields().collect();
+        fields.sort_by_key(FieldDescriptor::number);
+        self.block(format!("oneof {}", oneof.name()), Some(oneof.options()), |printer| {
+            for field in &fields {
+                printer.own_field(field);
+            }
+        });
+    }
+
+    fn members(&mut self, message: &MessageDescriptor) {
+        self.reservations(message);
+
         // Maps and groups define nested messages too, so they are printed in the order of those.
         let is_nested = |field: &FieldDescriptor| field.is_map() || field.is_group();
         let fields: Vec<_> = message.fields().filter(|field| declared_oneof(field).is_none()).collect();
@@ -139,18 +157,13 @@ impl Printer<'_> {
             self.own_field(field);
         }
         for oneof in message.oneofs().filter(|oneof| oneof.fields().any(|field| declared_oneof(&field).is_some())) {
-            let mut fields: Vec<_> = oneof.fields().collect();
-            fields.sort_by_key(FieldDescriptor::number);
-            self.block(format!("oneof {}", oneof.name()), Some(oneof.options()), |printer| {
-                for field in &fields {
-                    printer.own_field(field);
-                }
-            });
+            self.oneof(&oneof);
         }
+
         let extended = message.child_extensions().filter(ExtensionDescriptor::is_group).map(|field| field.kind());
         let groups =
             group_names(message.fields().filter(FieldDescriptor::is_group).map(|field| field.kind()).chain(extended));
-        let defining: std::collections::HashMap<_, _> =
+        let defining: HashMap<_, _> =
             fields.iter().filter(|field| is_nested(field)).map(|field| (named_type(&field.kind()), field)).collect();
         for child in message.child_messages() {
             match defining.get(&format!(".{}", child.full_name())) {
@@ -159,6 +172,7 @@ impl Printer<'_> {
                 None => self.message(&child),
             }
         }
+
         for values in message.child_enums() {
             self.enumeration(&values);
         }
@@ -180,16 +194,23 @@ impl Printer<'_> {
             Label::Optional if self.syntax == Syntax::Proto2 || field.proto3_optional() => "optional ",
             Label::Optional => "",
         };
+
         let mut options = assignments(options);
-        options.extend(field.default_value.iter().map(|default| match kind {
-            Kind::String => format!("default = {}", quoted(default)),
-            // Descriptors hold these in escaped form.
-            Kind::Bytes => format!("default = \"{default}\""),
-            _ => format!("default = {default}"),
-        }));
-        let json_name =
-            field.json_name.iter().filter(|name| field.extendee.is_none() && **name != camel_case(field.name()));
-        options.extend(json_name.map(|name| format!("json_name = {}", quoted(name))));
+        if let Some(default) = &field.default_value {
+            options.push(match kind {
+                Kind::String => format!("default = {}", quoted(default)),
+                // Descriptors hold these in escaped form.
+                Kind::Bytes => format!("default = \"{default}\""),
+                _ => format!("default = {default}"),
+            });
+        }
+        if let Some(name) = &field.json_name
+            && field.extendee.is_none()
+            && *name != camel_case(field.name())
+        {
+            options.push(format!("json_name = {}", quoted(name)));
+        }
+
         let end = format!("= {}{}", field.number(), bracketed(&options));
         match kind {
             // A group is printed only once: in a forged descriptor, a group may contain itself.
@@ -220,16 +241,12 @@ impl Printer<'_> {
             for name in values.reserved_names() {
                 printer.line(format!("reserved {};", quoted(name)));
             }
+
             // The values keep their declared order: the first value is the default.
-            for value in
-                values.enum_descriptor_proto().value.iter().filter_map(|value| values.get_value_by_name(value.name()))
-            {
-                printer.line(format!(
-                    "{} = {}{};",
-                    value.name(),
-                    value.number(),
-                    bracketed(&assignments(&value.options()))
-                ));
+            for declared in &values.enum_descriptor_proto().value {
+                let Some(value) = values.get_value_by_name(declared.name()) else { continue };
+                let options = bracketed(&assignments(&value.options()));
+                printer.line(format!("{} = {}{options};", value.name(), value.number()));
             }
         });
     }
@@ -265,15 +282,20 @@ fn assignments(options: &DynamicMessage) -> Vec<String> {
     entries(options, ['(', ')']).into_iter().map(|(name, value)| format!("{name} = {value}")).collect()
 }
 
-/// Names and values of a message, one for each item of a list or map. Names of extensions are in `brackets`.
+/// Names and values of a message, one for each item of a list or map. Names of extensions are between `open` and `close`.
 fn entries(message: &DynamicMessage, [open, close]: [char; 2]) -> Vec<(String, String)> {
-    let fields = message.fields().map(|(field, value)| (field.name().to_owned(), field.kind(), value));
-    let extensions =
-        message.extensions().map(|(field, value)| (format!("{open}{}{close}", field.full_name()), field.kind(), value));
-    let each = |(name, kind, value): (String, Kind, &Value)| {
-        literals(value, &kind).into_iter().map(move |literal| (name.clone(), literal))
-    };
-    fields.chain(extensions).flat_map(each).collect()
+    let mut entries = Vec::new();
+    for (field, value) in message.fields() {
+        for literal in literals(value, &field.kind()) {
+            entries.push((field.name().to_owned(), literal));
+        }
+    }
+    for (field, value) in message.extensions() {
+        for literal in literals(value, &field.kind()) {
+            entries.push((format!("{open}{}{close}", field.full_name()), literal));
+        }
+    }
+    entries
 }
 
 fn literals(value: &Value, kind: &Kind) -> Vec<String> {
@@ -282,10 +304,11 @@ fn literals(value: &Value, kind: &Kind) -> Vec<String> {
         (Value::Map(map), Kind::Message(entry)) => {
             let kind = entry.map_entry_value_field().kind();
             let literal = |value: &Value| literals(value, &kind).concat();
-            let entries = map
+            let sorted: BTreeSet<_> = map
                 .iter()
-                .map(|(key, value)| format!("{{ key: {}, value: {} }}", literal(&key.clone().into()), literal(value)));
-            return entries.collect::<std::collections::BTreeSet<_>>().into_iter().collect();
+                .map(|(key, value)| format!("{{ key: {}, value: {} }}", literal(&key.clone().into()), literal(value)))
+                .collect();
+            return sorted.into_iter().collect();
         }
         (Value::Message(message), _) => {
             let entries: Vec<_> =

@@ -32,6 +32,7 @@ impl Printer<'_> {
             self.out.push_str(&json);
             return Ok(());
         }
+
         self.out.push('{');
         match self.schema.unpack_any(message) {
             Some(inner) => {
@@ -50,7 +51,9 @@ impl Printer<'_> {
         let descriptor = message.descriptor();
         let mut fields: Vec<_> =
             descriptor.fields().filter(|field| !field.supports_presence() || message.has_field(field)).collect();
+        // The end of a field's path is its position in the schema.
         fields.sort_by_key(|field| field.path().last().copied());
+
         for field in fields {
             push_key(&mut self.out, field.name());
             self.value(&message.get_field(&field), &field.kind())?;
@@ -67,6 +70,7 @@ impl Printer<'_> {
         if out.len() > MAX_TEXT_BYTES {
             return Err(SchemaError::new(format!("the record has more than {} MiB as JSON", MAX_TEXT_BYTES >> 20)));
         }
+
         match value {
             Value::Bool(value) => push(out, value),
             Value::I32(number) => push(out, number),
@@ -94,6 +98,7 @@ impl Printer<'_> {
                 let kind = kind.as_message().map_or(Kind::Bytes, |entry| entry.map_entry_value_field().kind());
                 let mut entries: Vec<_> = entries.iter().collect();
                 entries.sort_unstable_by_key(|(key, _)| *key);
+
                 out.push('{');
                 for (key, item) in entries {
                     push_key(&mut self.out, &key_text(key));
@@ -130,6 +135,7 @@ fn key_text(key: &MapKey) -> String {
 fn common_type(message: &DynamicMessage) -> Option<String> {
     let field = |name: &str| message.get_field_by_name(name);
     let within = |name: &str, max: i32| field(name)?.as_i32().filter(|number| (0..=max).contains(number));
+
     match message.descriptor().full_name() {
         "confluent.type.Decimal" => {
             Some(Decimal::from_bytes(field("value")?.as_bytes()?, field("scale")?.as_i32()?.into())?.to_string())

@@ -19,9 +19,10 @@ impl ProtobufSchema {
                 .get_message_by_name(&format!("{}.{name}", self.file.package_name()))
                 .or_else(|| pool.get_message_by_name(name)),
         };
-        let message = message.filter(|message| message.parent_file() == self.file && !message.is_map_entry());
         let message = message
+            .filter(|message| message.parent_file() == self.file && !message.is_map_entry())
             .ok_or_else(|| SchemaError::new(format!("the schema has no message {}", name.unwrap_or_default())))?;
+
         let mut bytes = self.encode_indexes(&message);
         bytes.extend(DynamicMessage::deserialize(message, record).map_err(SchemaError::new)?.encode_to_vec());
         Ok(bytes)
@@ -30,6 +31,7 @@ impl ProtobufSchema {
     pub(crate) fn decode(&self, bytes: &[u8]) -> Result<String, SchemaError> {
         let message = self.decode_within_depth(bytes)?;
         let options = SerializeOptions::new().use_proto_field_name(true);
+
         // A `Value` would turn the float 0.1 into 0.10000000149011612.
         let mut text = Vec::new();
         let mut printer = serde_json::Serializer::new(&mut text);
@@ -46,23 +48,32 @@ impl ProtobufSchema {
     }
 
     fn is_too_deep(&self, message: &DynamicMessage, depth: usize) -> bool {
+        if depth > MAX_DEPTH {
+            return true;
+        }
+        if let Some(inner) = self.unpack_any(message)
+            && self.is_too_deep(&inner, depth + 1)
+        {
+            return true;
+        }
+
         let is_too_deep =
             |value: &prost_reflect::Value| value.as_message().is_some_and(|inner| self.is_too_deep(inner, depth + 1));
-        depth > MAX_DEPTH
-            || self.unpack_any(message).is_some_and(|inner| self.is_too_deep(&inner, depth + 1))
-            || message.fields().map(|(_, value)| value).chain(message.extensions().map(|(_, value)| value)).any(
-                |value| match value {
-                    prost_reflect::Value::List(items) => items.iter().any(is_too_deep),
-                    prost_reflect::Value::Map(entries) => entries.values().any(is_too_deep),
-                    _ => is_too_deep(value),
-                },
-            )
+        let fields = message.fields().map(|(_, value)| value);
+        let extensions = message.extensions().map(|(_, value)| value);
+        fields.chain(extensions).any(|value| match value {
+            prost_reflect::Value::List(items) => items.iter().any(is_too_deep),
+            prost_reflect::Value::Map(entries) => entries.values().any(is_too_deep),
+            _ => is_too_deep(value),
+        })
     }
 
+    /// The message inside an `Any`, if the schema knows its type.
     pub(super) fn unpack_any(&self, message: &DynamicMessage) -> Option<DynamicMessage> {
         if message.descriptor().full_name() != "google.protobuf.Any" {
             return None;
         }
+
         let url = message.get_field_by_number(1)?;
         let bytes = message.get_field_by_number(2)?;
         let inner = self.file.parent_pool().get_message_by_name(url.as_str()?.rsplit('/').next()?)?;

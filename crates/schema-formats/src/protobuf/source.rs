@@ -42,21 +42,26 @@ impl SourceFile {
         if let Some(text) = known_files::text(name) {
             return parser::parse(name, &text, budget).map(Some);
         }
-        let file = DescriptorPool::global().get_file_by_name(name).filter(|_| name.starts_with("google/protobuf/"));
-        let descriptor =
-            file.map(|file| FileDescriptorProto { source_code_info: None, ..file.file_descriptor_proto().clone() });
-        Ok(descriptor.map(|descriptor| Self { descriptor, ..Self::default() }))
+        if !name.starts_with("google/protobuf/") {
+            return Ok(None);
+        }
+
+        let Some(file) = DescriptorPool::global().get_file_by_name(name) else { return Ok(None) };
+        let descriptor = FileDescriptorProto { source_code_info: None, ..file.file_descriptor_proto().clone() };
+        Ok(Some(Self { descriptor, ..Self::default() }))
     }
 
     fn decode(name: &str, bytes: &[u8], budget: &Budget) -> Result<Self, SchemaError> {
         let reserved_bytes = decoded_size(bytes, 0) + 4 * bytes.len();
         budget.spend(reserved_bytes / 50)?;
         budget.reserve(reserved_bytes)?;
+
         let invalid =
             |_| SchemaError::new("it is neither the text of a .proto file nor a FileDescriptorProto in base64");
         let mut serialized = dynamic_descriptor(bytes).map_err(invalid)?;
         serialized.clear_field_by_name("source_code_info");
         serialized.set_field_by_name("name", Value::String(name.to_owned()));
+
         let mut file =
             Self { descriptor: serialized.transcode_to().map_err(invalid)?, reserved_bytes, ..Self::default() };
         if file.descriptor.syntax() == "editions" {
@@ -74,7 +79,9 @@ impl SourceFile {
                     "the descriptor has uninterpreted options; send the text of the .proto file",
                 ));
             }
-            for inner in value.as_list().unwrap_or(std::slice::from_ref(value)).iter().filter_map(Value::as_message) {
+
+            let items = value.as_list().unwrap_or(std::slice::from_ref(value));
+            for inner in items.iter().filter_map(Value::as_message) {
                 if field.name() == "options" {
                     self.option_tokens += inner.encoded_len().div_ceil(2);
                     self.uses_meta |= inner.unknown_fields().any(|option| option.number() == META_NUMBER);
@@ -138,11 +145,14 @@ fn messages_in<'a>(
         .filter_map(Value::as_message_mut)
 }
 
+/// Decodes a descriptor in base64, and returns `None` for any other text.
 /// No `.proto` text is valid base64: each statement ends with a semicolon or a brace.
 pub(super) fn descriptor_bytes(text: &str) -> Option<Vec<u8>> {
+    let text = text.trim();
+    if !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=\r\n".contains(&byte)) {
+        return None;
+    }
     // Tools wrap base64 into lines.
-    let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=\r\n".contains(&byte);
-    let text = Some(text.trim()).filter(|text| text.bytes().all(is_base64))?;
     BASE64_STANDARD.decode(text.replace(['\r', '\n'], "")).ok()
 }
 
@@ -157,6 +167,7 @@ fn decoded_size(mut bytes: &[u8], depth: usize) -> usize {
     const MESSAGE_BYTES: usize = 1_024;
     /// The decoder's own limit.
     const MAX_DEPTH: usize = 100;
+
     let mut size = 0;
     while depth <= MAX_DEPTH
         && let Ok((_, kind)) = decode_key(&mut bytes)
@@ -169,12 +180,14 @@ fn decoded_size(mut bytes: &[u8], depth: usize) -> usize {
             WireType::StartGroup | WireType::EndGroup => Some(0),
         };
         let Some(value) = length.and_then(|length| bytes.split_off(..length)) else { break };
+
         size += match kind {
             WireType::LengthDelimited => MESSAGE_BYTES + decoded_size(value, depth + 1),
             WireType::StartGroup => MESSAGE_BYTES,
             _ => VALUE_BYTES,
         };
     }
-    // What is no message may be packed numbers.
+
+    // Bytes that are not a message may be packed numbers.
     size + bytes.len() * VALUE_BYTES / 2
 }

@@ -7,6 +7,7 @@
 mod changes;
 mod validator;
 mod values;
+mod violations;
 
 use std::collections::HashMap;
 
@@ -32,6 +33,8 @@ const FIRST_WORDS: [&str; 3] = ["", "a", "0"];
 const RECENT_WORDS: usize = 4;
 /// Subschemas of each side whose names are known from the start.
 const FIRST_SUBSCHEMAS: usize = 100;
+/// How many names are drawn from each of those.
+const NAMES_PER_SUBSCHEMA: usize = 3;
 /// Memory (bytes) for each unit of a value's [`weight`].
 const VALUE_BYTES: usize = 700;
 
@@ -56,8 +59,15 @@ pub(super) struct Search<'a> {
     words: IndexSet<String>,
     /// The words that were used last, as indexes in `words`.
     recent_words: [usize; RECENT_WORDS],
-    /// Texts that match a pattern, by pattern, least length and variant.
-    examples: HashMap<(&'a str, usize, usize), Option<String>>,
+    /// Texts that match a pattern.
+    examples: HashMap<ExampleKey<'a>, Option<String>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct ExampleKey<'a> {
+    pattern: &'a str,
+    least_length: usize,
+    variant: usize,
 }
 
 /// `problems` are those of the comparison, and not empty. In the result, a pattern that cannot be evaluated may be assumed to match.
@@ -84,16 +94,28 @@ pub(super) fn by_changes<'a>(
 ) -> Result<Option<Value>, SchemaError> {
     let mut search = Search::new(budget);
     for root in [reader, writer] {
-        let mut counts = std::iter::repeat_n(3, FIRST_SUBSCHEMAS);
-        visit(root, "", budget, &mut |schema, _| search.remember_names(schema, counts.next().unwrap_or_default()))?;
+        let mut visited = 0;
+        visit(root, "", budget, &mut |schema, _| {
+            visited += 1;
+            if visited <= FIRST_SUBSCHEMAS {
+                search.remember_names(schema, NAMES_PER_SUBSCHEMA)?;
+            }
+            Ok(())
+        })?;
     }
+
     let routes: Vec<_> = problems.iter().map(|problem| route(&problem.path)).collect();
-    for attempt in (1..=MAX_COUNTEREXAMPLE_ATTEMPTS).take_while(|_| budget.cost().steps < end) {
+    for attempt in 1..=MAX_COUNTEREXAMPLE_ATTEMPTS {
+        if budget.cost().steps >= end {
+            break;
+        }
+
         search.remaining = SHORTEST_ATTEMPT << attempt.trailing_zeros();
         search.violated = None;
-        search.validator.assumes_match = search.below(4) > 0;
+        search.validator.assumes_match = !search.one_in(4);
         let route = &routes[search.below(routes.len())];
-        let length = if search.below(4) > 0 { route.len() } else { search.below(route.len() + 1) };
+        let length = if search.one_in(4) { search.below(route.len() + 1) } else { route.len() };
+
         let found = search.attempt(reader, writer, &route[..length]);
         budget.release(std::mem::take(&mut search.held_bytes));
         if let Some(document) = found? {
@@ -129,21 +151,25 @@ impl<'a> Search<'a> {
 
     fn attempt(&mut self, reader: Node<'a>, writer: Node<'a>, route: &[Step]) -> Result<Option<Value>, SchemaError> {
         let mut document = self.any_value();
-        if self.below(3) == 0 {
-            // The repair of this gives members that only the writer mentions.
+        if self.one_in(3) {
+            // Repairing this violation later adds members that only the writer mentions.
             self.satisfy(writer, &mut document)?;
             self.violate(writer, &mut document, route)?;
         }
-        let is_disturbed = self.below(2) == 0;
+
+        let is_disturbed = self.one_in(2);
         for _ in 0..TURNS {
             let is_written = self.validator.accepts(writer, &document)?;
             if is_written && !self.validator.accepts(reader, &document)? {
                 return Ok(Some(document));
             }
-            match is_written {
-                _ if is_disturbed && self.below(3) > 0 => self.disturb(&mut document)?,
-                true => self.violate(reader, &mut document, route)?,
-                false => self.satisfy(writer, &mut document)?,
+
+            if is_disturbed && !self.one_in(3) {
+                self.disturb(&mut document)?;
+            } else if is_written {
+                self.violate(reader, &mut document, route)?;
+            } else {
+                self.satisfy(writer, &mut document)?;
             }
         }
         Ok(None)
@@ -157,10 +183,18 @@ impl<'a> Search<'a> {
         ((mixed ^ (mixed >> 31)) % limit as u64) as usize
     }
 
+    /// Returns true for one of this many calls, on average.
+    fn one_in(&mut self, calls: usize) -> bool {
+        self.below(calls) == 0
+    }
+
     fn choose<T>(&mut self, items: impl IntoIterator<Item = T>) -> Result<Option<T>, SchemaError> {
         let mut items: Vec<_> = items.into_iter().collect();
         self.validator.budget.spend(1 + items.len())?;
-        Ok((!items.is_empty()).then(|| items.swap_remove(self.below(items.len()))))
+        if items.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(items.swap_remove(self.below(items.len()))))
     }
 
     fn shuffle<T>(&mut self, items: &mut [T]) {
@@ -177,28 +211,37 @@ impl<'a> Search<'a> {
     }
 
     pub(super) fn copy(&mut self, value: &Value) -> Result<Value, SchemaError> {
-        self.hold(weight(value)).map(|()| value.clone())
+        self.hold(weight(value))?;
+        Ok(value.clone())
     }
 }
 
 /// The way through a document to the value that the path of a problem is about. It only guides the search, so it may be wrong.
 fn route(path: &str) -> Vec<Step> {
-    let is_keyword = |segment: &&str| {
-        scalars::assertions().chain(APPLICATORS).chain(REFERENCE_KEYWORDS).any(|keyword| keyword == *segment)
-    };
     let mut segments = path.split('/').peekable();
     let mut steps = Vec::new();
     while let Some(keyword) = segments.next() {
         let has_name = ["properties", "patternProperties"].contains(&keyword) || DEPENDENCIES.contains(&keyword);
-        let mut argument = Vec::from_iter(segments.next_if(|_| has_name));
-        argument.extend(std::iter::from_fn(|| segments.next_if(|segment| !is_keyword(segment))));
-        steps.extend(match keyword {
-            "properties" => Some(Step::Property(argument.join("/"))),
-            "patternProperties" => Some(Step::Matching(argument.join("/"))),
-            "additionalProperties" | "unevaluatedProperties" => Some(Step::OtherProperty),
-            "items" | "unevaluatedItems" => Some(Step::Item(argument.concat().parse().ok())),
-            _ => None,
-        });
+        let mut argument = Vec::new();
+        if has_name && let Some(name) = segments.next() {
+            argument.push(name);
+        }
+        // A name may contain slashes, so it reaches up to the next keyword.
+        while let Some(segment) = segments.next_if(|segment| !is_keyword(segment)) {
+            argument.push(segment);
+        }
+
+        match keyword {
+            "properties" => steps.push(Step::Property(argument.join("/"))),
+            "patternProperties" => steps.push(Step::Matching(argument.join("/"))),
+            "additionalProperties" | "unevaluatedProperties" => steps.push(Step::OtherProperty),
+            "items" | "unevaluatedItems" => steps.push(Step::Item(argument.concat().parse().ok())),
+            _ => {}
+        }
     }
     steps
+}
+
+fn is_keyword(segment: &str) -> bool {
+    scalars::assertions().chain(APPLICATORS).chain(REFERENCE_KEYWORDS).any(|keyword| keyword == segment)
 }

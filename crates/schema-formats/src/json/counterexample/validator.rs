@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::json::by_keyword::{all, any};
+use crate::json::by_keyword::all;
 use crate::json::compatibility::{ENTRY_BYTES, KEYWORDS_STEPS, too_deep};
 use crate::json::documents::address;
 use crate::json::members::item_keywords;
@@ -29,11 +29,16 @@ impl Key {
 
 pub(super) fn members(value: &Value) -> impl Iterator<Item = (Key, &Value)> {
     let properties = value.as_object().into_iter().flatten().map(|(name, own)| (Key::Name(name.clone()), own));
-    properties.chain(value.as_array().into_iter().flatten().enumerate().map(|(index, own)| (Key::Index(index), own)))
+    let items = value.as_array().into_iter().flatten().enumerate().map(|(index, own)| (Key::Index(index), own));
+    properties.chain(items)
 }
 
 pub(super) fn size(value: &Value) -> usize {
-    value.as_array().map(Vec::len).or(value.as_object().map(serde_json::Map::len)).unwrap_or_default()
+    match value {
+        Value::Array(items) => items.len(),
+        Value::Object(entries) => entries.len(),
+        _ => 0,
+    }
 }
 
 /// The least and the greatest number that these keywords allow.
@@ -48,6 +53,10 @@ pub(super) fn size_limits(schema: Node<'_>, value: &Value) -> (usize, usize) {
         Value::Object(_) => limits(schema, ["minProperties", "maxProperties"], 0),
         _ => (0, 0),
     }
+}
+
+fn has_duplicates(items: &[Value]) -> bool {
+    items.iter().enumerate().any(|(index, item)| items[..index].iter().any(|earlier| scalars::is_same(earlier, item)))
 }
 
 pub(super) struct Validator<'a> {
@@ -69,7 +78,8 @@ impl<'a> Validator<'a> {
         let lists = ["allOf", "anyOf", "oneOf", "required"].into_iter().chain(DEPENDENCIES);
         let bytes = 2 * ENTRY_BYTES * lists.map(|keyword| size(schema.keyword(keyword))).sum::<usize>();
         self.scope.push((schema, value_address));
-        self.budget.reserve(bytes).map(|()| bytes)
+        self.budget.reserve(bytes)?;
+        Ok(bytes)
     }
 
     pub(super) fn leave(&mut self, held_bytes: usize) {
@@ -90,46 +100,58 @@ impl<'a> Validator<'a> {
         if self.scope.iter().any(|(open, at)| address(open.value) == address(schema.value) && *at == address(value)) {
             return Ok(true);
         }
+
         let held = self.enter(schema, address(value))?;
         let mut evaluated = vec![false; size(value)];
         let is_valid = self.accepts_itself(schema, value)?
             && self.accepts_in_place(schema, value, &mut evaluated)?
             && self.accepts_members(schema, value, &mut evaluated)?;
         self.leave(held);
+
         for (mark, is_evaluated) in marks.iter_mut().zip(evaluated) {
             *mark |= is_valid && is_evaluated;
         }
         Ok(is_valid)
     }
 
-    /// The keywords without subschemas.
+    /// Checks the keywords without subschemas.
     fn accepts_itself(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
+        let unique_items = match value {
+            Value::Array(items) if *schema.keyword("uniqueItems") == true => items.as_slice(),
+            _ => &[],
+        };
+        self.budget.spend(if unique_items.is_empty() { 0 } else { unique_items.len() * weight(value) })?;
+
         let (least, most) = size_limits(schema, value);
-        let items = value.as_array().filter(|_| *schema.keyword("uniqueItems") == true).map_or(&[][..], Vec::as_slice);
-        self.budget.spend(if items.is_empty() { 0 } else { items.len() * weight(value) })?;
-        let is_repeated = |index: usize| items[..index].iter().any(|other| scalars::is_same(other, &items[index]));
         Ok(self.accepts_kind(schema, value)?
             && (least..=most).contains(&size(value))
-            && !(0..items.len()).any(is_repeated)
+            && !has_duplicates(unique_items)
             && self.missing_names(schema, value)?.is_empty())
     }
 
-    /// The keywords that no change of a single member can satisfy.
+    /// Checks the keywords that no change of a single member can satisfy.
     pub(super) fn accepts_kind(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
         self.budget.spend(KEYWORDS_STEPS + scalars::steps(schema) + value.as_str().map_or(0, str::len) / 32)?;
-        Ok(Types::of_schema(schema).has(Types::of_value(value))
-            && scalars::is_within_limits(schema, value)
-            && all(schema.keyword("pattern").as_str().zip(value.as_str()), |(pattern, text)| {
-                self.matches(pattern, text)
-            })?)
+        if !Types::of_schema(schema).has(Types::of_value(value)) || !scalars::is_within_limits(schema, value) {
+            return Ok(false);
+        }
+
+        match (schema.keyword("pattern"), value) {
+            (Value::String(pattern), Value::String(text)) => self.matches(pattern, text),
+            _ => Ok(true),
+        }
     }
 
     pub(super) fn missing_names(&self, schema: Node<'a>, value: &Value) -> Result<Vec<&'a str>, SchemaError> {
         let Some(object) = value.as_object() else { return Ok(Vec::new()) };
         let mut lists = vec![schema.keyword("required")];
-        lists
-            .extend(self.dependencies(schema, value)?.iter().map(|needed| needed.value).filter(|list| list.is_array()));
+        for needed in self.dependencies(schema, value)? {
+            if needed.value.is_array() {
+                lists.push(needed.value);
+            }
+        }
         self.budget.spend(lists.iter().copied().map(weight).sum())?;
+
         let names = lists.into_iter().filter_map(Value::as_array).flatten().filter_map(Value::as_str);
         Ok(names.filter(|name| !object.contains_key(*name)).collect())
     }
@@ -155,32 +177,45 @@ impl<'a> Validator<'a> {
         for keyword in REFERENCE_KEYWORDS {
             let targets = schema.targets(keyword, self.budget)?;
             self.budget.spend(parts.len() + targets.len() * self.scope.len() / 8)?;
+            // A dynamic reference means the target in the outermost resource of the scope.
             let outermost = self
                 .scope
                 .iter()
                 .find_map(|(open, _)| targets.iter().find(|target| address(target.resource) == address(open.resource)));
             parts.extend(outermost.or(targets.first()));
         }
+
         parts.extend(self.dependencies(schema, value)?.into_iter().filter(|needed| !needed.value.is_array()));
         Ok(parts)
     }
 
+    /// Checks the subschemas that apply to the value itself, and not to its members.
     fn accepts_in_place(&mut self, schema: Node<'a>, value: &Value, marks: &mut [bool]) -> Result<bool, SchemaError> {
         for (keyword, most) in [("anyOf", usize::MAX), ("oneOf", 1)] {
             let mut valid = 0;
             for branch in schema.list(keyword) {
-                valid += usize::from(self.accepts_and_marks(branch, value, marks)?);
+                if self.accepts_and_marks(branch, value, marks)? {
+                    valid += 1;
+                }
             }
             if schema.keyword(keyword).is_array() && !(1..=most).contains(&valid) {
                 return Ok(false);
             }
         }
+
         let mut parts = self.parts(schema, value)?;
         if let Some(condition) = schema.child("if") {
-            parts.extend(schema.child(if self.accepts_and_marks(condition, value, marks)? { "then" } else { "else" }));
+            let holds = self.accepts_and_marks(condition, value, marks)?;
+            parts.extend(schema.child(if holds { "then" } else { "else" }));
         }
-        Ok(all(parts, |part| self.accepts_and_marks(part, value, marks))?
-            && !any(schema.child("not"), |excluded| self.accepts(excluded, value))?)
+        if !all(parts, |part| self.accepts_and_marks(part, value, marks))? {
+            return Ok(false);
+        }
+
+        match schema.child("not") {
+            Some(excluded) => Ok(!self.accepts(excluded, value)?),
+            None => Ok(true),
+        }
     }
 
     /// Which members the subschemas for the same value evaluate.
@@ -191,19 +226,23 @@ impl<'a> Validator<'a> {
     }
 
     fn accepts_members(&mut self, schema: Node<'a>, value: &Value, marks: &mut [bool]) -> Result<bool, SchemaError> {
-        let contained = schema.child("contains").filter(|_| value.is_array());
+        let contained = if value.is_array() { schema.child("contains") } else { None };
         let mut count = 0;
         for ((key, member), is_evaluated) in members(value).zip(marks) {
-            if any(contained, |contained| self.accepts(contained, member))? {
+            if let Some(contained) = contained
+                && self.accepts(contained, member)?
+            {
                 count += 1;
                 *is_evaluated |= schema.evaluating_contains().is_some();
             }
+
             let applying = self.applying(schema, &key, *is_evaluated)?;
             *is_evaluated |= !applying.is_empty();
             if !self.accepts_name(schema, &key)? || !all(applying, |needed| self.accepts(needed, member))? {
                 return Ok(false);
             }
         }
+
         let (least, most) = limits(schema, ["minContains", "maxContains"], 1);
         Ok(contained.is_none() || (least..=most).contains(&count))
     }
@@ -215,7 +254,7 @@ impl<'a> Validator<'a> {
         }
     }
 
-    /// The subschemas for a member, which those for the same value may have evaluated.
+    /// The subschemas for a member. `is_evaluated` says whether a subschema for the whole value has evaluated it.
     pub(super) fn applying(
         &mut self,
         schema: Node<'a>,
@@ -224,18 +263,29 @@ impl<'a> Validator<'a> {
     ) -> Result<Vec<Node<'a>>, SchemaError> {
         let (own, rest) = match key {
             Key::Name(name) => (schema.keyword("properties").get(name), "additionalProperties"),
-            Key::Index(index) => (schema.items_of(item_keywords(schema).0).get(*index), item_keywords(schema).1),
+            Key::Index(index) => {
+                let (first, rest) = item_keywords(schema);
+                (schema.items_of(first).get(*index), rest)
+            }
         };
         let mut found = Vec::from_iter(own.map(|own| schema.with(own)));
+
         self.budget.spend(10)?;
         if let Key::Name(name) = key {
             self.budget.spend(name.len() / 16)?;
             for (pattern, subschema) in schema.entries("patternProperties") {
-                found.extend(self.matches(pattern, name)?.then_some(subschema));
+                if self.matches(pattern, name)? {
+                    found.push(subschema);
+                }
             }
         }
+
         if found.is_empty() {
-            found.extend(schema.child(rest).or(schema.child(key.unevaluated_keyword()).filter(|_| !is_evaluated)));
+            if let Some(additional) = schema.child(rest) {
+                found.push(additional);
+            } else if !is_evaluated && let Some(unevaluated) = schema.child(key.unevaluated_keyword()) {
+                found.push(unevaluated);
+            }
         }
         Ok(found)
     }

@@ -3,7 +3,7 @@
 use indexmap::IndexSet;
 use serde_json::{Value, json};
 
-use super::{FIRST_WORDS, RECENT_WORDS, Search};
+use super::{ExampleKey, FIRST_WORDS, RECENT_WORDS, Search};
 use crate::SchemaError;
 use crate::json::by_keyword::all;
 use crate::json::node::{DEPENDENCIES, Node};
@@ -23,8 +23,36 @@ fn simple_values() -> Vec<Value> {
     scalars.into_iter().chain([json!(""), json!("a"), json!([]), json!({})]).collect()
 }
 
+/// The JSON for a number, as an integer if it has no fraction and fits into 64 bits.
 fn number(float: f64) -> Value {
     if float.fract() == 0.0 && float.abs() < 1e18 { (float as i64).into() } else { float.into() }
+}
+
+/// Numbers, multiples and integers around each limit of the schema, and around the current value.
+fn numbers_near_limits(schema: Node<'_>, current: &Value) -> Vec<Value> {
+    let bounds = ["minimum", "exclusiveMinimum", "maximum", "exclusiveMaximum"].map(|name| schema.keyword(name));
+    let factors = [schema.keyword("multipleOf").as_f64(), Some(1.0)];
+
+    let mut found = Vec::new();
+    for limit in bounds.into_iter().chain([current, schema.keyword("multipleOf")]) {
+        let Some(float) = limit.as_f64() else { continue };
+        found.extend([-1.0, -0.5, -0.001, 0.0, 0.001, 0.5, 1.0].map(|change| number(float + change)));
+        for factor in factors.into_iter().flatten() {
+            found.extend([-1.0, 0.0, 1.0].map(|more| number(((float / factor).round() + more) * factor)));
+        }
+    }
+    found
+}
+
+/// Lengths around each limit of the schema, the length of the current text, and 0.
+fn lengths_near_limits(schema: Node<'_>, current: &Value) -> impl Iterator<Item = usize> {
+    let near = ["minLength", "maxLength"]
+        .into_iter()
+        .filter_map(move |keyword| schema.keyword(keyword).as_u64())
+        .flat_map(|limit| [limit.saturating_sub(1), limit, limit.saturating_add(1)])
+        .map(|length| length as usize);
+    let current_length = current.as_str().map(str::len);
+    near.chain(current_length).chain([0]).filter(|length| *length <= MAX_TEXT_BYTES)
 }
 
 fn words_of(pattern: &str) -> impl Iterator<Item = &str> {
@@ -40,25 +68,33 @@ impl<'a> Search<'a> {
     /// Replaces a value by one that the keywords without subschemas accept or refuse, if one is found.
     pub(super) fn replace(&mut self, schema: Node<'a>, value: &mut Value, is_valid: bool) -> Result<(), SchemaError> {
         let mut simple = simple_values();
-        let mut has_one = false;
         simple.extend(self.near_limits(schema, value)?);
-        let listed = listed_values(schema).filter(|_| is_valid).unwrap_or_default();
+        let listed = if is_valid { listed_values(schema).unwrap_or_default() } else { &[] };
         let first = self.below(listed.len().saturating_sub(MAX_LISTED) + 1);
         let mut candidates: Vec<_> = listed[first..].iter().take(MAX_LISTED).chain(&simple).collect();
         self.shuffle(&mut candidates);
-        let violated = self.violated.filter(|_| is_valid && self.below(4) > 0);
+
+        // The best candidate also keeps the schema failing that was violated last. Without such a one, the first that fits stays.
+        let keeps_failing = is_valid && self.violated.is_some() && !self.one_in(4);
+        let violated = if keeps_failing { self.violated } else { None };
+        let mut has_one = false;
         for candidate in candidates {
             if self.validator.accepts_kind(schema, candidate)? != is_valid {
                 continue;
             }
-            let is_best = !violated.map_or(Ok(false), |violated| self.validator.accepts_kind(violated, candidate))?;
-            if is_best || !std::mem::replace(&mut has_one, true) {
+            let is_best = match violated {
+                Some(violated) => !self.validator.accepts_kind(violated, candidate)?,
+                None => true,
+            };
+            if is_best || !has_one {
                 *value = self.copy(candidate)?;
+                has_one = true;
             }
             if is_best {
                 break;
             }
         }
+
         if !is_valid {
             self.violated = Some(schema);
         }
@@ -98,17 +134,18 @@ impl<'a> Search<'a> {
             self.validator.budget.spend(1 + pattern.len())?;
             words.extend(words_of(pattern).map(str::to_owned));
         }
+
+        // Each number stands for a name: its three digits select the words.
         let base = words.len();
         let mut found = IndexSet::new();
         for number in 0..base.saturating_pow(3).min(MAX_TRIED_NAMES) {
             let digits = [number, number / base, number / base / base];
             let name = digits.map(|digit| words[digit % base].as_str()).concat();
             self.validator.budget.spend(3 + name.len() / 8)?;
-            if !declared.contains(name.as_str())
-                && all(patterns, |(pattern, must_match)| Ok(self.validator.matches(pattern, &name)? == *must_match))?
-                && found.insert(name)
-                && found.len() == count
-            {
+
+            let fits = !declared.contains(name.as_str())
+                && all(patterns, |(pattern, must_match)| Ok(self.validator.matches(pattern, &name)? == *must_match))?;
+            if fits && found.insert(name) && found.len() == count {
                 break;
             }
         }
@@ -117,20 +154,8 @@ impl<'a> Search<'a> {
 
     /// Numbers and texts on both sides of the schema's limits, and near the current value.
     fn near_limits(&mut self, schema: Node<'a>, current: &Value) -> Result<Vec<Value>, SchemaError> {
-        let bounds = ["minimum", "exclusiveMinimum", "maximum", "exclusiveMaximum"].map(|name| schema.keyword(name));
-        let mut found = Vec::new();
-        let factor = schema.keyword("multipleOf").as_f64();
-        for limit in bounds.into_iter().chain([current, schema.keyword("multipleOf")]) {
-            let Some(float) = limit.as_f64() else { continue };
-            found.extend([-1.0, -0.5, -0.001, 0.0, 0.001, 0.5, 1.0].map(|change| number(float + change)));
-            for factor in factor.into_iter().chain([1.0]) {
-                found.extend([-1.0, 0.0, 1.0].map(|more| number(((float / factor).round() + more) * factor)));
-            }
-        }
-        let limits = ["minLength", "maxLength"].into_iter().filter_map(|keyword| schema.keyword(keyword).as_u64());
-        let lengths = limits.flat_map(|limit| [limit.saturating_sub(1), limit, limit.saturating_add(1)]);
-        let lengths = lengths.map(|length| length as usize).chain(current.as_str().map(str::len)).chain([0]);
-        for length in lengths.filter(|length| *length <= MAX_TEXT_BYTES) {
+        let mut found = numbers_near_limits(schema, current);
+        for length in lengths_near_limits(schema, current) {
             self.validator.budget.spend(length / 8)?;
             found.push("a".repeat(length).into());
             if let Some(pattern) = schema.keyword("pattern").as_str() {
@@ -143,18 +168,21 @@ impl<'a> Search<'a> {
 
     /// A text that probably matches the pattern, with at least this length.
     pub(super) fn text_for(&mut self, pattern: &'a str, length: usize) -> Result<String, SchemaError> {
-        let key = (pattern, length, self.below(VARIANTS));
+        let key = ExampleKey { pattern, least_length: length, variant: self.below(VARIANTS) };
         self.validator.budget.spend(5 + (pattern.len() + length) / 8)?;
         if !self.examples.contains_key(&key) {
-            let example = self.validator.patterns.example(pattern, length, key.2)?;
+            let example = self.validator.patterns.example(pattern, length, key.variant)?;
             self.validator.budget.reserve(128 + example.as_ref().map_or(0, String::len))?;
             self.examples.insert(key, example);
         }
+
         let text = match self.examples[&key].clone() {
             Some(example) => example,
-            None => words_of(pattern).filter(|_| self.below(2) == 0).collect(),
+            // Without an example, a random half of the pattern's words may match.
+            None => words_of(pattern).filter(|_| self.one_in(2)).collect(),
         };
-        self.remember(&text).map(|()| text)
+        self.remember(&text)?;
+        Ok(text)
     }
 
     /// Keeps some of the names that a schema mentions, and texts for some of its patterns.
@@ -162,7 +190,9 @@ impl<'a> Search<'a> {
         for _ in 0..count {
             let keys = DEPENDENCIES.into_iter().chain(["properties"]).flat_map(|keyword| schema.entries(keyword));
             let required = schema.items_of("required").iter().filter_map(Value::as_str);
-            self.choose(keys.map(|(name, _)| name).chain(required))?.map_or(Ok(()), |name| self.remember(name))?;
+            if let Some(name) = self.choose(keys.map(|(name, _)| name).chain(required))? {
+                self.remember(name)?;
+            }
             if let Some((pattern, _)) = self.choose(schema.entries("patternProperties"))? {
                 self.text_for(pattern, 0)?;
             }
@@ -176,6 +206,7 @@ impl<'a> Search<'a> {
         if !self.words.contains(word) {
             self.validator.budget.reserve(128 + word.len())?;
         }
+
         let place = self.below(RECENT_WORDS);
         self.recent_words[place] = self.words.insert_full(word.to_owned()).0;
         Ok(())
@@ -184,12 +215,15 @@ impl<'a> Search<'a> {
     /// One known word or several: a name may have to match two patterns, or one and not another.
     pub(super) fn any_name(&mut self) -> Result<String, SchemaError> {
         let mut name = String::new();
-        for _ in 0..[1, 1, 2, 3][self.below(4)] {
+        let word_count = [1, 1, 2, 3][self.below(4)];
+        for _ in 0..word_count {
+            // Half of the words are recent ones.
             let any = self.below(self.words.len());
             let recent = self.below(2 * RECENT_WORDS);
             let index = self.recent_words.get(recent).copied().unwrap_or(any);
             name.push_str(&self.words[index]);
         }
-        self.validator.budget.spend(name.len() / 8).map(|()| name)
+        self.validator.budget.spend(name.len() / 8)?;
+        Ok(name)
     }
 }

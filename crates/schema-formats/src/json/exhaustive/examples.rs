@@ -21,19 +21,23 @@ use crate::{Budget, Cost, SchemaError};
 const MAX_SOLUTIONS: usize = 16;
 
 type Built<T> = Result<Option<T>, SchemaError>;
+type StatementsByGroup<'l> = BTreeMap<Group, Vec<Statement<'l>>>;
 
 /// A document that only the writer accepts. `None` proves nothing.
 pub(in crate::json) fn counterexample(reader: Node<'_>, writer: Node<'_>, budget: &Budget) -> Built<Value> {
     let memory_bytes = BYTES_PER_STEP * MAX_CONSTRUCTION_STEPS;
-    // As in the proof, half of it is for the formulas. Random changes need less, so the request goes on.
+    // As in the proof, half of the memory is for the formulas. If it is lacking, the request goes on, because the search by
+    // random changes needs less.
     if budget.temporarily(|| budget.reserve(2 * memory_bytes)).is_err() {
         return Ok(None);
     }
+
     let own = budget.without_limits();
     own.set_limits(Cost { steps: MAX_CONSTRUCTION_STEPS, memory_bytes });
     let search = Search::new(reader, writer, &own);
     let values = counterexample::Search::new(&own);
     let built = Builder { search, values, known: IndexMap::new(), levels: 0 }.value(Query::only_for_writer());
+
     budget.spend(own.cost().steps.min(MAX_CONSTRUCTION_STEPS))?;
     Ok(built.ok().flatten())
 }
@@ -47,6 +51,7 @@ struct Builder<'a> {
 }
 
 impl<'a> Builder<'a> {
+    /// Builds a value that fits the query, of the first type for which that succeeds.
     fn value(&mut self, mut query: Query) -> Built<Value> {
         query.normalize(self.search.comparison.budget)?;
         if let Some(known) = self.known.get(&query) {
@@ -55,13 +60,22 @@ impl<'a> Builder<'a> {
         if self.levels == MAX_LEVELS {
             return Ok(None);
         }
+
         let (index, _) = self.known.insert_full(query.clone(), None);
         if self.levels > 0 && self.search.has_implied_failure(&query)? {
             return Ok(None);
         }
+
         self.levels += 1;
-        let found = Types::ALL.each().find_map(|only| self.value_as(only, &query).transpose()).transpose()?;
+        let mut found = None;
+        for only in Types::ALL.each() {
+            found = self.value_as(only, &query)?;
+            if found.is_some() {
+                break;
+            }
+        }
         self.levels -= 1;
+
         if let Some(value) = &found {
             // Later queries may have failed because this one was open.
             let later = self.known.split_off(index);
@@ -77,11 +91,13 @@ impl<'a> Builder<'a> {
         if goal == Term::FALSE {
             return Ok(None);
         }
+
         for candidate in self.values.candidates(&translation.own, only)? {
             if self.fits(&candidate, query)? {
                 return Ok(Some(candidate));
             }
         }
+
         if only == Types::OBJECT || only == Types::ARRAY {
             self.container(only, query, goal, &translation)
         } else {
@@ -89,30 +105,20 @@ impl<'a> Builder<'a> {
         }
     }
 
+    /// Builds an object or an array from the first solution of the formulas whose members can be built.
     fn container(&mut self, only: Types, query: &Query, goal: Term, translation: &Translation<'a>) -> Built<Value> {
         let budget = self.search.comparison.budget;
         let mut found = None;
         let mut solutions = 0;
         let mut known_names = HashMap::new();
+
         translation.formulas.is_satisfiable(goal, budget, |values, is_complete| {
             budget.spend(values.len())?;
-            let mut groups = BTreeMap::<_, Vec<Statement<'_>>>::new();
-            for (atom, value) in values {
-                match &translation.atoms[*atom] {
-                    // The listed values were among the candidates.
-                    Atom::Keywords(own) if *value && scalars::listed_values(translation.own[*own]).is_some() => {
-                        return Ok(false);
-                    }
-                    Atom::Members(group, literals, count) if *group != Group::Names => {
-                        let statement = Statement { literals: literals.as_slice(), count: *count, is_true: *value };
-                        groups.entry(*group).or_default().push(statement);
-                    }
-                    _ => {}
-                }
-            }
+            let Some(groups) = statements_by_group(translation, values) else { return Ok(false) };
+
             let mut names = Vec::new();
             let mut members = Vec::new();
-            for (group, statements) in groups.into_iter().filter(|(_, all)| all.iter().any(|one| one.is_true)) {
+            for (group, statements) in groups {
                 let Some(built) = self.members(group, &statements)? else { return Ok(false) };
                 if only == Types::OBJECT {
                     let key = (group, built.len());
@@ -128,15 +134,17 @@ impl<'a> Builder<'a> {
                 }
                 members.extend(built);
             }
-            if is_complete {
-                let value = match only {
-                    Types::OBJECT => names.into_iter().zip(members).collect(),
-                    _ => Value::Array(members),
-                };
-                found = self.repaired(value, query)?;
-                solutions += 1;
+            if !is_complete {
+                return Ok(true);
             }
-            Ok(!is_complete || found.is_some() || solutions == MAX_SOLUTIONS)
+
+            let value = match only {
+                Types::OBJECT => names.into_iter().zip(members).collect(),
+                _ => Value::Array(members),
+            };
+            found = self.repaired(value, query)?;
+            solutions += 1;
+            Ok(found.is_some() || solutions == MAX_SOLUTIONS)
         })?;
         Ok(found)
     }
@@ -145,40 +153,50 @@ impl<'a> Builder<'a> {
     fn members(&mut self, group: Group, statements: &[Statement<'_>]) -> Built<Vec<Value>> {
         let (mut present, absent): (Vec<Statement<'_>>, Vec<_>) =
             statements.iter().partition(|statement| statement.is_true);
-        let mut each = Query::default();
-        for statement in absent.iter().filter(|statement| statement.count == 1) {
-            each.exclude(statement.literals);
-        }
+        let each = Query::for_each_member(statements);
+
         let mut together = each.clone();
         together.holding.extend(present.iter().flat_map(|statement| statement.literals));
         if matches!(group, Group::One(_)) {
             return Ok(self.value(together)?.map(|value| vec![value]));
         }
+
+        // If the number of members is limited, one member should serve all statements.
         let limited: Vec<_> = absent.iter().filter(|statement| statement.count > 1).collect();
         let mut members = Vec::new();
         if !limited.is_empty() && present.len() > 1 {
             members.extend(self.value(together)?);
         }
+
         present.sort_by_key(|statement| std::cmp::Reverse(statement.literals.len()));
         for Statement { literals, count, .. } in present {
             let mut missing = count;
             for member in &members {
-                missing = missing.saturating_sub(self.holds(member, literals)?.into());
+                if self.holds(member, literals)? {
+                    missing = missing.saturating_sub(1);
+                }
             }
             for _ in 0..missing {
-                let mut query = each.clone();
-                query.holding.extend(literals);
-                // If it can, the member is of no kind whose number is limited.
-                let mut uncounted = query.clone();
-                for other in limited.iter().filter(|other| !other.literals.is_empty()) {
-                    uncounted.exclude(other.literals);
-                }
-                let member = self.value(uncounted)?.map_or_else(|| self.value(query), |member| Ok(Some(member)))?;
-                let Some(member) = member else { return Ok(None) };
+                let Some(member) = self.member(&each, literals, &limited)? else { return Ok(None) };
                 members.push(member);
             }
         }
         Ok(Some(members))
+    }
+
+    /// Builds one member with these literals. If possible, it is of none of the kinds whose number is `limited`.
+    fn member(&mut self, each: &Query, literals: &[Literal], limited: &[&Statement<'_>]) -> Built<Value> {
+        let mut query = each.clone();
+        query.holding.extend(literals);
+
+        let mut uncounted = query.clone();
+        for other in limited.iter().filter(|other| !other.literals.is_empty()) {
+            uncounted.exclude(other.literals);
+        }
+        match self.value(uncounted)? {
+            Some(member) => Ok(Some(member)),
+            None => self.value(query),
+        }
     }
 
     /// Finds `count` names for the members of a group, or fewer if there are no more.
@@ -198,6 +216,7 @@ impl<'a> Builder<'a> {
         if self.fits(&value, query)? {
             return Ok(Some(value));
         }
+
         for literal in &query.holding {
             self.values.repair(self.search.schemas[literal.schema], &mut value, literal.is_satisfied)?;
         }
@@ -222,4 +241,28 @@ impl<'a> Builder<'a> {
         }
         Ok(true)
     }
+}
+
+/// What the values of atoms say about the groups that have members. `None` if they ask for one of a schema's listed values,
+/// which were already tried as candidates.
+fn statements_by_group<'l>(
+    translation: &'l Translation<'_>,
+    values: &[(usize, bool)],
+) -> Option<StatementsByGroup<'l>> {
+    let mut groups = StatementsByGroup::new();
+    for (atom, value) in values {
+        match &translation.atoms[*atom] {
+            Atom::Keywords(own) if *value && scalars::listed_values(translation.own[*own]).is_some() => {
+                return None;
+            }
+            Atom::Members(group, literals, count) if *group != Group::Names => {
+                let statement = Statement { literals: literals.as_slice(), count: *count, is_true: *value };
+                groups.entry(*group).or_default().push(statement);
+            }
+            _ => {}
+        }
+    }
+
+    groups.retain(|_, statements| statements.iter().any(|statement| statement.is_true));
+    Some(groups)
 }

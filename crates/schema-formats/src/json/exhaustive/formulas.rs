@@ -53,12 +53,15 @@ pub(super) struct Formulas {
 
 impl Formulas {
     pub(super) fn new() -> Self {
+        // Gate 0 has no inputs, so it is always true.
         Self { gates: IndexSet::from([Gate::All(Vec::new())]), size: 1 }
     }
 
     fn add(&mut self, gate: Gate, inputs: usize) -> Term {
         let (gate, is_new) = self.gates.insert_full(gate);
-        self.size += usize::from(is_new) * (1 + inputs);
+        if is_new {
+            self.size += 1 + inputs;
+        }
         Term { gate, is_negated: false }
     }
 
@@ -71,6 +74,7 @@ impl Formulas {
         inputs.sort_unstable();
         inputs.dedup();
         match inputs[..] {
+            // A constant is sorted to the front.
             [Term::FALSE, ..] => Term::FALSE,
             [only] => only,
             _ => {
@@ -84,8 +88,8 @@ impl Formulas {
         !self.all(terms.into_iter().map(Term::not))
     }
 
-    /// Whether `goal` is true for some values of atoms that `is_consistent` accepts. It also gets partial lists, and
-    /// whether the list is enough to make `goal` true.
+    /// Whether `goal` is true for some values of atoms that `is_consistent` accepts. That function is also called with partial
+    /// lists of values. Its second argument says whether the list is enough to make `goal` true.
     pub(super) fn is_satisfiable(
         &self,
         goal: Term,
@@ -94,10 +98,12 @@ impl Formulas {
     ) -> Result<bool, SchemaError> {
         let mut pending = vec![vec![None; self.gates.len()]];
         goal.set(&mut pending[0], true);
+
         while let Some(mut values) = pending.pop() {
             if !self.propagate(&mut values, budget)? {
                 continue;
             }
+
             let atoms = self.gates.iter().zip(&values).filter_map(|(gate, value)| match gate {
                 Gate::Atom(number) => value.map(|value| (*number, value)),
                 Gate::All(_) => None,
@@ -106,6 +112,7 @@ impl Formulas {
             if !is_consistent(&atoms.collect::<Vec<_>>(), undecided.is_none())? {
                 continue;
             }
+
             let Some(input) = undecided else { return Ok(true) };
             for value in [true, false] {
                 input.set(&mut values, value);
@@ -130,35 +137,50 @@ impl Formulas {
         loop {
             budget.spend(2 + self.size / 4)?;
             let before = values.iter().flatten().count();
+
+            // One pass goes from the outputs to the inputs, and one goes back.
             for index in (0..self.gates.len()).rev().chain(0..self.gates.len()) {
-                let Gate::All(inputs) = &self.gates[index] else { continue };
-                let mut has_false = false;
-                let mut open = 0;
-                let mut last_open = Term::TRUE;
-                for input in inputs {
-                    match input.value(values) {
-                        Some(value) => has_false |= !value,
-                        None => {
-                            open += 1;
-                            last_open = *input;
-                        }
-                    }
-                }
-                match (values[index], has_false || open == 0) {
-                    (Some(value), true) if value == has_false => return Ok(false),
-                    (_, true) => values[index] = Some(!has_false),
-                    (Some(true), false) => {
-                        for input in inputs {
-                            input.set(values, true);
-                        }
-                    }
-                    (Some(false), false) if open == 1 => last_open.set(values, false),
-                    _ => {}
+                if !self.propagate_gate(index, values) {
+                    return Ok(false);
                 }
             }
+
             if values.iter().flatten().count() == before {
                 return Ok(true);
             }
         }
+    }
+
+    /// Derives a gate's value from its inputs, or the inputs from its value. Returns false for a contradiction.
+    fn propagate_gate(&self, index: usize, values: &mut [Option<bool>]) -> bool {
+        let Gate::All(inputs) = &self.gates[index] else { return true };
+        let mut has_false = false;
+        let mut open = 0;
+        let mut last_open = Term::TRUE;
+        for input in inputs {
+            match input.value(values) {
+                Some(value) => has_false |= !value,
+                None => {
+                    open += 1;
+                    last_open = *input;
+                }
+            }
+        }
+
+        let inputs_decide = has_false || open == 0;
+        if inputs_decide {
+            let output = !has_false;
+            if values[index].is_some_and(|known| known != output) {
+                return false;
+            }
+            values[index] = Some(output);
+        } else if values[index] == Some(true) {
+            for input in inputs {
+                input.set(values, true);
+            }
+        } else if values[index] == Some(false) && open == 1 {
+            last_open.set(values, false);
+        }
+        true
     }
 }

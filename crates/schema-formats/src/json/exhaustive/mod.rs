@@ -59,6 +59,15 @@ impl Query {
         Self { holding: vec![writer, reader], excluded: Vec::new() }
     }
 
+    /// What holds for each member of a group: it is of no kind of which the group has none.
+    fn for_each_member(statements: &[Statement<'_>]) -> Self {
+        let mut each = Self::default();
+        for statement in statements.iter().filter(|statement| !statement.is_true && statement.count == 1) {
+            each.exclude(statement.literals);
+        }
+        each
+    }
+
     fn normalize(&mut self, budget: &Budget) -> Result<(), SchemaError> {
         budget.spend(10 + self.holding.len().pow(2) + self.excluded.len())?;
         self.holding.sort_unstable();
@@ -113,12 +122,14 @@ impl<'a> Search<'a> {
         if let Some(number) = self.numbers.get(&address(schema.value)) {
             return Ok(*number);
         }
+
         self.comparison.budget.spend(5 + 2 * scalars::weight(schema.value))?;
         let mut number = *self.by_text.entry(schema.value).or_insert(self.schemas.len());
         let is_same = match self.schemas.get(number) {
             Some(other) => self.comparison.implies(schema, *other)? && self.comparison.implies(*other, schema)?,
             None => false,
         };
+
         if !is_same {
             number = self.schemas.len();
             self.schemas.push(schema);
@@ -127,24 +138,31 @@ impl<'a> Search<'a> {
         Ok(number)
     }
 
+    /// Whether a value may exist that fits the query.
     fn is_possible(&mut self, mut query: Query) -> Result<bool, SchemaError> {
         query.normalize(self.comparison.budget)?;
         // The smallest value that fits a query has no member that fits it too.
-        if self.open.contains(&query) || !self.open.is_empty() && self.has_implied_failure(&query)? {
+        let is_member = !self.open.is_empty();
+        if self.open.contains(&query) || (is_member && self.has_implied_failure(&query)?) {
             return Ok(false);
         }
         if self.open.len() == MAX_LEVELS {
             return Ok(true);
         }
+
         self.open.push(query.clone());
         let mut found = false;
         for only in Types::ALL.each() {
-            found = found || self.is_possible_as(only, &query)?;
+            if self.is_possible_as(only, &query)? {
+                found = true;
+                break;
+            }
         }
         self.open.pop();
         Ok(found)
     }
 
+    /// Whether the value has to fail a schema that follows from one that it satisfies.
     fn has_implied_failure(&mut self, query: &Query) -> Result<bool, SchemaError> {
         for failed in query.holding.iter().filter(|literal| !literal.is_satisfied) {
             for known in query.holding.iter().filter(|literal| literal.is_satisfied) {
@@ -161,6 +179,7 @@ impl<'a> Search<'a> {
     fn is_possible_as(&mut self, only: Types, query: &Query) -> Result<bool, SchemaError> {
         let budget = self.comparison.budget;
         let (goal, Translation { formulas, atoms, own, .. }) = Translation::of(self, only, query)?;
+
         let mut known = HashMap::new();
         formulas.is_satisfiable(goal, budget, |values, _| {
             budget.spend(values.len())?;
@@ -176,11 +195,13 @@ impl<'a> Search<'a> {
                     Atom::Matches(..) => {}
                 }
             }
+
             for (group, statements) in groups.into_iter().filter(|(_, all)| all.iter().any(|one| one.is_true)) {
-                let key = (matches!(group, Group::One(_)), statements);
+                let is_one = matches!(group, Group::One(_));
+                let key = (is_one, statements);
                 let fits = match known.get(&key) {
                     Some(fits) => *fits,
-                    None => self.members_fit(key.0, &key.1)?,
+                    None => self.members_fit(is_one, &key.1)?,
                 };
                 known.insert(key, fits);
                 if !fits {
@@ -191,17 +212,16 @@ impl<'a> Search<'a> {
         })
     }
 
+    /// Whether a group can have members as stated. `is_one` says that the group is a single property or item.
     fn members_fit(&mut self, is_one: bool, statements: &[Statement<'_>]) -> Result<bool, SchemaError> {
         let (present, absent): (Vec<&Statement<'_>>, Vec<_>) =
             statements.iter().partition(|statement| statement.is_true);
-        let mut each = Query::default();
-        for statement in absent.iter().filter(|statement| statement.count == 1) {
-            each.exclude(statement.literals);
-        }
+        let mut each = Query::for_each_member(statements);
         if is_one {
             each.holding.extend(present.iter().flat_map(|statement| statement.literals));
             return self.is_possible(each);
         }
+
         for statement in present {
             let mut query = each.clone();
             query.holding.extend(statement.literals);
@@ -226,13 +246,25 @@ fn keywords_fit(statements: &[(Node<'_>, bool)], only: Types, budget: &Budget) -
     let steps: usize = statements.iter().map(|(schema, _)| 10 + scalars::steps(*schema)).sum();
     let satisfied = statements.iter().filter(|(_, is_satisfied)| *is_satisfied).map(|(schema, _)| *schema);
     budget.spend(steps * (1 + satisfied.clone().count()))?;
+
+    // If only few values are possible, one of them has to fit all statements.
     if let Some(values) = only.values().or_else(|| satisfied.clone().find_map(scalars::listed_values)) {
         budget.spend(steps * values.len() / 4)?;
-        let fits = |value| statements.iter().all(|(schema, stated)| scalars::accepts(*schema, value) != Some(!stated));
-        if !values.iter().any(|value| only.has(Types::of_value(value)) && fits(value)) {
+        let has_fitting = values.iter().filter(|value| only.has(Types::of_value(value))).any(|value| {
+            statements
+                .iter()
+                .all(|(schema, stated)| scalars::accepts(*schema, value).is_none_or(|accepts| accepts == *stated))
+        });
+        if !has_fitting {
             return Ok(false);
         }
     }
-    let is_implied = |failed| satisfied.clone().any(|known| scalars::compare(failed, known, only, "").is_empty());
-    Ok(!statements.iter().any(|(schema, is_satisfied)| !is_satisfied && is_implied(*schema)))
+
+    // No failed schema may follow from a satisfied one.
+    for (failed, _) in statements.iter().filter(|(_, is_satisfied)| !is_satisfied) {
+        if satisfied.clone().any(|known| scalars::compare(*failed, known, only, "").is_empty()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

@@ -9,6 +9,7 @@ use prost_reflect::prost_types::{
 };
 
 use super::{Parsed, Parser, Token, tag};
+use crate::protobuf::adaptation::has_option;
 use crate::protobuf::{MAX_FIELD_NUMBER, camel_case};
 
 /// A list in a descriptor, with its number there.
@@ -51,11 +52,12 @@ impl Parser<'_> {
         let mut message = DescriptorProto { name, ..Default::default() };
         self.block(|parser| parser.member(&mut message))?;
         self.add_optional_oneofs(&mut message)?;
-        let options = message.options.iter().flat_map(|options| &options.uninterpreted_option);
-        if !options.flat_map(|option| &option.name).any(|part| part.name_part == "message_set_wire_format") {
+
+        if !has_option(&message, "message_set_wire_format") {
             let reserved = message.reserved_range.iter_mut().map(|range| &mut range.end);
-            for end in reserved.chain(message.extension_range.iter_mut().map(|range| &mut range.end)) {
-                *end = (*end).min(Some(MAX_FIELD_NUMBER + 1));
+            let extended = message.extension_range.iter_mut().map(|range| &mut range.end);
+            for end in reserved.chain(extended).flatten() {
+                *end = (*end).min(MAX_FIELD_NUMBER + 1);
             }
         }
         Ok(message)
@@ -64,15 +66,15 @@ impl Parser<'_> {
     fn member(&mut self, message: &mut DescriptorProto) -> Parsed<()> {
         let nested = (tag::NESTED_MESSAGE, &mut message.nested_type);
         match self.lexer.spelling() {
-            "message" => self.append(nested.0, nested.1, Self::message)?,
+            "message" => self.append(tag::NESTED_MESSAGE, &mut message.nested_type, Self::message)?,
             "enum" => self.append(tag::NESTED_ENUM, &mut message.enum_type, Self::enumeration)?,
             "extend" => self.extend((tag::NESTED_EXTENSION, &mut message.extension), nested)?,
             "oneof" => self.oneof(message)?,
             "option" => message.options.get_or_insert_default().uninterpreted_option.push(self.option_statement()?),
             "reserved" => {
-                let ranges = self.reserved(&mut message.reserved_name, 1, MAX_MESSAGE_SET_NUMBER)?.into_iter();
-                let range = |(start, last): (i32, i32)| ReservedRange { start: Some(start), end: Some(last + 1) };
-                message.reserved_range.extend(ranges.map(range));
+                for (start, last) in self.reserved(&mut message.reserved_name, 1, MAX_MESSAGE_SET_NUMBER)? {
+                    message.reserved_range.push(ReservedRange { start: Some(start), end: Some(last + 1) });
+                }
             }
             "extensions" => self.extension_ranges(&mut message.extension_range)?,
             _ => self.append(tag::MEMBER, &mut message.field, |parser| parser.field(Place::Message, nested))?,
@@ -83,12 +85,16 @@ impl Parser<'_> {
     fn extension_ranges(&mut self, list: &mut Vec<ExtensionRange>) -> Parsed<()> {
         self.lexer.advance()?;
         let ranges = self.separated(|parser| parser.range(1, MAX_MESSAGE_SET_NUMBER))?;
+
         let count = self.lexer.count;
         let start = self.lexer.start;
-        let options = Some(self.option_list()?).filter(|options| !options.is_empty());
-        let options = options.map(|uninterpreted_option| ExtensionRangeOptions { uninterpreted_option });
+        let uninterpreted_option = self.option_list()?;
+        let options =
+            if uninterpreted_option.is_empty() { None } else { Some(ExtensionRangeOptions { uninterpreted_option }) };
         let tokens = self.lexer.count - count;
         let bytes = self.lexer.start - start;
+
+        // Each range gets a copy of the options, and is charged for it.
         for (first, last) in ranges {
             self.lexer.charge(tokens, bytes)?;
             self.option_tokens += tokens + bytes / 32;
@@ -102,6 +108,7 @@ impl Parser<'_> {
         let fields_before = message.field.len();
         let oneof_index = Some(message.oneof_decl.len() as i32);
         let mut oneof = OneofDescriptorProto { name: self.declared_name()?, options: None };
+
         self.block(|parser| {
             if parser.lexer.spelling() == "option" {
                 oneof.options.get_or_insert_default().uninterpreted_option.push(parser.option_statement()?);
@@ -110,10 +117,11 @@ impl Parser<'_> {
             parser.append(tag::MEMBER, &mut message.field, |parser| {
                 let field = parser.field(Place::Oneof, (tag::NESTED_MESSAGE, &mut message.nested_type))?;
                 // A list is read correctly only outside of the oneof.
-                let oneof_index = oneof_index.filter(|_| field.label() != Label::Repeated);
+                let oneof_index = if field.label() == Label::Repeated { None } else { oneof_index };
                 Ok(FieldDescriptorProto { oneof_index, ..field })
             })
         })?;
+
         if message.field[fields_before..].iter().any(|field| field.oneof_index.is_some()) {
             message.oneof_decl.push(oneof)
         } else {
@@ -127,6 +135,7 @@ impl Parser<'_> {
         if !message.field.iter().any(FieldDescriptorProto::proto3_optional) {
             return Ok(());
         }
+
         let names =
             message.field.iter().map(|field| field.name()).chain(message.oneof_decl.iter().map(|oneof| oneof.name()));
         let mut names: HashSet<_> = names.map(str::to_owned).collect();
@@ -165,6 +174,7 @@ impl Parser<'_> {
         let is_group = self.take("group")?;
         let mut field = if is_group { FieldDescriptorProto::default() } else { self.field_type()? };
         let entry = if field.type_name() == "map" && self.take("<")? { Some(self.map_entry()?) } else { None };
+
         if let Some(reason) = self.misplaced(place, label, is_group, entry.is_some()) {
             return Err(self.lexer.error_at(start, reason));
         }
@@ -172,24 +182,22 @@ impl Parser<'_> {
             self.tolerate(start, "a field in a oneof cannot be optional, required or repeated");
             label = label.filter(|label| *label == Label::Repeated);
         }
+
         let name = self.word()?;
         self.expect("=")?;
         field.name = Some(name.to_owned());
         field.number = Some(self.integer(1, MAX_FIELD_NUMBER)?);
         field.set_label(if entry.is_some() { Label::Repeated } else { label.unwrap_or(Label::Optional) });
-        field.proto3_optional = (self.is_proto3 && label == Some(Label::Optional)).then_some(true);
+        if self.is_proto3 && label == Some(Label::Optional) {
+            field.proto3_optional = Some(true);
+        }
         self.field_options(&mut field)?;
+
         if is_group {
             if !name.starts_with(|first: char| first.is_ascii_uppercase()) {
                 return Err(self.lexer.error_at(start, "the name of a group must start with a capital letter"));
             }
-            field.name = Some(name.to_ascii_lowercase());
-            field.type_name = Some(name.to_owned());
-            field.set_type(Type::Group);
-            // The group is not inside its field, but beside it.
-            let own = self.path.split_off(self.path.len() - 2);
-            self.append(messages.0, messages.1, |parser| parser.message_body(field.type_name.clone()))?;
-            self.path.extend(own);
+            self.group(&mut field, name, messages)?;
             return Ok(field);
         }
         if let Some(entry) = entry {
@@ -201,6 +209,25 @@ impl Parser<'_> {
         Ok(field)
     }
 
+    /// Parses the body of a group as a message, which becomes the field's type.
+    fn group(
+        &mut self,
+        field: &mut FieldDescriptorProto,
+        name: &str,
+        (tag, messages): Tagged<'_, DescriptorProto>,
+    ) -> Parsed<()> {
+        field.name = Some(name.to_ascii_lowercase());
+        field.type_name = Some(name.to_owned());
+        field.set_type(Type::Group);
+
+        // The group is not inside its field, but beside it.
+        let own = self.path.split_off(self.path.len() - 2);
+        self.append(tag, messages, |parser| parser.message_body(field.type_name.clone()))?;
+        self.path.extend(own);
+        Ok(())
+    }
+
+    /// The entry has no text of its own, so its errors are reported at `start`, where the map begins.
     fn append_map_entry(&mut self, entry: DescriptorProto, start: usize, (tag, messages): Tagged<'_, DescriptorProto>) {
         let inside = self.sought.strip_prefix(&self.path[..self.path.len() - 2]);
         if inside.is_some_and(|inside| inside.starts_with(&[tag, messages.len() as i32])) {
@@ -236,7 +263,7 @@ impl Parser<'_> {
         })
     }
 
-    /// A field that has only its type.
+    /// Parses a type, and returns a field that has nothing else yet.
     fn field_type(&mut self) -> Parsed<FieldDescriptorProto> {
         let mut field = FieldDescriptorProto::default();
         match SCALARS.iter().find(|(name, _)| *name == self.lexer.spelling()) {
@@ -252,7 +279,7 @@ impl Parser<'_> {
         Ok(field)
     }
 
-    /// What follows `map<`.
+    /// Parses what follows `map<`.
     fn map_entry(&mut self) -> Parsed<DescriptorProto> {
         let start = self.lexer.start;
         let key = self.field_type()?;
@@ -262,6 +289,7 @@ impl Parser<'_> {
         self.expect(",")?;
         let value = self.field_type()?;
         self.expect(">")?;
+
         let named = |field, name: &str, number| FieldDescriptorProto {
             name: Some(name.to_owned()),
             json_name: Some(name.to_owned()),

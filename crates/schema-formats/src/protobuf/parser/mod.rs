@@ -59,6 +59,7 @@ struct Parser<'a> {
     is_proto3: bool,
     /// The path of the current definition.
     path: Vec<i32>,
+    /// The path whose position [`error_at_path`] looks for.
     sought: &'a [i32],
     /// Where the innermost definition on the path `sought` starts.
     found: Option<usize>,
@@ -120,6 +121,7 @@ impl<'a> Parser<'a> {
             return Ok(None);
         }
         self.expect("=")?;
+
         let start = self.lexer.start;
         let syntax = self.text()?;
         self.is_proto3 = match syntax.as_str() {
@@ -132,6 +134,7 @@ impl<'a> Parser<'a> {
                     .error_at(start, format!("unknown syntax {syntax:?}; expected proto2 or proto3")));
             }
         };
+
         self.expect(";")?;
         Ok(self.is_proto3.then_some(syntax))
     }
@@ -156,9 +159,9 @@ impl<'a> Parser<'a> {
                 Ok(())
             }
             "reserved" => {
-                let ranges = parser.reserved(&mut values.reserved_name, i32::MIN, i32::MAX)?.into_iter();
-                let range = |(start, end)| EnumReservedRange { start: Some(start), end: Some(end) };
-                values.reserved_range.extend(ranges.map(range));
+                for (start, end) in parser.reserved(&mut values.reserved_name, i32::MIN, i32::MAX)? {
+                    values.reserved_range.push(EnumReservedRange { start: Some(start), end: Some(end) });
+                }
                 Ok(())
             }
             _ => parser.append(tag::MEMBER, &mut values.value, Self::enum_value),
@@ -170,6 +173,7 @@ impl<'a> Parser<'a> {
         let name = Some(self.word()?.to_owned());
         self.expect("=")?;
         let number = Some(self.integer(i32::MIN, i32::MAX)?);
+
         let mut value = EnumValueDescriptorProto { name, number, options: None };
         for option in self.option_list()? {
             value.options.get_or_insert_default().uninterpreted_option.push(option);
@@ -196,6 +200,7 @@ impl<'a> Parser<'a> {
         (method.client_streaming, method.input_type) = self.method_type()?;
         self.expect("returns")?;
         (method.server_streaming, method.output_type) = self.method_type()?;
+
         if !self.take(";")? {
             self.block(|parser| {
                 method.options.get_or_insert_default().uninterpreted_option.push(parser.option_statement()?);
@@ -205,12 +210,13 @@ impl<'a> Parser<'a> {
         Ok(method)
     }
 
-    /// Whether it is a stream, and its type.
+    /// Parses a method's input or output. Returns whether it is a stream, and its type, as a descriptor has them.
     fn method_type(&mut self) -> Parsed<(Option<bool>, Option<String>)> {
         self.expect("(")?;
-        let parsed = (self.take("stream")?.then_some(true), Some(self.type_name()?));
+        let is_stream = self.take("stream")?;
+        let name = self.type_name()?;
         self.expect(")")?;
-        Ok(parsed)
+        Ok((is_stream.then_some(true), Some(name)))
     }
 
     /// Adds the names of a `reserved` statement to `names`, and returns its ranges.
@@ -218,11 +224,16 @@ impl<'a> Parser<'a> {
         let start = self.lexer.start;
         let names_before = names.len();
         let mut ranges = Vec::new();
+
         self.lexer.advance()?;
-        self.separated(|parser| match parser.lexer.token {
-            Token::Quoted(_) => parser.text().map(|name| names.push(name)),
-            _ => parser.range(min, max).map(|range| ranges.push(range)),
+        self.separated(|parser| {
+            match parser.lexer.token {
+                Token::Quoted(_) => names.push(parser.text()?),
+                _ => ranges.push(parser.range(min, max)?),
+            }
+            Ok(())
         })?;
+
         if names.len() > names_before && !ranges.is_empty() {
             self.tolerate(start, "reserved names and numbers need separate statements");
         }
@@ -230,14 +241,14 @@ impl<'a> Parser<'a> {
         Ok(ranges)
     }
 
-    /// Its first and its last number.
+    /// Parses `1`, `1 to 5` or `1 to max`, and returns the first and the last number.
     fn range(&mut self, min: i32, max: i32) -> Parsed<(i32, i32)> {
         let start = self.integer(min, max)?;
-        match self.take("to")? {
-            false => Ok((start, start)),
-            true if self.take("max")? => Ok((start, max)),
-            true => Ok((start, self.integer(min, max)?)),
+        if !self.take("to")? {
+            return Ok((start, start));
         }
+        let last = if self.take("max")? { max } else { self.integer(min, max)? };
+        Ok((start, last))
     }
 
     /// Notes what `protoc` refuses and Confluent's registry stores.
@@ -256,7 +267,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Statements in braces.
+    /// Parses statements in braces.
     fn block(&mut self, mut statement: impl FnMut(&mut Self) -> Parsed<()>) -> Parsed<()> {
         self.depth += 1;
         self.check_depth(self.depth)?;
@@ -277,7 +288,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// One or more items with commas between them.
+    /// Parses one or more items with commas between them.
     fn separated<T>(&mut self, mut item: impl FnMut(&mut Self) -> Parsed<T>) -> Parsed<Vec<T>> {
         let mut items = vec![item(self)?];
         while self.take(",")? {
@@ -286,7 +297,7 @@ impl<'a> Parser<'a> {
         Ok(items)
     }
 
-    /// The name after a keyword.
+    /// Skips a keyword, and returns the name after it.
     fn declared_name(&mut self) -> Parsed<Option<String>> {
         self.lexer.advance()?;
         Ok(Some(self.word()?.to_owned()))
@@ -318,14 +329,15 @@ impl<'a> Parser<'a> {
 
     fn integer(&mut self, min: i32, max: i32) -> Parsed<i32> {
         let sign = if self.take("-")? { -1 } else { 1 };
-        let number = integer_of(self.lexer.spelling()).and_then(|number| i32::try_from(sign * i128::from(number)).ok());
-        let number = number.filter(|number| (min..=max).contains(number));
-        let number = number.ok_or_else(|| self.unexpected(&format!("an integer from {min} to {max}")))?;
+        let number = integer_of(self.lexer.spelling())
+            .and_then(|number| i32::try_from(sign * i128::from(number)).ok())
+            .filter(|number| (min..=max).contains(number))
+            .ok_or_else(|| self.unexpected(&format!("an integer from {min} to {max}")))?;
         self.lexer.advance()?;
         Ok(number)
     }
 
-    /// Adjacent strings are one.
+    /// Parses a string. Adjacent strings are joined.
     fn bytes(&mut self) -> Parsed<Vec<u8>> {
         let mut joined = None::<Vec<u8>>;
         while let Token::Quoted(part) = &mut self.lexer.token {

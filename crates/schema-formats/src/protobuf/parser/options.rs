@@ -30,22 +30,30 @@ impl Parser<'_> {
     pub(super) fn field_options(&mut self, field: &mut FieldDescriptorProto) -> Parsed<()> {
         let start = self.lexer.start;
         for option in self.option_list()? {
-            let checked = match option.name.as_slice() {
-                [NamePart { name_part, is_extension: false }] if name_part == "default" => {
-                    self.default_value(field, option).and_then(|value| set_once(&mut field.default_value, value))
-                }
-                [NamePart { name_part, is_extension: false }] if name_part == "json_name" => {
-                    let name = option.string_value.and_then(|name| String::from_utf8(name).ok());
-                    name.ok_or("json_name must be a string").and_then(|name| set_once(&mut field.json_name, name))
-                }
-                _ => {
-                    field.options.get_or_insert_default().uninterpreted_option.push(option);
-                    Ok(())
-                }
-            };
-            checked.map_err(|reason| self.lexer.error_at(start, reason))?;
+            self.add_field_option(field, option).map_err(|reason| self.lexer.error_at(start, reason))?;
         }
         Ok(())
+    }
+
+    fn add_field_option(
+        &self,
+        field: &mut FieldDescriptorProto,
+        option: UninterpretedOption,
+    ) -> Result<(), &'static str> {
+        match option.name.as_slice() {
+            [NamePart { name_part, is_extension: false }] if name_part == "default" => {
+                let value = self.default_value(field, option)?;
+                set_once(&mut field.default_value, value)
+            }
+            [NamePart { name_part, is_extension: false }] if name_part == "json_name" => {
+                let name = option.string_value.and_then(|name| String::from_utf8(name).ok());
+                set_once(&mut field.json_name, name.ok_or("json_name must be a string")?)
+            }
+            _ => {
+                field.options.get_or_insert_default().uninterpreted_option.push(option);
+                Ok(())
+            }
+        }
     }
 
     /// The text that a descriptor has for a default. The pool checks its range.
@@ -53,7 +61,9 @@ impl Parser<'_> {
         if self.is_proto3 || field.label() == Label::Repeated {
             return Err("only optional and required fields of proto2 can have a default");
         }
+
         let integer = value.positive_int_value.map(i128::from).or(value.negative_int_value.map(i128::from));
+        // A field of an enum has only the name of its type so far.
         let text = match field.r#type.map(|_| field.r#type()) {
             None | Some(Type::Bool) => value.identifier_value,
             Some(Type::String) => value.string_value.and_then(|bytes| String::from_utf8(bytes).ok()),
@@ -74,6 +84,7 @@ impl Parser<'_> {
             self.check_depth(name.len())?;
             name.push(self.option_name_part()?);
         }
+
         self.expect("=")?;
         let option = UninterpretedOption { name, ..self.option_value()? };
         self.option_tokens += self.lexer.count - count;
@@ -123,26 +134,33 @@ impl Parser<'_> {
                 value.double_value = Some(if is_negative { -float } else { float });
             }
         }
+
         self.lexer.advance()?;
         Ok(value)
     }
 
-    /// What is between two brackets, without comments. The parser of the text format has no limit of depth.
+    /// Returns what is between two brackets, without comments. It checks the depth, which the text format's parser does not.
     fn text_format(&mut self, open: &str, close: &str) -> Parsed<String> {
         let mut text = String::new();
         let mut unclosed = 0;
         let mut depth = 0usize;
         self.lexer.in_text_format = true;
         self.lexer.advance()?;
+
         while unclosed > 0 || self.lexer.spelling() != close {
             let spelling = self.lexer.spelling();
-            unclosed += i32::from(spelling == open) - i32::from(spelling == close);
+            if spelling == open {
+                unclosed += 1;
+            } else if spelling == close {
+                unclosed -= 1;
+            }
             match spelling {
                 "{" | "<" | "[" => depth += 1,
                 "}" | ">" | "]" => depth = depth.saturating_sub(1),
                 _ => {}
             }
             self.check_depth(depth)?;
+
             match &self.lexer.token {
                 Token::End => return Err(self.unexpected(&format!("'{close}'"))),
                 Token::Quoted(bytes) => write!(text, "\"{}\" ", bytes.escape_ascii()).expect("a string can grow"),
@@ -150,6 +168,7 @@ impl Parser<'_> {
             }
             self.lexer.advance()?;
         }
+
         self.lexer.in_text_format = false;
         self.lexer.advance()?;
         text.pop();
@@ -166,9 +185,16 @@ fn escaped(byte: u8) -> String {
 }
 
 fn special_float(word: &str) -> Option<f64> {
-    matches!(word, "inf" | "nan" | "NaN").then(|| word.parse().ok()).flatten()
+    match word {
+        "inf" => Some(f64::INFINITY),
+        "nan" | "NaN" => Some(f64::NAN),
+        _ => None,
+    }
 }
 
 fn set_once(place: &mut Option<String>, value: String) -> Result<(), &'static str> {
-    place.replace(value).map_or(Ok(()), |_| Err("the field has this option twice"))
+    match place.replace(value) {
+        Some(_) => Err("the field has this option twice"),
+        None => Ok(()),
+    }
 }
