@@ -18,7 +18,10 @@ fn operation(action: Action) -> Operation {
 /// The resources whose ACLs apply to a subject.
 fn resources(subject: &str) -> Vec<(ResourceType, &str)> {
     let own = if subject.is_empty() { (ResourceType::Cluster, CLUSTER_NAME) } else { (ResourceType::Subject, subject) };
-    std::iter::once(own).chain(topic_of_subject(subject).map(|topic| (ResourceType::Topic, topic))).collect()
+    match topic_of_subject(subject) {
+        Some(topic) => vec![own, (ResourceType::Topic, topic)],
+        None => vec![own],
+    }
 }
 
 /// The permissions of a session for subjects.
@@ -36,7 +39,9 @@ impl Permissions for SubjectAccess<'_> {
     fn deny(&self, action: Action, subject: &str) -> String {
         let operation = operation(action);
         let resources = resources(subject);
-        self.0.log_denied(operation, resources[0].0, resources[0].1);
+        let (own_type, own_name) = resources[0];
+        self.0.log_denied(operation, own_type, own_name);
+
         let names: Vec<_> = resources.iter().map(|(kind, name)| format!("{kind:?} '{name}'")).collect();
         format!("{} needs {operation:?} on {}.", self.0.session().principal, names.join(" or "))
     }

@@ -63,32 +63,36 @@ async fn answer(
 ) -> Result<(u16, String), ApiError> {
     let (head, body) = request.into_parts();
     let session = Arc::new(authenticate(services, peer, head.headers.get(AUTHORIZATION)).await?);
-    let media_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
-    let is_accepted = |given: &str| ACCEPTED_TYPES.iter().any(|known| known.eq_ignore_ascii_case(given.trim()));
-    if matches!(head.method.as_str(), "POST" | "PUT") && !media_type.is_some_and(is_accepted) {
+
+    if matches!(head.method.as_str(), "POST" | "PUT") && !head.headers.get(CONTENT_TYPE).is_some_and(is_accepted_type) {
         return Err(ApiError::new(415, format!("Send the header Content-Type: {MEDIA_TYPE}")));
     }
     let length = body.size_hint().exact().unwrap_or(MAX_BODY_BYTES as u64);
     if length > MAX_BODY_BYTES as u64 {
         return Err(body_too_large());
     }
+
     let holding = HELD_BODIES.take(Some(session.principal.as_str()), length);
-    let is_little = holding.held() <= Some(SharedLimit(BODY_BYTES as u64).little());
-    let _permit = match is_little.then(|| BODY_RESERVE.try_acquire_many(length as u32)) {
-        Some(Ok(permit)) => Ok(permit),
-        _ => BODY_BUDGET.acquire_many(length as u32).await,
+    let is_little = holding.held().is_none_or(|held| held <= SharedLimit(BODY_BYTES as u64).little());
+    let _permit = if is_little && let Ok(permit) = BODY_RESERVE.try_acquire_many(length as u32) {
+        Ok(permit)
+    } else {
+        BODY_BUDGET.acquire_many(length as u32).await
     };
-    let body = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await;
-    let body =
-        body.map_err(|_| ApiError::new(408, "Timed out reading the request body."))?.map_err(|_| body_too_large())?;
+    let body = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect())
+        .await
+        .map_err(|_| ApiError::new(408, "Timed out reading the request body."))?
+        .map_err(|_| body_too_large())?;
+
     let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
-    Ok(super::respond(
-        registry,
-        services,
-        &session,
-        crate::model::Request::new(head.method.as_str(), target, body.to_bytes().into()),
-    )
-    .await)
+    let request = crate::model::Request::new(head.method.as_str(), target, body.to_bytes().into());
+    Ok(super::respond(registry, services, &session, request).await)
+}
+
+fn is_accepted_type(content_type: &HeaderValue) -> bool {
+    let Ok(text) = content_type.to_str() else { return false };
+    let media_type = text.split(';').next().unwrap_or_default().trim();
+    ACCEPTED_TYPES.iter().any(|known| known.eq_ignore_ascii_case(media_type))
 }
 
 async fn authenticate(services: &Services, peer: Session, header: Option<&HeaderValue>) -> Result<Session, ApiError> {
@@ -96,10 +100,12 @@ async fn authenticate(services: &Services, peer: Session, header: Option<&Header
     if !settings.protocol.sasl() {
         return Ok(peer);
     }
+
     let refusal = || ApiError::new(401, "Unauthorized: the credentials are missing or wrong.");
-    let credentials = header.and_then(|header| HttpCredentials::from_header(header.to_str().ok()?));
-    let credentials =
-        credentials.filter(|credentials| settings.mechanisms.contains(&credentials.mechanism())).ok_or_else(refusal)?;
+    let credentials = header
+        .and_then(|header| HttpCredentials::from_header(header.to_str().ok()?))
+        .filter(|credentials| settings.mechanisms.contains(&credentials.mechanism()))
+        .ok_or_else(refusal)?;
     let (principal, _) =
         credentials.verify(&services.clients.authenticator, services.audit(), &peer).await.ok_or_else(refusal)?;
     Ok(Session { principal, ..peer })
@@ -112,6 +118,7 @@ pub(super) fn body_too_large() -> ApiError {
 fn response((status, body): (u16, String)) -> HttpResponse {
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut response = response_of_type(status, MEDIA_TYPE, body);
+
     let headers = response.headers_mut();
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     if status == StatusCode::UNAUTHORIZED {

@@ -20,22 +20,30 @@ pub(crate) async fn store(services: &Services, position: Position) -> Result<(),
 }
 
 fn changes(services: &Services, image: &CatalogImage, position: Position) -> Vec<CatalogRecord> {
-    // A promoted copy has the only schemas of this cluster, also before the first write.
-    let is_own = |topic: &Topic| topic.active_mirror().is_none() && (position.has_written() || topic.mirror.is_some());
-    let written = position.topic.and_then(|id| image.topic_by_id(id)).filter(|topic| is_own(topic));
+    let written = position.topic.and_then(|id| image.topic_by_id(id)).filter(|topic| is_own(topic, position));
+    let mut records = Vec::new();
+
     let ids = SchemaIds {
         max_id: image.schema_ids.max_id.max(position.max_id),
         topic: written.map(|topic| topic.id).or(image.schema_ids.topic),
     };
-    // A policy that comes from the brokers' default would change with it.
-    let inherits_compaction = |topic: &Topic| {
-        !topic.configs.contains_key(CLEANUP_POLICY)
-            && !log_config(&topic.configs, &services.topic_defaults(image), false).cleanup.delete
-    };
-    let with_own_policy = written.filter(|topic| inherits_compaction(topic)).map(|topic| {
+    if ids != image.schema_ids {
+        records.push(ids.record());
+    }
+
+    // A policy that comes from the brokers' default would change with it, so the topic gets its own.
+    if let Some(topic) = written
+        && !topic.configs.contains_key(CLEANUP_POLICY)
+        && !log_config(&topic.configs, &services.topic_defaults(image), false).cleanup.delete
+    {
         let mut topic = Topic::clone(topic);
         topic.configs.insert(CLEANUP_POLICY.to_owned(), COMPACT.to_owned());
-        CatalogRecord::Topic(topic)
-    });
-    (ids != image.schema_ids).then(|| ids.record()).into_iter().chain(with_own_policy).collect()
+        records.push(CatalogRecord::Topic(topic));
+    }
+    records
+}
+
+/// Whether the topic has this cluster's schemas. A promoted copy does, also before the first write.
+fn is_own(topic: &Topic, position: Position) -> bool {
+    topic.active_mirror().is_none() && (position.has_written() || topic.mirror.is_some())
 }

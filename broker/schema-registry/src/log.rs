@@ -67,20 +67,24 @@ impl SchemaLog {
             services.cluster.catalog.image().topic(SCHEMAS_TOPIC).filter(|topic| topic.id == request.topic).cloned();
         let topic = topic.ok_or(LogError::UnknownPartition)?;
         let partition = services.cluster.partition(&topic, 0)?;
+
         let is_appended =
             !request.records.is_empty() && self.append(&partition, &request, services.clock.now_ms()).await?;
+
         let bounds = partition.bounds();
         let from = request.offset.min(bounds.high_watermark).max(bounds.log_start);
         let fetched = partition.fetch(from, READ_BYTES, true, IsolationLevel::ReadUncommitted).await?;
         let high_watermark = fetched.bounds.high_watermark;
         let next_offset = if fetched.slice.is_empty() { high_watermark } else { fetched.slice.next_offset };
         let batches = read_slice(fetched.slice).await?;
+
         let (persisted_topic, persisted_end) = *self.persisted.lock();
         if persisted_topic != topic.id || persisted_end < next_offset {
             // An id that a lost journal took back would be given to another schema.
             partition.persist().await?;
             *self.persisted.lock() = (topic.id, high_watermark);
         }
+
         if is_appended && self.last_conflict.lock().is_some_and(|at| at.elapsed() < COMPETITION_TIME) {
             tokio::time::sleep(YIELD_PAUSE).await;
         }
@@ -88,7 +92,7 @@ impl SchemaLog {
         Ok(SchemaLogResponse { batches, next_offset, high_watermark })
     }
 
-    /// Waits until the batch at the request's offset is durable, be it this one or another.
+    /// Waits until the batch at the request's offset is durable, be it this one or another. Returns whether it is this one.
     async fn append(
         &self,
         partition: &Partition,
@@ -102,13 +106,19 @@ impl SchemaLog {
             .map(|(key, value)| NewRecord { key: Some(key), value, timestamp })
             .collect();
         if let Some(mut appended) = partition.append_records_at(request.offset, &records)? {
-            return appended.wait_until_durable().await.map(|()| true);
+            appended.wait_until_durable().await?;
+            return Ok(true);
         }
+
+        // Another append came first.
         *self.last_conflict.lock() = Some(Instant::now());
         let mut durable = partition.watch();
         let end = partition.bounds().log_end;
         let waited = durable.wait_for(|durable| durable.end >= end || durable.failed.is_some()).await;
-        waited.ok().filter(|durable| durable.end >= end).map(|_| false).ok_or(LogError::NotLeader)
+        match waited {
+            Ok(durable) if durable.end >= end => Ok(false),
+            _ => Err(LogError::NotLeader),
+        }
     }
 }
 
@@ -117,10 +127,12 @@ pub(super) async fn create_topic(services: &Services) -> Result<(), TopicError> 
     let configs = [(CLEANUP_POLICY, COMPACT.to_owned()), ("max.message.bytes", MAX_BATCH_BYTES.to_string())];
     let configs = configs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     let topic = NewTopic { name: SCHEMAS_TOPIC.to_owned(), partitions: 1, replication_factor: -1, configs };
-    create_topics(services, &Session::internal("Broker:schema-registry", "broker"), vec![topic], false)
-        .await
-        .into_iter()
-        .try_for_each(|created| created.map(drop))
+
+    let session = Session::internal("Broker:schema-registry", "broker");
+    for created in create_topics(services, &session, vec![topic], false).await {
+        created?;
+    }
+    Ok(())
 }
 
 /// Whether the request's topic still exists. Fails if it would lose or refuse the records.
@@ -128,11 +140,13 @@ pub(super) fn check_topic(services: &Services, request: &SchemaLogRequest) -> Re
     let image = services.cluster.catalog.image();
     let Some(topic) = image.topic_by_id(request.topic) else { return Ok(false) };
     let config = log_config(&topic.configs, &services.topic_defaults(&image), false);
+
     if topic.partitions != 1 || config.cleanup.delete {
         return Err(ApiError::not_permitted(format!(
             "The topic {SCHEMAS_TOPIC} needs one partition and cleanup.policy=compact."
         )));
     }
+
     let sizes = request
         .records
         .iter()

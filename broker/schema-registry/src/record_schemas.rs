@@ -21,7 +21,13 @@ pub struct RecordSchemas {
     /// The one budget that all schemas in `parsed` were parsed within.
     work: Work,
     /// The last schema that was too large for that budget, with its permit.
-    large: Option<(SchemaId, Schema, OwnedSemaphorePermit)>,
+    large: Option<LargeSchema>,
+}
+
+struct LargeSchema {
+    id: SchemaId,
+    schema: Schema,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl RecordSchemas {
@@ -31,11 +37,15 @@ impl RecordSchemas {
 
     /// The schema of a record that may belong to `subject`. It parses small schemas on the calling thread.
     pub async fn get(&mut self, id: SchemaId, subject: &str) -> Option<&Schema> {
-        let is_large = |this: &Self| this.large.as_ref().is_some_and(|(large, ..)| *large == id);
-        if !is_large(self) && !self.parsed.contains_key(&id) && !self.load_small(id, subject) {
+        let is_loaded = self.large.as_ref().is_some_and(|large| large.id == id) || self.parsed.contains_key(&id);
+        if !is_loaded && !self.load_small(id, subject) {
             self.load_large(id, subject).await;
         }
-        if is_large(self) { self.large.as_ref().map(|(_, schema, _)| schema) } else { self.parsed.get(&id)?.as_ref() }
+
+        match &self.large {
+            Some(large) if large.id == id => Some(&large.schema),
+            _ => self.parsed.get(&id)?.as_ref(),
+        }
     }
 
     /// Whether the schema is a version of the subject.
@@ -50,9 +60,13 @@ impl RecordSchemas {
             let schema = self.replica.read(|state, _| state.schema_of_record(id, subject, &access, &self.work));
             if !self.work.is_exceeded() {
                 // Unknown ids are not kept, because records may have any number of them.
-                self.parsed.extend(schema.map(|schema| (id, Some(schema))));
+                if schema.is_some() {
+                    self.parsed.insert(id, schema);
+                }
                 return true;
             }
+
+            // The budget is used up. Drop the other schemas, and try again with a new one.
             self.work = Work::small();
             let had_others = self.parsed.values().any(Option::is_some);
             self.parsed.retain(|_, schema| schema.is_none());
@@ -67,13 +81,15 @@ impl RecordSchemas {
         let replica = self.replica.clone();
         let access = self.access.clone();
         let subject = subject.to_owned();
-        let job = move |work: &Work| {
+        let loading = self.replica.workers.run_large(&self.access.session().principal, move |work| {
             replica.read(|state, _| state.schema_of_record(id, &subject, &SubjectAccess(&access), work))
-        };
-        let loading = self.replica.workers.run_large(&self.access.session().principal, job);
+        });
+
         match timeout(RECORD_SCHEMA_TIMEOUT, loading).await {
-            Ok(Ok((Some(schema), permit))) => self.large = Some((id, schema, permit)),
-            _ => _ = self.parsed.insert(id, None),
+            Ok(Ok((Some(schema), permit))) => self.large = Some(LargeSchema { id, schema, _permit: permit }),
+            _ => {
+                self.parsed.insert(id, None);
+            }
         }
     }
 }
@@ -112,7 +128,7 @@ mod tests {
         for id in 1..=18 {
             assert!(schemas.get(SchemaId::Id(id), "a").await.is_some(), "schema {id}");
             assert!(schemas.parsed.len() < 16);
-            assert_eq!(schemas.large.as_ref().map(|(id, ..)| *id), (id > 16).then_some(SchemaId::Id(id)));
+            assert_eq!(schemas.large.as_ref().map(|large| large.id), (id > 16).then_some(SchemaId::Id(id)));
         }
         assert!(schemas.get(SchemaId::Id(19), "a").await.is_none());
     }

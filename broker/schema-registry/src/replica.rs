@@ -106,22 +106,31 @@ impl Replica {
         self.first_use.notify_one();
         let called = Instant::now();
         let mut current_at = self.current_at.lock().await;
+        // A catch-up that began after this call has already read everything.
         if current_at.is_some_and(|at| at > called) {
             return Ok(());
         }
+
         let began = Instant::now();
         if !services.cluster.membership.confirm_catalog().await {
             return Err(SchemaLogError::Unavailable("the cluster's controller is unreachable"));
         }
+
         let topic = services.cluster.catalog.image().topic(SCHEMAS_TOPIC).map(|topic| topic.id);
         if self.position().topic != topic || current_at.take_if(|at| at.elapsed() > MAX_AGE).is_some() {
             let replica = self.clone();
             tokio::task::spawn_blocking(move || replica.reset(topic)).await?;
         }
+
         if let Some(topic) = topic {
-            let next = || SchemaLogRequest { topic, offset: self.position().next_offset, records: Vec::new() };
-            while !self.exchange(services, next()).await?.is_at_end {}
+            loop {
+                let request = SchemaLogRequest { topic, offset: self.position().next_offset, records: Vec::new() };
+                if self.exchange(services, request).await?.is_at_end {
+                    break;
+                }
+            }
         }
+
         *current_at = Some(began);
         self.is_loaded.store(true, Ordering::Release);
         Ok(())
@@ -160,12 +169,9 @@ impl Replica {
             self.reset(Some(request.topic));
             return Ok(ExchangeOutcome { is_stored: false, is_at_end: false });
         }
+
         let records = read_records(response.batches)?;
-        let found = records
-            .iter()
-            .take(request.records.len())
-            .map(|record| (record.offset, (record.key.as_ref(), &record.value)));
-        let is_stored = found.eq((request.offset..).zip(request.records.iter().map(|(key, value)| (Some(key), value))));
+        let is_stored = begin_with(&records, request);
         let decoded: Vec<_> = records.iter().filter_map(|record| Some((record.offset, decode(record)?))).collect();
 
         let mut content = self.content.write();
@@ -174,12 +180,14 @@ impl Replica {
         if position.topic != Some(request.topic) || position.next_offset < request.offset {
             return Err(SchemaLogError::Unavailable("it is being read again"));
         }
+
         for (offset, record) in decoded.into_iter().filter(|(offset, _)| *offset >= position.next_offset) {
             if matches!(record, RegistryRecord::Owner(mark) if mark.lockgate_topic_id == request.topic) {
                 position.own_end = offset + 1;
             }
             state.apply(record);
         }
+
         position.next_offset = position.next_offset.max(response.next_offset);
         position.max_id = state.max_id();
         Ok(ExchangeOutcome { is_stored, is_at_end: position.next_offset >= response.high_watermark })
@@ -193,9 +201,21 @@ impl From<RegistryState> for Replica {
     }
 }
 
+/// Whether the records begin with those of the request, at its offset.
+fn begin_with(records: &[Record], request: &SchemaLogRequest) -> bool {
+    if records.len() < request.records.len() {
+        return false;
+    }
+    let expected = (request.offset..).zip(&request.records);
+    records.iter().zip(expected).all(|(record, (offset, (key, value)))| {
+        record.offset == offset && record.key.as_ref() == Some(key) && record.value == *value
+    })
+}
+
 fn decode(record: &Record) -> Option<RegistryRecord> {
     let decoded = RegistryRecord::decode(record.key.as_deref().unwrap_or_default(), record.value.as_deref());
-    decoded
-        .inspect_err(|error| tracing::error!(offset = record.offset, %error, "damaged schema record skipped"))
-        .ok()?
+    decoded.unwrap_or_else(|error| {
+        tracing::error!(offset = record.offset, %error, "damaged schema record skipped");
+        None
+    })
 }

@@ -47,6 +47,7 @@ async fn validate(batch: &Arc<SchemaBatch>, replica: &Arc<Replica>, services: &S
         let checked = tokio::task::spawn_blocking(move || check_batch(&batch, &replica)).await;
         checked.unwrap_or_else(|error| Err(Fault::Invalid(error.to_string())))
     };
+
     let mut checked = check().await;
     if let Err(Fault::UnknownSchema(_)) = checked {
         if !matches!(tokio::time::timeout(CATCH_UP_TIMEOUT, replica.catch_up(services)).await, Ok(Ok(()))) {
@@ -55,6 +56,7 @@ async fn validate(batch: &Arc<SchemaBatch>, replica: &Arc<Replica>, services: &S
         }
         checked = check().await;
     }
+
     checked.map_err(|(Fault::Invalid(message) | Fault::UnknownSchema(message))| LogError::Refused {
         code: ResponseError::InvalidRecord,
         message,
@@ -64,20 +66,22 @@ async fn validate(batch: &Arc<SchemaBatch>, replica: &Arc<Replica>, services: &S
 fn check_batch(batch: &SchemaBatch, replica: &Replica) -> Result<(), Fault> {
     let header = BatchHeader::parse(&batch.bytes).map_err(RecordError::from)?;
     let mut buffer = Vec::new();
+    let plain = records::plain(&header, &batch.bytes, &mut buffer)?;
+
+    // The last ids that were valid for a key and for a value need no further look-up.
     let mut last_valid = [None; 2];
-    for (number, record) in
-        records::views(records::plain(&header, &batch.bytes, &mut buffer)?, header.count).enumerate()
-    {
+    for (number, record) in records::views(plain, header.count).enumerate() {
         let record = record?;
         let parts = [("key", KEY_HEADER, record.key), ("value", VALUE_HEADER, record.value)];
         for (side, (part, header, data)) in parts.into_iter().enumerate() {
             // Tombstones and missing keys have no schema.
-            let Some((strategy, data)) = batch.strategies[side].zip(data) else { continue };
+            let (Some(strategy), Some(data)) = (batch.strategies[side], data) else { continue };
             let Some((id, _)) = framing::split(record.header(header).unwrap_or(data)) else {
                 return Err(Fault::Invalid(format!(
                     "the {part} of record {number} has no schema id, which the topic requires"
                 )));
             };
+
             if last_valid[side] != Some(id) && !replica.read(|state, _| is_registered(batch, state, id, strategy, part))
             {
                 return Err(Fault::UnknownSchema(format!(
@@ -97,11 +101,12 @@ fn is_registered(
     strategy: SubjectNameStrategy,
     part: &str,
 ) -> bool {
-    let mut endings =
-        state.subjects_of(id).map(|subject| subject.strip_prefix(batch.topic.name.as_str())?.strip_prefix('-'));
-    endings.any(|ending| match strategy {
-        SubjectNameStrategy::TopicName => ending == Some(part),
-        SubjectNameStrategy::TopicRecordName => ending.is_some(),
-        SubjectNameStrategy::RecordName => true,
+    state.subjects_of(id).any(|subject| {
+        let ending = subject.strip_prefix(batch.topic.name.as_str()).and_then(|rest| rest.strip_prefix('-'));
+        match strategy {
+            SubjectNameStrategy::TopicName => ending == Some(part),
+            SubjectNameStrategy::TopicRecordName => ending.is_some(),
+            SubjectNameStrategy::RecordName => true,
+        }
     })
 }

@@ -48,9 +48,11 @@ impl Workers {
         let permit = self.small.clone().acquire_owned().await;
         let work = Arc::new(Work::small());
         let _cancel = CancelOnDrop(work.clone());
+
         let done = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            Some(job(&work)).filter(|_| !work.is_exceeded())
+            let result = job(&work);
+            if work.is_exceeded() { None } else { Some(result) }
         });
         done.await.map_err(|_| failure())
     }
@@ -65,6 +67,7 @@ impl Workers {
         let permit = self.large.clone().acquire_owned().await.map_err(|_| failure())?;
         let work = Arc::new(Work::large());
         let _cancel = CancelOnDrop(work.clone());
+
         let (sender, receiver) = oneshot::channel();
         // This is not a thread of the runtime, whose shutdown would wait for a library that cannot be interrupted.
         let thread = std::thread::Builder::new().name("schema-work".to_owned());
@@ -75,11 +78,13 @@ impl Workers {
     fn place_of(&self, user: &Principal) -> Arc<Mutex<()>> {
         let mut places = self.places.lock();
         places.retain(|_, place| place.strong_count() > 0);
-        places.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let place = Arc::default();
-            places.insert(user.clone(), Arc::downgrade(&place));
-            place
-        })
+        if let Some(place) = places.get(user).and_then(Weak::upgrade) {
+            return place;
+        }
+
+        let place = Arc::default();
+        places.insert(user.clone(), Arc::downgrade(&place));
+        place
     }
 }
 

@@ -5,6 +5,21 @@ use std::fmt::Display;
 use lockgate_schema_formats::SchemaError;
 use serde::Serialize;
 
+/// The codes of the errors that have no constructor in [`ApiError`].
+pub(crate) mod code {
+    pub(crate) const FORBIDDEN: u32 = 40301;
+    pub(crate) const SUBJECT_SOFT_DELETED: u32 = 40404;
+    pub(crate) const VERSION_SOFT_DELETED: u32 = 40406;
+    pub(crate) const NO_SUBJECT_CONFIG: u32 = 40408;
+    pub(crate) const NO_SUBJECT_MODE: u32 = 40409;
+    pub(crate) const INVALID_VERSION: u32 = 42202;
+    pub(crate) const INVALID_LEVEL: u32 = 42203;
+    pub(crate) const INVALID_MODE: u32 = 42204;
+    pub(crate) const REFERENCE_EXISTS: u32 = 42206;
+    pub(crate) const CONTEXT_NOT_EMPTY: u32 = 42211;
+    pub(crate) const TIMEOUT: u32 = 50002;
+}
+
 /// The body of an error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ApiError {

@@ -16,6 +16,7 @@ mod work;
 
 pub use api::{Action, CheckedSchema, Context, Permissions, Request, Response};
 pub use error::ApiError;
+pub(crate) use error::code;
 pub use record::{OwnerMark, RegistryRecord};
 pub use state::RegistryState;
 pub use work::Work;

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use crate::model::stored_schema::{StoredSchema, annotations};
 
-/// A change. Configs and modes of the whole registry have an empty subject. `None` removes.
+/// A change of the registry. Configs and modes of the whole registry have an empty subject. A value of `None` is a removal.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RegistryRecord {
     Version {
@@ -126,8 +126,12 @@ impl From<StoredVersion> for SubjectVersion {
         let references = stored.references.unwrap_or_default();
         let mut schema =
             StoredSchema::new(kind, &stored.schema, references, annotations(stored.metadata, stored.rule_set));
-        schema.guid =
-            stored.md5.and_then(|md5| BASE64_STANDARD.decode(md5).ok()?.try_into().ok()).unwrap_or(schema.guid);
+        if let Some(md5) = stored.md5
+            && let Ok(bytes) = BASE64_STANDARD.decode(md5)
+            && let Ok(guid) = bytes.try_into()
+        {
+            schema.guid = guid;
+        }
         Self { id: stored.id, deleted: stored.deleted == Some(true), schema: Arc::new(schema) }
     }
 }
@@ -138,9 +142,11 @@ impl RegistryRecord {
         let StoredKey { keytype, subject, version } = serde_json::from_slice(key)?;
         let subject = subject.unwrap_or_default();
         let value = value.filter(|value| !value.is_empty());
-        let field = |name: &str| {
-            value.map(serde_json::from_slice::<Value>).transpose().map(|json| json.unwrap_or_default()[name].clone())
+        let field = |name: &str| match value {
+            Some(value) => serde_json::from_slice::<Value>(value).map(|json| json[name].clone()),
+            None => Ok(Value::Null),
         };
+
         Ok(match keytype.as_str() {
             "SCHEMA" => Some(Self::Version {
                 subject,
@@ -150,7 +156,7 @@ impl RegistryRecord {
             "DELETE_SUBJECT" => {
                 Option::deserialize(field("version")?)?.map(|version| Self::DeleteSubject { subject, version })
             }
-            "CLEAR_SUBJECT" => value.map(|_| Self::ClearSubject { subject }),
+            "CLEAR_SUBJECT" if value.is_some() => Some(Self::ClearSubject { subject }),
             "CONFIG" => Some(Self::Config { subject, value: value.map(serde_json::from_slice).transpose()? }),
             "MODE" => Some(Self::Mode { subject, value: Option::deserialize(field("mode")?)? }),
             "NOOP" => value.and_then(|value| serde_json::from_slice(value).ok()).map(Self::Owner),
@@ -170,14 +176,18 @@ impl RegistryRecord {
             Self::Config { subject, value } => ("CONFIG", subject, value.as_ref().map(|config| json!(config))),
             Self::Mode { subject, value } => ("MODE", subject, value.map(|mode| json!({"mode": mode}))),
         };
-        let subject = json!(Some(subject).filter(|subject| !subject.is_empty()));
+
+        let subject = if subject.is_empty() { Value::Null } else { json!(subject) };
         let key = match self {
             Self::Version { version, .. } => {
                 format!(r#"{{"keytype":"SCHEMA","subject":{subject},"version":{version},"magic":1}}"#)
             }
             _ => format!(r#"{{"keytype":"{keytype}","subject":{subject},"magic":0}}"#),
         };
-        if let Some(value) = value.as_mut().filter(|_| !subject.is_null()) {
+
+        if !subject.is_null()
+            && let Some(value) = &mut value
+        {
             value["subject"] = subject;
         }
         (key, value.map(|value| value.to_string()))

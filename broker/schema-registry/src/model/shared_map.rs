@@ -36,8 +36,8 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         K: Borrow<Q>,
     {
         let chunk = self.chunks.partition_point(|chunk| chunk[0].0.borrow() <= key).saturating_sub(1);
-        let search = |entries: &Arc<Vec<(K, V)>>| entries.binary_search_by(|(other, _)| other.borrow().cmp(key));
-        (chunk, self.chunks.get(chunk).map_or(Err(0), search))
+        let Some(entries) = self.chunks.get(chunk) else { return (chunk, Err(0)) };
+        (chunk, entries.binary_search_by(|(other, _)| other.borrow().cmp(key)))
     }
 
     pub(crate) fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
@@ -69,6 +69,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         if self.chunks.is_empty() {
             self.chunks.push(Arc::default());
         }
+
         let entries = Arc::make_mut(&mut self.chunks[chunk]);
         match index {
             Ok(index) => entries[index].1 = value,
@@ -77,6 +78,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
                 self.len += 1;
             }
         }
+
         if entries.len() >= CHUNK_ENTRIES {
             let upper = entries.split_off(CHUNK_ENTRIES / 2);
             entries.shrink_to_fit();

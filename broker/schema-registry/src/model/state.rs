@@ -70,12 +70,8 @@ impl RegistryState {
                 }
             }
             RegistryRecord::DeleteSubject { subject, version } => {
-                let versions = self
-                    .subjects
-                    .get_mut(subject.as_str())
-                    .into_iter()
-                    .flat_map(|versions| Arc::make_mut(versions).range_mut(..=version));
-                for (_, value) in versions {
+                let Some(versions) = self.subjects.get_mut(subject.as_str()) else { return };
+                for (_, value) in Arc::make_mut(versions).range_mut(..=version) {
                     value.deleted = true;
                 }
             }
@@ -95,18 +91,23 @@ impl RegistryState {
     }
 
     fn insert(&mut self, subject: &str, version: i32, mut value: SubjectVersion) {
+        // Equal schemas and names share their memory.
         if let Some(same) = self.with_id(value.id).find(|other| other.value.schema == value.schema) {
             value.schema = same.value.schema.clone();
         }
         let name = self.subjects.get_key_value(subject).map_or_else(|| subject.into(), |(name, _)| name.clone());
+
         self.max_id = self.max_id.max(value.id);
         self.ids.insert((value.id, (name.clone(), version)), ());
         self.guids.insert((value.schema.guid, value.id), ());
         for key in referenced_keys(subject, &value.schema.references) {
             self.references.insert((key, (name.clone(), version)), ());
         }
+
         match self.subjects.get_mut(subject) {
-            Some(versions) => _ = Arc::make_mut(versions).insert(version, value),
+            Some(versions) => {
+                Arc::make_mut(versions).insert(version, value);
+            }
             None => self.subjects.insert(name, Arc::new(BTreeMap::from([(version, value)]))),
         }
     }
@@ -117,6 +118,7 @@ impl RegistryState {
         if versions.is_empty() {
             self.subjects.remove(subject);
         }
+
         let own: VersionKey = (subject.into(), version);
         for key in referenced_keys(subject, &value.schema.references) {
             self.references.remove(&(key, own.clone()));
@@ -166,13 +168,13 @@ impl RegistryState {
 
     /// All versions of a subject, or of a context if `scope` has no name in it.
     pub(crate) fn entries_in<'a>(&'a self, scope: &'a str) -> impl Iterator<Item = Entry<'a>> {
-        let is_context = subject::split(scope).1.is_empty();
-        let of_context = is_context.then(|| self.subjects().filter(|name| subject::has_prefix(name, scope)));
-        of_context
-            .into_iter()
-            .flatten()
-            .chain((!is_context).then_some(scope))
-            .flat_map(|name| self.versions(name, true))
+        let (_, name) = subject::split(scope);
+        let (of_context, own) = if name.is_empty() {
+            (Some(self.subjects().filter(|name| subject::has_prefix(name, scope))), None)
+        } else {
+            (None, Some(scope))
+        };
+        of_context.into_iter().flatten().chain(own).flat_map(|name| self.versions(name, true))
     }
 
     pub(crate) fn with_id(&self, id: i32) -> impl Iterator<Item = Entry<'_>> {
@@ -215,6 +217,7 @@ impl RegistryState {
 
     pub(crate) fn effective_mode(&self, subject: &str) -> Mode {
         let modes = Self::scopes(subject).into_iter().filter_map(|scope| self.modes.get(&scope).copied());
+        // The first mode counts, unless any of them is the override.
         modes.min_by_key(|mode| *mode != Mode::ReadOnlyOverride).unwrap_or_default()
     }
 
@@ -231,9 +234,10 @@ impl RegistryState {
             if !names.insert(&reference.name) {
                 continue;
             }
-            let missing =
-                || ApiError::invalid_schema(format!("the referenced subject '{subject}' has no version {version}"));
-            let entry = self.entry(&subject, version).ok_or_else(missing)?;
+
+            let entry = self.entry(&subject, version).ok_or_else(|| {
+                ApiError::invalid_schema(format!("the referenced subject '{subject}' has no version {version}"))
+            })?;
             let schema = &entry.value.schema;
             found.push(Referenced { name: reference.name.clone(), schema: schema.clone() });
             pending.extend(schema.references.iter().zip(referenced_keys(entry.subject, &schema.references)));

@@ -9,10 +9,14 @@ use serde_json::{Map, Value};
 pub(crate) type Annotations = Map<String, Value>;
 
 pub(crate) fn annotations(metadata: Option<Value>, rule_set: Option<Value>) -> Annotations {
-    [("metadata", metadata), ("ruleSet", rule_set)]
-        .into_iter()
-        .filter_map(|(key, value)| Some((key.to_owned(), value?)))
-        .collect()
+    let mut annotations = Annotations::new();
+    if let Some(metadata) = metadata {
+        annotations.insert("metadata".to_owned(), metadata);
+    }
+    if let Some(rule_set) = rule_set {
+        annotations.insert("ruleSet".to_owned(), rule_set);
+    }
+    annotations
 }
 
 #[derive(Debug)]

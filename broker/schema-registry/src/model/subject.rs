@@ -22,15 +22,16 @@ pub(crate) fn context_of(subject: &str) -> &str {
 
 /// The full name of a subject that is in `context` unless it names its own.
 pub(crate) fn qualified(subject: &str, context: &str) -> String {
-    match if subject.starts_with(":.") { split(subject) } else { (context, subject) } {
-        (DEFAULT_CONTEXT, name) => name.to_owned(),
-        (context, name) => format!(":{context}:{name}"),
-    }
+    let (context, name) = if subject.starts_with(":.") { split(subject) } else { (context, subject) };
+    if context == DEFAULT_CONTEXT { name.to_owned() } else { format!(":{context}:{name}") }
 }
 
 pub(crate) fn has_prefix(subject: &str, prefix: &str) -> bool {
     let (context, name) = split(subject);
-    let (wanted, start) = prefix.strip_prefix(ALL_CONTEXTS).map_or_else(|| split(prefix), |start| (context, start));
+    if let Some(start) = prefix.strip_prefix(ALL_CONTEXTS) {
+        return name.starts_with(start);
+    }
+    let (wanted, start) = split(prefix);
     context == wanted && name.starts_with(start)
 }
 

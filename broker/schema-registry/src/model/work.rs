@@ -55,9 +55,13 @@ impl Work {
         })
     }
 
-    /// Parses a subject's new version. As large work, it gets the least multiple of the budget that covers `latest`, the cost of
-    /// loading the latest version. A version within that multiple gives the next one no higher multiple, so budgets cannot be raised
-    /// step by step. `stored_text` selects the text that would be stored.
+    /// Parses a subject's new version.
+    ///
+    /// Loading the subject's latest version may cost more than one budget (`latest`). Large work then gets the least multiple
+    /// of the budget that covers this cost. The new version has to fit into the same multiple, so budgets cannot be raised
+    /// version by version.
+    ///
+    /// `parse` parses the given text, or with `None` the one that was sent. `stored_text` selects the text that would be stored.
     pub(crate) fn parse_next_version(
         &self,
         latest: impl FnOnce() -> Cost,
@@ -72,6 +76,7 @@ impl Work {
             steps: unit.steps.saturating_mul(multiple).saturating_add(more.steps),
             memory_bytes: unit.memory_bytes.saturating_mul(multiple).saturating_add(more.memory_bytes),
         };
+
         self.budget.set_limits(limits(Cost::default()));
         let parsed = self.run(|budget| parse(None, budget))?;
         if multiple > 1 {
@@ -80,6 +85,7 @@ impl Work {
             again.set_limits(limits(Cost::default()));
             parse(Some(stored_text(&parsed)), &again)?;
         }
+
         // A schema that takes nearly all of the multiple still has to be compared.
         self.budget.set_limits(limits(latest));
         Ok(parsed)

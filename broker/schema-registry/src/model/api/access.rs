@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use super::Handler;
 use crate::model::record::Mode;
 use crate::model::state::Entry;
-use crate::model::{ApiError, RegistryState};
+use crate::model::{ApiError, RegistryState, code};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -39,12 +39,15 @@ impl RegistryState {
             if permissions.allows(Action::Read, entry.subject) {
                 return true;
             }
+
             let own = permissions.namespace_of(entry.subject);
-            let stays_inside =
-                |other: &Entry<'_>| permissions.namespace_of(other.subject).is_none_or(|it| Some(it) == own);
-            pending.extend(
-                self.referrers(entry).filter(stays_inside).filter(|other| seen.insert((other.subject, other.version))),
-            );
+            for referrer in self.referrers(entry) {
+                let namespace = permissions.namespace_of(referrer.subject);
+                let stays_inside = namespace.is_none() || namespace == own;
+                if stays_inside && seen.insert((referrer.subject, referrer.version)) {
+                    pending.push(referrer);
+                }
+            }
         }
         false
     }
@@ -53,7 +56,7 @@ impl RegistryState {
 impl Handler<'_> {
     pub(super) fn require(&self, action: Action, subject: &str) -> Result<(), ApiError> {
         if !self.permissions.allows(action, subject) {
-            return Err(ApiError::new(40301, self.permissions.deny(action, subject)));
+            return Err(ApiError::new(code::FORBIDDEN, self.permissions.deny(action, subject)));
         }
         Ok(())
     }
@@ -70,7 +73,10 @@ impl Handler<'_> {
     ) -> Result<Entry<'a>, ApiError> {
         match found {
             Ok(entry) if self.state.is_readable(entry, self.permissions) => Ok(entry),
-            found => self.require(Action::Read, subject).and(found),
+            found => {
+                self.require(Action::Read, subject)?;
+                found
+            }
         }
     }
 

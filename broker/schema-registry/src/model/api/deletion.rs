@@ -7,20 +7,21 @@ use super::subjects::parse_version;
 use super::{Action, Answer, Handler, Response};
 use crate::model::record::SubjectVersion;
 use crate::model::state::Entry;
-use crate::model::{ApiError, RegistryRecord, subject};
+use crate::model::{ApiError, RegistryRecord, code, subject};
 
 impl Handler<'_> {
     fn authorize_deletion(&self, subject: &str) -> Result<(), ApiError> {
         self.require(Action::Delete, subject)?;
-        match self.alias_target(subject).filter(|_| self.state.versions(subject, true).next().is_none()) {
-            None => Ok(()),
-            Some(target) => {
-                let error = ApiError::no_subject(subject);
-                let advice = "delete that subject by its own name, or remove the alias with DELETE /config";
-                let message = format!("{} It is an alias of '{target}': {advice}/{subject}.", error.message);
-                Err(ApiError { message, ..error })
-            }
+
+        if let Some(target) = self.alias_target(subject)
+            && self.state.versions(subject, true).next().is_none()
+        {
+            let error = ApiError::no_subject(subject);
+            let advice = "delete that subject by its own name, or remove the alias with DELETE /config";
+            let message = format!("{} It is an alias of '{target}': {advice}/{subject}.", error.message);
+            return Err(ApiError { message, ..error });
         }
+        Ok(())
     }
 
     pub(super) fn delete_version(&self, subject: &str, version: &str) -> Answer {
@@ -29,10 +30,17 @@ impl Handler<'_> {
         let permanent = self.request.flag("permanent");
         let entry = self.find_version(subject, version, permanent || version.is_some())?;
         let version = entry.version;
-        check_order(&format!("Subject '{subject}' Version {version}"), 40406, entry.value.deleted, permanent)?;
+
+        check_order(
+            &format!("Subject '{subject}' Version {version}"),
+            code::VERSION_SOFT_DELETED,
+            entry.value.deleted,
+            permanent,
+        )?;
         self.require_writable(subject)?;
         self.check_unused(entry, |other| permanent || !other.value.deleted)?;
-        let value = (!permanent).then(|| SubjectVersion { deleted: true, ..entry.value.clone() });
+
+        let value = if permanent { None } else { Some(SubjectVersion { deleted: true, ..entry.value.clone() }) };
         let mut records = vec![RegistryRecord::Version { subject: subject.to_owned(), version, value }];
         if !permanent && self.state.versions(subject, false).count() == 1 {
             records.extend(self.settings_removal(subject));
@@ -44,20 +52,20 @@ impl Handler<'_> {
         self.authorize_deletion(subject)?;
         let latest = self.find_version(subject, None, true)?.version;
         let permanent = self.request.flag("permanent");
-        check_order(
-            &format!("Subject '{subject}'"),
-            40404,
-            self.state.versions(subject, false).next().is_none(),
-            permanent,
-        )?;
+
+        let is_deleted = self.state.versions(subject, false).next().is_none();
+        check_order(&format!("Subject '{subject}'"), code::SUBJECT_SOFT_DELETED, is_deleted, permanent)?;
         self.require_writable(subject)?;
-        let stays = |other: &Entry<'_>| other.subject != subject && (permanent || !other.value.deleted);
-        self.state.versions(subject, permanent).try_for_each(|entry| self.check_unused(entry, stays))?;
+        for entry in self.state.versions(subject, permanent) {
+            self.check_unused(entry, |other| other.subject != subject && (permanent || !other.value.deleted))?;
+        }
+
         let versions: Vec<_> = self.state.versions(subject, permanent).map(|entry| entry.version).collect();
-        let removal =
-            |version: &i32| RegistryRecord::Version { subject: subject.to_owned(), version: *version, value: None };
         let mut records = if permanent {
-            versions.iter().map(removal).collect()
+            versions
+                .iter()
+                .map(|&version| RegistryRecord::Version { subject: subject.to_owned(), version, value: None })
+                .collect()
         } else {
             vec![RegistryRecord::DeleteSubject { subject: subject.to_owned(), version: latest }]
         };
@@ -71,45 +79,45 @@ impl Handler<'_> {
         self.require(Action::Configure, &scope)?;
         match self.state.entries_in(&scope).next() {
             Some(_) => Err(ApiError::new(
-                42211,
+                code::CONTEXT_NOT_EMPTY,
                 format!("Context '{context}' is not empty; delete its subjects permanently first."),
             )),
             None => Ok(Response { body: String::new(), records: self.settings_removal(&scope), checked: None }),
         }
     }
 
+    /// Fails if a version for which `counts` is true refers to this one.
     fn check_unused(&self, entry: Entry<'_>, counts: impl Fn(&Entry<'_>) -> bool) -> Result<(), ApiError> {
         let Some(other) = self.state.referrers(entry).find(counts) else { return Ok(()) };
+
         let subject = entry.subject;
         let version = entry.version;
         let id = other.value.id;
         let message = format!(
             "One or more references exist to version {version} of subject '{subject}'; delete the schema with id {id} first."
         );
-        Err(ApiError::new(42206, message))
+        Err(ApiError::new(code::REFERENCE_EXISTS, message))
     }
 
     fn settings_removal(&self, subject: &str) -> Vec<RegistryRecord> {
-        let config = self
-            .state
-            .configs
-            .get(subject)
-            .map(|_| RegistryRecord::Config { subject: subject.to_owned(), value: None });
-        let mode =
-            self.state.modes.get(subject).map(|_| RegistryRecord::Mode { subject: subject.to_owned(), value: None });
-        config.into_iter().chain(mode).collect()
+        let mut records = Vec::new();
+        if self.state.configs.get(subject).is_some() {
+            records.push(RegistryRecord::Config { subject: subject.to_owned(), value: None });
+        }
+        if self.state.modes.get(subject).is_some() {
+            records.push(RegistryRecord::Mode { subject: subject.to_owned(), value: None });
+        }
+        records
     }
 }
 
 /// Refuses a repeated soft deletion with `code`, and a permanent deletion before a soft one with the next code.
 fn check_order(what: &str, code: u32, is_deleted: bool, permanent: bool) -> Result<(), ApiError> {
-    match (is_deleted, permanent) {
-        (true, false) => {
-            Err(ApiError::new(code, format!("{what} was soft deleted. Set permanent=true to delete permanently")))
-        }
-        (false, true) => {
-            Err(ApiError::new(code + 1, format!("{what} was not deleted first before being permanently deleted")))
-        }
-        _ => Ok(()),
+    if is_deleted && !permanent {
+        return Err(ApiError::new(code, format!("{what} was soft deleted. Set permanent=true to delete permanently")));
     }
+    if permanent && !is_deleted {
+        return Err(ApiError::new(code + 1, format!("{what} was not deleted first before being permanently deleted")));
+    }
+    Ok(())
 }

@@ -73,6 +73,7 @@ impl RegistryState {
         let max_id = self.max_id().max(max_id.min(i32::MAX - SPARE_IDS));
         let handler = Handler { state: self, request, permissions, max_id, work, checked };
         let scope = |rest: &[&str]| request.subject(rest.first().copied().unwrap_or_default());
+
         match (request.method(), request.segments().as_slice()) {
             ("GET" | "POST", []) => Ok(json!({}).into()),
             ("GET", ["schemas"]) => handler.list_schemas(),
@@ -99,10 +100,11 @@ impl RegistryState {
             ("GET", ["v1", "metadata", "version"]) => {
                 Ok(json!({"version": env!("CARGO_PKG_VERSION"), "commitId": ""}).into())
             }
-            _ if request.is_take_over() => handler.require(Action::Configure, "").map(|()| {
+            _ if request.is_take_over() => {
+                handler.require(Action::Configure, "")?;
                 let (subjects, versions) = self.counts();
-                json!({"subjects": subjects, "versions": versions}).into()
-            }),
+                Ok(json!({"subjects": subjects, "versions": versions}).into())
+            }
             (_, [] | ["subjects" | "schemas" | "contexts"]) => Err(wrong_method()),
             _ => Err(ApiError::no_route()),
         }
@@ -126,8 +128,12 @@ impl Handler<'_> {
     }
 
     fn route_subject(&self, subject: &str, rest: &[&str]) -> Answer {
+        let (_, name) = subject::split(subject);
+        if name.is_empty() {
+            return Err(ApiError::invalid_subject(subject));
+        }
+
         match (self.request.method(), rest) {
-            _ if subject::split(subject).1.is_empty() => Err(ApiError::invalid_subject(subject)),
             ("POST", []) => self.look_up(subject),
             ("DELETE", []) => self.delete_subject(subject),
             ("GET", ["metadata"]) => self.latest_with_metadata(subject),

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::Handler;
 use crate::limits::MAX_REFERENCED_BYTES;
 use crate::model::state::Entry;
-use crate::model::stored_schema::{StoredSchema, annotations};
+use crate::model::stored_schema::{Annotations, StoredSchema, annotations};
 use crate::model::{ApiError, subject, work};
 
 #[derive(Deserialize)]
@@ -48,6 +48,11 @@ impl NewSchema {
         Self { id: None, version: None, ..self }
     }
 
+    /// Whether a version has the id and the number that the request names, if it names any.
+    fn is_at(&self, entry: &Entry<'_>) -> bool {
+        self.id.is_none_or(|id| id == entry.value.id) && self.version.is_none_or(|version| version == entry.version)
+    }
+
     /// Whether all but the text is the same.
     fn matches(&self, known: &StoredSchema) -> bool {
         known.kind == self.stored.kind
@@ -64,21 +69,33 @@ fn hash(normalized: &str) -> [u8; 16] {
 fn plain_value(schema: &StoredSchema) -> Value {
     let text = schema.text();
     let text = text.trim_start_matches('\u{feff}').trim();
-    let json = (schema.kind != SchemaType::Protobuf).then(|| serde_json::from_str(text).ok());
-    json.flatten().unwrap_or_else(|| text.into())
+    if schema.kind != SchemaType::Protobuf
+        && let Ok(json) = serde_json::from_str(text)
+    {
+        return json;
+    }
+    text.into()
 }
 
 impl Handler<'_> {
     pub(super) fn new_schema(&self, subject: &str) -> Result<NewSchema, ApiError> {
         let body: SchemaBody = self.request.json()?;
-        let kind = body.schema_type.filter(|kind| !kind.is_empty()).map(|kind| kind.parse()).transpose();
-        let kind = kind.map_err(ApiError::invalid_schema)?.unwrap_or_default();
+        let kind = match body.schema_type.as_deref() {
+            None | Some("") => SchemaType::default(),
+            Some(name) => name.parse().map_err(ApiError::invalid_schema)?,
+        };
         let references = self.checked_references(subject, body.references.unwrap_or_default())?;
-        let given = annotations(body.metadata, body.rule_set);
         let id = body.id.filter(|id| *id > 0);
+
+        // Unless the request names an id, the schema inherits the annotations that it does not give.
+        let given = annotations(body.metadata, body.rule_set);
         let has_annotations = !given.is_empty();
-        let latest = self.state.versions(subject, false).next_back().filter(|_| id.is_none());
-        let all = latest.into_iter().flat_map(|latest| latest.value.schema.annotations.clone()).chain(given).collect();
+        let mut all = match self.state.versions(subject, false).next_back() {
+            Some(latest) if id.is_none() => latest.value.schema.annotations.clone(),
+            _ => Annotations::new(),
+        };
+        all.extend(given);
+
         let stored = Arc::new(StoredSchema::new(kind, &body.schema.unwrap_or_default(), references, all));
         Ok(NewSchema { stored, has_annotations, id, version: body.version.filter(|version| *version > 0) })
     }
@@ -92,16 +109,16 @@ impl Handler<'_> {
         if references.len() > MAX_REFERENCES {
             return Err(ApiError::too_large(format!("it has more than {MAX_REFERENCES} references")));
         }
-        let check = |reference: SchemaReference| {
-            let target = subject::qualified(&reference.subject, subject::context_of(subject));
-            let version = Some(reference.version).filter(|version| *version != -1);
-            let found = self.find_version(&target, version, self.request.flag("deleted"));
-            let found = found.map_err(|error| {
-                ApiError::invalid_schema(format!("reference '{}': {}", reference.name, error.message))
-            });
-            Ok(SchemaReference { version: self.readable(&target, found)?.version, ..reference })
-        };
-        references.into_iter().map(check).collect()
+        references.into_iter().map(|reference| self.checked_reference(subject, reference)).collect()
+    }
+
+    fn checked_reference(&self, subject: &str, reference: SchemaReference) -> Result<SchemaReference, ApiError> {
+        let target = subject::qualified(&reference.subject, subject::context_of(subject));
+        let version = if reference.version == -1 { None } else { Some(reference.version) };
+        let found = self
+            .find_version(&target, version, self.request.flag("deleted"))
+            .map_err(|error| ApiError::invalid_schema(format!("reference '{}': {}", reference.name, error.message)));
+        Ok(SchemaReference { version: self.readable(&target, found)?.version, ..reference })
     }
 
     fn normalizes(&self, subject: &str) -> bool {
@@ -118,18 +135,21 @@ impl Handler<'_> {
                 "it may refer to {MAX_REFERENCES} schemas with {MAX_REFERENCED_BYTES} bytes"
             )));
         }
+
         let mut stored_text: fn(&Schema) -> &str = Schema::text;
         let mut references = sent.references.to_vec();
         if self.normalizes(subject) {
             stored_text = Schema::normalized;
             references.sort();
         }
+
         let latest = self.state.versions(subject, false).next_back();
         let parsed = self.work.parse_next_version(
             || latest.map(|latest| self.state.cost(latest, self.work)).unwrap_or_default(),
             |text, budget| work::parse(sent.kind, text.unwrap_or(&sent.text()), &referenced, budget),
             stored_text,
         )?;
+
         let stored = StoredSchema::new(sent.kind, stored_text(&parsed), references, sent.annotations.clone());
         stored.normalized_hash.get_or_init(|| Some(hash(parsed.normalized())));
         Ok((NewSchema { stored: Arc::new(stored), ..*new }, parsed))
@@ -138,16 +158,21 @@ impl Handler<'_> {
     /// Whether a stored version is equivalent to `new`, which must have been parsed.
     pub(super) fn is_equivalent(&self, entry: Entry<'_>, new: &NewSchema) -> bool {
         let known = &entry.value.schema;
-        let has_text = || {
-            if known.normalized_hash.get().is_none() && !self.work.has_ended() {
-                let found = self.state.parse(entry, self.work).ok().map(|schema| hash(schema.normalized()));
-                if found.is_some() || !self.work.has_ended() {
-                    known.normalized_hash.get_or_init(|| found);
-                }
+        if *known == new.stored {
+            return true;
+        }
+        if !new.matches(known) {
+            return false;
+        }
+
+        if known.normalized_hash.get().is_none() && !self.work.has_ended() {
+            let found = self.state.parse(entry, self.work).ok().map(|schema| hash(schema.normalized()));
+            // A failure is not remembered if the end of the work may have caused it.
+            if found.is_some() || !self.work.has_ended() {
+                known.normalized_hash.get_or_init(|| found);
             }
-            known.normalized_hash.get() == new.stored.normalized_hash.get()
-        };
-        *known == new.stored || new.matches(known) && has_text()
+        }
+        known.normalized_hash.get() == new.stored.normalized_hash.get()
     }
 
     /// Release 0.1.0 has stored some Protobuf schemas without Confluent's options. Their producers still have to find them.
@@ -159,37 +184,47 @@ impl Handler<'_> {
         with_deleted: bool,
     ) -> Option<Entry<'_>> {
         let wanted = Some(hash(parsed.normalized_without_meta()?));
-        let has_text = |known: &StoredSchema| new.matches(known) && known.normalized_hash.get() == Some(&wanted);
-        self.state.versions(subject, with_deleted).rfind(|entry| has_text(&entry.value.schema))
+        self.state.versions(subject, with_deleted).rfind(|entry| {
+            let known = &entry.value.schema;
+            new.matches(known) && known.normalized_hash.get() == Some(&wanted)
+        })
     }
 
     /// Finds a stored version also if its text would be refused today.
     pub(super) fn search(&self, subject: &str, sent: &NewSchema, with_deleted: bool) -> Result<Search<'_>, ApiError> {
-        let fits = |entry: &Entry<'_>| {
-            sent.id.is_none_or(|id| id == entry.value.id) && sent.version.is_none_or(|version| version == entry.version)
-        };
-        let candidates = || self.state.versions(subject, with_deleted).filter(fits);
+        let candidates = || self.state.versions(subject, with_deleted).filter(|entry| sent.is_at(entry));
+
         // Another registry may have given several ids to equivalent texts, so the same text comes first.
         let with_same_text = |new: &NewSchema| candidates().rfind(|entry| entry.value.schema == new.stored);
-        if let Some(entry) = with_same_text(sent).filter(|_| !self.normalizes(subject)) {
+        if let Some(entry) = with_same_text(sent)
+            && !self.normalizes(subject)
+        {
             return Ok(Search::Found(entry));
         }
+
         match self.parse_new(subject, sent) {
             Ok((new, parsed)) => {
                 let found =
                     with_same_text(&new).or_else(|| candidates().rfind(|entry| self.is_equivalent(*entry, &new)));
-                Ok(found.map_or(Search::Missing(new, parsed), Search::Found))
+                Ok(match found {
+                    Some(entry) => Search::Found(entry),
+                    None => Search::Missing(new, parsed),
+                })
             }
-            Err(error) => {
-                let mut wanted = None;
-                let mut has_text = |known: &StoredSchema| {
-                    let paid =
-                        self.work.run_on_stored(|budget| budget.spend(known.text_len() + sent.stored.text_len()));
-                    paid.is_ok() && plain_value(known) == *wanted.get_or_insert_with(|| plain_value(&sent.stored))
-                };
-                let mut versions = candidates().rev().filter(|entry| sent.matches(&entry.value.schema));
-                versions.find(|entry| has_text(&entry.value.schema)).map(Search::Found).ok_or(error)
+            Err(error) => self.find_unparsed(sent, candidates().rev()).map(Search::Found).ok_or(error),
+        }
+    }
+
+    /// Finds a schema that the parser refuses, by comparing plain JSON or text.
+    fn find_unparsed<'e>(&self, sent: &NewSchema, candidates: impl Iterator<Item = Entry<'e>>) -> Option<Entry<'e>> {
+        let mut wanted = None;
+        for entry in candidates.filter(|entry| sent.matches(&entry.value.schema)) {
+            let known = &entry.value.schema;
+            let paid = self.work.run_on_stored(|budget| budget.spend(known.text_len() + sent.stored.text_len()));
+            if paid.is_ok() && plain_value(known) == *wanted.get_or_insert_with(|| plain_value(&sent.stored)) {
+                return Some(entry);
             }
         }
+        None
     }
 }

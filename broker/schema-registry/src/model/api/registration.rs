@@ -14,7 +14,7 @@ use crate::limits::{MAX_IMPORTED_ID, MAX_VERSIONS};
 use crate::model::record::{Mode, SubjectConfig, SubjectVersion};
 use crate::model::state::{Entry, Referenced};
 use crate::model::stored_schema::StoredSchema;
-use crate::model::{ApiError, RegistryRecord, subject};
+use crate::model::{ApiError, RegistryRecord, code, subject};
 
 /// A schema that has passed the checks of a registration. They are not repeated after changes of other subjects, because a long
 /// check would then never be the first to be stored.
@@ -37,65 +37,86 @@ struct CheckInputs {
 
 impl Handler<'_> {
     pub(super) fn look_up(&self, subject: &str) -> Answer {
-        let deleted = self.request.flag("deleted");
-        let found = self.find_version(subject, None, deleted).and_then(|_| {
-            match self.search(subject, &self.new_schema(subject)?.at_any_place(), deleted)? {
-                Search::Found(entry) => Ok(entry),
-                Search::Missing(new, parsed) => {
-                    self.find_without_options(subject, (&new, &parsed), deleted).ok_or_else(ApiError::no_schema)
-                }
-            }
-        });
+        let found = self.find_sent_schema(subject);
         self.formatted(self.readable(subject, found)?).map(Into::into)
+    }
+
+    fn find_sent_schema(&self, subject: &str) -> Result<Entry<'_>, ApiError> {
+        let deleted = self.request.flag("deleted");
+        self.find_version(subject, None, deleted)?;
+
+        match self.search(subject, &self.new_schema(subject)?.at_any_place(), deleted)? {
+            Search::Found(entry) => Ok(entry),
+            Search::Missing(new, parsed) => {
+                self.find_without_options(subject, (&new, &parsed), deleted).ok_or_else(ApiError::no_schema)
+            }
+        }
     }
 
     pub(super) fn register(&self, subject: &str) -> Answer {
         self.require(Action::Register, subject)?;
         subject::check(subject)?;
         let sent = self.new_schema(subject)?;
-        let is_current =
-            |checked: &&CheckedSchema| self.check_inputs(subject, &sent).is_ok_and(|inputs| inputs == checked.inputs);
-        let (new, unchecked) = match self.checked.filter(is_current) {
-            Some(checked) => (checked.new.clone(), None),
-            None => match self.search(subject, &sent, false)? {
+
+        // An earlier attempt may have checked the schema. Otherwise it is looked up, and parsed if it is new.
+        let (new, unchecked) = match self.checked {
+            Some(checked) if self.check_inputs(subject, &sent).is_ok_and(|inputs| inputs == checked.inputs) => {
+                (checked.new.clone(), None)
+            }
+            _ => match self.search(subject, &sent, false)? {
                 Search::Found(known) => return self.formatted(known).map(Into::into),
                 Search::Missing(new, parsed) => (new, Some(parsed)),
             },
         };
+
         self.require_writable(subject)?;
-        // Versions are stored without a principal, so a client holds those of the subjects that it may write.
-        let limit = SharedLimit::fixed(MAX_VERSIONS);
-        let held = || {
-            let own = self.state.subjects().filter(|subject| self.permissions.allows(Action::Register, subject));
-            Some(own.flat_map(|subject| self.state.versions(subject, true)).take(limit.little() as usize).count() as u64)
-        };
-        if !limit.admits(self.state.counts().1 as u64, 1, held) {
-            return Err(ApiError::not_permitted(format!(
-                "The registry has {MAX_VERSIONS} versions; delete some permanently."
-            )));
-        }
+        self.check_version_limit()?;
+
         let latest = self.state.versions(subject, true).next_back().map_or(0, |entry| entry.version);
-        let next =
-            latest.checked_add(1).ok_or_else(|| ApiError::not_permitted("The subject has run out of version numbers."));
-        let version = new.version.map_or(next.clone(), Ok)?;
+        let next = latest.checked_add(1);
+        let Some(version) = new.version.or(next) else {
+            return Err(ApiError::not_permitted("The subject has run out of version numbers."));
+        };
+
         let value = match (self.state.effective_mode(subject), new.id) {
             (Mode::Import, Some(id)) => self.imported(subject, version, id, &new)?,
             (Mode::Import, None) => {
                 return Err(ApiError::not_permitted(format!("Subject {subject} is in import mode, which needs an id")));
             }
             (_, Some(_)) => return Err(ApiError::not_permitted(format!("Subject {subject} is not in import mode"))),
-            _ if Ok(version) != next => {
+            _ if Some(version) != next => {
                 return Err(ApiError::invalid_schema(format!("version {version} does not follow version {latest}")));
             }
             _ => {
-                unchecked.map_or(Ok(()), |parsed| self.check(subject, &new, &parsed))?;
+                if let Some(parsed) = unchecked {
+                    self.check(subject, &new, &parsed)?;
+                }
                 self.with_id(subject, &new)?
             }
         };
+
         let body = self.formatted(Entry { subject, version, value: &value })?;
         let record = RegistryRecord::Version { subject: subject.to_owned(), version, value: Some(value) };
         let checked = CheckedSchema { new, inputs: self.check_inputs(subject, &sent)? };
         Ok(Response { checked: Some(Arc::new(checked)), ..Response::changing(body, vec![record]) })
+    }
+
+    fn check_version_limit(&self) -> Result<(), ApiError> {
+        let limit = SharedLimit::fixed(MAX_VERSIONS);
+        let (_, versions) = self.state.counts();
+        let is_admitted = limit.admits(versions as u64, 1, || {
+            // Versions are stored without a principal, so a client holds those of the subjects that it may write.
+            let own = self.state.subjects().filter(|subject| self.permissions.allows(Action::Register, subject));
+            let held = own.flat_map(|subject| self.state.versions(subject, true)).take(limit.little() as usize);
+            Some(held.count() as u64)
+        });
+
+        if !is_admitted {
+            return Err(ApiError::not_permitted(format!(
+                "The registry has {MAX_VERSIONS} versions; delete some permanently."
+            )));
+        }
+        Ok(())
     }
 
     fn check_inputs(&self, subject: &str, sent: &NewSchema) -> Result<CheckInputs, ApiError> {
@@ -111,6 +132,7 @@ impl Handler<'_> {
 
     fn check(&self, subject: &str, new: &NewSchema, parsed: &Schema) -> Result<(), ApiError> {
         self.validate(subject, new, parsed)?;
+
         let problems =
             self.incompatibilities(subject, (&new.stored, parsed), None, self.state.versions(subject, false))?;
         if !problems.is_empty() {
@@ -124,19 +146,19 @@ impl Handler<'_> {
     /// The rules for new schemas. What an earlier release or another registry has accepted stays usable in other subjects, and
     /// can get further versions.
     fn validate(&self, subject: &str, new: &NewSchema, parsed: &Schema) -> Result<(), ApiError> {
-        let is_invalid = |entry: Entry<'_>| {
-            let Ok(latest) = self.state.parse(entry, self.work) else { return false };
-            matches!(self.work.run(|budget| latest.validate(budget)), Err(SchemaError::Invalid(_)))
-        };
         if self.same_schema(subject, new).is_some() {
             return Ok(());
         }
         match self.work.run(|budget| parsed.validate(budget)) {
-            Err(SchemaError::Invalid(_)) if self.state.versions(subject, false).next_back().is_some_and(is_invalid) => {
-                Ok(())
-            }
+            Err(SchemaError::Invalid(_)) if self.is_latest_invalid(subject) => Ok(()),
             result => Ok(result?),
         }
+    }
+
+    fn is_latest_invalid(&self, subject: &str) -> bool {
+        let Some(entry) = self.state.versions(subject, false).next_back() else { return false };
+        let Ok(latest) = self.state.parse(entry, self.work) else { return false };
+        matches!(self.work.run(|budget| latest.validate(budget)), Err(SchemaError::Invalid(_)))
     }
 
     /// A version with this schema in the subject's context.
@@ -162,11 +184,9 @@ impl Handler<'_> {
                 "Cannot import id {id}: new ids follow the highest one, so too few would be left. The limit is {MAX_IMPORTED_ID}."
             )));
         }
-        let schema = match self
-            .state
-            .with_id(id)
-            .find(|other| subject::context_of(other.subject) == subject::context_of(subject))
-        {
+
+        let context = subject::context_of(subject);
+        let schema = match self.state.with_id(id).find(|other| subject::context_of(other.subject) == context) {
             None => &new.stored,
             Some(other) if self.is_equivalent(other, new) => &other.value.schema,
             Some(_) => {
@@ -187,10 +207,12 @@ impl Handler<'_> {
     ) -> Result<Vec<String>, ApiError> {
         let config = self.state.effective_config(subject);
         let level = level.or(config.compatibility_level).unwrap_or_default();
-        let is_in_group = |entry: &Entry<'_>| {
-            config.compatibility_group.iter().all(|key| entry.value.schema.property(key) == new.property(key))
-        };
-        for entry in versions.rev().filter(is_in_group).take(level.compared_versions()) {
+        let in_group = versions.rev().filter(|entry| match &config.compatibility_group {
+            Some(key) => entry.value.schema.property(key) == new.property(key),
+            None => true,
+        });
+
+        for entry in in_group.take(level.compared_versions()) {
             let old = self.state.parse(entry, self.work).map_err(|error| {
                 let advice = "To register without comparing, delete that version or set the compatibility level NONE.";
                 ApiError { message: format!("{}. {advice}", error.message), ..error }
@@ -207,23 +229,26 @@ impl Handler<'_> {
     /// Tests a schema against one version. Without `version`, it tests it as a registration would.
     pub(super) fn test_compatibility(&self, subject: &str, version: Option<&str>) -> Answer {
         self.require(Action::Read, subject)?;
-        let versions: Vec<_> = match version.map(parse_version).transpose()? {
+        let versions: Vec<_> = match version {
             None => self.state.versions(subject, false).collect(),
-            Some(None) => self.state.versions(subject, false).next_back().into_iter().collect(),
-            Some(Some(version)) => {
-                vec![self.find_version(subject, Some(version), false).map_err(|_| ApiError::no_version(version))?]
-            }
+            Some(text) => match parse_version(text)? {
+                None => self.state.versions(subject, false).rev().take(1).collect(),
+                Some(version) => {
+                    vec![self.find_version(subject, Some(version), false).map_err(|_| ApiError::no_version(version))?]
+                }
+            },
         };
+
         let (new, parsed) = self.parse_new(subject, &self.new_schema(subject)?)?;
         self.validate(subject, &new, &parsed)?;
+
         // This parameter is Lockgate's own, for plans that change a schema and its level together.
-        let level = self
-            .request
-            .parameter("compatibility")
-            .map(str::parse)
-            .transpose()
-            .map_err(|reason: String| ApiError::new(42203, reason))?;
+        let level = match self.request.parameter("compatibility") {
+            Some(name) => Some(name.parse().map_err(|reason: String| ApiError::new(code::INVALID_LEVEL, reason))?),
+            None => None,
+        };
         let problems = self.incompatibilities(subject, (&new.stored, &parsed), level, versions.into_iter())?;
+
         let mut body = json!({"is_compatible": problems.is_empty()});
         if self.request.flag("verbose") {
             body["messages"] = problems.into();

@@ -8,6 +8,9 @@ use serde_json::json;
 use super::{Answer, Response};
 use crate::model::{ApiError, subject};
 
+/// The length to which an error of the JSON parser is cut, because it may quote the body.
+const REASON_CHARS: usize = 300;
+
 #[derive(Clone, Debug)]
 pub struct Request {
     method: String,
@@ -23,12 +26,19 @@ impl Request {
     /// `target` has path and query as in the request line.
     pub fn new(method: &str, target: &str, body: Vec<u8>) -> Result<Self, ApiError> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let segments = path.split('/').filter(|segment| !segment.is_empty());
-        let segments = segments.map(|segment| percent_decode_str(segment).decode_utf8().map(String::from));
-        let mut segments: Vec<_> =
-            segments.collect::<Result<_, _>>().map_err(|_| ApiError::new(400, "The path is not UTF-8."))?;
-        let has_context = segments.len() > 2 && segments[0] == "contexts";
-        let context = if has_context { segments.drain(..2).nth(1).map(|name| context_name(&name)) } else { None };
+        let mut segments = Vec::new();
+        for segment in path.split('/').filter(|segment| !segment.is_empty()) {
+            let decoded =
+                percent_decode_str(segment).decode_utf8().map_err(|_| ApiError::new(400, "The path is not UTF-8."))?;
+            segments.push(decoded.into_owned());
+        }
+
+        let mut context = None;
+        if segments.len() > 2 && segments[0] == "contexts" {
+            context = Some(context_name(&segments[1]));
+            segments.drain(..2);
+        }
+
         let query = url::form_urlencoded::parse(query.as_bytes()).into_owned().collect();
         Ok(Self {
             method: if method == "HEAD" { "GET" } else { method }.to_owned(),
@@ -94,11 +104,18 @@ impl Request {
 
     /// The items that the parameters `offset` and `limit` select. A negative limit means all.
     pub(super) fn select<I: Iterator>(&self, items: I) -> Result<impl Iterator<Item = I::Item> + use<I>, ApiError> {
-        let number = |name: &str| match self.parameter(name).map(str::parse::<i64>) {
-            Some(Err(_)) => Err(ApiError::new(400, format!("The parameter {name} must be a number."))),
-            number => Ok(number.and_then(|number| usize::try_from(number.ok()?).ok())),
-        };
-        Ok(items.skip(number("offset")?.unwrap_or(0)).take(number("limit")?.unwrap_or(usize::MAX)))
+        let offset = self.count("offset")?.unwrap_or(0);
+        let limit = self.count("limit")?.unwrap_or(usize::MAX);
+        Ok(items.skip(offset).take(limit))
+    }
+
+    /// A parameter that is a number. Returns `None` if it is missing or negative.
+    fn count(&self, name: &str) -> Result<Option<usize>, ApiError> {
+        let Some(text) = self.parameter(name) else { return Ok(None) };
+        match text.parse::<i64>() {
+            Ok(number) => Ok(usize::try_from(number).ok()),
+            Err(_) => Err(ApiError::new(400, format!("The parameter {name} must be a number."))),
+        }
     }
 
     pub(super) fn page(&self, items: impl IntoIterator<Item = impl Serialize>) -> Answer {
@@ -109,7 +126,7 @@ impl Request {
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
         let body = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.body);
         serde_json::from_slice(body).map_err(|error| {
-            let reason: String = error.to_string().chars().take(300).collect();
+            let reason: String = error.to_string().chars().take(REASON_CHARS).collect();
             ApiError::new(if error.is_data() { 422 } else { 400 }, format!("The body cannot be read: {reason}"))
         })
     }
@@ -119,7 +136,10 @@ impl Request {
 pub(super) fn json_list(items: impl Iterator<Item = impl Serialize>) -> Response {
     let mut body = "[".to_owned();
     for item in items {
-        body.extend([if body.len() > 1 { "," } else { "" }, &json!(item).to_string()]);
+        if body.len() > 1 {
+            body.push(',');
+        }
+        body.push_str(&json!(item).to_string());
     }
     Response { body: body + "]", ..Response::default() }
 }

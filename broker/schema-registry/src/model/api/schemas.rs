@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::request::json_list;
 use super::{Action, Answer, Handler, Permissions, Response};
 use crate::model::state::Entry;
-use crate::model::{ApiError, RegistryState, Work, subject};
+use crate::model::{ApiError, RegistryState, Work, code, subject};
 
 impl Entry<'_> {
     pub(super) fn to_json(self) -> Value {
@@ -26,15 +26,25 @@ impl Entry<'_> {
     }
 }
 
+/// The context that `hint` names. If that is the default one, the context of an entry is taken instead: preferably of one
+/// with the hinted subject's name, and among those the default context.
+fn context_meant<'a>(hint: &'a str, entries: &[Entry<'a>]) -> &'a str {
+    let (hinted, name) = subject::split(hint);
+    if hinted != subject::DEFAULT_CONTEXT {
+        return hinted;
+    }
+
+    let places = entries.iter().map(|entry| subject::split(entry.subject));
+    let best = places.min_by_key(|(context, other)| (*other != name, *context != subject::DEFAULT_CONTEXT));
+    best.map_or(hinted, |(context, _)| context)
+}
+
 impl RegistryState {
     /// The versions with an id. `hint` is a subject, which selects the context if several have the id.
     fn find(&self, id: SchemaId, hint: &str) -> Vec<Entry<'_>> {
         let mut entries: Vec<_> = self.with_schema_id(id).collect();
         if let SchemaId::Id(_) = id {
-            let (hinted, name) = subject::split(hint);
-            let places = entries.iter().map(|entry| subject::split(entry.subject));
-            let best = places.min_by_key(|(context, other)| (*other != name, *context != subject::DEFAULT_CONTEXT));
-            let context = best.filter(|_| hinted == subject::DEFAULT_CONTEXT).map_or(hinted, |(context, _)| context);
+            let context = context_meant(hint, &entries);
             entries.retain(|entry| subject::context_of(entry.subject) == context);
         }
         entries
@@ -48,7 +58,8 @@ impl RegistryState {
         permissions: &dyn Permissions,
         work: &Work,
     ) -> Option<Schema> {
-        self.parse(self.find(id, hint).into_iter().find(|entry| self.is_readable(*entry, permissions))?, work).ok()
+        let entry = self.find(id, hint).into_iter().find(|entry| self.is_readable(*entry, permissions))?;
+        self.parse(entry, work).ok()
     }
 }
 
@@ -57,6 +68,7 @@ impl Handler<'_> {
         let prefix = self.request.subject_prefix();
         let deleted = self.request.flag("deleted");
         let latest = self.request.flag("latestOnly");
+
         let subjects = self.state.subjects().filter(|name| subject::has_prefix(name, &prefix) && self.may_list(name));
         let entries = subjects.flat_map(|name| {
             let earlier = if latest { self.state.versions(name, deleted).count().saturating_sub(1) } else { 0 };
@@ -70,12 +82,17 @@ impl Handler<'_> {
         let hint = self.request.subject(self.request.parameter("subject").unwrap_or_default());
         let mut entries = self.state.find(id, &hint);
         let first = entries.first().ok_or_else(ApiError::no_schema)?.subject;
+
         entries.retain(|entry| self.state.is_readable(*entry, self.permissions));
+        // The versions of the hinted subject come first.
         entries.sort_by_key(|entry| entry.subject != hint);
         if entries.is_empty() {
             // Only the audit log names the subject.
             self.permissions.deny(Action::Read, first);
-            return Err(ApiError::new(40301, "The user may read none of the subjects that have this schema."));
+            return Err(ApiError::new(
+                code::FORBIDDEN,
+                "The user may read none of the subjects that have this schema.",
+            ));
         }
         Ok(entries)
     }
@@ -83,6 +100,7 @@ impl Handler<'_> {
     pub(super) fn by_id(&self, id: &str, rest: &[&str]) -> Answer {
         let entries = self.readable_uses(SchemaId::Id(id.parse().map_err(|_| ApiError::no_route())?))?;
         let listed = entries.iter().filter(|entry| self.request.flag("deleted") || !entry.value.deleted);
+
         match rest {
             [] => {
                 let mut json = self.formatted(entries[0])?;

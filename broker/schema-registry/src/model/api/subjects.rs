@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Action, Answer, Handler};
 use crate::model::state::Entry;
-use crate::model::{ApiError, subject};
+use crate::model::{ApiError, code, subject};
 
 /// Parses a version in a path. `None` stands for the latest version.
 pub(super) fn parse_version(text: &str) -> Result<Option<i32>, ApiError> {
@@ -14,7 +14,10 @@ pub(super) fn parse_version(text: &str) -> Result<Option<i32>, ApiError> {
         _ if text.trim().eq_ignore_ascii_case("latest") => Ok(None),
         _ => {
             let allowed = "Allowed values are between [1, 2^31-1] and the string \"latest\"";
-            Err(ApiError::new(42202, format!("The specified version '{text}' is not a valid version id. {allowed}")))
+            Err(ApiError::new(
+                code::INVALID_VERSION,
+                format!("The specified version '{text}' is not a valid version id. {allowed}"),
+            ))
         }
     }
 }
@@ -57,8 +60,9 @@ impl Handler<'_> {
     }
 
     pub(super) fn get_version(&self, subject: &str, version: &str, rest: &[&str]) -> Answer {
-        let entry =
-            self.readable(subject, self.find_version(subject, parse_version(version)?, self.request.flag("deleted")))?;
+        let found = self.find_version(subject, parse_version(version)?, self.request.flag("deleted"));
+        let entry = self.readable(subject, found)?;
+
         match rest {
             [] => self.formatted(entry).map(Into::into),
             ["schema"] => self.only_text(entry),
@@ -74,9 +78,11 @@ impl Handler<'_> {
         self.require(Action::Read, subject)?;
         let deleted = self.request.flag("deleted");
         self.find_version(subject, None, deleted)?;
-        let wanted = || self.request.parameters("key").zip(self.request.parameters("value"));
-        let matches = |entry: &Entry<'_>| wanted().all(|(key, value)| entry.value.schema.property(key) == Some(value));
-        self.formatted(self.state.versions(subject, deleted).rfind(matches).ok_or_else(ApiError::no_schema)?)
-            .map(Into::into)
+
+        let found = self.state.versions(subject, deleted).rfind(|entry| {
+            let mut wanted = self.request.parameters("key").zip(self.request.parameters("value"));
+            wanted.all(|(key, value)| entry.value.schema.property(key) == Some(value))
+        });
+        self.formatted(found.ok_or_else(ApiError::no_schema)?).map(Into::into)
     }
 }
