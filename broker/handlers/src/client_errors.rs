@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use crate::RequestContext;
 
-/// One line in a minute for each message, topic and principal, and 100 in all.
+/// Allows one line per minute for each combination of message, topic and principal, and 100 lines in total.
 static RECORDS_LOG: LazyLock<LogLimiter<[String; 3]>> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60), 100));
 
 /// The name of a topic that a request gives by name or by id. It is empty if there is no such topic.
@@ -68,6 +68,7 @@ impl RequestContext {
     /// Counts the errors in the responses that applications depend on. Kafka's responses have no common field for them.
     pub(crate) fn count_errors_in(&self, api: ApiKey, response: &dyn Any) {
         let count = |code, topic: &str| self.count_error(api, code, topic, "");
+
         macro_rules! count_top_level {
             ($($response:ty),*) => {
                 $(if let Some(response) = response.downcast_ref::<$response>() {
@@ -86,6 +87,7 @@ impl RequestContext {
             InitProducerIdResponse,
             EndTxnResponse
         );
+
         if let Some(FindCoordinatorResponse { coordinators, .. }) = response.downcast_ref() {
             for coordinator in coordinators {
                 count(coordinator.error_code, "");
@@ -108,7 +110,7 @@ impl RequestContext {
         }
     }
 
-    /// Reports a batch that was not appended. Only those that are at fault themselves count as refused.
+    /// Reports a batch that was not appended. It counts as refused only if its own content caused the error.
     pub fn report_refused(&self, services: &Services, topic: &str, error: ResponseError, message: &str) {
         let reason = match error {
             ResponseError::InvalidRecord | ResponseError::MessageTooLarge | ResponseError::CorruptMessage => message,
@@ -122,6 +124,7 @@ impl RequestContext {
                 return self.count_error(ApiKey::Produce, error.code(), topic, "");
             }
         };
+
         self.count_error(ApiKey::Produce, error.code(), topic, reason);
         services.metrics.count_refused_batch(topic);
         self.log_records("records refused", topic, reason);

@@ -9,7 +9,7 @@ use lockgate_auth::Access;
 use lockgate_coordinator::group::MemberIdentity;
 use lockgate_coordinator::runtime::Requester;
 
-/// A copy, because strings of a request keep its whole frame in memory.
+/// Copies a string of a request, which would otherwise keep the request's whole frame in memory.
 pub(crate) fn owned_str(text: &str) -> Arc<str> {
     Arc::from(text)
 }

@@ -40,6 +40,7 @@ pub async fn dispatch<M: Send>(
     if needs_lease && !context.leases.has_waited() {
         context.leases = services.cluster.confirm_leases().await;
     }
+
     if request.api.handler == Handler::ShareFetch {
         return handle_share_fetch(&services, context, request, memory).await;
     }
@@ -48,6 +49,7 @@ pub async fn dispatch<M: Send>(
         drop(memory);
         return response;
     }
+
     let fetch_request: FetchRequest = request.decode()?;
     // `lockgate consume` tests its rights with a fetch of no bytes beyond the end.
     let expected_code = if fetch_request.max_bytes == 0 { ResponseError::OffsetOutOfRange.code() } else { 0 };
@@ -56,6 +58,7 @@ pub async fn dispatch<M: Send>(
         context.detach();
     }
     let response = fetch(&services, &context, fetch_request, (request, memory)).await;
+
     for topic in &response.topics {
         if let Some(failed) =
             topic.partitions.iter().find(|partition| ![0, expected_code].contains(&partition.error_code))
@@ -63,6 +66,7 @@ pub async fn dispatch<M: Send>(
             context.count_error(ApiKey::Fetch, failed.error_code, &topic_name(&services, &topic.name, topic.id), "");
         }
     }
+
     let throttle_ms = response.throttle_time_ms;
     Ok(ThrottledResponse { response: response.encode(context.version, correlation_id), throttle_ms })
 }
@@ -82,6 +86,7 @@ fn handle_share_fetch<'a, M: Send + 'a>(
         if memory.is_some() {
             context.detach();
         }
+
         let response = share_fetch(services, &context, decoded, (request, memory)).await;
         context.count_error(ApiKey::ShareFetch, response.error_code, "", "");
         let throttle_ms = response.throttle_time_ms;

@@ -78,8 +78,7 @@ impl RequestContext {
     fn nodes(&self, membership: &Membership, mut ids: Vec<i32>) -> Vec<Node> {
         ids.sort_unstable();
         ids.dedup();
-        let node = |id| membership.node(id, &self.listener, &self.advertised);
-        ids.into_iter().filter_map(node).collect()
+        ids.into_iter().filter_map(|id| membership.node(id, &self.listener, &self.advertised)).collect()
     }
 }
 

@@ -48,22 +48,19 @@ impl RequestHandler for AlterPartitionReassignmentsRequest {
             checked
                 .extend(topic.partitions.iter().map(|partition| check(membership, access.image(), topic, partition)));
         }
+
         if membership.is_single_broker() {
             // The only valid target has the partition already.
-            let result = |one: Reassignment| one.broker.map(drop).ok_or_else(|| refusal(MoveRefusal::NotInProgress));
-            return response(&request, checked.into_iter().map(|one| one.and_then(result)));
+            let results = checked.into_iter().map(|reassignment| match reassignment?.broker {
+                Some(_) => Ok(()),
+                None => Err(refusal(MoveRefusal::NotInProgress)),
+            });
+            return response(&request, results);
         }
+
         let reassigned = reassign(services, context, &checked).await;
-        let requested = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
-        for (at, (topic, partition)) in requested.enumerate() {
-            let to = partition.replicas.iter().flatten().next().map_or("cancel".to_owned(), |id| id.0.to_string());
-            let resource = format!("Topic:{} partition={} broker={to}", topic.name.as_str(), partition.partition_index);
-            let error = match &reassigned {
-                Ok(results) => results.get(at).and_then(|result| result.as_ref().err()).map(|(code, _)| *code),
-                Err(error) => Some(error.code()),
-            };
-            services.audit().log_result(&context.session, "AlterPartitionReassignments", &resource, error);
-        }
+        audit(services, context, &request, &reassigned);
+
         match reassigned {
             Ok(results) => response(&request, results.into_iter()),
             Err(error) => request_error(&request, (error.code(), error.to_string())),
@@ -72,6 +69,28 @@ impl RequestHandler for AlterPartitionReassignmentsRequest {
 
     fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> AlterPartitionReassignmentsResponse {
         request_error(request, (refusal.0, refusal.0.to_string()))
+    }
+}
+
+/// Writes one line of the audit log for each partition of the request.
+fn audit(
+    services: &Services,
+    context: &RequestContext,
+    request: &AlterPartitionReassignmentsRequest,
+    reassigned: &Result<Vec<Result<(), Refusal>>, MoveError>,
+) {
+    let requested = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
+    for (at, (topic, partition)) in requested.enumerate() {
+        let to = match partition.replicas.as_deref() {
+            Some([first, ..]) => first.0.to_string(),
+            _ => "cancel".to_owned(),
+        };
+        let resource = format!("Topic:{} partition={} broker={to}", topic.name.as_str(), partition.partition_index);
+        let error = match reassigned {
+            Ok(results) => results.get(at).and_then(|result| result.as_ref().err()).map(|(code, _)| *code),
+            Err(error) => Some(error.code()),
+        };
+        services.audit().log_result(&context.session, "AlterPartitionReassignments", &resource, error);
     }
 }
 
@@ -88,8 +107,10 @@ fn check(
     if !(0..topic.partitions).contains(&index) {
         return Err(unknown(format!("topic '{name}' has no partition {index}")));
     }
+
     let partition = topic.partition_id(index);
     let Some(replicas) = &requested.replicas else { return Ok(Reassignment { partition, broker: None }) };
+
     let invalid = |message| (ResponseError::InvalidReplicaAssignment, message);
     topics::check_replicas(replicas, &membership.ids()).map_err(|message| {
         if membership.is_single_broker() {
@@ -98,6 +119,7 @@ fn check(
             invalid(message)
         }
     })?;
+
     let broker = replicas[0].0;
     if membership.view().is_some_and(|view| view.brokers.get(&broker).is_some_and(|broker| broker.draining)) {
         return Err(invalid(format!("broker {broker} is draining; resume it, or choose another one")));
@@ -117,27 +139,34 @@ async fn reassign(
     let reason = format!("requested by {principal}");
     let start_move = services.cluster.admit_moves(checked.iter().flatten().map(|one| one.partition).collect()).await;
     let offline = damage::offline_shards(services, &view).await;
+
     let planned = services.cluster.plan_moves(services.clock.now_ms(), |image, plan| {
-        let start = |one: &Result<Reassignment, Refusal>| {
-            let Reassignment { partition, broker } = one.clone()?;
-            let reason = reason.clone();
-            let Some(broker) = broker else { return plan.cancel(partition, reason).map_err(refusal) };
-            if let Some(damage) = image.shard_of(partition).and_then(|shard| offline.get(&shard)) {
-                return Err(refusal(MoveRefusal::Damaged(damage.clone())));
-            }
-            let to = choose_shard(image, &view, partition, broker).ok_or_else(|| {
-                let message =
-                    format!("broker {broker} got no shard in time; see `lockgate cluster status`, and try again");
-                (ResponseError::BrokerNotAvailable, message)
-            })?;
-            start_move(plan, &MoveRequest { partition, to, cause: MoveCause::Reassignment, reason }).map_err(refusal)
-        };
-        checked.iter().map(start).collect()
+        checked
+            .iter()
+            .map(|one| {
+                let Reassignment { partition, broker } = one.clone()?;
+                let reason = reason.clone();
+                let Some(broker) = broker else { return plan.cancel(partition, reason).map_err(refusal) };
+
+                if let Some(damage) = image.shard_of(partition).and_then(|shard| offline.get(&shard)) {
+                    return Err(refusal(MoveRefusal::Damaged(damage.clone())));
+                }
+
+                let to = choose_shard(image, &view, partition, broker).ok_or_else(|| {
+                    let message =
+                        format!("broker {broker} got no shard in time; see `lockgate cluster status`, and try again");
+                    (ResponseError::BrokerNotAvailable, message)
+                })?;
+                start_move(plan, &MoveRequest { partition, to, cause: MoveCause::Reassignment, reason })
+                    .map_err(refusal)
+            })
+            .collect()
     });
     planned.await
 }
 
-/// The broker's shard that needs no further move, or else its fullest one: every busy shard costs requests to the bucket.
+/// Chooses one of the broker's shards: the one that the partition is in or is moving to, or else the fullest one.
+/// Partitions are kept together because every busy shard costs requests to the bucket.
 fn choose_shard(image: &CatalogImage, view: &View, partition: PartitionId, broker: BrokerId) -> Option<u32> {
     let current = image.moves.running.get(&partition).map(|running| running.to).or_else(|| image.shard_of(partition));
     let own = view.shards.iter().filter(|(_, shard)| shard.owner == broker).map(|(number, _)| *number);
@@ -169,19 +198,28 @@ fn response(
     request: &AlterPartitionReassignmentsRequest,
     mut results: impl Iterator<Item = Result<(), Refusal>>,
 ) -> AlterPartitionReassignmentsResponse {
-    let partition = |(requested, result): (&ReassignablePartition, Result<(), Refusal>)| {
-        let (code, message) = result.err().map(|(code, message)| (code.code(), StrBytes::from_string(message))).unzip();
-        ReassignablePartitionResponse::default()
-            .with_partition_index(requested.partition_index)
-            .with_error_code(code.unwrap_or(0))
-            .with_error_message(message)
-    };
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().zip(results.by_ref()).map(partition).collect();
+        let partitions = topic
+            .partitions
+            .iter()
+            .zip(results.by_ref())
+            .map(|(requested, result)| partition_response(requested.partition_index, result))
+            .collect();
         ReassignableTopicResponse::default().with_name(topic.name.clone()).with_partitions(partitions)
     });
+
     AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(request.allow_replication_factor_change)
         .with_error_message(None)
         .with_responses(topics.collect())
+}
+
+fn partition_response(index: i32, result: Result<(), Refusal>) -> ReassignablePartitionResponse {
+    let response = ReassignablePartitionResponse::default().with_partition_index(index);
+    match result {
+        Ok(()) => response.with_error_message(None),
+        Err((error, message)) => {
+            response.with_error_code(error.code()).with_error_message(Some(StrBytes::from_string(message)))
+        }
+    }
 }

@@ -25,6 +25,7 @@ pub fn api_versions(version: i16, is_supported: bool) -> ApiVersionsResponse {
     if version < WITH_FEATURES {
         return response;
     }
+
     let min_level = if version < LEVEL_ZERO { 1 } else { 0 };
     let supported = FEATURES.iter().map(|feature| {
         let key = SupportedFeatureKey::default().with_name(StrBytes::from_static_str(feature.name));
@@ -34,6 +35,7 @@ pub fn api_versions(version: i16, is_supported: bool) -> ApiVersionsResponse {
         let key = FinalizedFeatureKey::default().with_name(StrBytes::from_static_str(feature.name));
         key.with_min_version_level(feature.max).with_max_version_level(feature.max)
     });
+
     response
         .with_supported_features(supported.collect())
         .with_finalized_features_epoch(FEATURES_EPOCH)

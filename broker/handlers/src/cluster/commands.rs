@@ -15,7 +15,7 @@ use lockgate_common::extensions::{
 use lockgate_services::control::{ControlError, damage, invalid, restore_points, stored_logs, to_json};
 use lockgate_services::{Services, deleted_topics, mirrors, namespaces};
 
-/// `None` if the tagged field is no command of this release.
+/// Runs the command in a tagged field. Returns `None` if this release has no command with that tag.
 pub(crate) async fn respond(
     services: &Services,
     access: &Access,
@@ -25,6 +25,7 @@ pub(crate) async fn respond(
 ) -> Option<Result<Bytes, ControlError>> {
     let session = &access.session().clone().into();
     let logs = services.admin.stored_logs.as_ref();
+
     Some(match tag {
         LOGS_TAG => run(access, field, |query| stored_logs::read_page(logs, query)).await,
         MIRROR_TAG => run(access, field, |request| services.mirrors.respond(access, request)).await,
@@ -68,20 +69,22 @@ where
 }
 
 fn check(access: &Access, guard: Guard, subject: &str) -> Result<(), ControlError> {
-    let lacks = |operation| {
-        let is_denied = !access.allows(operation, ResourceType::Cluster, CLUSTER_NAME);
-        is_denied.then(|| format!("this request about {subject} needs {operation:?} on the cluster"))
-    };
-    let refusal = match guard {
-        Guard::Authenticated => None,
-        Guard::DescribeCluster => lacks(Operation::Describe),
-        Guard::AlterCluster => lacks(Operation::Alter),
-        Guard::SuperUser => (!access.is_super_user()).then(|| {
+    let denied = |reason| Err(ControlError { code: ResponseError::ClusterAuthorizationFailed, reason });
+    let operation = match guard {
+        Guard::Authenticated => return Ok(()),
+        Guard::DescribeCluster => Operation::Describe,
+        Guard::AlterCluster => Operation::Alter,
+        Guard::SuperUser if access.is_super_user() => return Ok(()),
+        Guard::SuperUser => {
             access.log_denied(Operation::All, ResourceType::Cluster, CLUSTER_NAME);
-            "not a super user".to_owned()
-        }),
+            return denied("not a super user".to_owned());
+        }
     };
-    refusal.map_or(Ok(()), |reason| Err(ControlError { code: ResponseError::ClusterAuthorizationFailed, reason }))
+
+    if !access.allows(operation, ResourceType::Cluster, CLUSTER_NAME) {
+        return denied(format!("this request about {subject} needs {operation:?} on the cluster"));
+    }
+    Ok(())
 }
 
 fn parse<C: Command>(field: &[u8]) -> Result<C, ControlError> {

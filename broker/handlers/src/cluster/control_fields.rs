@@ -6,6 +6,28 @@ use lockgate_cluster_state::BrokerId;
 use lockgate_common::extensions::{FORGET_TAG, LOCKGATE_TAG, REBALANCE_TAG, ROTATION_TAG, RebalanceRequest, Rotation};
 use lockgate_services::control::{ClusterControl, ControlError, invalid};
 
+/// A command, with the tagged field that holds its arguments.
+enum CommandField<'a> {
+    Drain(&'a Bytes),
+    Rotate(&'a Bytes),
+    Forget(&'a Bytes),
+    Rebalance(&'a Bytes),
+}
+
+/// Finds the command of a request. If it has several, only the first in this order counts.
+fn command_field(request: &ElectLeadersRequest) -> Option<CommandField<'_>> {
+    let fields = &request.unknown_tagged_fields;
+    if let Some(field) = fields.get(&LOCKGATE_TAG) {
+        Some(CommandField::Drain(field))
+    } else if let Some(field) = fields.get(&ROTATION_TAG) {
+        Some(CommandField::Rotate(field))
+    } else if let Some(field) = fields.get(&FORGET_TAG) {
+        Some(CommandField::Forget(field))
+    } else {
+        fields.get(&REBALANCE_TAG).map(CommandField::Rebalance)
+    }
+}
+
 /// Adds the result of a command to the response, or its error.
 pub(super) fn with_result(
     response: DescribeClusterResponse,
@@ -19,30 +41,30 @@ pub(super) fn with_result(
     }
 }
 
-/// Executes the command in the request's tagged fields; `None` without one, when the request is about partitions. The same field
-/// of the response has the command's result, or the reason for its error.
+/// Executes the command in the request's tagged fields. Returns `None` if there is none: the request is then about partitions.
+/// A tagged field of the response has the command's result, or the reason for its error.
 pub(super) async fn execute_cluster_command(
     control: &dyn ClusterControl,
     request: &ElectLeadersRequest,
 ) -> Option<ElectLeadersResponse> {
-    let fields = &request.unknown_tagged_fields;
-    let result = match (fields.get(&LOCKGATE_TAG), fields.get(&ROTATION_TAG), fields.get(&FORGET_TAG)) {
-        (Some(field), _, _) => drain(control, field).await.map(|()| Bytes::new()),
-        (None, None, Some(field)) => match std::str::from_utf8(field) {
+    let result = match command_field(request)? {
+        CommandField::Drain(field) => drain(control, field).await.map(|()| Bytes::new()),
+        CommandField::Forget(field) => match std::str::from_utf8(field) {
             Ok(address) => control.forget_broker(address).await.map(|()| Bytes::new()),
             Err(_) => Err(invalid(format!("tagged field {FORGET_TAG} must be a broker address"))),
         },
-        (None, Some(field), _) => match serde_json::from_slice(field) {
+        CommandField::Rotate(field) => match serde_json::from_slice(field) {
             Ok(rotation) => control.rotate(rotation).await,
             Err(error) => Err(invalid(format!("tagged field {ROTATION_TAG} is not a valid rotation request: {error}"))),
         },
-        (None, None, None) => match serde_json::from_slice(fields.get(&REBALANCE_TAG)?) {
+        CommandField::Rebalance(field) => match serde_json::from_slice(field) {
             Ok(RebalanceRequest { dry_run }) => control.rebalance(dry_run).await,
             Err(error) => {
                 Err(invalid(format!("tagged field {REBALANCE_TAG} is not a valid rebalance request: {error}")))
             }
         },
     };
+
     let (code, field) = match result {
         Ok(field) => (0, field),
         Err(error) => (error.code.code(), error.reason.into()),
@@ -52,26 +74,26 @@ pub(super) async fn execute_cluster_command(
 
 /// Operation and resource for the audit log, if the command can change something.
 pub(super) fn audited_command(request: &ElectLeadersRequest) -> Option<(&'static str, String)> {
-    let fields = &request.unknown_tagged_fields;
     let cluster = format!("Cluster:{}", lockgate_catalog::acl::CLUSTER_NAME);
-    Some(match (fields.get(&LOCKGATE_TAG), fields.get(&ROTATION_TAG), fields.get(&FORGET_TAG)) {
-        (Some(field), _, _) => {
+    Some(match command_field(request)? {
+        CommandField::Drain(field) => {
             let (id, drain) = field.split_first_chunk()?;
-            (
-                if drain == [1] { "DrainBroker" } else { "ResumeBroker" },
-                format!("Broker:{}", BrokerId::from_be_bytes(*id)),
-            )
+            let operation = if drain == [1] { "DrainBroker" } else { "ResumeBroker" };
+            (operation, format!("Broker:{}", BrokerId::from_be_bytes(*id)))
         }
-        (None, None, Some(address)) => ("ForgetBroker", format!("Broker:{}", String::from_utf8_lossy(address))),
-        (None, Some(field), _) => match serde_json::from_slice(field).ok()? {
+        CommandField::Forget(address) => ("ForgetBroker", format!("Broker:{}", String::from_utf8_lossy(address))),
+        CommandField::Rotate(field) => match serde_json::from_slice(field).ok()? {
             Rotation::Password(user) => ("RotatePassword", format!("User:{user}")),
             Rotation::Authority(step) => ("RotateAuthority", format!("{cluster} step={step:?}")),
             Rotation::AuthorityRequest => ("RotateAuthority", format!("{cluster} step=Request")),
             Rotation::AuthorityCertificate(_) => ("RotateAuthority", format!("{cluster} step=Certificate")),
         },
-        (None, None, None) => {
-            let RebalanceRequest { dry_run } = serde_json::from_slice(fields.get(&REBALANCE_TAG)?).ok()?;
-            (!dry_run).then_some(("Rebalance", cluster))?
+        CommandField::Rebalance(field) => {
+            let RebalanceRequest { dry_run } = serde_json::from_slice(field).ok()?;
+            if dry_run {
+                return None;
+            }
+            ("Rebalance", cluster)
         }
     })
 }

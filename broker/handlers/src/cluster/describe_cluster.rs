@@ -40,29 +40,29 @@ impl RequestHandler for DescribeClusterRequest {
         let response = DescribeClusterResponse::default()
             .with_cluster_id(StrBytes::from_string(services.cluster.id.to_string()))
             .with_endpoint_type(BROKERS);
+
+        // Lockgate's own requests travel in tagged fields. They get their result instead of the description.
         if let Some(field) = relay_field(&request) {
             return with_result(response, relay(&services.cluster, context, field).await);
         }
         if let Some(field) = request.unknown_tagged_fields.get(&REGISTRY_TAG) {
-            return with_result(
-                response,
-                Ok(services.schemas.respond_to_field(services, &context.session, field).await),
-            );
+            let answer = services.schemas.respond_to_field(services, &context.session, field).await;
+            return with_result(response, Ok(answer));
         }
         if let Some(field) = request.unknown_tagged_fields.get(&CONSOLE_TAG) {
-            return with_result(
-                response,
-                Ok(services.console.clone().respond_to_field(services, &context.session, field).await),
-            );
+            let answer = services.console.clone().respond_to_field(services, &context.session, field).await;
+            return with_result(response, Ok(answer));
         }
         for (tag, field) in &request.unknown_tagged_fields {
             if let Some(result) = commands::respond(services, &access, &context.leases, *tag, field).await {
                 return with_result(response, result);
             }
         }
+
         if let Some((error, message)) = endpoint_type_error(request.endpoint_type) {
             return response.with_error_code(error.code()).with_error_message(Some(message.into()));
         }
+
         let brokers =
             services.cluster.membership.nodes(&context.listener, &context.advertised).into_iter().map(|node| {
                 DescribeClusterBroker::default()
@@ -77,6 +77,7 @@ impl RequestHandler for DescribeClusterRequest {
             .with_controller_id(BrokerId(services.cluster.membership.controller(&context.listener)))
             .with_brokers(brokers.collect())
             .with_cluster_authorized_operations(operations);
+
         if requests_cluster_status(&request) {
             with_result(response, services.cluster_status().await)
         } else {

@@ -27,6 +27,7 @@ impl RequestHandler for DescribeLogDirsRequest {
         let AuthorizedRequest { request, access, .. } = request;
         let topics = topic_sizes(access.image(), &services.cluster.logs.sizes(), request.topics.as_deref());
         let space = services.cluster.logs.space();
+
         let result = DescribeLogDirsResult::default()
             .with_log_dir(StrBytes::from_string(services.config.data.display().to_string()))
             .with_topics(topics)
@@ -54,6 +55,7 @@ fn topic_sizes(
         }
         indexes
     });
+
     let mut described = Vec::new();
     for topic in image.topics.values() {
         let indexes: Vec<i32> = match &requested {
@@ -68,6 +70,7 @@ fn topic_sizes(
                 DescribeLogDirsPartition::default().with_partition_index(index).with_partition_size(bytes_as_i64(size))
             })
             .collect();
+
         if !partitions.is_empty() {
             let name = wire_topic(topic.name.as_str());
             described.push(DescribeLogDirsTopic::default().with_name(name).with_partitions(partitions));

@@ -34,11 +34,13 @@ impl RequestHandler for ElectLeadersRequest {
             }
             return answer;
         }
+
         let election = match request.election_type {
             0 => Election::Preferred,
             1 => Election::Unclean,
             _ => return request_error(&request, ResponseError::InvalidRequest, context.version),
         };
+
         let has_leader = |topic: &Topic, index| services.cluster.leader_of(topic, index).is_some();
         let results = match &request.topic_partitions {
             None => {

@@ -24,10 +24,13 @@ impl RequestHandler for ListPartitionReassignmentsRequest {
         let AuthorizedRequest { request, access, .. } = request;
         let image = access.image();
         let requested: Option<HashSet<_>> = request.topics.as_ref().map(|topics| {
-            let names =
-                topics.iter().filter_map(|topic| Some((image.topic(&topic.name)?.id, &topic.partition_indexes)));
-            names.flat_map(|(id, indexes)| indexes.iter().map(move |index| (id, *index))).collect()
+            topics
+                .iter()
+                .filter_map(|topic| Some((image.topic(&topic.name)?.id, &topic.partition_indexes)))
+                .flat_map(|(id, indexes)| indexes.iter().map(move |index| (id, *index)))
+                .collect()
         });
+
         let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for running in image.moves.running.values() {
             if requested.as_ref().is_none_or(|requested| requested.contains(&(running.topic, running.index)))
@@ -36,6 +39,7 @@ impl RequestHandler for ListPartitionReassignmentsRequest {
                 topics.entry(topic.name.as_str()).or_default().push(describe(&services.cluster.membership, running));
             }
         }
+
         let topics = topics.into_iter().map(|(name, partitions)| {
             let name = wire_topic(name);
             OngoingTopicReassignment::default().with_name(name).with_partitions(partitions)
@@ -46,10 +50,11 @@ impl RequestHandler for ListPartitionReassignmentsRequest {
     /// As in Kafka, the response contains the requested partitions.
     fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> ListPartitionReassignmentsResponse {
         let topics = request.topics.iter().flatten().map(|topic| {
-            let partition = |index: &i32| OngoingPartitionReassignment::default().with_partition_index(*index);
-            OngoingTopicReassignment::default()
-                .with_name(topic.name.clone())
-                .with_partitions(topic.partition_indexes.iter().map(partition).collect())
+            let partitions = topic
+                .partition_indexes
+                .iter()
+                .map(|index| OngoingPartitionReassignment::default().with_partition_index(*index));
+            OngoingTopicReassignment::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
         });
         ListPartitionReassignmentsResponse::default()
             .with_error_code(refusal.0.code())
@@ -66,6 +71,7 @@ fn describe(membership: &Membership, running: &PartitionMove) -> OngoingPartitio
     let from = owner(from);
     let to = owner(running.destination());
     let (adding, removing) = if from == to { (None, None) } else { (to, from) };
+
     OngoingPartitionReassignment::default()
         .with_partition_index(running.index)
         .with_replicas(to.into_iter().chain(removing).collect())

@@ -41,6 +41,7 @@ pub(crate) async fn relay(
     let broker = field.try_get_i32().map_err(short)?;
     let api_key = field.try_get_i16().map_err(short)?;
     let version = field.try_get_i16().map_err(short)?;
+
     if !PeerApi::may_be_relayed(api_key) {
         return Err(invalid(format!("API key {api_key} is only for requests between brokers")));
     }
@@ -48,12 +49,14 @@ pub(crate) async fn relay(
     if field.len() > limits::PEER_REQUEST_BYTES / 2 {
         return Err(invalid(format!("a request of {} bytes is too large to relay to another broker", field.len())));
     }
-    let Some((peers, address)) = cluster.peers.as_ref().zip(cluster.membership.address(broker)) else {
+
+    let (Some(peers), Some(address)) = (&cluster.peers, cluster.membership.address(broker)) else {
         // In a cluster, the broker may have left since the client read the metadata. Clients retry that error.
         let code =
             if cluster.peers.is_some() { ResponseError::BrokerNotAvailable } else { ResponseError::InvalidRequest };
         return Err(ControlError { code, reason: format!("cannot relay the request: broker {broker} not found") });
     };
+
     let request = RelayedRequest { session: Session::clone(&context.session), api_key, version, body: field };
     let response = peers.answer(address, request).await;
     response.map_err(|error| ControlError { code: ResponseError::BrokerNotAvailable, reason: error.to_string() })
@@ -65,11 +68,13 @@ pub async fn answer_relayed(services: Arc<Services>, request: RelayedRequest) ->
     if let Some(api) = PeerApi::from_key(request.api_key) {
         return services.answer_peer(api, request).await;
     }
+
     let RelayedRequest { session, api_key, version, body } = request;
     let known = APIS.iter().find(|api| api.key as i16 == api_key && api.relay == Relay::Allowed);
     let Some(api) = known.filter(|api| api.supports(version)) else {
         return Err(format!("API key {api_key} version {version} cannot be relayed"));
     };
+
     let request = EncodedRequest { api, version, correlation_id: 0, client_id: None, body };
     let context = RequestContext {
         version,
@@ -82,6 +87,7 @@ pub async fn answer_relayed(services: Arc<Services>, request: RelayedRequest) ->
         advertised: (StrBytes::default(), 0),
         leases: ConfirmedLeases::NONE,
     };
+
     let throttled = dispatch(services, context, request, None::<()>).await.map_err(|error| error.to_string())?;
     let header_version = api.key.response_header_version(version);
     throttled.response.into_body(header_version).ok_or_else(|| "a file-backed response cannot be relayed".to_owned())

@@ -24,9 +24,13 @@ impl RequestHandler for UpdateFeaturesRequest {
         if let Some(message) = updates.iter().find_map(refusal) {
             return error_response(ResponseError::InvalidUpdateVersion).with_error_message(Some(message.into()));
         }
-        let updated = updates.into_iter().filter(|_| context.version < WITHOUT_RESULTS);
-        let results = updated.map(|update| UpdatableFeatureResult::default().with_feature(update.feature));
-        UpdateFeaturesResponse::default().with_error_message(None).with_results(results.collect())
+
+        let response = UpdateFeaturesResponse::default().with_error_message(None);
+        if context.version >= WITHOUT_RESULTS {
+            return response;
+        }
+        let results = updates.into_iter().map(|update| UpdatableFeatureResult::default().with_feature(update.feature));
+        response.with_results(results.collect())
     }
 
     fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> UpdateFeaturesResponse {

@@ -22,6 +22,7 @@ impl RequestHandler for AlterShareGroupOffsetsRequest {
     ) -> AlterShareGroupOffsetsResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let requester = requester(&access);
+
         let mut responses = Vec::new();
         let mut offsets = Vec::new();
         let denied = denied.into_iter().map(|topic| (topic, Err(ResponseError::TopicAuthorizationFailed)));
@@ -32,23 +33,25 @@ impl RequestHandler for AlterShareGroupOffsetsRequest {
         for (topic, known) in denied.chain(allowed) {
             let partitions = topic.partitions.iter().map(|partition| {
                 let index = partition.partition_index;
-                let checked = known.and_then(|known| {
-                    if (0..known.partitions).contains(&index) {
-                        Ok(StartOffset { topic: known.id, partition: index, offset: partition.start_offset })
-                    } else {
-                        Err(ResponseError::UnknownTopicOrPartition)
+                let checked = match known {
+                    Ok(known) if (0..known.partitions).contains(&index) => {
+                        offsets.push(StartOffset { topic: known.id, partition: index, offset: partition.start_offset });
+                        Ok(())
                     }
-                });
-                offsets.extend(checked);
+                    Ok(_) => Err(ResponseError::UnknownTopicOrPartition),
+                    Err(error) => Err(error),
+                };
                 AlterShareGroupOffsetsResponsePartition::default()
                     .with_partition_index(index)
                     .with_error_code(error_code(&checked))
                     .with_error_message(checked.err().map(error_message))
             });
+
             let response = AlterShareGroupOffsetsResponseTopic::default().with_partitions(partitions.collect());
             let id = known.map(|known| known.id).unwrap_or_default();
             responses.push(response.with_topic_name(topic.topic_name).with_topic_id(id));
         }
+
         let group = owned_str(&request.group_id);
         let altered = async {
             if !offsets.is_empty() {
@@ -57,6 +60,7 @@ impl RequestHandler for AlterShareGroupOffsetsRequest {
             let altered = services.groups.alter_share_offsets(&requester, &group, &offsets);
             services.cluster.as_coordinator(CoordinatorKey::Group(&group), &context.leases, altered).await
         };
+
         let topics: Vec<_> = responses.iter().map(|topic| topic.topic_name.as_str()).collect();
         let entry = services.audit().begin(
             &context.session,
@@ -65,6 +69,7 @@ impl RequestHandler for AlterShareGroupOffsetsRequest {
         );
         let altered = altered.await;
         entry.end(altered.as_ref().err().map(|error| error.code));
+
         match altered {
             Ok(()) => AlterShareGroupOffsetsResponse::default().with_responses(responses),
             Err(error) => error_response(error),

@@ -32,19 +32,22 @@ impl RequestHandler for ConsumerGroupDescribeRequest {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let mut seen = HashSet::new();
         let named = request.group_ids.into_iter().filter(|group| seen.insert(group.clone()));
+
         let described_groups = named.map(|group| {
-            let describe = || services.groups.describe_consumer_group(&group);
-            let described =
-                match services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, describe) {
-                    Ok(description) => group_description(group, description, &access, context.version),
-                    Err(error) => group_error(group, error),
-                };
+            let found = services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, || {
+                services.groups.describe_consumer_group(&group)
+            });
+            let described = match found {
+                Ok(description) => group_description(group, description, &access, context.version),
+                Err(error) => group_error(group, error),
+            };
             if request.include_authorized_operations && described.error_code == 0 {
                 let operations = access.authorized_operations(ResourceType::Group, &described.group_id);
                 return described.with_authorized_operations(operations);
             }
             described
         });
+
         let refused =
             denied.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed.into()));
         ConsumerGroupDescribeResponse::default().with_groups(described_groups.chain(refused).collect())
@@ -64,12 +67,17 @@ fn group_description(
 ) -> DescribedGroup {
     let image = access.image();
     let members: Vec<_> = description.members.into_iter().map(|found| member(found, image, version)).collect();
-    let assigned = members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
-    let assigned = assigned.flat_map(|assignment| &assignment.topic_partitions).map(|topic| &topic.topic_name);
+
+    let assigned = members
+        .iter()
+        .flat_map(|member| [&member.assignment, &member.target_assignment])
+        .flat_map(|assignment| &assignment.topic_partitions)
+        .map(|topic| &topic.topic_name);
     let topics = members.iter().flat_map(|member| &member.subscribed_topic_names).chain(assigned);
     if let Err(error) = check_described_topics(access, topics.map(|topic| &topic.0)) {
         return group_error(group, error);
     }
+
     DescribedGroup::default()
         .with_group_id(group)
         .with_group_state(StrBytes::from_static_str(description.state.name()))

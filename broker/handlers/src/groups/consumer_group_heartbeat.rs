@@ -25,6 +25,7 @@ impl RequestHandler for ConsumerGroupHeartbeatRequest {
         if has_hidden_topics {
             return error_response(ResponseError::TopicAuthorizationFailed.into());
         }
+
         let may_describe = |topic: &str| access.sees_topic(topic);
         let group = CoordinatorKey::Group(&request.group_id);
         let response =
@@ -45,11 +46,9 @@ impl RequestHandler for ConsumerGroupHeartbeatRequest {
 fn member_heartbeat(request: &ConsumerGroupHeartbeatRequest, context: &RequestContext) -> ConsumerHeartbeatRequest {
     let names = request.subscribed_topic_names.as_ref();
     let owned = request.topic_partitions.as_ref().map(|topics| {
-        let owned_partitions = |topic: &kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions| {
-            topic.partitions.iter().map(|partition| (topic.topic_id, *partition)).collect::<Vec<_>>()
-        };
-        topics.iter().flat_map(owned_partitions).collect()
+        topics.iter().flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, *partition))).collect()
     });
+
     ConsumerHeartbeatRequest {
         group: owned_str(&request.group_id),
         member: owned_str(&request.member_id),
@@ -68,10 +67,13 @@ fn member_heartbeat(request: &ConsumerGroupHeartbeatRequest, context: &RequestCo
 }
 
 fn heartbeat_response(result: ConsumerHeartbeatResponse) -> ConsumerGroupHeartbeatResponse {
-    let topic = |(id, partitions)| TopicPartitions::default().with_topic_id(id).with_partitions(partitions);
-    let assignment = result
-        .assignment
-        .map(|topics| Assignment::default().with_topic_partitions(topics.into_iter().map(topic).collect()));
+    let assignment = result.assignment.map(|topics| {
+        let topics = topics
+            .into_iter()
+            .map(|(id, partitions)| TopicPartitions::default().with_topic_id(id).with_partitions(partitions));
+        Assignment::default().with_topic_partitions(topics.collect())
+    });
+
     ConsumerGroupHeartbeatResponse::default()
         .with_member_id(Some(wire_str(&result.member)))
         .with_member_epoch(result.epoch)

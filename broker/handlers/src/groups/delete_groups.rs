@@ -36,14 +36,8 @@ impl RequestHandler for DeleteGroupsRequest {
         let deletions = stream::iter(groups).map(|group| async move {
             let id = owned_str(&group);
             let entry = services.audit().begin(&context.session, "DeleteGroups", format!("Group:{id}"));
-            let deleted = services
-                .cluster
-                .as_coordinator(
-                    CoordinatorKey::Group(&id),
-                    &context.leases,
-                    services.groups.delete_group(requester, &id),
-                )
-                .await;
+            let deletion = services.groups.delete_group(requester, &id);
+            let deleted = services.cluster.as_coordinator(CoordinatorKey::Group(&id), &context.leases, deletion).await;
             entry.end(deleted.err());
             group_result(group, deleted)
         });

@@ -22,17 +22,19 @@ impl RequestHandler for DeleteShareGroupOffsetsRequest {
         let requester = requester(&access);
         let id_of = |name: &TopicName| access.image().topic(name).map(|topic| topic.id);
         let ids: Vec<_> = request.topics.iter().filter_map(|topic| id_of(&topic.topic_name)).collect();
-        let deleted = services.groups.delete_share_offsets(Some(&requester), &request.group_id, &ids);
+        let deletion = services.groups.delete_share_offsets(Some(&requester), &request.group_id, &ids);
+
         let topics: Vec<_> = request.topics.iter().map(|topic| topic.topic_name.as_str()).collect();
         let resource = format!("Group:{} topics={topics:?}", request.group_id.as_str());
         let entry = services.audit().begin(&context.session, "DeleteShareGroupOffsets", resource);
         let deleted =
-            services.cluster.as_coordinator(CoordinatorKey::Group(&request.group_id), &context.leases, deleted).await;
+            services.cluster.as_coordinator(CoordinatorKey::Group(&request.group_id), &context.leases, deletion).await;
         entry.end(deleted.as_ref().err().map(|error| error.code));
         let deleted = match deleted {
             Ok(deleted) => deleted,
             Err(error) => return error_response(error),
         };
+
         let refused =
             denied.into_iter().map(|topic| topic_error(topic.topic_name, ResponseError::TopicAuthorizationFailed));
         let results = request.topics.into_iter().map(|topic| match id_of(&topic.topic_name) {

@@ -27,21 +27,23 @@ impl RequestHandler for DescribeGroupsRequest {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let mut seen = HashSet::new();
         let named = request.groups.into_iter().filter(|group| seen.insert(group.clone()));
+
         let described_groups = named.map(|group| {
-            let described =
-                match services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, || {
-                    services.groups.describe(&group)
-                }) {
-                    Ok(description) => group_description(group, description),
-                    Err(ResponseError::GroupIdNotFound) => not_found(group, context.version),
-                    Err(error) => group_error(group, error),
-                };
+            let found = services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, || {
+                services.groups.describe(&group)
+            });
+            let described = match found {
+                Ok(description) => group_description(group, description),
+                Err(ResponseError::GroupIdNotFound) => not_found(group, context.version),
+                Err(error) => group_error(group, error),
+            };
             if request.include_authorized_operations && described.error_code == 0 {
                 let operations = access.authorized_operations(ResourceType::Group, &described.group_id);
                 return described.with_authorized_operations(operations);
             }
             described
         });
+
         let refused = denied.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed));
         DescribeGroupsResponse::default().with_groups(described_groups.chain(refused).collect())
     }
@@ -62,6 +64,7 @@ fn group_description(group: GroupId, description: GroupDescription) -> Described
             .with_member_metadata(member.metadata)
             .with_member_assignment(member.assignment)
     });
+
     DescribedGroup::default()
         .with_group_id(group)
         .with_group_state(StrBytes::from_static_str(description.state.name()))
@@ -71,12 +74,15 @@ fn group_description(group: GroupId, description: GroupDescription) -> Described
 }
 
 fn not_found(group: GroupId, version: i16) -> DescribedGroup {
-    let message = (version >= NOT_FOUND).then(|| wire_str(&format!("Group {} not found.", group.as_str())));
-    DescribedGroup::default()
+    let dead = DescribedGroup::default()
         .with_group_id(group)
-        .with_group_state(StrBytes::from_static_str(GroupState::Dead.name()))
-        .with_error_code(if version >= NOT_FOUND { ResponseError::GroupIdNotFound.code() } else { 0 })
-        .with_error_message(message)
+        .with_group_state(StrBytes::from_static_str(GroupState::Dead.name()));
+    if version < NOT_FOUND {
+        return dead.with_error_message(None);
+    }
+
+    let message = wire_str(&format!("Group {} not found.", dead.group_id.as_str()));
+    dead.with_error_code(ResponseError::GroupIdNotFound.code()).with_error_message(Some(message))
 }
 
 fn group_error(group: GroupId, error: ResponseError) -> DescribedGroup {

@@ -36,13 +36,16 @@ impl RequestHandler for DescribeShareGroupOffsetsRequest {
         let refused =
             denied.groups.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed));
         let mut groups: Vec<_> = refused.collect();
+
         let mut denied_topics: HashMap<_, _> = denied.topics.into_iter().collect();
         let mut seen = HashSet::new();
         for group in request.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
             let id = group.group_id.clone();
             groups.push(match describe(services, context, &access, group).await {
                 Ok(mut topics) => {
-                    topics.extend(denied_topics.remove(&id).into_iter().flatten().map(denied_topic));
+                    if let Some(denied) = denied_topics.remove(&id) {
+                        topics.extend(denied.into_iter().map(denied_topic));
+                    }
                     ResponseGroup::default().with_group_id(id).with_topics(topics)
                 }
                 Err(error) => group_error(id, error),
@@ -72,10 +75,16 @@ async fn describe(
     let topics = group.topics.unwrap_or_else(|| visible_topics(&offsets, access));
     let offsets: HashMap<_, _> =
         offsets.iter().map(|offset| (PartitionId { topic: offset.topic, index: offset.partition }, offset)).collect();
-    let known = topics.iter().filter_map(|topic| Some((image.topic(&topic.topic_name)?.id, &topic.partitions)));
-    let named = known.flat_map(|(topic, indexes)| indexes.iter().map(move |&index| PartitionId { topic, index }));
-    let started = named.filter(|id| offsets.get(id).is_some_and(|offset| offset.snapshot.is_some())).collect();
+
+    // Only partitions that have a start offset have a lag, so only their ends are looked up.
+    let started = topics
+        .iter()
+        .filter_map(|topic| Some((image.topic(&topic.topic_name)?.id, &topic.partitions)))
+        .flat_map(|(topic, indexes)| indexes.iter().map(move |&index| PartitionId { topic, index }))
+        .filter(|id| offsets.get(id).is_some_and(|offset| offset.snapshot.is_some()))
+        .collect();
     let ends = end_offsets(&services.cluster, image, context, started).await;
+
     let described = topics.into_iter().map(|topic| {
         let id = image.topic(&topic.topic_name).map(|known| known.id).unwrap_or_default();
         let partitions = topic.partitions.iter().map(|&index| {
@@ -90,17 +99,20 @@ async fn describe(
     Ok(described.collect())
 }
 
-/// What a request without topics stands for.
+/// The group's topics that the client may see. They are described if the request lists no topics.
 fn visible_topics(offsets: &[ShareOffset], access: &Access) -> Vec<DescribeShareGroupOffsetsRequestTopic> {
-    let topic = |offsets: &[ShareOffset]| {
-        let name = access.image().topic_names.get(&offsets.first()?.topic)?.as_str();
-        access.sees_topic(name).then(|| {
-            DescribeShareGroupOffsetsRequestTopic::default()
-                .with_topic_name(wire_topic(name))
-                .with_partitions(offsets.iter().map(|offset| offset.partition).collect())
-        })
-    };
-    offsets.chunk_by(|a, b| a.topic == b.topic).filter_map(topic).collect()
+    let mut topics = Vec::new();
+    for of_topic in offsets.chunk_by(|a, b| a.topic == b.topic) {
+        if let Some(name) = access.image().topic_names.get(&of_topic[0].topic)
+            && access.sees_topic(name.as_str())
+        {
+            let topic = DescribeShareGroupOffsetsRequestTopic::default()
+                .with_topic_name(wire_topic(name.as_str()))
+                .with_partitions(of_topic.iter().map(|offset| offset.partition).collect());
+            topics.push(topic);
+        }
+    }
+    topics
 }
 
 fn partition_response(id: PartitionId, offset: Option<&ShareOffset>, ends: &EndOffsets) -> ResponsePartition {
@@ -119,11 +131,10 @@ fn without_offset(index: i32) -> ResponsePartition {
 
 fn denied_topic(topic: DescribeShareGroupOffsetsRequestTopic) -> ResponseTopic {
     let error = ResponseError::TopicAuthorizationFailed;
-    let refused =
-        |index| without_offset(index).with_error_code(error.code()).with_error_message(Some(error_message(error)));
-    ResponseTopic::default()
-        .with_topic_name(topic.topic_name)
-        .with_partitions(topic.partitions.into_iter().map(refused).collect())
+    let partitions = topic.partitions.into_iter().map(|index| {
+        without_offset(index).with_error_code(error.code()).with_error_message(Some(error_message(error)))
+    });
+    ResponseTopic::default().with_topic_name(topic.topic_name).with_partitions(partitions.collect())
 }
 
 fn group_error(group: GroupId, error: ResponseError) -> ResponseGroup {

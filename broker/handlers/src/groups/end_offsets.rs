@@ -38,7 +38,9 @@ pub(crate) async fn end_offsets(
         let Some(topic) = image.topic_by_id(id.topic) else { continue };
         match cluster.leader_location(topic, id.index) {
             LeaderLocation::ThisBroker => {
-                found.extend(local_end_offset(cluster, context, topic, id.index).map(|end| (id, end)));
+                if let Ok(end) = local_end_offset(cluster, context, topic, id.index) {
+                    found.insert(id, end);
+                }
             }
             LeaderLocation::Peer(address) => {
                 remote.entry(address).or_default().entry(topic.name.as_str()).or_default().push(id.index);
@@ -46,6 +48,7 @@ pub(crate) async fn end_offsets(
             LeaderLocation::Unavailable => {}
         }
     }
+
     let requests: Vec<_> =
         remote.into_iter().map(|(to, topics)| list_offsets(cluster, to, &context.session, topics)).collect();
     for listed in join_all(requests).await.into_iter().flatten().flat_map(|response| response.topics) {
@@ -64,7 +67,8 @@ fn local_end_offset(
     index: i32,
 ) -> Result<i64, LogError> {
     let end = cluster.partition(topic, index)?.bounds().readable().end;
-    cluster.check_lease(topic, index, &context.leases).map(|()| end)
+    cluster.check_lease(topic, index, &context.leases)?;
+    Ok(end)
 }
 
 async fn list_offsets(
@@ -75,14 +79,18 @@ async fn list_offsets(
 ) -> Option<ListOffsetsResponse> {
     let mut request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1));
     for (name, indexes) in topics {
-        let partition = |index| ListOffsetsPartition::default().with_partition_index(index).with_timestamp(LATEST);
-        let partitions = indexes.into_iter().map(partition).collect();
+        let partitions = indexes
+            .into_iter()
+            .map(|index| ListOffsetsPartition::default().with_partition_index(index).with_timestamp(LATEST))
+            .collect();
         request.topics.push(ListOffsetsTopic::default().with_name(wire_topic(name)).with_partitions(partitions));
     }
+
     let mut body = BytesMut::new();
     request.encode(&mut body, VERSION).ok()?;
     let api_key = ApiKey::ListOffsets as i16;
     let relayed = RelayedRequest { session: session.clone(), api_key, version: VERSION, body: body.freeze() };
+
     let answer = cluster.peers.as_ref()?.answer(to, relayed).await;
     let mut body = answer.inspect_err(|error| tracing::debug!(%error, "end offsets not received")).ok()?;
     ListOffsetsResponse::decode(&mut body, VERSION).ok()

@@ -16,8 +16,9 @@ use crate::{RequestContext, RequestHandler};
 
 /// First version with several keys.
 const BATCHED: i16 = 4;
-/// The key type of a share group's partition, and the first version that has it.
+/// The key type of a share group's partition.
 const SHARE_KEY: i8 = 2;
+/// First version with that key type.
 const SHARE_KEYS: i16 = 6;
 
 impl RequestHandler for FindCoordinatorRequest {
@@ -27,26 +28,11 @@ impl RequestHandler for FindCoordinatorRequest {
         request: AuthorizedRequest<Self>,
     ) -> FindCoordinatorResponse {
         let AuthorizedRequest { request, denied, .. } = request;
-        let found = |key: StrBytes| {
-            let wanted = match request.key_type {
-                SHARE_KEY if context.version >= SHARE_KEYS => group_of_share_key(&key).map(CoordinatorKey::Group),
-                other => CoordinatorKind::from_key_type(other).map(|kind| CoordinatorKey::new(kind, &key)),
-            };
-            let Some(wanted) = wanted else {
-                return coordinator_error(key, ResponseError::InvalidRequest);
-            };
-            match coordinator_node(&services.cluster, context, wanted) {
-                Some(node) => Coordinator::default()
-                    .with_node_id(BrokerId(node.id))
-                    .with_host(node.host)
-                    .with_port(node.port)
-                    .with_key(key),
-                None => coordinator_error(key, ResponseError::CoordinatorNotAvailable),
-            }
-        };
+        let found = |key| find(services, context, request.key_type, key);
         if context.version < BATCHED {
             return unbatched_response(found(request.key));
         }
+
         let refused = denied.into_iter().map(|(key, error)| coordinator_error(key, error));
         let coordinators = request.coordinator_keys.into_iter().map(found).chain(refused).collect();
         FindCoordinatorResponse::default().with_coordinators(coordinators)
@@ -61,12 +47,32 @@ impl RequestHandler for FindCoordinatorRequest {
     }
 }
 
+fn find(services: &Services, context: &RequestContext, key_type: i8, key: StrBytes) -> Coordinator {
+    let wanted = match key_type {
+        SHARE_KEY if context.version >= SHARE_KEYS => group_of_share_key(&key).map(CoordinatorKey::Group),
+        other => CoordinatorKind::from_key_type(other).map(|kind| CoordinatorKey::new(kind, &key)),
+    };
+    let Some(wanted) = wanted else {
+        return coordinator_error(key, ResponseError::InvalidRequest);
+    };
+
+    match coordinator_node(&services.cluster, context, wanted) {
+        Some(node) => Coordinator::default()
+            .with_node_id(BrokerId(node.id))
+            .with_host(node.host)
+            .with_port(node.port)
+            .with_key(key),
+        None => coordinator_error(key, ResponseError::CoordinatorNotAvailable),
+    }
+}
+
 /// The key is `group:topic id:partition`. The group's coordinator stores the state of all its partitions.
 fn group_of_share_key(key: &str) -> Option<&str> {
     let (rest, partition) = key.rsplit_once(':')?;
     let (group, topic) = rest.rsplit_once(':')?;
     let is_id = BASE64_URL_SAFE_NO_PAD.decode(topic).is_ok_and(|id| uuid::Uuid::from_slice(&id).is_ok());
-    (is_id && partition.parse::<i32>().is_ok() && !group.trim().is_empty()).then_some(group)
+    let is_valid = is_id && partition.parse::<i32>().is_ok() && !group.trim().is_empty();
+    is_valid.then_some(group)
 }
 
 fn coordinator_node(

@@ -17,6 +17,7 @@ impl RequestHandler for HeartbeatRequest {
         let AuthorizedRequest { request, access, .. } = request;
         let requester = requester(&access);
         let member = identity(&request.group_id, request.generation_id, &request.member_id, &request.group_instance_id);
+
         let group = CoordinatorKey::Group(&request.group_id);
         let result = services
             .cluster

@@ -19,6 +19,7 @@ const REBALANCE_TIMEOUT: i16 = 1;
 const MEMBER_ID_REQUIRED: i16 = 4;
 /// First version in which the protocol name may be null.
 const NULL_PROTOCOL: i16 = 7;
+/// First version in which the group's leader can be told to skip the assignment.
 const SKIP_ASSIGNMENT: i16 = 9;
 
 impl RequestHandler for JoinGroupRequest {
@@ -31,16 +32,18 @@ impl RequestHandler for JoinGroupRequest {
         let requester = requester(&access);
         let member = owned_str(&request.member_id);
         let group = request.group_id.clone();
-        let refused = |code| JoinError { code, member: member.clone() };
+
         let join = async { Ok(services.groups.join(&requester, join_parameters(request, context)).await) };
         let joined = tokio::select! {
             joined = services.cluster.as_coordinator(CoordinatorKey::Group(&group), &context.leases, join) => joined,
             // When the broker stops, members look up their new coordinator.
             () = services.stopping.cancelled() => Err(ResponseError::NotCoordinator),
         };
-        match joined.unwrap_or_else(|code| Err(refused(code))) {
-            Ok(joined) => join_response(joined, context.version),
-            Err(refused) => error_response(&refused, context.version),
+
+        match joined {
+            Ok(Ok(joined)) => join_response(joined, context.version),
+            Ok(Err(refused)) => error_response(&refused, context.version),
+            Err(code) => error_response(&JoinError { code, member }, context.version),
         }
     }
 
@@ -60,6 +63,7 @@ fn join_parameters(request: JoinGroupRequest, context: &RequestContext) -> JoinR
         name: owned_str(&protocol.name),
         metadata: Bytes::copy_from_slice(&protocol.metadata),
     });
+
     JoinRequest {
         group: owned_str(&request.group_id),
         member: owned_str(&request.member_id),
@@ -84,6 +88,7 @@ fn join_response(joined: JoinResponse, version: i16) -> JoinGroupResponse {
             .with_group_instance_id(wire_optional_str(&member.instance))
             .with_metadata(member.metadata)
     });
+
     JoinGroupResponse::default()
         .with_generation_id(joined.generation)
         .with_protocol_type(wire_optional_str(&joined.protocol_type))
@@ -104,7 +109,7 @@ fn error_response(refused: &JoinError, version: i16) -> JoinGroupResponse {
 }
 
 fn protocol_name(name: Option<StrBytes>, version: i16) -> Option<StrBytes> {
-    name.or_else(|| (version < NULL_PROTOCOL).then(StrBytes::default))
+    if version < NULL_PROTOCOL { Some(name.unwrap_or_default()) } else { name }
 }
 
 #[cfg(test)]

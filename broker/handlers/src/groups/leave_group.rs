@@ -24,17 +24,24 @@ impl RequestHandler for LeaveGroupRequest {
         let members: Vec<_> = if context.version < BATCHED {
             vec![(owned_str(&request.member_id), None)]
         } else {
-            let named = request.members.iter();
-            named.map(|member| (owned_str(&member.member_id), owned_optional_str(&member.group_instance_id))).collect()
+            request
+                .members
+                .iter()
+                .map(|member| (owned_str(&member.member_id), owned_optional_str(&member.group_instance_id)))
+                .collect()
         };
+
         let group = CoordinatorKey::Group(&request.group_id);
         // Clients give all members of a request the same reason.
         let reason = request.members.first().and_then(|member| member.reason.as_deref()).unwrap_or_default();
-        let leave = || services.groups.leave(&requester, &owned_str(&request.group_id), &members, reason);
-        let results = match services.cluster.as_coordinator_sync(group, &context.leases, leave) {
+        let left = services.cluster.as_coordinator_sync(group, &context.leases, || {
+            services.groups.leave(&requester, &owned_str(&request.group_id), &members, reason)
+        });
+        let results = match left {
             Ok(results) => results,
             Err(error) => return error_response(error),
         };
+
         let audit = services.audit();
         let group = format!("Group:{}", request.group_id.as_str());
         for ((member, instance), result) in members.iter().zip(&results) {
@@ -45,6 +52,7 @@ impl RequestHandler for LeaveGroupRequest {
                 audit.log_change(&context.session, "LeaveGroup", &format!("{group} member={name}"));
             }
         }
+
         if context.version < BATCHED {
             return LeaveGroupResponse::default().with_error_code(results.first().map_or(0, error_code));
         }

@@ -16,16 +16,15 @@ impl RequestHandler for ListGroupsRequest {
     async fn handle(services: &Services, _: &RequestContext, request: AuthorizedRequest<Self>) -> ListGroupsResponse {
         let AuthorizedRequest { request, access, .. } = request;
         let sees_all = access.allows_on_cluster(Operation::Describe);
-        let taking_over = services
-            .cluster
-            .has_moving_partitions(CoordinatorKind::Group)
-            .then_some(ResponseError::CoordinatorLoadInProgress);
+        let is_taking_over = services.cluster.has_moving_partitions(CoordinatorKind::Group);
+
         let (mut groups, error) = services.groups.list();
         groups.retain(|group| {
             matches_filter(&request.states_filter, group.state.name())
                 && matches_filter(&request.types_filter, group.kind.name())
                 && (sees_all || access.allows_unaudited(Operation::Describe, ResourceType::Group, &group.group))
         });
+
         let listed = groups.iter().map(|group| {
             ListedGroup::default()
                 .with_group_id(GroupId(wire_str(&group.group)))
@@ -33,9 +32,12 @@ impl RequestHandler for ListGroupsRequest {
                 .with_group_state(StrBytes::from_static_str(group.state.name()))
                 .with_group_type(StrBytes::from_static_str(group.kind.name()))
         });
-        ListGroupsResponse::default()
-            .with_error_code(error.or(taking_over).map_or(0, |error| error.code()))
-            .with_groups(listed.collect())
+        let error_code = match error {
+            Some(error) => error.code(),
+            None if is_taking_over => ResponseError::CoordinatorLoadInProgress.code(),
+            None => 0,
+        };
+        ListGroupsResponse::default().with_error_code(error_code).with_groups(listed.collect())
     }
 
     fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> ListGroupsResponse {

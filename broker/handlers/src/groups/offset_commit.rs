@@ -1,15 +1,18 @@
 //! OffsetCommit: commits the offsets of a group. The response waits until they are durable.
 
+use std::sync::Arc;
+
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
-use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, TopicName};
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
-use lockgate_catalog::Topic;
+use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_coordinator::group::OffsetCommitValue;
 use lockgate_coordinator::group::limits::MAX_OFFSET_METADATA_BYTES;
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
+use uuid::Uuid;
 
 use crate::conversions::{error_code, identity, owned_str, requester};
 use crate::{RequestContext, RequestHandler};
@@ -18,8 +21,18 @@ use crate::{RequestContext, RequestHandler};
 const MEMBER_EPOCHS: i16 = 9;
 /// First version with topic ids, so that a late commit cannot land on a recreated topic.
 const TOPIC_IDS: i16 = 10;
-/// Offsets that an audit entry names.
+/// An audit entry lists at most this many offsets.
 const AUDITED_OFFSETS: usize = 20;
+
+/// A topic's name and a partition's index, with the offset to commit for them.
+type PartitionOffset = ((Arc<str>, i32), OffsetCommitValue);
+
+/// A topic of the request, with the result of the check for each partition index.
+struct CheckedTopic {
+    name: TopicName,
+    id: Uuid,
+    partitions: Vec<(i32, Result<(), ResponseError>)>,
+}
 
 impl RequestHandler for OffsetCommitRequest {
     newest_codec!();
@@ -34,50 +47,22 @@ impl RequestHandler for OffsetCommitRequest {
         let now_ms = services.clock.now_ms();
         let expire_timestamp =
             (request.retention_time_ms >= 0).then(|| now_ms.saturating_add(request.retention_time_ms));
-        let mut offsets = Vec::new();
-        // The topics with their partitions, and the errors of those that are not committed.
-        let mut checked_topics = Vec::with_capacity(request.topics.len());
-        for topic in request.topics {
-            let known = access.image().topic(&topic.name).map(|topic| &**topic);
-            let name = owned_str(&topic.name);
-            let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for partition in topic.partitions {
-                let checked = match known {
-                    None if context.version >= TOPIC_IDS => Err(ResponseError::UnknownTopicId),
-                    _ => check_partition(known, partition.partition_index, partition.committed_metadata.as_deref()),
-                };
-                if checked.is_ok() {
-                    let value = OffsetCommitValue {
-                        offset: partition.committed_offset,
-                        leader_epoch: partition.committed_leader_epoch,
-                        metadata: owned_str(partition.committed_metadata.as_deref().unwrap_or_default()),
-                        commit_timestamp: now_ms,
-                        expire_timestamp,
-                        second_of_first_hour: None,
-                        topic_id: known.map(|topic| topic.id),
-                    };
-                    offsets.push(((name.clone(), partition.partition_index), value));
-                }
-                partitions.push((partition.partition_index, checked));
-            }
-            checked_topics.push((topic.name, topic.topic_id, partitions));
-        }
+        let (checked_topics, offsets) =
+            check_topics(request.topics, access.image(), context.version, now_ms, expire_timestamp);
+
         let generation = request.generation_id_or_member_epoch;
         let member = &request.member_id;
         let committer = identity(&request.group_id, generation, member, &request.group_instance_id);
-        // Tools reset offsets in this way, but consumers that assign partitions themselves also commit so.
+        // Tools reset offsets by a commit without a generation, which is audited. Consumers that assign partitions themselves
+        // commit in the same way, so the number of entries is limited.
         let is_audited = generation < 0
             && !offsets.is_empty()
             && services.audit().is_routine_change_due(&context.session, &request.group_id);
         let entry = is_audited.then(|| {
-            let first = offsets
-                .iter()
-                .take(AUDITED_OFFSETS)
-                .map(|((topic, index), it)| format!(" {topic}:{index}={}", it.offset));
-            let resource =
-                format!("Group:{} partitions={}{}", committer.group, offsets.len(), String::from_iter(first));
+            let resource = audited_resource(&committer.group, &offsets);
             services.audit().begin(&context.session, "OffsetCommit", resource)
         });
+
         let commit = async {
             services.groups.check_commit_version(&committer, context.version >= MEMBER_EPOCHS)?;
             if offsets.is_empty() {
@@ -91,7 +76,8 @@ impl RequestHandler for OffsetCommitRequest {
         if let Some(entry) = entry {
             entry.end(outcome.err());
         }
-        let committed = checked_topics.into_iter().map(|(name, id, partitions)| {
+
+        let committed = checked_topics.into_iter().map(|CheckedTopic { name, id, partitions }| {
             let partitions =
                 partitions.into_iter().map(|(index, checked)| partition_response(index, checked.and(outcome)));
             OffsetCommitResponseTopic::default().with_name(name).with_topic_id(id).with_partitions(partitions.collect())
@@ -104,6 +90,55 @@ impl RequestHandler for OffsetCommitRequest {
         let topics = request.topics.iter().map(|topic| topic_error(topic, refusal.0));
         OffsetCommitResponse::default().with_topics(topics.collect())
     }
+}
+
+/// Checks each partition. Returns the results, and the offsets of the partitions that have passed.
+fn check_topics(
+    topics: Vec<OffsetCommitRequestTopic>,
+    image: &CatalogImage,
+    version: i16,
+    now_ms: i64,
+    expire_timestamp: Option<i64>,
+) -> (Vec<CheckedTopic>, Vec<PartitionOffset>) {
+    let mut offsets = Vec::new();
+    let mut checked_topics = Vec::with_capacity(topics.len());
+    for topic in topics {
+        let known = image.topic(&topic.name).map(|topic| &**topic);
+        let name = owned_str(&topic.name);
+
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for partition in topic.partitions {
+            let checked = match known {
+                None if version >= TOPIC_IDS => Err(ResponseError::UnknownTopicId),
+                _ => check_partition(known, partition.partition_index, partition.committed_metadata.as_deref()),
+            };
+            if checked.is_ok() {
+                let value = OffsetCommitValue {
+                    offset: partition.committed_offset,
+                    leader_epoch: partition.committed_leader_epoch,
+                    metadata: owned_str(partition.committed_metadata.as_deref().unwrap_or_default()),
+                    commit_timestamp: now_ms,
+                    expire_timestamp,
+                    second_of_first_hour: None,
+                    topic_id: known.map(|topic| topic.id),
+                };
+                offsets.push(((name.clone(), partition.partition_index), value));
+            }
+            partitions.push((partition.partition_index, checked));
+        }
+
+        checked_topics.push(CheckedTopic { name: topic.name, id: topic.topic_id, partitions });
+    }
+    (checked_topics, offsets)
+}
+
+fn audited_resource(group: &str, offsets: &[PartitionOffset]) -> String {
+    let listed: String = offsets
+        .iter()
+        .take(AUDITED_OFFSETS)
+        .map(|((topic, index), value)| format!(" {topic}:{index}={}", value.offset))
+        .collect();
+    format!("Group:{group} partitions={}{listed}", offsets.len())
 }
 
 pub(crate) fn check_partition(topic: Option<&Topic>, index: i32, metadata: Option<&str>) -> Result<(), ResponseError> {

@@ -22,21 +22,25 @@ impl RequestHandler for OffsetDeleteRequest {
         if request.group_id.is_empty() {
             return OffsetDeleteResponse::default().with_error_code(ResponseError::InvalidGroupId.code());
         }
+
         let mut partitions = Vec::new();
         for topic in &request.topics {
             let name = owned_str(&topic.name);
             partitions.extend(topic.partitions.iter().map(|partition| (name.clone(), partition.partition_index)));
         }
         let group = owned_str(&request.group_id);
-        let deleted = services.groups.delete_offsets(&requester, &group, partitions);
+        let deletion = services.groups.delete_offsets(&requester, &group, partitions);
+
         let topics: Vec<_> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
         let entry =
             services.audit().begin(&context.session, "OffsetDelete", format!("Group:{group} topics={topics:?}"));
-        let deleted = services.cluster.as_coordinator(CoordinatorKey::Group(&group), &context.leases, deleted).await;
+        let deleted = services.cluster.as_coordinator(CoordinatorKey::Group(&group), &context.leases, deletion).await;
         entry.end(match &deleted {
-            Ok(results) => results.iter().max_by_key(|result| result.is_ok()).and_then(|result| result.err()),
+            Ok(results) if results.iter().any(Result::is_ok) => None,
+            Ok(results) => results.last().and_then(|result| result.err()),
             Err(error) => Some(*error),
         });
+
         let results = match deleted {
             Ok(results) => results,
             Err(error) => return OffsetDeleteResponse::default().with_error_code(error.code()),

@@ -5,7 +5,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestTopic, OffsetFetchRequestTopics};
+use kafka_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
 use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
@@ -41,67 +43,11 @@ impl RequestHandler for OffsetFetchRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> OffsetFetchResponse {
-        let AuthorizedRequest { request, denied, access, .. } = request;
         if context.version < BATCHED {
-            let requested = request.topics.map(|topics| topics.into_iter().map(topic_indexes).collect());
-            let stable = request.require_stable;
-            let group = CoordinatorKey::Group(&request.group_id);
-            let read_offsets = fetch_offsets(&services.groups, &access, &request.group_id, requested.clone(), stable);
-            let mut answer = services.cluster.as_coordinator(group, &context.leases, read_offsets).await;
-            if let (Err(error), true) = (&answer, context.version < GROUP_ERROR) {
-                answer = Ok(topic_errors(requested.unwrap_or_default(), *error));
-            }
-            let refused = denied.topics.into_iter().map(topic_indexes).collect();
-            return match answer {
-                Ok(mut topics) => {
-                    topics.extend(topic_errors(refused, ResponseError::TopicAuthorizationFailed));
-                    OffsetFetchResponse::default().with_topics(topics.into_iter().map(unbatched_topic).collect())
-                }
-                Err(error) => OffsetFetchResponse::default().with_error_code(error.code()),
-            };
+            unbatched_response(services, context, request).await
+        } else {
+            batched_response(services, context, request).await
         }
-        let stable = request.require_stable;
-        let mut denied_topics: HashMap<_, _> = denied.group_topics.into_iter().collect();
-        let mut seen = HashSet::new();
-        let mut groups = Vec::new();
-        for mut group in request.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
-            // The guard has named the topics whose ids it knows.
-            let has_ids = context.version >= TOPIC_IDS;
-            let unknown =
-                group.topics.iter_mut().flat_map(|it| it.extract_if(.., |topic| has_ids && topic.name.is_empty()));
-            let unknown: Vec<_> = unknown.map(unknown_topic).collect();
-            let requested = group.topics.map(|topics| topics.into_iter().map(batched_topic_indexes).collect());
-            let refused = denied_topics
-                .remove(&group.group_id)
-                .unwrap_or_default()
-                .into_iter()
-                .map(batched_topic_indexes)
-                .collect();
-            let member = group.member_id.as_deref();
-            let read_offsets = async {
-                services.groups.check_fetch(&group.group_id, member, group.member_epoch)?;
-                fetch_offsets(&services.groups, &access, &group.group_id, requested, stable).await
-            };
-            groups.push(
-                match services
-                    .cluster
-                    .as_coordinator(CoordinatorKey::Group(&group.group_id), &context.leases, read_offsets)
-                    .await
-                {
-                    Ok(mut topics) => {
-                        topics.extend(topic_errors(refused, ResponseError::TopicAuthorizationFailed));
-                        if has_ids {
-                            topics = with_ids(topics, access.image()).chain(unknown).collect();
-                        }
-                        OffsetFetchResponseGroup::default().with_group_id(group.group_id).with_topics(topics)
-                    }
-                    Err(error) => group_error(group.group_id, error),
-                },
-            );
-        }
-        groups
-            .extend(denied.groups.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed)));
-        OffsetFetchResponse::default().with_groups(groups)
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, context: &RequestContext) -> OffsetFetchResponse {
@@ -113,9 +59,87 @@ impl RequestHandler for OffsetFetchRequest {
         if context.version >= GROUP_ERROR {
             return response.with_error_code(refusal.0.code());
         }
+
         let requested = request.topics.clone().unwrap_or_default().into_iter().map(topic_indexes).collect();
         response.with_topics(topic_errors(requested, refusal.0).into_iter().map(unbatched_topic).collect())
     }
+}
+
+/// Answers versions before `BATCHED`, which ask for one group.
+async fn unbatched_response(
+    services: &Services,
+    context: &RequestContext,
+    request: AuthorizedRequest<OffsetFetchRequest>,
+) -> OffsetFetchResponse {
+    let AuthorizedRequest { request, denied, access, .. } = request;
+    let requested = request.topics.map(|topics| topics.into_iter().map(topic_indexes).collect());
+    let stable = request.require_stable;
+
+    let group = CoordinatorKey::Group(&request.group_id);
+    let read_offsets = fetch_offsets(&services.groups, &access, &request.group_id, requested.clone(), stable);
+    let mut topics = match services.cluster.as_coordinator(group, &context.leases, read_offsets).await {
+        Ok(topics) => topics,
+        Err(error) if context.version < GROUP_ERROR => topic_errors(requested.unwrap_or_default(), error),
+        Err(error) => return OffsetFetchResponse::default().with_error_code(error.code()),
+    };
+
+    let refused = denied.topics.into_iter().map(topic_indexes).collect();
+    topics.extend(topic_errors(refused, ResponseError::TopicAuthorizationFailed));
+    OffsetFetchResponse::default().with_topics(topics.into_iter().map(unbatched_topic).collect())
+}
+
+async fn batched_response(
+    services: &Services,
+    context: &RequestContext,
+    request: AuthorizedRequest<OffsetFetchRequest>,
+) -> OffsetFetchResponse {
+    let AuthorizedRequest { request, denied, access, .. } = request;
+    let mut denied_topics: HashMap<_, _> = denied.group_topics.into_iter().collect();
+
+    let mut seen = HashSet::new();
+    let mut groups = Vec::new();
+    for group in request.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
+        let denied = denied_topics.remove(&group.group_id).unwrap_or_default();
+        groups.push(group_response(services, context, &access, group, denied, request.require_stable).await);
+    }
+
+    groups.extend(denied.groups.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed)));
+    OffsetFetchResponse::default().with_groups(groups)
+}
+
+async fn group_response(
+    services: &Services,
+    context: &RequestContext,
+    access: &Access,
+    mut group: OffsetFetchRequestGroup,
+    denied: Vec<OffsetFetchRequestTopics>,
+    stable: bool,
+) -> OffsetFetchResponseGroup {
+    // The guard has filled in the names of the topics whose ids it knows.
+    let has_ids = context.version >= TOPIC_IDS;
+    let unknown = match &mut group.topics {
+        Some(topics) if has_ids => topics.extract_if(.., |topic| topic.name.is_empty()).map(unknown_topic).collect(),
+        _ => Vec::new(),
+    };
+
+    let requested = group.topics.map(|topics| topics.into_iter().map(batched_topic_indexes).collect());
+    let member = group.member_id.as_deref();
+    let read_offsets = async {
+        services.groups.check_fetch(&group.group_id, member, group.member_epoch)?;
+        fetch_offsets(&services.groups, access, &group.group_id, requested, stable).await
+    };
+    let key = CoordinatorKey::Group(&group.group_id);
+    let mut topics = match services.cluster.as_coordinator(key, &context.leases, read_offsets).await {
+        Ok(topics) => topics,
+        Err(error) => return group_error(group.group_id, error),
+    };
+
+    let refused = denied.into_iter().map(batched_topic_indexes).collect();
+    topics.extend(topic_errors(refused, ResponseError::TopicAuthorizationFailed));
+    if has_ids {
+        topics = with_ids(topics, access.image()).chain(unknown).collect();
+    }
+    OffsetFetchResponseGroup::default().with_group_id(group.group_id).with_topics(topics)
 }
 
 async fn fetch_offsets(
@@ -126,24 +150,31 @@ async fn fetch_offsets(
     stable: bool,
 ) -> Result<Vec<OffsetFetchResponseTopics>, ResponseError> {
     let image = access.image();
-    let read_offsets = |offsets: &GroupOffsets| match requested {
-        Some(topics) => topics
-            .into_iter()
-            .map(|(name, indexes)| {
-                let found = |index| offsets.get(&name, index).filter(|value| value.is_current(image, &name));
-                let partitions = indexes.into_iter().map(|index| {
-                    if stable && offsets.is_unstable(&name, index) {
-                        unstable_partition(index)
-                    } else {
-                        partition_response(index, found(index))
-                    }
-                });
-                topic_response(name.clone(), partitions.collect())
-            })
-            .collect(),
-        None => all_offsets(offsets, image, access, stable),
-    };
-    coordinator.read_offsets(group, read_offsets).await
+    coordinator
+        .read_offsets(group, |offsets| match requested {
+            Some(topics) => {
+                topics.into_iter().map(|(name, indexes)| topic_offsets(offsets, image, name, indexes, stable)).collect()
+            }
+            None => all_offsets(offsets, image, access, stable),
+        })
+        .await
+}
+
+fn topic_offsets(
+    offsets: &GroupOffsets,
+    image: &CatalogImage,
+    name: TopicName,
+    indexes: Vec<i32>,
+    stable: bool,
+) -> OffsetFetchResponseTopics {
+    let partitions = indexes.into_iter().map(|index| {
+        if stable && offsets.is_unstable(&name, index) {
+            unstable_partition(index)
+        } else {
+            partition_response(index, offsets.get(&name, index).filter(|value| value.is_current(image, &name)))
+        }
+    });
+    topic_response(name.clone(), partitions.collect())
 }
 
 /// All committed offsets of topics that the client may describe.
@@ -154,22 +185,20 @@ fn all_offsets(
     stable: bool,
 ) -> Vec<OffsetFetchResponseTopics> {
     let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
-    let mut last = None;
+    let mut last_topic = None;
+    let mut is_visible = false;
     let current = offsets.iter().filter(|stored| stored.value.is_current(image, stored.topic));
     for StoredOffset { topic: name, partition: index, value } in current {
         // Offsets are sorted by topic, so each topic is authorized once.
-        let visible = match last {
-            Some((decided, visible)) if decided == name => visible,
-            _ => {
-                let visible = access.sees_topic(name);
-                if visible {
-                    topics.push(topic_response(wire_topic(name), Vec::new()));
-                }
-                last = Some((name, visible));
-                visible
+        if last_topic != Some(name) {
+            last_topic = Some(name);
+            is_visible = access.sees_topic(name);
+            if is_visible {
+                topics.push(topic_response(wire_topic(name), Vec::new()));
             }
-        };
-        if let (true, Some(topic)) = (visible, topics.last_mut()) {
+        }
+
+        if is_visible && let Some(topic) = topics.last_mut() {
             topic.partitions.push(if stable && offsets.is_unstable(name, index) {
                 unstable_partition(index)
             } else {
@@ -189,8 +218,7 @@ fn with_ids(
 }
 
 fn unknown_topic(topic: OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
-    let failed = |index| partition_response(index, None).with_error_code(ResponseError::UnknownTopicId.code());
-    topic_response(topic.name, topic.partition_indexes.into_iter().map(failed).collect()).with_topic_id(topic.topic_id)
+    topic_error(topic.name, topic.partition_indexes, ResponseError::UnknownTopicId).with_topic_id(topic.topic_id)
 }
 
 fn topic_response(name: TopicName, partitions: Vec<OffsetFetchResponsePartitions>) -> OffsetFetchResponseTopics {
@@ -210,11 +238,12 @@ fn unstable_partition(index: i32) -> OffsetFetchResponsePartitions {
 }
 
 fn topic_errors(requested: Vec<(TopicName, Vec<i32>)>, error: ResponseError) -> Vec<OffsetFetchResponseTopics> {
-    let failed = |index| partition_response(index, None).with_error_code(error.code());
-    requested
-        .into_iter()
-        .map(|(name, indexes)| topic_response(name, indexes.into_iter().map(failed).collect()))
-        .collect()
+    requested.into_iter().map(|(name, indexes)| topic_error(name, indexes, error)).collect()
+}
+
+fn topic_error(name: TopicName, indexes: Vec<i32>, error: ResponseError) -> OffsetFetchResponseTopics {
+    let partitions = indexes.into_iter().map(|index| partition_response(index, None).with_error_code(error.code()));
+    topic_response(name, partitions.collect())
 }
 
 fn group_error(group: GroupId, error: ResponseError) -> OffsetFetchResponseGroup {

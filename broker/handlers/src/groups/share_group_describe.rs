@@ -26,9 +26,11 @@ impl RequestHandler for ShareGroupDescribeRequest {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let mut seen = HashSet::new();
         let named = request.group_ids.into_iter().filter(|group| seen.insert(group.clone()));
+
         let described_groups = named.map(|group| {
-            let describe = || services.groups.describe_share_group(&group);
-            let found = services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, describe);
+            let found = services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, || {
+                services.groups.describe_share_group(&group)
+            });
             match found.and_then(|description| group_description(description, &access)) {
                 Ok(described) if request.include_authorized_operations => described
                     .with_authorized_operations(access.authorized_operations(ResourceType::Group, &group))
@@ -37,6 +39,7 @@ impl RequestHandler for ShareGroupDescribeRequest {
                 Err(error) => group_error(group, error),
             }
         });
+
         let refused =
             denied.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed.into()));
         ShareGroupDescribeResponse::default().with_groups(refused.chain(described_groups).collect())
@@ -50,11 +53,11 @@ impl RequestHandler for ShareGroupDescribeRequest {
 
 fn group_description(description: ShareGroupDescription, access: &Access) -> Result<DescribedGroup, GroupError> {
     let members: Vec<_> = description.members.into_iter().map(|found| member(found, access.image())).collect();
+
     let assigned = members.iter().flat_map(|member| &member.assignment.topic_partitions).map(|topic| &topic.topic_name);
-    check_described_topics(
-        access,
-        members.iter().flat_map(|member| &member.subscribed_topic_names).chain(assigned).map(|topic| &topic.0),
-    )?;
+    let subscribed = members.iter().flat_map(|member| &member.subscribed_topic_names);
+    check_described_topics(access, subscribed.chain(assigned).map(|topic| &topic.0))?;
+
     Ok(DescribedGroup::default()
         .with_group_state(StrBytes::from_static_str(description.state.name()))
         .with_group_epoch(description.epoch)
@@ -69,6 +72,7 @@ fn member(found: ShareGroupMemberDescription, image: &CatalogImage) -> Member {
         let name = wire_topic(image.topic_names.get(&id)?.as_str());
         Some(TopicPartitions::default().with_topic_id(id).with_topic_name(name).with_partitions(partitions))
     });
+
     Member::default()
         .with_member_id(wire_str(&found.id))
         .with_rack_id(wire_optional_str(&found.rack))

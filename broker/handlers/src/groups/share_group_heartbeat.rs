@@ -23,6 +23,7 @@ impl RequestHandler for ShareGroupHeartbeatRequest {
         if has_hidden_topics {
             return error_response(ResponseError::TopicAuthorizationFailed.into());
         }
+
         let names = request.subscribed_topic_names.as_ref();
         let request = ShareHeartbeatRequest {
             group: owned_str(&request.group_id),
@@ -33,6 +34,7 @@ impl RequestHandler for ShareGroupHeartbeatRequest {
             client_host: format!("/{}", context.session.host).into(),
             names: names.map(|names| names.iter().map(|name| owned_str(name)).collect()),
         };
+
         let result = tokio::select! {
             result = heartbeat(services, context, &requester, &request) => result,
             // When the broker stops, members look up their new coordinator.
@@ -56,15 +58,19 @@ async fn heartbeat(
     if request.is_joining() {
         services.prepare_share_group(&request.group, &context.leases).await?;
     }
+
     let response = services.groups.share_heartbeat(requester, request);
     services.cluster.as_coordinator(CoordinatorKey::Group(&request.group), &context.leases, response).await
 }
 
 fn heartbeat_response(result: ConsumerHeartbeatResponse) -> ShareGroupHeartbeatResponse {
-    let topic = |(id, partitions)| TopicPartitions::default().with_topic_id(id).with_partitions(partitions);
-    let assignment = result
-        .assignment
-        .map(|topics| Assignment::default().with_topic_partitions(topics.into_iter().map(topic).collect()));
+    let assignment = result.assignment.map(|topics| {
+        let topics = topics
+            .into_iter()
+            .map(|(id, partitions)| TopicPartitions::default().with_topic_id(id).with_partitions(partitions));
+        Assignment::default().with_topic_partitions(topics.collect())
+    });
+
     ShareGroupHeartbeatResponse::default()
         .with_member_id(Some(wire_str(&result.member)))
         .with_member_epoch(result.epoch)

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use kafka_protocol::ResponseError;
-use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::acl::ResourceType;
 use lockgate_coordinator::group::GroupError;
 use lockgate_messages::streams::{DescribedGroup, DescribedSubtopology};
@@ -24,23 +24,12 @@ impl RequestHandler for StreamsGroupDescribeRequest {
         request: AuthorizedRequest<Self>,
     ) -> StreamsGroupDescribeResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
-        let describe = |id: &GroupId| -> Result<DescribedGroup, GroupError> {
-            let describe = || services.groups.describe_streams_group(id);
-            let mut group =
-                services.cluster.as_coordinator_sync(CoordinatorKey::Group(id), &context.leases, describe)?;
-            let subtopologies = group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten());
-            check_described_topics(&access, subtopologies.flat_map(DescribedSubtopology::topics))?;
-            if request.include_authorized_operations {
-                group.authorized_operations = access.authorized_operations(ResourceType::Group, id);
-            }
-            if request.include_topology_description {
-                group.topology_description_status = NOT_STORED;
-            }
-            Ok(group)
-        };
         let mut seen = HashSet::new();
         let named = request.group_ids.iter().filter(|id| seen.insert(*id));
-        let described = named.map(|id| describe(id).unwrap_or_else(|error| group_error(id, error)));
+
+        let described = named.map(|id| {
+            describe(services, context, &access, &request, id).unwrap_or_else(|error| group_error(id, error))
+        });
         let refused = denied.iter().map(|id| group_error(id, ResponseError::GroupAuthorizationFailed.into()));
         StreamsGroupDescribeResponse::default().with_groups(described.chain(refused).collect())
     }
@@ -49,6 +38,31 @@ impl RequestHandler for StreamsGroupDescribeRequest {
         let groups = request.group_ids.iter().map(|id| group_error(id, refusal.0.into()));
         StreamsGroupDescribeResponse::default().with_groups(groups.collect())
     }
+}
+
+fn describe(
+    services: &Services,
+    context: &RequestContext,
+    access: &Access,
+    request: &StreamsGroupDescribeRequest,
+    id: &GroupId,
+) -> Result<DescribedGroup, GroupError> {
+    let key = CoordinatorKey::Group(id);
+    let mut group =
+        services.cluster.as_coordinator_sync(key, &context.leases, || services.groups.describe_streams_group(id))?;
+    if let Some(topology) = &group.topology
+        && let Some(subtopologies) = &topology.subtopologies
+    {
+        check_described_topics(access, subtopologies.iter().flat_map(DescribedSubtopology::topics))?;
+    }
+
+    if request.include_authorized_operations {
+        group.authorized_operations = access.authorized_operations(ResourceType::Group, id);
+    }
+    if request.include_topology_description {
+        group.topology_description_status = NOT_STORED;
+    }
+    Ok(group)
 }
 
 fn group_error(id: &GroupId, error: GroupError) -> DescribedGroup {

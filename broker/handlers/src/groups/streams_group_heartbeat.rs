@@ -9,7 +9,7 @@ use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest, authorize};
 use lockgate_common::features::Feature;
 use lockgate_coordinator::group::{GroupError, StreamsHeartbeat, StreamsHeartbeatResult, StreamsStatus};
 use lockgate_coordinator::runtime::Requester;
-use lockgate_messages::streams::{KeyValue, TopicInfo};
+use lockgate_messages::streams::TopicInfo;
 use lockgate_messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
@@ -17,7 +17,7 @@ use lockgate_services::cluster::CoordinatorKey;
 use crate::conversions::{owned_str, requester};
 use crate::{RequestContext, RequestHandler};
 
-/// Failed topics that a status names.
+/// A status lists at most this many topics that could not be created.
 const NAMED_FAILURES: usize = 3;
 
 impl RequestHandler for StreamsGroupHeartbeatRequest {
@@ -31,6 +31,7 @@ impl RequestHandler for StreamsGroupHeartbeatRequest {
         if has_hidden_topics {
             return error_response(ResponseError::TopicAuthorizationFailed.into());
         }
+
         let result = tokio::select! {
             result = heartbeat(services, context, &requester, &request) => result,
             // When the broker stops, members look up their new coordinator.
@@ -40,8 +41,11 @@ impl RequestHandler for StreamsGroupHeartbeatRequest {
             Ok(result) => result,
             Err(error) => return error_response(error),
         };
-        let mut statuses = response.status.iter_mut().flatten();
-        if let Some(status) = statuses.find(|status| status.status_code == StreamsStatus::MissingInternalTopics as i8) {
+
+        if let Some(statuses) = &mut response.status
+            && let Some(status) =
+                statuses.iter_mut().find(|status| status.status_code == StreamsStatus::MissingInternalTopics as i8)
+        {
             let failures = create_topics(services, context, access, missing_topics).await;
             if !failures.is_empty() {
                 let detail = format!("{}; Creation failed: {}", status.status_detail, failures.join(", "));
@@ -67,6 +71,7 @@ async fn heartbeat(
         StreamsHeartbeat::new(request, context.version, client_id, format!("/{}", context.session.host).into())?;
     let cluster = &services.cluster;
     let group = CoordinatorKey::Group(&request.group_id);
+
     // The format rules out a downgrade, so a request for another kind of group, or at the wrong broker, does not switch to it.
     if heartbeat.is_joining() && !cluster.catalog.image().has_format(Feature::StreamsGroups) {
         cluster.as_coordinator_sync(group, &context.leases, || {
@@ -75,6 +80,7 @@ async fn heartbeat(
         let required = cluster.require_feature(Feature::StreamsGroups).await;
         required.map_err(|error| GroupError { code: error.code, message: error.reason })?;
     }
+
     cluster.as_coordinator(group, &context.leases, services.groups.streams_heartbeat(requester, &heartbeat)).await
 }
 
@@ -85,25 +91,32 @@ async fn create_topics(
     access: Access,
     topics: Vec<TopicInfo>,
 ) -> Vec<String> {
-    let config = |it: KeyValue| CreatableTopicConfig::default().with_name(it.key).with_value(Some(it.value));
     let topics = topics.into_iter().map(|topic| {
+        let configs = topic
+            .topic_configs
+            .into_iter()
+            .map(|config| CreatableTopicConfig::default().with_name(config.key).with_value(Some(config.value)));
         CreatableTopic::default()
             .with_name(topic.name.into())
             .with_num_partitions(topic.partitions)
             .with_replication_factor(if topic.replication_factor == 0 { -1 } else { topic.replication_factor })
-            .with_configs(topic.topic_configs.into_iter().map(config).collect())
+            .with_configs(configs.collect())
     });
+
     let context = RequestContext { version: CreateTopicsRequest::VERSIONS.max, ..context.clone() };
     let response = match authorize(CreateTopicsRequest::default().with_topics(topics.collect()), access) {
         Ok(request) => CreateTopicsRequest::handle(services, &context, request).await,
         Err((refusal, request)) => CreateTopicsRequest::refuse(refusal, &request, &context),
     };
-    // Another member may have been first.
-    let failed =
-        response.topics.iter().filter(|it| ![0, ResponseError::TopicAlreadyExists.code()].contains(&it.error_code));
-    let failures =
-        failed.map(|topic| format!("{} ({})", topic.name.0, topic.error_message.as_deref().unwrap_or_default()));
-    failures.take(NAMED_FAILURES).collect()
+
+    // A topic that exists is no failure: another member may have created it first.
+    response
+        .topics
+        .iter()
+        .filter(|topic| topic.error_code != 0 && topic.error_code != ResponseError::TopicAlreadyExists.code())
+        .map(|topic| format!("{} ({})", topic.name.0, topic.error_message.as_deref().unwrap_or_default()))
+        .take(NAMED_FAILURES)
+        .collect()
 }
 
 fn error_response(error: GroupError) -> StreamsGroupHeartbeatResponse {

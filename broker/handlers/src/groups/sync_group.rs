@@ -25,9 +25,11 @@ impl RequestHandler for SyncGroupRequest {
         if context.version >= NAMES_PROTOCOL && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
             return error_response(ResponseError::InconsistentGroupProtocol);
         }
-        let assignments = request.assignments.iter();
-        let assignments =
-            assignments.map(|member| (owned_str(&member.member_id), Bytes::copy_from_slice(&member.assignment)));
+
+        let assignments = request
+            .assignments
+            .iter()
+            .map(|member| (owned_str(&member.member_id), Bytes::copy_from_slice(&member.assignment)));
         let sync = SyncRequest {
             identity: identity(
                 &request.group_id,
@@ -39,12 +41,14 @@ impl RequestHandler for SyncGroupRequest {
             protocol: owned_optional_str(&request.protocol_name),
             assignments: assignments.collect(),
         };
+
         let group = CoordinatorKey::Group(&request.group_id);
         let result = tokio::select! {
             result = services.cluster.as_coordinator(group, &context.leases, services.groups.sync(&requester, sync)) => result,
             // When the broker stops, members look up their new coordinator.
             () = services.stopping.cancelled() => Err(ResponseError::NotCoordinator),
         };
+
         match result {
             Ok(result) => SyncGroupResponse::default()
                 .with_protocol_type(wire_optional_str(&result.protocol_type))

@@ -22,8 +22,8 @@ impl RequestHandler for DeleteRecordsRequest {
         request: AuthorizedRequest<Self>,
     ) -> DeleteRecordsResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
-        let refuse = |topic: &DeleteRecordsTopic| topic_error(topic, ResponseError::TopicAuthorizationFailed);
-        let mut responses: Vec<_> = denied.iter().map(refuse).collect();
+        let mut responses: Vec<_> =
+            denied.iter().map(|topic| topic_error(topic, ResponseError::TopicAuthorizationFailed)).collect();
 
         let mut deletions = Vec::new();
         for topic in &request.topics {
@@ -50,6 +50,7 @@ impl RequestHandler for DeleteRecordsRequest {
                     deleted.unwrap_or(partition.offset)
                 );
                 services.audit().log_result(&context.session, "DeleteRecords", &resource, deleted.err());
+
                 partitions.push(match deleted {
                     Ok(low_watermark) => partition_result(index, 0).with_low_watermark(low_watermark),
                     Err(error) => partition_result(index, error.code()),
@@ -77,6 +78,7 @@ async fn delete_partition_records(
         return Err(ResponseError::PolicyViolation);
     }
     let topic = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
+
     let checked = schemas::update_protection(services, topic.name.as_str()).await.and_then(|()| {
         schemas::check_unprotected(&services.config, &services.cluster.catalog.image(), topic, "delete records of")
     });
@@ -86,6 +88,7 @@ async fn delete_partition_records(
         tracing::warn!(reason = reason.to_string(), "records not deleted");
         return Err(ResponseError::PolicyViolation);
     }
+
     let partition = services.cluster.partition(topic, index).map_err(|error| error.code())?;
     partition.delete_records(before).await.map_err(|error| error.code())
 }

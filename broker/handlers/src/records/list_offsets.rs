@@ -9,7 +9,6 @@ use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionRespon
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::CatalogImage;
-use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_log::{LogError, Partition, TimestampOffset};
 use lockgate_services::Services;
 use lockgate_services::cluster::ClusterServices;
@@ -42,8 +41,9 @@ impl RequestHandler for ListOffsetsRequest {
         request: AuthorizedRequest<Self>,
     ) -> ListOffsetsResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
-        let refuse = |topic: &ListOffsetsTopic| topic_error(topic, ResponseError::TopicAuthorizationFailed);
-        let mut responses: Vec<_> = denied.iter().map(refuse).collect();
+        let mut responses: Vec<_> =
+            denied.iter().map(|topic| topic_error(topic, ResponseError::TopicAuthorizationFailed)).collect();
+
         let committed = request.isolation_level == READ_COMMITTED;
         for topic in merge_topics(request.topics) {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -51,23 +51,13 @@ impl RequestHandler for ListOffsetsRequest {
                 let found = if repeated {
                     Err(ResponseError::InvalidRequest)
                 } else {
-                    find_offset(
-                        &services.cluster,
-                        &context.leases,
-                        access.image(),
-                        &topic.name,
-                        requested,
-                        committed,
-                        context.version,
-                    )
-                    .await
+                    find_offset(&services.cluster, context, access.image(), &topic.name, requested, committed).await
                 };
+
                 let index = requested.partition_index;
-                let for_version = |found: TimestampOffset| {
-                    if context.version >= LEADER_EPOCH { found } else { TimestampOffset { leader_epoch: -1, ..found } }
-                };
                 partitions.push(match found {
-                    Ok(Some(found)) => partition_response(index, 0, for_version(found)),
+                    Ok(Some(found)) if context.version >= LEADER_EPOCH => partition_response(index, 0, found),
+                    Ok(Some(found)) => partition_response(index, 0, TimestampOffset { leader_epoch: -1, ..found }),
                     Ok(None) => partition_response(index, 0, NOT_FOUND),
                     Err(error) => partition_response(index, error.code(), NOT_FOUND),
                 });
@@ -119,21 +109,22 @@ const NOT_FOUND: TimestampOffset = TimestampOffset { timestamp: -1, offset: -1, 
 
 async fn find_offset(
     cluster: &ClusterServices,
-    leases: &ConfirmedLeases,
+    context: &RequestContext,
     image: &CatalogImage,
     topic: &str,
     requested: &ListOffsetsPartition,
     committed: bool,
-    version: i16,
 ) -> Result<Option<TimestampOffset>, ResponseError> {
+    let version = context.version;
     if first_version(requested.timestamp).is_none_or(|first| version < first) {
         return Err(ResponseError::UnsupportedVersion);
     }
+
     let topic = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
     let code = |error: LogError| error.code();
     let partition = cluster.partition(topic, requested.partition_index).map_err(code)?;
     let found = offset_in_partition(&partition, requested, committed, version).await;
-    cluster.check_lease(topic, requested.partition_index, leases).and(found).map_err(code)
+    cluster.check_lease(topic, requested.partition_index, &context.leases).and(found).map_err(code)
 }
 
 async fn offset_in_partition(
@@ -145,6 +136,7 @@ async fn offset_in_partition(
     if version >= LEADER_EPOCH {
         partition.check_epoch(requested.current_leader_epoch)?;
     }
+
     let bounds = partition.bounds();
     let latest = if committed { bounds.last_stable } else { bounds.high_watermark };
     match requested.timestamp {
@@ -159,7 +151,7 @@ async fn offset_in_partition(
     }
 }
 
-/// The first version with a special timestamp. `None` for invalid ones.
+/// The first version in which a request may have this timestamp. Returns `None` for an invalid one.
 fn first_version(timestamp: i64) -> Option<i16> {
     match timestamp {
         0.. | LATEST | EARLIEST => Some(0),

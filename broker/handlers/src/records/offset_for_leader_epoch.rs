@@ -7,7 +7,7 @@ use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpoch
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::CatalogImage;
 use lockgate_cluster_state::view::ConfirmedLeases;
-use lockgate_log::EpochEnd;
+use lockgate_log::{EpochEnd, LogError, Partition};
 use lockgate_services::Services;
 use lockgate_services::cluster::ClusterServices;
 
@@ -20,20 +20,18 @@ impl RequestHandler for OffsetForLeaderEpochRequest {
         request: AuthorizedRequest<Self>,
     ) -> OffsetForLeaderEpochResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
-        let refuse = |topic: &OffsetForLeaderTopic| topic_error(topic, ResponseError::TopicAuthorizationFailed);
-        let mut responses: Vec<_> = denied.iter().map(refuse).collect();
+        let mut responses: Vec<_> =
+            denied.iter().map(|topic| topic_error(topic, ResponseError::TopicAuthorizationFailed)).collect();
+
         for topic in request.topics {
-            let find_epoch_end = |requested: &OffsetForLeaderPartition| match epoch_end(
-                &services.cluster,
-                &context.leases,
-                access.image(),
-                &topic.topic,
-                requested,
-            ) {
-                Ok(end) => partition_response(requested.partition, 0, end),
-                Err(error) => partition_response(requested.partition, error.code(), None),
-            };
-            let partitions = topic.partitions.iter().map(find_epoch_end).collect();
+            let mut partitions = Vec::with_capacity(topic.partitions.len());
+            for requested in &topic.partitions {
+                let end = epoch_end(&services.cluster, &context.leases, access.image(), &topic.topic, requested);
+                partitions.push(match end {
+                    Ok(end) => partition_response(requested.partition, 0, end),
+                    Err(error) => partition_response(requested.partition, error.code(), None),
+                });
+            }
             responses.push(OffsetForLeaderTopicResult::default().with_topic(topic.topic).with_partitions(partitions));
         }
         OffsetForLeaderEpochResponse::default().with_topics(responses)
@@ -54,12 +52,19 @@ fn epoch_end(
 ) -> Result<Option<EpochEnd>, ResponseError> {
     let topic = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
     let partition = cluster.partition(topic, requested.partition).map_err(|error| error.code())?;
-    let end = partition.check_epoch(requested.current_leader_epoch).and_then(|()| {
-        let end = partition.epoch_end(requested.leader_epoch);
-        // A partition that has just failed has no epochs. Clients would take that for a truncated log.
-        if end.is_none() { partition.check_epoch(-1).map(|()| None) } else { Ok(end) }
-    });
+    let end = epoch_end_in(&partition, requested);
     cluster.check_lease(topic, requested.partition, leases).and(end).map_err(|error| error.code())
+}
+
+fn epoch_end_in(partition: &Partition, requested: &OffsetForLeaderPartition) -> Result<Option<EpochEnd>, LogError> {
+    partition.check_epoch(requested.current_leader_epoch)?;
+
+    let end = partition.epoch_end(requested.leader_epoch);
+    if end.is_none() {
+        // A partition that has just failed has no epochs. Clients would take that for a truncated log, so they get its error.
+        partition.check_epoch(-1)?;
+    }
+    Ok(end)
 }
 
 fn partition_response(partition: i32, error_code: i16, end: Option<EpochEnd>) -> EpochEndOffset {

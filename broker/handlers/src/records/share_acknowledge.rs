@@ -49,6 +49,7 @@ impl RequestHandler for ShareAcknowledgeRequest {
             Ok(session) => session,
             Err(error) => return refusal(error),
         };
+
         let rules = session.group.refresh_rules(services);
         let applied = acknowledge(
             services,
@@ -61,6 +62,7 @@ impl RequestHandler for ShareAcknowledgeRequest {
         if request.share_session_epoch == FINAL_EPOCH {
             session.close(services);
         }
+
         let mut response = acknowledge_response(confirm(services, applied).await, services, context);
         response.acquisition_lock_timeout_ms = rules.lock_duration_ms();
         response
@@ -85,7 +87,9 @@ fn find_session(
     if request.share_session_epoch == INITIAL_EPOCH {
         return Err(ShareError::new(ResponseError::InvalidShareSessionEpoch, "only ShareFetch opens a share session"));
     }
-    Ok(leader.continue_session(&key, request.share_session_epoch, &SessionChange::default())?.0)
+
+    let (session, _) = leader.continue_session(&key, request.share_session_epoch, &SessionChange::default())?;
+    Ok(session)
 }
 
 pub(crate) async fn confirm(services: &Services, applied: Applied) -> Outcomes {

@@ -27,6 +27,8 @@ use super::share_response::fetch_response;
 use crate::RequestContext;
 
 const QUOTA_KEY: QuotaKey = QuotaKey::ConsumerByteRate;
+/// The code of [`AcquireMode::RecordLimit`] in a request.
+const RECORD_LIMIT: i8 = 1;
 
 /// Answers a ShareFetch. `frame` is the memory of its frame, and is released before the request waits.
 pub(crate) async fn share_fetch<F>(
@@ -39,6 +41,7 @@ pub(crate) async fn share_fetch<F>(
         Ok(authorized) => authorized,
         Err((error, _)) => return refusal(error.0.into()),
     };
+
     let limits = limits(&services.clients.quotas, context, &request);
     let broker: Arc<dyn Broker> = services.clone();
     let started = start(&broker, context, &access, &request);
@@ -46,13 +49,14 @@ pub(crate) async fn share_fetch<F>(
     let StartedFetch { session, added, applied } = match started {
         Ok(started) => started,
         Err(error) => {
-            // Clients try again at once.
+            // The refusal is delayed, because clients try again at once.
             if error.code == ResponseError::ShareSessionLimitReached {
                 services.stopping.run_until_cancelled(sleep_until(limits.deadline)).await;
             }
             return refusal(error);
         }
     };
+
     // Records that were acquired first would be locked during the write, while other members wait for them.
     let mut outcomes = confirm(services, applied).await;
     if limits.max_records > 0 && limits.max_bytes > 0 {
@@ -63,16 +67,20 @@ pub(crate) async fn share_fetch<F>(
         let is_throttled = || services.clients.quotas.debt_ms(QUOTA_KEY, context.client()) > 0;
         ShareFetch::new(&broker, &is_throttled, &access, &context.leases, &session, limits, &mut outcomes).run().await;
     }
+
     let mut response = fetch_response(outcomes, services, context);
     let bytes = response.records_len();
     for topic in &response.topics {
         let bytes = topic.partitions.iter().map(|partition| partition.records.len() as u64).sum();
         services.count_traffic(&context.session, topic.id, Direction::Fetched, bytes);
     }
+
     response.acquisition_lock_timeout_ms = session.group.rules().lock_duration_ms();
     response.throttle_time_ms = services.clients.quotas.charge(QUOTA_KEY, context.client(), bytes as f64);
-    if let Some((traffic, client)) =
-        services.metrics.zone_traffic().zip(zones::consumer_zone(services, &context.session, ""))
+
+    let client_zone = zones::consumer_zone(services, &context.session, "");
+    if let Some(traffic) = services.metrics.zone_traffic()
+        && let Some(client) = client_zone
     {
         traffic.count_fetched(&client, bytes as u64);
     }
@@ -105,6 +113,7 @@ fn start(
     {
         return invalid("MaxBytes, MinBytes, MaxRecords and MaxWaitMs must be 0 with IsRenewAck");
     }
+
     let acknowledgements = acknowledgements_of!(request);
     let has_acknowledgements = acknowledgements.values().any(|batches| !batches.is_empty());
     let forgotten = request
@@ -112,6 +121,7 @@ fn start(
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|index| PartitionId { topic: topic.topic_id, index: *index }));
     let added = acknowledgements.keys().copied().collect();
+
     let (session, added) = match request.share_session_epoch {
         INITIAL_EPOCH if has_acknowledgements => {
             return invalid("the request that opens a share session cannot have acknowledgements");
@@ -124,6 +134,7 @@ fn start(
             broker.leader().continue_session(&key, epoch, &SessionChange { added, forgotten: forgotten.collect() })?
         }
     };
+
     session.group.refresh_rules(&**broker);
     let applied = if has_acknowledgements {
         acknowledge(&**broker, access, &context.leases, &session, acknowledgements, request.is_renew_ack)
@@ -142,8 +153,12 @@ fn limits(quotas: &ClientQuotas, context: &RequestContext, request: &ShareFetchR
     let max_bytes = (request.max_bytes.max(0) as usize).min(FETCH_BYTES).min(allowance);
     let now = Instant::now();
     let wait = Duration::from_millis(request.max_wait_ms.clamp(0, FETCH_WAIT_MS) as u64);
+
     FetchLimits {
-        mode: if request.share_acquire_mode == 1 { AcquireMode::RecordLimit } else { AcquireMode::BatchOptimized },
+        mode: match request.share_acquire_mode {
+            RECORD_LIMIT => AcquireMode::RecordLimit,
+            _ => AcquireMode::BatchOptimized,
+        },
         batch_size: request.batch_size,
         max_records: request.max_records,
         max_bytes,

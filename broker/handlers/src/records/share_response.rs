@@ -21,6 +21,9 @@ use crate::RequestContext;
 /// Id and epoch of a partition's leader.
 type LeaderHint = Option<(i32, i32)>;
 
+/// The hint for a partition that has moved to a leader that this broker does not know.
+const UNKNOWN_LEADER: (i32, i32) = (-1, -1);
+
 pub(crate) fn fetch_response(outcomes: Outcomes, services: &Services, context: &RequestContext) -> ShareFetchResponse {
     let (topics, leaders) = by_topic(outcomes, services, context, |index, outcome, current_leader| {
         let (error_code, error_message) = fields(outcome.error);
@@ -41,10 +44,16 @@ pub(crate) fn fetch_response(outcomes: Outcomes, services: &Services, context: &
             acquired: acquired.collect(),
         }
     });
-    let endpoint = |node: Node| NodeEndpoint { node_id: node.id, host: node.host, port: node.port, rack: node.rack };
+
+    let leaders = leaders.into_iter().map(|node| NodeEndpoint {
+        node_id: node.id,
+        host: node.host,
+        port: node.port,
+        rack: node.rack,
+    });
     ShareFetchResponse {
         topics: topics.into_iter().map(|(id, partitions)| SharedTopic { id, partitions }).collect(),
-        leaders: leaders.into_iter().map(endpoint).collect(),
+        leaders: leaders.collect(),
         ..ShareFetchResponse::default()
     }
 }
@@ -63,18 +72,21 @@ pub(crate) fn acknowledge_response(
             .with_error_message(message)
             .with_current_leader(LeaderIdAndEpoch::default().with_leader_id(id).with_leader_epoch(epoch))
     });
-    let topic =
-        |(id, partitions)| ShareAcknowledgeTopicResponse::default().with_topic_id(id).with_partitions(partitions);
-    let endpoint = |node: Node| {
-        let endpoint = AcknowledgeEndpoint::default().with_node_id(node.id.into());
-        endpoint.with_host(node.host).with_port(node.port).with_rack(node.rack)
-    };
-    ShareAcknowledgeResponse::default()
-        .with_responses(topics.into_iter().map(topic).collect())
-        .with_node_endpoints(leaders.into_iter().map(endpoint).collect())
+
+    let topics = topics
+        .into_iter()
+        .map(|(id, partitions)| ShareAcknowledgeTopicResponse::default().with_topic_id(id).with_partitions(partitions));
+    let leaders = leaders.into_iter().map(|node| {
+        AcknowledgeEndpoint::default()
+            .with_node_id(node.id.into())
+            .with_host(node.host)
+            .with_port(node.port)
+            .with_rack(node.rack)
+    });
+    ShareAcknowledgeResponse::default().with_responses(topics.collect()).with_node_endpoints(leaders.collect())
 }
 
-/// Also returns the leaders that the partitions refer to.
+/// Converts each outcome with `partition`, and groups the results by topic. Also returns the leaders that they refer to.
 fn by_topic<P>(
     outcomes: Outcomes,
     services: &Services,
@@ -84,13 +96,22 @@ fn by_topic<P>(
     let mut topics = IndexMap::<_, Vec<_>>::new();
     let mut leaders = Vec::new();
     for (id, outcome) in outcomes.0 {
-        let mut errors = outcome.error.iter().chain(&outcome.acknowledge_error);
-        let has_moved = errors.any(|error| error.code == ResponseError::NotLeaderOrFollower);
-        let hint = has_moved.then(|| leader_hint(&services.cluster, id).unwrap_or((-1, -1)));
-        leaders.extend(hint.map(|(id, _)| id).filter(|id| *id >= 0));
+        let mut hint = None;
+        if is_not_leader(&outcome.error) || is_not_leader(&outcome.acknowledge_error) {
+            let (leader, epoch) = leader_hint(&services.cluster, id).unwrap_or(UNKNOWN_LEADER);
+            hint = Some((leader, epoch));
+            if leader >= 0 {
+                leaders.push(leader);
+            }
+        }
         topics.entry(id.topic).or_default().push(partition(id.index, outcome, hint));
     }
+
     (topics, context.nodes(&services.cluster.membership, leaders))
+}
+
+fn is_not_leader(error: &Option<ShareError>) -> bool {
+    error.as_ref().is_some_and(|error| error.code == ResponseError::NotLeaderOrFollower)
 }
 
 fn leader_hint(cluster: &ClusterServices, id: PartitionId) -> LeaderHint {
@@ -99,6 +120,7 @@ fn leader_hint(cluster: &ClusterServices, id: PartitionId) -> LeaderHint {
     Some((leader.id, leader.epoch))
 }
 
+/// The error code and the error message of a partition.
 fn fields(error: Option<ShareError>) -> (i16, Option<StrBytes>) {
     error.map_or((0, None), |error| (error.code.code(), error.message))
 }

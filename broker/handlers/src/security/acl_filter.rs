@@ -37,7 +37,7 @@ pub(crate) struct WireFilter<'a> {
     pub(crate) host: &'a Option<StrBytes>,
     pub(crate) operation: i8,
     pub(crate) permission: i8,
-    /// Kafka's tools fail on resource types that they do not know.
+    /// Whether the client knows ACLs on schema subjects. Kafka's tools fail on resource types that they do not know.
     pub(crate) knows_subjects: bool,
 }
 
@@ -55,6 +55,7 @@ impl AclFilter {
             code => parse_code(code, PatternType::from_code, "pattern type")?
                 .map_or(PatternFilter::Any, PatternFilter::Only),
         };
+
         Ok(Self {
             resource_type: parse_code(wire.resource_type, ResourceType::from_code, "resource type")?,
             pattern,
@@ -83,8 +84,12 @@ impl AclFilter {
 
     pub(crate) fn matches(&self, binding: &AclBinding) -> bool {
         let is = |wanted: &Option<StrBytes>, found: &str| wanted.as_ref().is_none_or(|wanted| &**wanted == found);
-        let is_known = self.knows_subjects || binding.resource_type != ResourceType::Subject;
-        self.resource_type.map_or(is_known, |wanted| wanted == binding.resource_type)
+        let matches_type = match self.resource_type {
+            Some(wanted) => wanted == binding.resource_type,
+            None => self.knows_subjects || binding.resource_type != ResourceType::Subject,
+        };
+
+        matches_type
             && self.matches_pattern(binding)
             && is(&self.principal, &binding.principal)
             && is(&self.host, &binding.host)
@@ -93,12 +98,16 @@ impl AclFilter {
     }
 
     fn matches_pattern(&self, binding: &AclBinding) -> bool {
-        let found = binding.resource_name.as_str();
-        match (self.pattern, self.name.as_deref(), binding.pattern_type) {
-            (PatternFilter::Only(wanted), _, pattern) if wanted != pattern => false,
-            (_, None, _) => true,
-            (PatternFilter::Match, Some(name), _) => binding.covers(name),
-            (_, Some(name), _) => name == found,
+        if let PatternFilter::Only(wanted) = self.pattern
+            && wanted != binding.pattern_type
+        {
+            return false;
+        }
+
+        match self.name.as_deref() {
+            None => true,
+            Some(name) if self.pattern == PatternFilter::Match => binding.covers(name),
+            Some(name) => name == binding.resource_name,
         }
     }
 }

@@ -27,10 +27,14 @@ impl RequestHandler for AlterClientQuotasRequest {
         let AuthorizedRequest { request, .. } = request;
         let changed = services.cluster.catalog.change::<_, Infallible>(|image| {
             let mut changes = decide(image, &request.entries);
-            let records = changes.iter_mut().filter_map(|change| change.as_mut().ok()).flat_map(std::mem::take);
-            let records: Vec<_> = records.collect();
-            Ok((if request.validate_only { Vec::new() } else { records.clone() }, (changes, records)))
+            let mut records = Vec::new();
+            for accepted in changes.iter_mut().flatten() {
+                records.append(accepted);
+            }
+            let to_store = if request.validate_only { Vec::new() } else { records.clone() };
+            Ok((to_store, (changes, records)))
         });
+
         let entries = match changed.await {
             Ok((changes, records)) => {
                 if !request.validate_only {
@@ -41,10 +45,11 @@ impl RequestHandler for AlterClientQuotasRequest {
                     changes.into_iter().map(|change| change.err().map(|why| (ResponseError::InvalidRequest, why)));
                 request.entries.iter().zip(failed).map(|(entry, failed)| entry_response(entry, failed)).collect()
             }
-            Err(ChangeError::Catalog(error)) => {
-                let failed = || Some((error.code(), error.to_string()));
-                request.entries.iter().map(|entry| entry_response(entry, failed())).collect()
-            }
+            Err(ChangeError::Catalog(error)) => request
+                .entries
+                .iter()
+                .map(|entry| entry_response(entry, Some((error.code(), error.to_string()))))
+                .collect(),
         };
         AlterClientQuotasResponse::default().with_entries(entries)
     }
@@ -93,21 +98,29 @@ fn decide(image: &CatalogImage, entries: &[EntryData]) -> Vec<EntryChange> {
             duplicates.insert(parts);
         }
     }
+
     let mut entities_left = limits::QUOTA_ENTITIES.saturating_sub(image.quotas.len());
-    let mut decide = |entry: &EntryData| {
-        let entity = entity(entry)?;
-        if duplicates.contains(&parts(entry)) {
-            return Err(format!("Ignoring duplicate entity {entity}"));
-        }
-        let records = records(image, &entity, &entry.ops)?;
-        if !image.quotas.contains_key(&entity) && !records.is_empty() {
-            entities_left = entities_left
-                .checked_sub(1)
-                .ok_or(format!("Quota limit reached: there can be at most {} quotas.", limits::QUOTA_ENTITIES))?;
-        }
-        Ok(records)
-    };
-    entries.iter().map(&mut decide).collect()
+    entries
+        .iter()
+        .map(|entry| {
+            let entity = entity(entry)?;
+            if duplicates.contains(&parts(entry)) {
+                return Err(format!("Ignoring duplicate entity {entity}"));
+            }
+
+            let records = records(image, &entity, &entry.ops)?;
+            if !image.quotas.contains_key(&entity) && !records.is_empty() {
+                if entities_left == 0 {
+                    return Err(format!(
+                        "Quota limit reached: there can be at most {} quotas.",
+                        limits::QUOTA_ENTITIES
+                    ));
+                }
+                entities_left -= 1;
+            }
+            Ok(records)
+        })
+        .collect()
 }
 
 type EntityParts = BTreeSet<(StrBytes, Option<StrBytes>)>;

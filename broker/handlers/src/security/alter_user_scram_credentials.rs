@@ -32,22 +32,26 @@ impl RequestHandler for AlterUserScramCredentialsRequest {
         let AuthorizedRequest { request, access: _access, .. } = request;
         let changed = services.cluster.catalog.change::<_, Infallible>(|image| {
             let mut changes = decide(image, &request);
-            let records = changes.values_mut().filter_map(|change| change.as_mut().ok()).flat_map(std::mem::take);
-            Ok((records.collect(), changes))
+            let mut records = Vec::new();
+            for accepted in changes.values_mut().flatten() {
+                records.append(accepted);
+            }
+            Ok((records, changes))
         });
         let results: Vec<_> = match changed.await {
             Ok(changes) => changes.into_iter().map(|(user, change)| result(user, change.err())).collect(),
             Err(ChangeError::Catalog(error)) => {
-                let failed = || Some((error.code(), error.to_string()));
-                users(&request).into_iter().map(|user| result(user, failed())).collect()
+                users(&request).into_iter().map(|user| result(user, Some((error.code(), error.to_string())))).collect()
             }
         };
+
         let with_password: BTreeSet<_> = request.upsertions.iter().map(|upsertion| &upsertion.name).collect();
         for result in &results {
             let operation = if with_password.contains(&result.user) { "SetCredentials" } else { "DeleteCredentials" };
             let error = ResponseError::try_from_code(result.error_code);
             services.audit().log_result(&context.session, operation, &format!("User:{}", result.user.as_str()), error);
         }
+
         AlterUserScramCredentialsResponse::default().with_results(results)
     }
 
@@ -56,8 +60,8 @@ impl RequestHandler for AlterUserScramCredentialsRequest {
         request: &Self,
         _context: &RequestContext,
     ) -> AlterUserScramCredentialsResponse {
-        let refused = |user| result(user, Some((refusal.0, refusal.0.to_string())));
-        AlterUserScramCredentialsResponse::default().with_results(users(request).into_iter().map(refused).collect())
+        let refused = users(request).into_iter().map(|user| result(user, Some((refusal.0, refusal.0.to_string()))));
+        AlterUserScramCredentialsResponse::default().with_results(refused.collect())
     }
 }
 
@@ -79,22 +83,29 @@ fn decide(image: &CatalogImage, request: &AlterUserScramCredentialsRequest) -> U
         request.deletions.iter().map(|deletion| (&deletion.name, deletion.mechanism, delete(image, deletion)));
     let upsertions =
         request.upsertions.iter().map(|upsertion| (&upsertion.name, upsertion.mechanism, upsert(image, upsertion)));
+
     let mut changes = UserChanges::new();
     let mut mentioned = BTreeSet::new();
     let mut users = image.users.len();
-    for (name, mechanism, record) in deletions.chain(upsertions) {
+    for (name, mechanism, mut record) in deletions.chain(upsertions) {
         let is_new = !image.users.contains_key(&**name) && !changes.contains_key(name);
+        if !mentioned.insert((name, mechanism)) {
+            record = Err(duplicate());
+        } else if is_new && record.is_ok() {
+            if users < MAX_USERS {
+                users += 1;
+            } else {
+                record = Err(too_many_users());
+            }
+        }
+
+        // A user's first error replaces all of that user's records.
         let change = changes.entry(name.clone()).or_insert_with(|| Ok(Vec::new()));
-        let record = match (mentioned.insert((name, mechanism)), record) {
-            (false, _) => Err(duplicate()),
-            (true, Ok(_)) if is_new && users >= MAX_USERS => Err(too_many_users()),
-            (true, record) => record,
-        };
-        users += usize::from(is_new && record.is_ok());
-        match (change, record) {
-            (Ok(records), Ok(record)) => records.push(record),
-            (change @ Ok(_), Err(invalid)) => *change = Err(invalid),
-            (Err(_), _) => {}
+        if let Ok(records) = change {
+            match record {
+                Ok(record) => records.push(record),
+                Err(invalid) => *change = Err(invalid),
+            }
         }
     }
     changes
@@ -116,6 +127,7 @@ fn mechanism_of(name: &str, code: i8) -> Result<ScramMechanism, CredentialError>
     if name.len() > MAX_NAME {
         return unacceptable(format!("The user name is longer than {MAX_NAME} bytes"));
     }
+
     let mechanism = [ScramMechanism::Sha256, ScramMechanism::Sha512].into_iter().find(|known| *known as i8 == code);
     mechanism.ok_or_else(|| (ResponseError::UnsupportedSaslMechanism, "Unknown SCRAM mechanism".to_owned()))
 }
@@ -148,6 +160,7 @@ fn upsert(image: &CatalogImage, upsertion: &ScramCredentialUpsertion) -> Result<
             mechanism.octets()
         ));
     }
+
     let iterations = upsertion.iterations as u32;
     let salt = upsertion.salt.to_vec();
     let credential = ScramCredential::from_salted(mechanism, &upsertion.salted_password, salt, iterations);
@@ -159,6 +172,7 @@ fn upsert(image: &CatalogImage, upsertion: &ScramCredentialUpsertion) -> Result<
             "The user already has a password for this mechanism".to_owned(),
         ));
     }
+
     Ok(CatalogRecord::UserCredential { user: upsertion.name.to_string(), mechanism, credential })
 }
 

@@ -22,28 +22,27 @@ impl RequestHandler for CreateAclsRequest {
         request: AuthorizedRequest<Self>,
     ) -> CreateAclsResponse {
         let AuthorizedRequest { request, access, .. } = request;
-        let owner = Some(&access).filter(|access| !access.allows_on_cluster(Operation::Alter));
-        // An owner's rights are checked first, because admitting a binding may activate a feature.
-        let permitted = |creation: &AclCreation| owner.map_or(Ok(()), |owner| check_owner(owner, &binding(creation)?));
-        let checked: Vec<_> = request.creations.iter().map(permitted).collect();
-        let creations = request.creations.iter().zip(&checked).filter(|(_, checked)| checked.is_ok());
-        let mut admitted = admit(services, &Vec::from_iter(creations.map(|(it, _)| it.clone()))).await.into_iter();
-        let bindings =
-            checked.into_iter().filter_map(|checked| checked.map_or_else(|it| Some(Err(it)), |()| admitted.next()));
-        let bindings: Vec<_> = bindings.collect();
+        // A client that may not alter the cluster acts as the owner of its namespaces.
+        let owner = if access.allows_on_cluster(Operation::Alter) { None } else { Some(&access) };
+        let bindings = admit_creations(services, owner, &request.creations).await;
         let valid: Vec<_> = bindings.iter().filter_map(|binding| binding.as_ref().ok()).cloned().collect();
+
         let mut existing = BTreeSet::new();
         let created = services.cluster.catalog.change(|image| {
             existing = valid.iter().filter(|acl| image.acls.contains(*acl)).collect();
-            owner.map_or(Ok(()), |_| check_namespace_limits(image, &valid))?;
+            if owner.is_some() {
+                check_namespace_limits(image, &valid)?;
+            }
             new_acl_records(image, &valid)
         });
         let failure = created.await.err().map(|error| match error {
             ChangeError::Refused(invalid) => invalid,
             ChangeError::Catalog(error) => (error.code(), error.to_string()),
         });
+
         let results = request.creations.iter().zip(bindings).map(|(creation, admitted)| {
             let error = admitted.err().or_else(|| failure.clone());
+            // An ACL that existed already is no change, so it is not audited.
             if let Ok(acl) = binding(creation)
                 && (error.is_some() || !existing.contains(&acl))
             {
@@ -63,14 +62,46 @@ impl RequestHandler for CreateAclsRequest {
     }
 }
 
-fn check_owner(owner: &Access, acl: &AclBinding) -> Result<(), AclError> {
-    let reason = match acl.permission {
-        _ if !owner.owns_acl(acl) => {
-            &format!("The ACL matches names outside of your namespaces {:?}", owner.own_prefixes())
+/// Returns the binding or the error of each creation, in their order.
+async fn admit_creations(
+    services: &Services,
+    owner: Option<&Access>,
+    creations: &[AclCreation],
+) -> Vec<Result<AclBinding, AclError>> {
+    // An owner's rights are checked first, because admitting a binding may activate a feature.
+    let mut checks = Vec::with_capacity(creations.len());
+    let mut permitted = Vec::new();
+    for creation in creations {
+        let checked = match owner {
+            Some(owner) => binding(creation).and_then(|acl| check_owner(owner, &acl)),
+            None => Ok(()),
+        };
+        if checked.is_ok() {
+            permitted.push(creation.clone());
         }
-        Permission::Deny => "Owners of a namespace can only allow",
-        Permission::Allow => return Ok(()),
+        checks.push(checked);
+    }
+
+    let mut admitted = admit(services, &permitted).await.into_iter();
+    checks
+        .into_iter()
+        .filter_map(|checked| match checked {
+            Ok(()) => admitted.next(),
+            Err(error) => Some(Err(error)),
+        })
+        .collect()
+}
+
+fn check_owner(owner: &Access, acl: &AclBinding) -> Result<(), AclError> {
+    let reason = if owner.owns_acl(acl) {
+        match acl.permission {
+            Permission::Deny => "Owners of a namespace can only allow",
+            Permission::Allow => return Ok(()),
+        }
+    } else {
+        &format!("The ACL matches names outside of your namespaces {:?}", owner.own_prefixes())
     };
+
     owner.log_denied(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
     Err((ResponseError::ClusterAuthorizationFailed, format!("{reason}; this needs Alter on the cluster.")))
 }

@@ -26,7 +26,8 @@ impl RequestHandler for DeleteAclsRequest {
         request: AuthorizedRequest<Self>,
     ) -> DeleteAclsResponse {
         let AuthorizedRequest { request, access, .. } = request;
-        let owner = Some(&access).filter(|access| !access.allows_on_cluster(Operation::Alter));
+        // A client that may not alter the cluster acts as the owner of its namespaces.
+        let owner = if access.allows_on_cluster(Operation::Alter) { None } else { Some(&access) };
         let has_too_many = request.filters.len() > MAX_FILTERS;
         let parsed = request.filters.iter().map(|filter| {
             if has_too_many {
@@ -36,6 +37,7 @@ impl RequestHandler for DeleteAclsRequest {
             }
         });
         let filters: Vec<_> = parsed.collect();
+
         let mut planned = Vec::new();
         let deleted = services
             .cluster
@@ -46,11 +48,13 @@ impl RequestHandler for DeleteAclsRequest {
                 Ok((records, results))
             })
             .await;
+
         let error = if let Err(ChangeError::Catalog(error)) = &deleted { Some(error.code()) } else { None };
         for record in &planned {
             let CatalogRecord::AclDeleted(acl) = record else { continue };
             services.audit().log_result(access.session(), "DeleteAcls", &acl.to_string(), error);
         }
+
         let results = match deleted {
             Ok(matches) => matches,
             Err(ChangeError::Catalog(error)) => {
@@ -87,37 +91,54 @@ fn find_matches(
     owner: Option<&Access>,
 ) -> (Vec<CatalogRecord>, Vec<DeleteAclsFilterResult>) {
     let mut deleted_bindings = BTreeSet::new();
-    let results = filters.iter().map(|filter| match filter {
-        Err(message) => filter_error(ResponseError::InvalidRequest, message.clone()),
-        // It would look like an ACL that is gone.
-        Ok(filter)
-            if let Some(owner) = owner
-                && filter.exact_binding().is_some_and(|acl| !owner.owns_acl(&acl)) =>
-        {
-            filter_error(ResponseError::ClusterAuthorizationFailed, denial(owner, "is outside of your namespaces"))
-        }
-        Ok(filter) => {
-            let found: Vec<_> = match filter.exact_binding() {
-                Some(binding) => image.acls.get(&binding).into_iter().collect(),
-                None => image.acls.iter().filter(|binding| filter.matches(binding)).collect(),
-            };
-            let visible = found.into_iter().filter(|binding| owner.is_none_or(|owner| owner.owns_acl(binding)));
-            let matches = visible.map(|binding| match owner.filter(|_| binding.permission == Permission::Deny) {
-                Some(owner) => matching(binding)
-                    .with_error_code(ResponseError::ClusterAuthorizationFailed.code())
-                    .with_error_message(Some(denial(owner, "denies").into())),
-                None => {
-                    deleted_bindings.insert(binding);
-                    matching(binding)
-                }
-            });
-            let matches = matches.collect();
-            DeleteAclsFilterResult::default().with_error_message(None).with_matching_acls(matches)
-        }
-    });
-    let results = results.collect();
-    let records = deleted_bindings.into_iter().map(|binding| CatalogRecord::AclDeleted(AclBinding::clone(binding)));
+    let results = filters
+        .iter()
+        .map(|filter| match filter {
+            Ok(filter) => apply_filter(image, filter, owner, &mut deleted_bindings),
+            Err(message) => filter_error(ResponseError::InvalidRequest, message.clone()),
+        })
+        .collect();
+
+    let records = deleted_bindings.into_iter().cloned().map(CatalogRecord::AclDeleted);
     (records.collect(), results)
+}
+
+/// Reports the bindings that match, and adds those that the client may delete to `deleted`.
+fn apply_filter<'a>(
+    image: &'a CatalogImage,
+    filter: &AclFilter,
+    owner: Option<&Access>,
+    deleted: &mut BTreeSet<&'a AclBinding>,
+) -> DeleteAclsFilterResult {
+    // Without an error, the owner would conclude that the ACL does not exist.
+    if let Some(owner) = owner
+        && filter.exact_binding().is_some_and(|acl| !owner.owns_acl(&acl))
+    {
+        return filter_error(ResponseError::ClusterAuthorizationFailed, denial(owner, "is outside of your namespaces"));
+    }
+
+    let found: Vec<_> = match filter.exact_binding() {
+        Some(binding) => image.acls.get(&binding).into_iter().collect(),
+        None => image.acls.iter().filter(|binding| filter.matches(binding)).collect(),
+    };
+
+    let mut matches = Vec::new();
+    for binding in found {
+        match owner {
+            Some(owner) if !owner.owns_acl(binding) => {}
+            Some(owner) if binding.permission == Permission::Deny => {
+                let refused = matching(binding)
+                    .with_error_code(ResponseError::ClusterAuthorizationFailed.code())
+                    .with_error_message(Some(denial(owner, "denies").into()));
+                matches.push(refused);
+            }
+            _ => {
+                deleted.insert(binding);
+                matches.push(matching(binding));
+            }
+        }
+    }
+    DeleteAclsFilterResult::default().with_error_message(None).with_matching_acls(matches)
 }
 
 fn denial(owner: &Access, reason: &str) -> String {

@@ -60,14 +60,10 @@ fn group_by_pattern<'a>(bindings: impl Iterator<Item = &'a AclBinding>) -> Vec<D
             .with_host(binding.host.clone().into())
             .with_operation(binding.operation.code())
             .with_permission_type(binding.permission.code());
-        let same = |resource: &&mut DescribeAclsResource| {
-            resource.resource_type == binding.resource_type.code()
-                && resource.pattern_type == binding.pattern_type.code()
-                && *resource.resource_name == *binding.resource_name
-        };
-        match resources.last_mut().filter(same) {
-            Some(resource) => resource.acls.push(acl),
-            None => resources.push(
+
+        match resources.last_mut() {
+            Some(resource) if has_pattern_of(resource, binding) => resource.acls.push(acl),
+            _ => resources.push(
                 DescribeAclsResource::default()
                     .with_resource_type(binding.resource_type.code())
                     .with_resource_name(binding.resource_name.clone().into())
@@ -77,6 +73,12 @@ fn group_by_pattern<'a>(bindings: impl Iterator<Item = &'a AclBinding>) -> Vec<D
         }
     }
     resources
+}
+
+fn has_pattern_of(resource: &DescribeAclsResource, binding: &AclBinding) -> bool {
+    resource.resource_type == binding.resource_type.code()
+        && resource.pattern_type == binding.pattern_type.code()
+        && *resource.resource_name == *binding.resource_name
 }
 
 #[cfg(test)]

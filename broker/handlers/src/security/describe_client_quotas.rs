@@ -27,9 +27,12 @@ impl RequestHandler for DescribeClientQuotasRequest {
         let AuthorizedRequest { request, access, .. } = request;
         match QuotaFilter::new(&request.components, request.strict) {
             Ok(filter) => {
-                let quotas = access.image().quotas.iter();
-                let entries =
-                    quotas.filter(|(entity, _)| filter.matches(entity)).map(|(entity, values)| entry(entity, values));
+                let entries = access
+                    .image()
+                    .quotas
+                    .iter()
+                    .filter(|(entity, _)| filter.matches(entity))
+                    .map(|(entity, values)| entry(entity, values));
                 DescribeClientQuotasResponse::default().with_error_message(None).with_entries(Some(entries.collect()))
             }
             Err((error, message)) => error_response(error, Some(message)),
@@ -65,6 +68,22 @@ enum NameFilter {
     Any,
 }
 
+impl NameFilter {
+    fn parse(component: &ComponentData) -> Result<Self, String> {
+        match (component.match_type, component._match.as_deref()) {
+            (EXACT, Some(name)) => Ok(Self::Name(Some(name.to_owned()))),
+            (EXACT, None) => Err("Request specified MATCH_TYPE_EXACT, but set match string to null.".to_owned()),
+            (DEFAULT, None) => Ok(Self::Name(None)),
+            (SPECIFIED, None) => Ok(Self::Any),
+            (code @ (DEFAULT | SPECIFIED), Some(_)) => {
+                let name = if code == DEFAULT { "DEFAULT" } else { "SPECIFIED" };
+                Err(format!("Request specified MATCH_TYPE_{name}, but also specified a match string."))
+            }
+            (code, _) => Err(format!("Unknown match type {code}")),
+        }
+    }
+}
+
 struct QuotaFilter {
     wanted: BTreeMap<EntityType, NameFilter>,
     /// Entities with other types do not match.
@@ -87,23 +106,9 @@ impl QuotaFilter {
             if wanted.contains_key(&kind) {
                 return Err(invalid(format!("Entity type {name} cannot appear more than once in the filter.")));
             }
-            let name_filter = match (component.match_type, component._match.as_deref()) {
-                (EXACT, Some(name)) => NameFilter::Name(Some(name.to_owned())),
-                (EXACT, None) => {
-                    let message = "Request specified MATCH_TYPE_EXACT, but set match string to null.";
-                    return Err(invalid(message.to_owned()));
-                }
-                (DEFAULT, None) => NameFilter::Name(None),
-                (SPECIFIED, None) => NameFilter::Any,
-                (code @ (DEFAULT | SPECIFIED), Some(_)) => {
-                    let name = if code == DEFAULT { "DEFAULT" } else { "SPECIFIED" };
-                    let message = format!("Request specified MATCH_TYPE_{name}, but also specified a match string.");
-                    return Err(invalid(message));
-                }
-                (code, _) => return Err(invalid(format!("Unknown match type {code}"))),
-            };
-            wanted.insert(kind, name_filter);
+            wanted.insert(kind, NameFilter::parse(component).map_err(invalid)?);
         }
+
         if wanted.contains_key(&EntityType::Ip) && wanted.len() > 1 {
             let message = "Invalid entity filter component combination. IP filter component should not be used with \
                            user or clientId filter component.";

@@ -22,6 +22,7 @@ impl RequestHandler for DescribeUserScramCredentialsRequest {
     ) -> DescribeUserScramCredentialsResponse {
         let AuthorizedRequest { request, access, .. } = request;
         let image = access.image();
+
         // Both no list and an empty list mean all users.
         let named = request.users.unwrap_or_default();
         let results = if named.is_empty() {
@@ -33,6 +34,7 @@ impl RequestHandler for DescribeUserScramCredentialsRequest {
             }
             mentions.into_iter().map(|(name, count)| describe_user(image, name, count)).collect()
         };
+
         DescribeUserScramCredentialsResponse::default().with_error_message(None).with_results(results)
     }
 
@@ -52,10 +54,12 @@ fn describe_user(image: &CatalogImage, name: StrBytes, mentions: usize) -> Descr
         let result = DescribeUserScramCredentialsResult::default().with_user(name.clone());
         result.with_error_code(error.code()).with_error_message(Some(message.into()))
     };
+
     if mentions > 1 {
         let message = format!("Cannot describe SCRAM credentials for the same user twice in a single request: {name}");
         return failed(ResponseError::DuplicateResource, message);
     }
+
     match image.users.get(&*name) {
         Some(user) => user_result(name, user),
         None => {

@@ -11,74 +11,79 @@ use lockgate_services::configs::{ConfigAlteration, ConfigEdit, ConfigsError, alt
 
 use crate::{RequestContext, RequestHandler};
 
-/// Both APIs have the same messages, but as separate types. The calling module imports its own, and has the function `edit`.
-macro_rules! alter_configs_handler {
-    ($request:ident, $response:ident, replace: $replace:literal) => {
-        impl RequestHandler for $request {
-            async fn handle(
-                services: &Services,
-                context: &RequestContext,
-                request: AuthorizedRequest<Self>,
-            ) -> $response {
-                let AuthorizedRequest { request, denied, access, .. } = request;
-                let mut responses: Vec<_> = denied
-                    .into_iter()
-                    .map(|denied| {
-                        let error = Err((denied.error, denied.error.to_string()));
-                        response(denied.resource_type, denied.resource_name, error)
-                    })
-                    .collect();
-                let alteration = |resource: &AlterConfigsResource| ConfigAlteration {
-                    resource_type: resource.resource_type,
-                    resource_name: resource.resource_name.clone(),
-                    edits: resource.configs.iter().map(edit).collect(),
-                    replace: $replace,
-                };
-                let alterations = request.resources.iter().map(alteration).collect();
-                let results = alter(services, &access, &context.leases, alterations, request.validate_only).await;
-                for (resource, result) in request.resources.into_iter().zip(results) {
-                    responses.push(response(resource.resource_type, resource.resource_name, result));
-                }
-                $response::default().with_responses(responses)
-            }
+impl RequestHandler for AlterConfigsRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> AlterConfigsResponse {
+        let AuthorizedRequest { request, denied, access, .. } = request;
+        let mut responses: Vec<_> = denied
+            .into_iter()
+            .map(|denied| response(denied.resource_type, denied.resource_name, refused(denied.error)))
+            .collect();
 
-            fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> $response {
-                let refused = request.resources.iter().map(|resource| {
-                    let error = Err((refusal.0, refusal.0.to_string()));
-                    response(resource.resource_type, resource.resource_name.clone(), error)
-                });
-                $response::default().with_responses(refused.collect())
-            }
-        }
+        let alterations = request.resources.iter().map(alteration).collect();
+        let results = alter(services, &access, &context.leases, alterations, request.validate_only).await;
 
-        fn response(
-            resource_type: i8,
-            resource_name: StrBytes,
-            result: Result<(), ConfigsError>,
-        ) -> AlterConfigsResourceResponse {
-            let response = AlterConfigsResourceResponse::default()
-                .with_resource_type(resource_type)
-                .with_resource_name(resource_name)
-                .with_error_message(None);
-            match result {
-                Ok(()) => response,
-                Err((error, message)) => {
-                    response.with_error_code(error.code()).with_error_message(Some(message.into()))
-                }
-            }
+        for (resource, result) in request.resources.into_iter().zip(results) {
+            responses.push(response(resource.resource_type, resource.resource_name, result));
         }
-    };
+        AlterConfigsResponse::default().with_responses(responses)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> AlterConfigsResponse {
+        let responses = request
+            .resources
+            .iter()
+            .map(|resource| response(resource.resource_type, resource.resource_name.clone(), refused(refusal.0)));
+        AlterConfigsResponse::default().with_responses(responses.collect())
+    }
 }
-pub(super) use alter_configs_handler;
 
-alter_configs_handler!(AlterConfigsRequest, AlterConfigsResponse, replace: true);
+fn alteration(resource: &AlterConfigsResource) -> ConfigAlteration {
+    ConfigAlteration {
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.clone(),
+        edits: resource.configs.iter().map(edit).collect(),
+        replace: true,
+    }
+}
 
 fn edit(config: &AlterableConfig) -> Result<(String, ConfigEdit), ConfigsError> {
-    match &config.value {
-        Some(value) => Ok((config.name.to_string(), ConfigEdit::Set(value.to_string()))),
-        None => {
-            let message = format!("Null value not supported for : {}", &*config.name);
-            Err((ResponseError::InvalidRequest, message))
-        }
+    let value = required_value(&config.name, &config.value)?;
+    Ok((config.name.to_string(), ConfigEdit::Set(value)))
+}
+
+fn response(
+    resource_type: i8,
+    resource_name: StrBytes,
+    result: Result<(), ConfigsError>,
+) -> AlterConfigsResourceResponse {
+    let (code, message) = error_fields(result);
+    AlterConfigsResourceResponse::default()
+        .with_resource_type(resource_type)
+        .with_resource_name(resource_name)
+        .with_error_code(code)
+        .with_error_message(message)
+}
+
+pub(super) fn required_value(name: &str, value: &Option<StrBytes>) -> Result<String, ConfigsError> {
+    match value {
+        Some(value) => Ok(value.to_string()),
+        None => Err((ResponseError::InvalidRequest, format!("Null value not supported for : {name}"))),
+    }
+}
+
+/// The result for a resource that the client may not alter.
+pub(super) fn refused(error: ResponseError) -> Result<(), ConfigsError> {
+    Err((error, error.to_string()))
+}
+
+/// The error code and the error message of a resource.
+pub(super) fn error_fields(result: Result<(), ConfigsError>) -> (i16, Option<StrBytes>) {
+    match result {
+        Ok(()) => (0, None),
+        Err((error, message)) => (error.code(), Some(message.into())),
     }
 }

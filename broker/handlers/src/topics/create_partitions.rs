@@ -26,16 +26,18 @@ impl RequestHandler for CreatePartitionsRequest {
         let code = ResponseError::TopicAuthorizationFailed;
         let mut results: Vec<_> = denied.into_iter().map(|name| topic_error(name, code, code.to_string())).collect();
         let mut quota = services.clients.quotas.topic_mutations(context.client(), context.version >= STRICT_QUOTA);
+
         let (topics, duplicates) = split_duplicates(request.topics);
-        let message = "Duplicate topic name.".to_owned();
-        results.extend(
-            duplicates.into_iter().map(|name| topic_error(name, ResponseError::InvalidRequest, message.clone())),
-        );
+        for name in duplicates {
+            results.push(topic_error(name, ResponseError::InvalidRequest, "Duplicate topic name.".to_owned()));
+        }
+
         for topic in topics {
             if let Err(message) = check_assignments(&services.cluster.membership, access.image(), &topic) {
                 results.push(topic_error(topic.name, ResponseError::InvalidReplicaAssignment, message));
                 continue;
             }
+
             let current = access.image().topic(&topic.name).map_or(topic.count, |found| found.partitions);
             let more = if request.validate_only { 0 } else { topic.count.saturating_sub(current).max(0) };
             if more > 0 && !quota.take(more) {
@@ -43,6 +45,7 @@ impl RequestHandler for CreatePartitionsRequest {
                 results.push(topic_error(topic.name, error, error.to_string()));
                 continue;
             }
+
             let result =
                 topics::add_partitions(services, &context.session, &topic.name, topic.count, request.validate_only)
                     .await;
@@ -54,6 +57,7 @@ impl RequestHandler for CreatePartitionsRequest {
                 Err(error) => topic_error(topic.name, error.code(), error.to_string()),
             });
         }
+
         CreatePartitionsResponse::default().with_throttle_time_ms(quota.throttle_ms()).with_results(results)
     }
 
@@ -89,6 +93,7 @@ fn check_assignments(
             "attempted to add {more} additional partition(s), but {specified} assignment(s) were specified"
         ));
     }
+
     let brokers = membership.ids();
     for assignment in assignments {
         topics::check_replicas(&assignment.broker_ids, &brokers)?;

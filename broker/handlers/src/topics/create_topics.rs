@@ -28,25 +28,23 @@ impl RequestHandler for CreateTopicsRequest {
     ) -> CreateTopicsResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let mut results: Vec<_> = denied.into_iter().map(|name| denied_topic(&access, name)).collect();
-        let mut times_named: HashMap<&str, usize> = HashMap::new();
-        for topic in &request.topics {
-            *times_named.entry(&topic.name).or_default() += 1;
-        }
-        let duplicates: Vec<_> =
-            times_named.into_iter().filter(|(_, times)| *times > 1).map(|(name, _)| name.to_owned()).collect();
+        let duplicates = duplicate_names(&request.topics);
         let mut quota = services.clients.quotas.topic_mutations(context.client(), context.version >= STRICT_QUOTA);
         let brokers = services.cluster.membership.ids();
+
         let mut names = Vec::new();
         let mut wanted = Vec::new();
         for topic in request.topics {
             let name = topic.name.clone();
-            if duplicates.iter().any(|other| **other == **name) {
-                if !results.iter().any(|result| result.name == name) {
-                    let message = format!("duplicate topic '{}' in the request", &**name);
+            if duplicates.iter().any(|other| other == name.as_str()) {
+                let is_reported = results.iter().any(|result| result.name == name);
+                if !is_reported {
+                    let message = format!("duplicate topic '{}' in the request", name.as_str());
                     results.push(topic_error(name, (ResponseError::InvalidRequest, message)));
                 }
                 continue;
             }
+
             match new_topic(topic, &brokers) {
                 Ok(topic) => {
                     let partitions = partition_count(&services.config, &topic);
@@ -61,6 +59,7 @@ impl RequestHandler for CreateTopicsRequest {
                 Err(reason) => results.push(topic_error(name, reason)),
             }
         }
+
         let created = topics::create_topics(services, &context.session, wanted, request.validate_only).await;
         for ((name, partitions), created) in names.into_iter().zip(created) {
             results.push(match created {
@@ -78,6 +77,7 @@ impl RequestHandler for CreateTopicsRequest {
                 }
             });
         }
+
         CreateTopicsResponse::default().with_throttle_time_ms(quota.throttle_ms()).with_topics(results)
     }
 
@@ -86,6 +86,14 @@ impl RequestHandler for CreateTopicsRequest {
             request.topics.iter().map(|topic| topic_error(topic.name.clone(), (refusal.0, refusal.0.to_string())));
         CreateTopicsResponse::default().with_topics(results.collect())
     }
+}
+
+fn duplicate_names(topics: &[CreatableTopic]) -> Vec<String> {
+    let mut times_named: HashMap<&str, usize> = HashMap::new();
+    for topic in topics {
+        *times_named.entry(&topic.name).or_default() += 1;
+    }
+    times_named.into_iter().filter(|(_, times)| *times > 1).map(|(name, _)| name.to_owned()).collect()
 }
 
 /// The number of partitions that the quota is charged for.
@@ -113,36 +121,43 @@ fn new_topic(topic: CreatableTopic, brokers: &[i32]) -> Result<NewTopic, (Respon
         };
         configs.insert(config.name.to_string(), value.to_string());
     }
+
     let mut wanted = NewTopic {
         name: topic.name.to_string(),
         partitions: topic.num_partitions,
         replication_factor: topic.replication_factor,
         configs,
     };
-    if !topic.assignments.is_empty() {
-        if topic.num_partitions != -1 || topic.replication_factor != -1 {
-            let message = "with a manual assignment, partitions and replication factor must be -1".to_owned();
-            return Err((ResponseError::InvalidRequest, message));
-        }
-        let mut indexes: Vec<_> = topic.assignments.iter().map(|assignment| assignment.partition_index).collect();
-        indexes.sort_unstable();
-        let replicas = topic.assignments[0].broker_ids.len();
-        let consecutive = indexes.iter().enumerate().all(|(at, index)| at as i32 == *index);
-        let even = replicas > 0 && topic.assignments.iter().all(|assignment| assignment.broker_ids.len() == replicas);
-        if !consecutive || !even {
-            let message =
-                "a manual assignment must list partitions 0, 1, 2 … once each, with the same number of replicas"
-                    .to_owned();
-            return Err((ResponseError::InvalidReplicaAssignment, message));
-        }
-        for assignment in &topic.assignments {
-            topics::check_replicas(&assignment.broker_ids, brokers)
-                .map_err(|message| (ResponseError::InvalidReplicaAssignment, message))?;
-        }
-        wanted.partitions = indexes.len() as i32;
+    if let Some(first) = topic.assignments.first() {
+        let replicas = first.broker_ids.len();
+        check_assignments(&topic, replicas, brokers)?;
+        wanted.partitions = topic.assignments.len() as i32;
         wanted.replication_factor = replicas as i16;
     }
     Ok(wanted)
+}
+
+fn check_assignments(topic: &CreatableTopic, replicas: usize, brokers: &[i32]) -> Result<(), (ResponseError, String)> {
+    if topic.num_partitions != -1 || topic.replication_factor != -1 {
+        let message = "with a manual assignment, partitions and replication factor must be -1".to_owned();
+        return Err((ResponseError::InvalidRequest, message));
+    }
+
+    let mut indexes: Vec<_> = topic.assignments.iter().map(|assignment| assignment.partition_index).collect();
+    indexes.sort_unstable();
+    let consecutive = indexes.iter().enumerate().all(|(at, index)| at as i32 == *index);
+    let even = replicas > 0 && topic.assignments.iter().all(|assignment| assignment.broker_ids.len() == replicas);
+    if !consecutive || !even {
+        let message =
+            "a manual assignment must list partitions 0, 1, 2 … once each, with the same number of replicas".to_owned();
+        return Err((ResponseError::InvalidReplicaAssignment, message));
+    }
+
+    for assignment in &topic.assignments {
+        topics::check_replicas(&assignment.broker_ids, brokers)
+            .map_err(|message| (ResponseError::InvalidReplicaAssignment, message))?;
+    }
+    Ok(())
 }
 
 /// The configs in effect, for the response.
@@ -150,6 +165,7 @@ fn effective_configs(services: &Services, topic: &Topic) -> Vec<CreatableTopicCo
     let image = services.cluster.catalog.image();
     let file = acknowledgement::file_defaults(&services.config);
     let defaults = image.config_defaults(&file);
+
     let configs = topic_config::effective_configs(&topic.configs, &defaults).map(|effective| {
         let setting = services.config.mask_min_insync_replicas;
         let is_masked = min_insync::is_masked(effective.config.name, effective.value, setting, &image);

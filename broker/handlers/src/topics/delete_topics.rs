@@ -70,8 +70,11 @@ impl RequestHandler for DeleteTopicsRequest {
             let known = found.and_then(|id| image.topic_by_id(id));
             let deleted = found.and_then(|id| deletions.remove(&id)).unwrap_or(Err(TopicError::Unknown));
 
-            let name = known.map(|known| known.name.as_str()).or(topic.name.as_ref().map(|name| name.as_str()));
-            let resource = format!("Topic:{}", name.map_or(topic.topic_id.to_string(), str::to_owned));
+            let resource = match (known, &topic.name) {
+                (Some(known), _) => format!("Topic:{}", known.name.as_str()),
+                (None, Some(name)) => format!("Topic:{}", name.as_str()),
+                (None, None) => format!("Topic:{}", topic.topic_id),
+            };
             let error = deleted.as_ref().err().map(TopicError::code);
             services.audit().log_result(&context.session, "DeleteTopics", &resource, error);
             if deleted.is_err()
@@ -116,37 +119,40 @@ fn split_invalid(
     topics: Vec<DeleteTopicState>,
     image: &CatalogImage,
 ) -> (Vec<DeleteTopicState>, Vec<(DeleteTopicState, String)>) {
-    let id = |topic: &DeleteTopicState| topic_id(topic, image);
     let mut ids: HashMap<Uuid, usize> = HashMap::new();
     let mut names: HashMap<TopicName, usize> = HashMap::new();
     for topic in &topics {
-        if let Some(id) = id(topic) {
+        if let Some(id) = topic_id(topic, image) {
             *ids.entry(id).or_default() += 1;
         }
         if let Some(name) = &topic.name {
             *names.entry(name.clone()).or_default() += 1;
         }
     }
-    let problem = |topic: &DeleteTopicState| match &topic.name {
-        Some(_) if !topic.topic_id.is_nil() => Some(InvalidTopic::NameAndId),
-        None if topic.topic_id.is_nil() => Some(InvalidTopic::NoNameOrId),
-        Some(name) if names.get(name) > Some(&1) => Some(InvalidTopic::DuplicateName),
-        _ if id(topic).is_some_and(|id| ids.get(&id) > Some(&1)) => Some(InvalidTopic::DuplicateId),
-        _ => None,
-    };
+
     let mut valid = Vec::new();
     let mut invalid = Vec::new();
     let mut reported = HashSet::new();
     for topic in topics {
-        match problem(&topic) {
-            None => valid.push(topic),
-            // One error per topic, as in Kafka.
-            Some(why) if reported.insert(id(&topic).ok_or_else(|| topic.name.clone())) => {
-                let by_id = why == InvalidTopic::DuplicateId;
-                let topic_id = id(&topic).filter(|_| by_id).unwrap_or(topic.topic_id);
-                invalid.push((topic.with_topic_id(topic_id), why.message().to_owned()));
+        let id = topic_id(&topic, image);
+        let problem = match &topic.name {
+            Some(_) if !topic.topic_id.is_nil() => InvalidTopic::NameAndId,
+            None if topic.topic_id.is_nil() => InvalidTopic::NoNameOrId,
+            Some(name) if names[name] > 1 => InvalidTopic::DuplicateName,
+            _ if id.is_some_and(|id| ids[&id] > 1) => InvalidTopic::DuplicateId,
+            _ => {
+                valid.push(topic);
+                continue;
             }
-            Some(_) => {}
+        };
+
+        // Each topic gets one error, as in Kafka. A topic without a known id is told apart by its name.
+        if reported.insert(id.ok_or_else(|| topic.name.clone())) {
+            let topic = match id {
+                Some(id) if problem == InvalidTopic::DuplicateId => topic.with_topic_id(id),
+                _ => topic,
+            };
+            invalid.push((topic, problem.message().to_owned()));
         }
     }
     (valid, invalid)

@@ -36,22 +36,27 @@ impl RequestHandler for DescribeConfigsRequest {
                 resource_error(denied.resource_type, denied.resource_name, (denied.error, denied.error.to_string()))
             })
             .collect();
+
         let image = services.cluster.catalog.image();
         let options =
             DescribeOptions { synonyms: request.include_synonyms, documentation: request.include_documentation };
         let mut seen = HashSet::new();
-        let named = request.resources.into_iter();
-        let named = named.filter(|resource| seen.insert((resource.resource_type, resource.resource_name.clone())));
-        results.extend(named.map(|resource| {
-            match describe_resource(&image, &services.config, services.cluster.membership.id(), &resource, options) {
+        for resource in request.resources {
+            if !seen.insert((resource.resource_type, resource.resource_name.clone())) {
+                continue;
+            }
+
+            let described =
+                describe_resource(&image, &services.config, services.cluster.membership.id(), &resource, options);
+            results.push(match described {
                 Ok(configs) => DescribeConfigsResult::default()
                     .with_resource_type(resource.resource_type)
                     .with_resource_name(resource.resource_name)
                     .with_error_message(None)
                     .with_configs(configs),
                 Err(error) => resource_error(resource.resource_type, resource.resource_name, error),
-            }
-        }));
+            });
+        }
         DescribeConfigsResponse::default().with_results(results)
     }
 
@@ -87,16 +92,16 @@ fn describe_resource(
 ) -> Result<Vec<DescribeConfigsResourceResult>, ConfigsError> {
     let keys = requested.configuration_keys.as_deref().filter(|keys| !keys.is_empty());
     let is_requested = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| &**key == name));
+
     let file = acknowledgement::file_defaults(config);
     let defaults = image.config_defaults(&file);
-    let of_streams = streams_config::definitions().filter(|known| {
-        !DESCRIBED_IF_SET.contains(&known.name) || image.broker_configs.contains_key(known.broker_name)
-    });
+    let of_streams = streams_config::definitions().filter(|known| is_described(known, None, image));
     let dynamic = TOPIC_CONFIGS
         .iter()
         .chain(of_streams)
         .filter(|known| is_requested(known.broker_name) && !known.broker_name.is_empty());
     let finish = |described: ConfigDescription| described.into_masked_result(config, image, options);
+
     Ok(match find_resource(image, node_id, requested.resource_type, &requested.resource_name)? {
         Resource::Topic(topic) => {
             let known = effective_configs(&topic.configs, &defaults)
@@ -114,26 +119,29 @@ fn describe_resource(
         }
         Resource::BrokerDefaults => {
             let set = dynamic.filter(|known| image.broker_configs.contains_key(known.broker_name));
-            let is_set =
-                |fixed: &FixedConfig| is_requested(fixed.name) && image.broker_configs.contains_key(fixed.name);
-            let settings = kafka_configs::fixed(config).filter(is_set).map(|fixed| describe_setting(fixed, image));
+            let settings = kafka_configs::fixed(config)
+                .filter(|fixed| is_requested(fixed.name) && image.broker_configs.contains_key(fixed.name))
+                .map(|fixed| describe_setting(fixed, image));
             settings.chain(set.map(|known| describe_broker_config(known, &defaults))).map(finish).collect()
         }
         Resource::Group(group) => {
             let file = group_config::from_file(config.groups.consumer_times(), &config.share_groups);
             let defaults = image.config_defaults(&file);
             let own = image.group_configs.get(&group);
-            let is_hidden = |known: &ConfigDefinition| {
-                DESCRIBED_IF_SET.contains(&known.name)
-                    && !own.is_some_and(|own| own.contains_key(known.name))
-                    && !image.broker_configs.contains_key(known.broker_name)
-            };
-            let known = GROUP_CONFIGS.iter().filter(|known| is_requested(known.name) && !is_hidden(known));
-            known
+            GROUP_CONFIGS
+                .iter()
+                .filter(|known| is_requested(known.name) && is_described(known, own, image))
                 .map(|known| describe_own_config(own, ConfigSource::Group, known, &defaults).into_result(options))
                 .collect()
         }
     })
+}
+
+/// Some configs are described only if the group or the brokers have a value for them.
+fn is_described(known: &ConfigDefinition, own: Option<&BTreeMap<String, String>>, image: &CatalogImage) -> bool {
+    !DESCRIBED_IF_SET.contains(&known.name)
+        || own.is_some_and(|own| own.contains_key(known.name))
+        || image.broker_configs.contains_key(known.broker_name)
 }
 
 /// A config with the values of all its sources, the one in effect first.
@@ -142,8 +150,15 @@ struct ConfigDescription {
     kind: ConfigType,
     doc: &'static str,
     read_only: bool,
-    /// Source, the config's name there, and value.
-    values: Vec<(ConfigSource, &'static str, String)>,
+    values: Vec<Synonym>,
+}
+
+/// The value of a config in one source.
+struct Synonym {
+    source: ConfigSource,
+    /// The config's name in that source.
+    name: &'static str,
+    value: String,
 }
 
 /// A config of a topic or group. Its own value overrides the broker's.
@@ -153,62 +168,80 @@ fn describe_own_config(
     known: &'static ConfigDefinition,
     defaults: &TopicDefaults,
 ) -> ConfigDescription {
-    let own = own.and_then(|own| own.get(known.name)).map(|value| (source, known.name, value.clone()));
-    let broker_name = match (known.name, known.broker_name) {
-        (acknowledge::NAME, _) => acknowledgement::SETTING,
-        (name, "") | (_, name) => name,
+    let mut values = Vec::new();
+    if let Some(value) = own.and_then(|own| own.get(known.name)) {
+        values.push(Synonym { source, name: known.name, value: value.clone() });
+    }
+
+    let broker_name = if known.name == acknowledge::NAME {
+        acknowledgement::SETTING
+    } else if known.broker_name.is_empty() {
+        known.name
+    } else {
+        known.broker_name
     };
-    let others = defaults.values_of(known).map(|(source, value)| (source, broker_name, value.to_owned()));
-    let values = own.into_iter().chain(others).collect();
+    for (source, value) in defaults.values_of(known) {
+        values.push(Synonym { source, name: broker_name, value: value.to_owned() });
+    }
+
     ConfigDescription { name: known.name, kind: known.kind, doc: known.doc, read_only: false, values }
 }
 
 fn describe_broker_config(known: &'static ConfigDefinition, defaults: &TopicDefaults) -> ConfigDescription {
-    let values =
-        defaults.values_of(known).map(|(source, value)| (source, known.broker_name, value.to_owned())).collect();
+    let values = defaults
+        .values_of(known)
+        .map(|(source, value)| Synonym { source, name: known.broker_name, value: value.to_owned() })
+        .collect();
     ConfigDescription { name: known.broker_name, kind: known.kind, doc: known.doc, read_only: false, values }
 }
 
 fn describe_setting(fixed: FixedConfig, image: &CatalogImage) -> ConfigDescription {
+    let mut values = Vec::new();
+    if let Some(value) = image.broker_configs.get(fixed.name) {
+        values.push(Synonym { source: ConfigSource::DynamicDefaultBroker, name: fixed.name, value: value.clone() });
+    }
+    if fixed.value != fixed.default {
+        values.push(Synonym { source: ConfigSource::StaticBroker, name: fixed.name, value: fixed.value });
+    }
+    values.push(Synonym { source: ConfigSource::Default, name: fixed.name, value: fixed.default });
+
     let read_only = share_config::find_broker_config(fixed.name).is_none();
-    let dynamic = image.broker_configs.get(fixed.name);
-    let dynamic = dynamic.map(|value| (ConfigSource::DynamicDefaultBroker, fixed.name, value.clone()));
-    let set = fixed.value != fixed.default;
-    let set = set.then_some((ConfigSource::StaticBroker, fixed.name, fixed.value));
-    let values = dynamic.into_iter().chain(set).chain([(ConfigSource::Default, fixed.name, fixed.default)]).collect();
     ConfigDescription { name: fixed.name, kind: fixed.kind, doc: fixed.doc, read_only, values }
 }
 
 impl ConfigDescription {
-    /// A masked value follows as the second synonym.
+    /// Masks `min.insync.replicas` where that applies. The configured value then follows as the second synonym.
     fn into_masked_result(
         mut self,
         config: &Config,
         image: &CatalogImage,
         options: DescribeOptions,
     ) -> DescribeConfigsResourceResult {
-        let is_masked = |value: &str| min_insync::is_masked(self.name, value, config.mask_min_insync_replicas, image);
-        let Some((source, _, value)) = self.values.first_mut().filter(|(.., value)| is_masked(value)) else {
+        let Some(effective) = self.values.first_mut() else { return self.into_result(options) };
+        if !min_insync::is_masked(self.name, &effective.value, config.mask_min_insync_replicas, image) {
             return self.into_result(options);
-        };
-        let configured = std::mem::replace(value, min_insync::MASKED_VALUE.to_owned());
-        let configured = (*source, min_insync::CONFIGURED_SYNONYM, configured);
+        }
+
+        let value = std::mem::replace(&mut effective.value, min_insync::MASKED_VALUE.to_owned());
+        let configured = Synonym { source: effective.source, name: min_insync::CONFIGURED_SYNONYM, value };
         self.values.insert(1, configured);
         // These synonyms are sent unasked, because asking for all would double the response for the sake of one value.
         self.into_result(DescribeOptions { synonyms: true, ..options })
     }
 
     fn into_result(self, options: DescribeOptions) -> DescribeConfigsResourceResult {
-        let first = self.values.first();
-        let source = first.map_or(ConfigSource::Default, |(source, ..)| *source);
-        let value = first.map(|(.., value)| StrBytes::from_string(value.clone()));
-        let synonym = |(source, name, value): (ConfigSource, &'static str, String)| {
+        let effective = self.values.first();
+        let source = effective.map_or(ConfigSource::Default, |effective| effective.source);
+        let value = effective.map(|effective| StrBytes::from_string(effective.value.clone()));
+
+        let synonyms = self.values.into_iter().map(|Synonym { source, name, value }| {
             DescribeConfigsSynonym::default()
                 .with_name(StrBytes::from_static_str(name))
                 .with_value(Some(StrBytes::from_string(value)))
                 .with_source(source as i8)
-        };
-        let synonyms = if options.synonyms { self.values.into_iter().map(synonym).collect() } else { Vec::new() };
+        });
+        let synonyms = if options.synonyms { synonyms.collect() } else { Vec::new() };
+
         DescribeConfigsResourceResult::default()
             .with_name(StrBytes::from_static_str(self.name))
             .with_value(value)

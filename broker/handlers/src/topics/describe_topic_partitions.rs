@@ -27,13 +27,15 @@ impl RequestHandler for DescribeTopicPartitionsRequest {
         request: AuthorizedRequest<Self>,
     ) -> DescribeTopicPartitionsResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
-        let cursor = request.cursor.as_ref().map(|cursor| (&**cursor.topic_name, cursor.partition_index));
-        let mut named: BTreeSet<&str> = request.topics.iter().map(|topic| &**topic.name).collect();
-        let mut denied: BTreeSet<&str> = denied.iter().map(|name| &***name).collect();
+        let cursor = request.cursor.as_ref().map(|cursor| (cursor.topic_name.as_str(), cursor.partition_index));
+        let mut named: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
+        let mut denied: BTreeSet<&str> = denied.iter().map(|name| name.as_str()).collect();
         let all = named.is_empty() && denied.is_empty();
+
         if let Some((topic, partition)) = cursor {
-            // An error of the whole request is returned for each of its topics, as in Kafka.
-            if partition < 0 || !(all || named.contains(topic) || denied.contains(topic)) {
+            let is_requested = all || named.contains(topic) || denied.contains(topic);
+            if partition < 0 || !is_requested {
+                // An error of the whole request is returned for each of its topics, as in Kafka.
                 let names = named.iter().chain(&denied);
                 let refused = names.map(|name| topic_error(name, ResponseError::InvalidRequest)).collect();
                 return DescribeTopicPartitionsResponse::default().with_topics(refused);
@@ -41,15 +43,21 @@ impl RequestHandler for DescribeTopicPartitionsRequest {
             named.retain(|name| *name >= topic);
             denied.retain(|name| *name >= topic);
         }
+
         let limit = request.response_partition_limit.clamp(1, limits::PARTITIONS_PER_PAGE);
         let page = if all {
-            let sees = |name: &&str| access.sees_topic(name);
-            let names = access.image().topics.keys().map(TopicName::as_str);
             let from = cursor.map_or("", |(topic, _)| topic);
-            fill_page(access.image(), names.filter(|name| *name >= from).filter(sees), cursor, limit)
+            let names = access
+                .image()
+                .topics
+                .keys()
+                .map(TopicName::as_str)
+                .filter(|name| *name >= from && access.sees_topic(name));
+            fill_page(access.image(), names, cursor, limit)
         } else {
             fill_page(access.image(), named.into_iter(), cursor, limit)
         };
+
         let described = page.topics.into_iter().map(|described| match described {
             Ok((topic, partitions)) => describe(services, &access, &topic, partitions),
             Err((name, error)) => topic_error(name, error)
@@ -100,7 +108,11 @@ fn fill_page<'a>(
             topics.push(Err((name, error)));
             continue;
         };
-        let start = cursor.filter(|(at, _)| *at == name).map_or(0, |(_, partition)| partition);
+
+        let start = match cursor {
+            Some((cursor_topic, partition)) if cursor_topic == name => partition,
+            _ => 0,
+        };
         let end = topic.partitions.min(start.saturating_add(left));
         topics.push(Ok((topic.clone(), start..end)));
         if end < topic.partitions {
@@ -127,6 +139,7 @@ fn partition(services: &Services, topic: &Topic, index: i32) -> PartitionRespons
         .with_partition_index(index)
         .with_eligible_leader_replicas(Some(Vec::new()))
         .with_last_known_elr(Some(Vec::new()));
+
     match services.cluster.leader_of(topic, index) {
         Some(leader) => answer
             .with_leader_id(BrokerId(leader.id))

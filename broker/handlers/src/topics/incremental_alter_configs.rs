@@ -9,24 +9,77 @@ use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_services::Services;
 use lockgate_services::configs::{ConfigAlteration, ConfigEdit, ConfigsError, alter};
 
+use super::alter_configs::{error_fields, refused, required_value};
 use crate::{RequestContext, RequestHandler};
 
-super::alter_configs::alter_configs_handler!(IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, replace: false);
+/// Codes of the operations on a config.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
+
+impl RequestHandler for IncrementalAlterConfigsRequest {
+    async fn handle(
+        services: &Services,
+        context: &RequestContext,
+        request: AuthorizedRequest<Self>,
+    ) -> IncrementalAlterConfigsResponse {
+        let AuthorizedRequest { request, denied, access, .. } = request;
+        let mut responses: Vec<_> = denied
+            .into_iter()
+            .map(|denied| response(denied.resource_type, denied.resource_name, refused(denied.error)))
+            .collect();
+
+        let alterations = request.resources.iter().map(alteration).collect();
+        let results = alter(services, &access, &context.leases, alterations, request.validate_only).await;
+
+        for (resource, result) in request.resources.into_iter().zip(results) {
+            responses.push(response(resource.resource_type, resource.resource_name, result));
+        }
+        IncrementalAlterConfigsResponse::default().with_responses(responses)
+    }
+
+    fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> IncrementalAlterConfigsResponse {
+        let responses = request
+            .resources
+            .iter()
+            .map(|resource| response(resource.resource_type, resource.resource_name.clone(), refused(refusal.0)));
+        IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
+    }
+}
+
+fn alteration(resource: &AlterConfigsResource) -> ConfigAlteration {
+    ConfigAlteration {
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.clone(),
+        edits: resource.configs.iter().map(edit).collect(),
+        replace: false,
+    }
+}
 
 fn edit(config: &AlterableConfig) -> Result<(String, ConfigEdit), ConfigsError> {
-    let edit = match (config.config_operation, &config.value) {
-        (1, _) => ConfigEdit::Delete,
-        (0, Some(value)) => ConfigEdit::Set(value.to_string()),
-        (2, Some(value)) => ConfigEdit::Append(value.to_string()),
-        (3, Some(value)) => ConfigEdit::Subtract(value.to_string()),
-        (0 | 2 | 3, None) => {
-            let message = format!("Null value not supported for : {}", &*config.name);
-            return Err((ResponseError::InvalidRequest, message));
-        }
-        (operation, _) => {
+    let edit = match config.config_operation {
+        SET => ConfigEdit::Set(required_value(&config.name, &config.value)?),
+        DELETE => ConfigEdit::Delete,
+        APPEND => ConfigEdit::Append(required_value(&config.name, &config.value)?),
+        SUBTRACT => ConfigEdit::Subtract(required_value(&config.name, &config.value)?),
+        operation => {
             let message = format!("Unknown operation {operation} for config {}", &*config.name);
             return Err((ResponseError::InvalidRequest, message));
         }
     };
     Ok((config.name.to_string(), edit))
+}
+
+fn response(
+    resource_type: i8,
+    resource_name: StrBytes,
+    result: Result<(), ConfigsError>,
+) -> AlterConfigsResourceResponse {
+    let (code, message) = error_fields(result);
+    AlterConfigsResourceResponse::default()
+        .with_resource_type(resource_type)
+        .with_resource_name(resource_name)
+        .with_error_code(code)
+        .with_error_message(message)
 }

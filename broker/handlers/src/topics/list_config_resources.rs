@@ -32,8 +32,8 @@ impl RequestHandler for ListConfigResourcesRequest {
     }
 }
 
-/// The resources of these types, or of all types without any. Groups are listed if they have configs of their own. Kafka's other types
-/// (loggers, client metrics) are accepted and have no resources.
+/// Lists the resources of these types, or of all types if none is given. Groups are listed if they have configs of their own.
+/// Kafka's other types (loggers, client metrics) are accepted and have no resources.
 fn resources(
     image: &CatalogImage,
     brokers: &[i32],
@@ -45,10 +45,12 @@ fn resources(
     if types.iter().any(|kind| !known.contains(kind)) {
         return Err(ResponseError::UnsupportedVersion);
     }
+
     let wanted = |kind: i8| if types.is_empty() { known.contains(&kind) } else { types.contains(&kind) };
     let resource = |kind: i8, name: String| {
         ConfigResource::default().with_resource_type(kind).with_resource_name(StrBytes::from_string(name))
     };
+
     let mut resources = Vec::new();
     if wanted(TOPIC) {
         resources.extend(image.topics.keys().map(|name| resource(TOPIC, name.as_str().to_owned())));

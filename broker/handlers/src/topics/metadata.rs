@@ -33,6 +33,7 @@ impl RequestHandler for MetadataRequest {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let all = match &request.topics {
             None => true,
+            // Version 0 asks for all topics with an empty list.
             Some(topics) => context.version == 0 && topics.is_empty() && denied.is_empty(),
         };
         let describer = TopicDescriber {
@@ -41,6 +42,7 @@ impl RequestHandler for MetadataRequest {
             access: &access,
             operations: request.include_topic_authorized_operations,
         };
+
         let mut found: Vec<_> = denied.into_iter().map(|topic| describer.denied_topic(topic)).collect();
         if all {
             found.extend(describer.visible_topics());
@@ -50,6 +52,7 @@ impl RequestHandler for MetadataRequest {
             let expects_creation = context.version < 4 || request.allow_auto_topic_creation;
             found.extend(describer.requested_topics(wanted, expects_creation).await);
         }
+
         let brokers =
             services.cluster.membership.nodes(&context.listener, &context.advertised).into_iter().map(|node| {
                 MetadataResponseBroker::default()
@@ -80,6 +83,7 @@ struct TopicDescriber<'a> {
     services: &'a Services,
     context: &'a RequestContext,
     access: &'a Access,
+    /// Whether the client has asked for its authorized operations on each topic.
     operations: bool,
 }
 
@@ -117,6 +121,7 @@ impl TopicDescriber<'_> {
                 (None, None) => found.push(topic_error(None, topic.topic_id, ResponseError::UnknownTopicId)),
             }
         }
+
         if expects_creation && self.services.config.auto_create_topics {
             found.extend(self.create_topics(missing).await);
         } else {
@@ -137,13 +142,14 @@ impl TopicDescriber<'_> {
 
     /// Creates the missing topics that the client may create.
     async fn create_topics(&self, missing: Vec<WireName>) -> Vec<MetadataResponseTopic> {
-        let cluster = self.access.allows_on_cluster(Operation::Create);
-        let may_create_topic =
-            |name: &WireName| cluster || self.access.allows(Operation::Create, ResourceType::Topic, name);
-        let (allowed, refused): (Vec<_>, Vec<_>) = missing.into_iter().partition(may_create_topic);
+        let may_create_all = self.access.allows_on_cluster(Operation::Create);
+        let (allowed, refused): (Vec<_>, Vec<_>) = missing
+            .into_iter()
+            .partition(|name| may_create_all || self.access.allows(Operation::Create, ResourceType::Topic, name));
         let refused = refused
             .into_iter()
             .map(|name| topic_error(Some(name), Uuid::nil(), ResponseError::TopicAuthorizationFailed));
+
         let wanted = allowed.iter().map(|name| NewTopic {
             name: name.to_string(),
             partitions: -1,
@@ -170,6 +176,7 @@ impl TopicDescriber<'_> {
         } else {
             NOT_REQUESTED
         };
+
         MetadataResponseTopic::default()
             .with_name(Some(wire_topic(topic.name.as_str())))
             .with_topic_id(topic.id)

@@ -6,7 +6,7 @@ use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 use lockgate_services::transactions::offsets_partition;
 
-use super::error_for_version;
+use super::{TRANSACTION_VERSION_1, error_for_version};
 use crate::{RequestContext, RequestHandler};
 
 /// First version whose clients know PRODUCER_FENCED.
@@ -20,13 +20,21 @@ impl RequestHandler for AddOffsetsToTxnRequest {
     ) -> AddOffsetsToTxnResponse {
         let AuthorizedRequest { request, .. } = request;
         let producer = (request.producer_id.0, request.producer_epoch);
+
         let add = async {
             let offsets = offsets_partition(&request.group_id, &services.groups)?;
-            services.transactions.add_partitions(&request.transactional_id, producer, offsets, 1).await
+            services
+                .transactions
+                .add_partitions(&request.transactional_id, producer, offsets, TRANSACTION_VERSION_1)
+                .await
         };
         let id = CoordinatorKey::TransactionalId(&request.transactional_id);
         let added = services.cluster.as_coordinator(id, &context.leases, add).await;
-        let code = added.err().map_or(0, |error| error_for_version(error, context.version, FENCED).code());
+
+        let code = match added {
+            Ok(()) => 0,
+            Err(error) => error_for_version(error, context.version, FENCED).code(),
+        };
         AddOffsetsToTxnResponse::default().with_error_code(code)
     }
 

@@ -15,8 +15,8 @@ use lockgate_coordinator::txn::{TRANSACTION_VERSION_2, TransactionPartitions};
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
-use super::error_for_version;
-use crate::conversions::owned_str;
+use super::{TRANSACTION_VERSION_1, error_for_version};
+use crate::conversions::{error_code, owned_str};
 use crate::{RequestContext, RequestHandler};
 
 /// First version with several transactions.
@@ -42,6 +42,7 @@ impl RequestHandler for AddPartitionsToTxnRequest {
             let results = add_or_verify(services, context, &access, transaction).await;
             return AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results);
         }
+
         let mut results = Vec::with_capacity(request.transactions.len());
         for transaction in request.transactions {
             let id = transaction.transactional_id.clone();
@@ -67,26 +68,15 @@ async fn add_or_verify(
     transaction: AddPartitionsToTxnTransaction,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let topics = &transaction.topics;
-    // With the batched form, the broker that sent it has authorized the client.
-    let checks_topics = context.version < BATCHED;
-    let check = |topic: &str, index: i32| {
-        if checks_topics && !access.allows(Operation::Write, ResourceType::Topic, topic) {
-            return Err(ResponseError::TopicAuthorizationFailed);
-        }
-        match access.image().topic(topic) {
-            Some(known) if known.active_mirror().is_some() => Err(ResponseError::PolicyViolation),
-            Some(known) if (0..known.partitions).contains(&index) => Ok(()),
-            _ => Err(ResponseError::UnknownTopicOrPartition),
-        }
-    };
-    let is_valid =
-        |topic: &AddPartitionsToTxnTopic| topic.partitions.iter().all(|index| check(&topic.name, *index).is_ok());
-    if !topics.iter().all(is_valid) {
+    let check = |topic: &str, index| check_partition(access, context.version, topic, index);
+    let are_valid = topics.iter().all(|topic| topic.partitions.iter().all(|index| check(&topic.name, *index).is_ok()));
+    if !are_valid {
         return topic_results(topics, |topic, index| match check(topic, index) {
             Ok(()) => Err(ResponseError::OperationNotAttempted),
             refused => refused,
         });
     }
+
     let mut partitions = TransactionPartitions::new();
     for topic in topics {
         partitions.entry(owned_str(&topic.name)).or_default().extend(&topic.partitions);
@@ -95,6 +85,7 @@ async fn add_or_verify(
     let id = &*transaction.transactional_id;
     let key = CoordinatorKey::TransactionalId(id);
     let client_error = |error| error_for_version(error, context.version, FENCED);
+
     if transaction.verify_only {
         let verified = services.transactions.verify_partitions(id, producer, &partitions);
         let verified = services.cluster.as_coordinator(key, &context.leases, verified).await;
@@ -105,23 +96,39 @@ async fn add_or_verify(
             Err(error) => Err(client_error(*error)),
         });
     }
-    let client_version = if context.version > BATCHED { TRANSACTION_VERSION_2 } else { 1 };
+
+    let client_version = if context.version > BATCHED { TRANSACTION_VERSION_2 } else { TRANSACTION_VERSION_1 };
     let added = services.transactions.add_partitions(id, producer, partitions, client_version);
     let added = services.cluster.as_coordinator(key, &context.leases, added).await;
     topic_results(topics, |_, _| added.map_err(client_error))
+}
+
+fn check_partition(access: &Access, version: i16, topic: &str, index: i32) -> Result<(), ResponseError> {
+    // With the batched form, the broker that sent it has authorized the client.
+    if version < BATCHED && !access.allows(Operation::Write, ResourceType::Topic, topic) {
+        return Err(ResponseError::TopicAuthorizationFailed);
+    }
+    match access.image().topic(topic) {
+        Some(known) if known.active_mirror().is_some() => Err(ResponseError::PolicyViolation),
+        Some(known) if (0..known.partitions).contains(&index) => Ok(()),
+        _ => Err(ResponseError::UnknownTopicOrPartition),
+    }
 }
 
 fn topic_results(
     topics: &[AddPartitionsToTxnTopic],
     result: impl Fn(&str, i32) -> Result<(), ResponseError>,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
-    let partition = |topic: &str, index: i32| {
-        let code = result(topic, index).err().map_or(0, |error| error.code());
-        AddPartitionsToTxnPartitionResult::default().with_partition_index(index).with_partition_error_code(code)
-    };
-    let topic = |topic: &AddPartitionsToTxnTopic| {
-        let partitions = topic.partitions.iter().map(|index| partition(&topic.name, *index)).collect();
-        AddPartitionsToTxnTopicResult::default().with_name(topic.name.clone()).with_results_by_partition(partitions)
-    };
-    topics.iter().map(topic).collect()
+    topics
+        .iter()
+        .map(|topic| {
+            let partitions = topic.partitions.iter().map(|&index| {
+                let code = error_code(&result(&topic.name, index));
+                AddPartitionsToTxnPartitionResult::default().with_partition_index(index).with_partition_error_code(code)
+            });
+            AddPartitionsToTxnTopicResult::default()
+                .with_name(topic.name.clone())
+                .with_results_by_partition(partitions.collect())
+        })
+        .collect()
 }

@@ -4,7 +4,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
-use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
 use lockgate_log::{ActiveProducer, LogError};
 use lockgate_services::Services;
 
@@ -17,20 +17,18 @@ impl RequestHandler for DescribeProducersRequest {
         request: AuthorizedRequest<Self>,
     ) -> DescribeProducersResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
-        let describe = |topic: &str, index: i32| {
-            let known = access.image().topic(topic).ok_or(LogError::UnknownPartition)?;
-            let producers = services.cluster.partition(known, index)?.active_producers();
-            services.cluster.check_lease(known, index, &context.leases).and(producers)
-        };
         let described = request.topics.iter().map(|topic| {
-            let partition = |index: &i32| match describe(&topic.name, *index) {
-                Ok(producers) => PartitionResponse::default()
-                    .with_partition_index(*index)
-                    .with_active_producers(producers.into_iter().map(state).collect()),
-                Err(error) => partition_error(*index, error.code()),
-            };
-            topic_response(topic, topic.partition_indexes.iter().map(partition).collect())
+            let partitions = topic.partition_indexes.iter().map(|&index| {
+                match active_producers(services, context, &access, &topic.name, index) {
+                    Ok(producers) => PartitionResponse::default()
+                        .with_partition_index(index)
+                        .with_active_producers(producers.into_iter().map(state).collect()),
+                    Err(error) => partition_error(index, error.code()),
+                }
+            });
+            topic_response(topic, partitions.collect())
         });
+
         let refused = denied.iter().map(|topic| refuse(topic, ResponseError::TopicAuthorizationFailed));
         DescribeProducersResponse::default().with_topics(described.chain(refused).collect())
     }
@@ -39,6 +37,19 @@ impl RequestHandler for DescribeProducersRequest {
         let topics = request.topics.iter().map(|topic| refuse(topic, refusal.0));
         DescribeProducersResponse::default().with_topics(topics.collect())
     }
+}
+
+fn active_producers(
+    services: &Services,
+    context: &RequestContext,
+    access: &Access,
+    topic: &str,
+    index: i32,
+) -> Result<Vec<ActiveProducer>, LogError> {
+    let known = access.image().topic(topic).ok_or(LogError::UnknownPartition)?;
+    let producers = services.cluster.partition(known, index)?.active_producers();
+    services.cluster.check_lease(known, index, &context.leases)?;
+    producers
 }
 
 fn state(producer: ActiveProducer) -> ProducerState {

@@ -25,17 +25,13 @@ impl RequestHandler for DescribeTransactionsRequest {
         let mut states = Vec::with_capacity(request.transactional_ids.len() + denied.len());
         for id in request.transactional_ids {
             let description = services.transactions.describe(&id);
-            states.push(
-                match services
-                    .cluster
-                    .as_coordinator(CoordinatorKey::TransactionalId(&id), &context.leases, description)
-                    .await
-                {
-                    Ok(transaction) => transaction_state(id, &transaction, &access),
-                    Err(error) => transaction_error(id, error),
-                },
-            );
+            let key = CoordinatorKey::TransactionalId(&id);
+            states.push(match services.cluster.as_coordinator(key, &context.leases, description).await {
+                Ok(transaction) => transaction_state(id, &transaction, &access),
+                Err(error) => transaction_error(id, error),
+            });
         }
+
         states.extend(
             denied.into_iter().map(|id| transaction_error(id, ResponseError::TransactionalIdAuthorizationFailed)),
         );
@@ -50,10 +46,14 @@ impl RequestHandler for DescribeTransactionsRequest {
 
 /// Topics that the client may not describe are left out.
 fn transaction_state(id: TransactionalId, transaction: &Transaction, access: &Access) -> TransactionState {
-    let visible = |topic: &str| access.allows(Operation::Describe, ResourceType::Topic, topic);
-    let topics = transaction.partitions.iter().filter(|(topic, _)| visible(topic)).map(|(topic, indexes)| {
-        TopicData::default().with_topic(wire_topic(topic)).with_partitions(indexes.iter().copied().collect())
-    });
+    let topics = transaction
+        .partitions
+        .iter()
+        .filter(|(topic, _)| access.allows(Operation::Describe, ResourceType::Topic, topic))
+        .map(|(topic, indexes)| {
+            TopicData::default().with_topic(wire_topic(topic)).with_partitions(indexes.iter().copied().collect())
+        });
+
     TransactionState::default()
         .with_transactional_id(id)
         .with_transaction_state(StrBytes::from_static_str(transaction.status.name()))

@@ -6,7 +6,7 @@ use lockgate_coordinator::txn::TRANSACTION_VERSION_2;
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
-use super::error_for_version;
+use super::{TRANSACTION_VERSION_1, error_for_version};
 use crate::{RequestContext, RequestHandler};
 
 /// First version whose clients know PRODUCER_FENCED.
@@ -17,7 +17,7 @@ const EPOCHS: i16 = 5;
 impl RequestHandler for EndTxnRequest {
     async fn handle(services: &Services, context: &RequestContext, request: AuthorizedRequest<Self>) -> EndTxnResponse {
         let AuthorizedRequest { request, .. } = request;
-        let client_version = if context.version >= EPOCHS { TRANSACTION_VERSION_2 } else { 1 };
+        let client_version = if context.version >= EPOCHS { TRANSACTION_VERSION_2 } else { TRANSACTION_VERSION_1 };
         let producer = (request.producer_id.0, request.producer_epoch);
         let ended = services.transactions.end_transaction(
             &request.transactional_id,
@@ -25,6 +25,7 @@ impl RequestHandler for EndTxnRequest {
             request.committed,
             client_version,
         );
+
         let id = CoordinatorKey::TransactionalId(&request.transactional_id);
         match services.cluster.as_coordinator(id, &context.leases, ended).await {
             Ok((id, epoch)) if context.version >= EPOCHS => {

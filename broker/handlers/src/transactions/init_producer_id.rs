@@ -26,13 +26,11 @@ impl RequestHandler for InitProducerIdRequest {
             (id, epoch) if id >= 0 && epoch >= 0 => Some((id, epoch)),
             _ => return error_response(ResponseError::InvalidRequest),
         };
+
         if let Some(id) = &request.transactional_id {
             let init = services.transactions.init_producer_id(&requester, id, request.transaction_timeout_ms, current);
-            return match services
-                .cluster
-                .as_coordinator(CoordinatorKey::TransactionalId(id), &context.leases, init)
-                .await
-            {
+            let key = CoordinatorKey::TransactionalId(id);
+            return match services.cluster.as_coordinator(key, &context.leases, init).await {
                 Ok((id, epoch)) => {
                     if epoch == 0 {
                         services.metrics.producer_ids.inc();
@@ -42,6 +40,7 @@ impl RequestHandler for InitProducerIdRequest {
                 Err(error) => error_response(error_for_version(error, context.version, FENCED)),
             };
         }
+
         // A producer that already has an id only needs a higher epoch (KIP-360). Without transactions, a new id with epoch 0 does the same
         // and needs no stored state.
         match services.producer_ids.allocate().await {

@@ -33,9 +33,11 @@ impl RequestHandler for ListTransactionsRequest {
             },
             None => None,
         };
+
         let status_of = |name: &StrBytes| TransactionStatus::ALL.into_iter().find(|status| status.name() == &**name);
         let wanted: Vec<TransactionStatus> = request.state_filters.iter().filter_map(status_of).collect();
         let unknown = request.state_filters.iter().filter(|name| status_of(name).is_none()).cloned().collect();
+
         let now_ms = services.clock.now_ms();
         if services.cluster.has_moving_partitions(CoordinatorKind::Transaction) {
             return error_response(ResponseError::CoordinatorLoadInProgress);
@@ -44,6 +46,7 @@ impl RequestHandler for ListTransactionsRequest {
             Ok(all) => all,
             Err(error) => return error_response(error),
         };
+
         let states = all.into_iter().filter(|(id, transaction)| {
             // A transaction that moved to another broker is listed there.
             let is_own =
@@ -54,9 +57,14 @@ impl RequestHandler for ListTransactionsRequest {
             let age_ms = now_ms.saturating_sub(transaction.started_ms);
             let by_age = request.duration_filter < 0 || transaction.started_ms >= 0 && age_ms > request.duration_filter;
             let by_name = pattern.as_ref().is_none_or(|pattern: &Regex| pattern.is_match(id));
-            let may_see = || access.allows(Operation::Describe, ResourceType::TransactionalId, id);
-            is_own && by_state && by_producer && by_age && by_name && may_see()
+            is_own
+                && by_state
+                && by_producer
+                && by_age
+                && by_name
+                && access.allows(Operation::Describe, ResourceType::TransactionalId, id)
         });
+
         let states = states.map(|(id, transaction)| {
             TransactionState::default()
                 .with_transactional_id(TransactionalId(wire_str(&id)))

@@ -12,6 +12,9 @@ mod write_txn_markers;
 
 use kafka_protocol::ResponseError;
 
+/// The transaction version of clients that add partitions to their transactions themselves.
+const TRANSACTION_VERSION_1: i16 = 1;
+
 /// Replaces PRODUCER_FENCED by its older name for clients that do not know it.
 fn error_for_version(error: ResponseError, version: i16, first_with_fenced: i16) -> ResponseError {
     match error {

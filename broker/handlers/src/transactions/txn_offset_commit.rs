@@ -42,38 +42,34 @@ impl RequestHandler for TxnOffsetCommitRequest {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let requester = requester(&access);
         let now_ms = services.clock.now_ms();
+
         let mut offsets = Vec::new();
         let mut checked_topics = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
             let known = access.image().topic(&topic.name).map(|topic| &**topic);
-            let checked_partitions = topic.partitions.iter().map(|partition| {
+            let mut checked_partitions = Vec::with_capacity(topic.partitions.len());
+            for partition in &topic.partitions {
                 let checked = match known {
                     None if context.version >= TOPIC_IDS => Err(ResponseError::UnknownTopicId),
                     _ => check_partition(known, partition.partition_index, partition.committed_metadata.as_deref()),
                 };
                 if checked.is_ok() {
-                    offsets.push((
-                        (owned_str(&topic.name), partition.partition_index),
-                        offset_value(known, partition, now_ms),
-                    ));
+                    let key = (owned_str(&topic.name), partition.partition_index);
+                    offsets.push((key, offset_value(known, partition, now_ms)));
                 }
-                (partition.partition_index, checked)
-            });
-            checked_topics.push((topic, checked_partitions.collect::<Vec<_>>()));
+                checked_partitions.push((partition.partition_index, checked));
+            }
+            checked_topics.push((topic, checked_partitions));
         }
+
         let group = CoordinatorKey::Group(&request.group_id);
         let outcome = if offsets.is_empty() {
             Ok(())
         } else {
-            services
-                .cluster
-                .as_coordinator(
-                    group,
-                    &context.leases,
-                    verify_and_commit(services, context, &requester, &request, offsets),
-                )
-                .await
+            let commit = verify_and_commit(services, context, &requester, &request, offsets);
+            services.cluster.as_coordinator(group, &context.leases, commit).await
         };
+
         let committed = checked_topics.into_iter().map(|(topic, partitions)| {
             let partitions =
                 partitions.into_iter().map(|(index, checked)| partition_response(index, checked.and(outcome)));
@@ -103,6 +99,8 @@ async fn verify_and_commit(
         _ => (-1, Default::default(), None),
     };
     let who = identity(&request.group_id, generation, &member, &instance);
+
+    // Only a transaction's first commit for this group gets a guard, and has to be verified.
     let begin = || services.groups.begin_verification(&request.group_id, producer);
     let mut guard = begin()?;
     if guard.is_some() {
@@ -122,6 +120,7 @@ async fn verify_and_commit(
         }
         guard = verified;
     }
+
     if context.version >= TOPIC_IDS {
         services.groups.check_commit_version(&who, true)?;
     }

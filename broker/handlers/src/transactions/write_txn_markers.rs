@@ -22,34 +22,22 @@ impl RequestHandler for WriteTxnMarkersRequest {
     ) -> WriteTxnMarkersResponse {
         let AuthorizedRequest { request, .. } = request;
         let markers = services.local_marker_writer();
+
         let mut results = Vec::with_capacity(request.markers.len());
         for marker in &request.markers {
             let topics = join_all(marker.topics.iter().map(|topic| write_topic_markers(&markers, marker, topic))).await;
-            for (topic, partition) in topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)))
-            {
-                let index = partition.partition_index;
-                let id = marker.producer_id.0;
-                let commit = marker.transaction_result;
-                let resource =
-                    format!("Topic:{} partition={index} producer_id={id} commit={commit}", topic.name.as_str());
-                let error = kafka_protocol::ResponseError::try_from_code(partition.error_code);
-                services.audit().log_result(&context.session, "WriteTxnMarkers", &resource, error);
-            }
+            audit(services, context, marker, &topics);
             results.push(WritableTxnMarkerResult::default().with_producer_id(marker.producer_id).with_topics(topics));
         }
         WriteTxnMarkersResponse::default().with_markers(results)
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> WriteTxnMarkersResponse {
-        let topic = |topic: &WritableTxnMarkerTopic| {
-            let partitions = topic.partition_indexes.iter().map(|index| partition_result(*index, refusal.0.code()));
-            WritableTxnMarkerTopicResult::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
-        };
-        let marker = |marker: &WritableTxnMarker| {
-            let topics = marker.topics.iter().map(topic).collect();
+        let markers = request.markers.iter().map(|marker| {
+            let topics = marker.topics.iter().map(|topic| topic_error(topic, refusal.0.code())).collect();
             WritableTxnMarkerResult::default().with_producer_id(marker.producer_id).with_topics(topics)
-        };
-        WriteTxnMarkersResponse::default().with_markers(request.markers.iter().map(marker).collect())
+        });
+        WriteTxnMarkersResponse::default().with_markers(markers.collect())
     }
 }
 
@@ -66,12 +54,36 @@ async fn write_topic_markers(
         attempt: 0,
         decided_ms: None,
     };
+
     let written = topic.partition_indexes.iter().map(|&index| async move {
         let written = markers.try_write(&topic.name, index, end).await;
         partition_result(index, written.err().map_or(0, |error| error.code().code()))
     });
     let partitions = join_all(written).await;
     WritableTxnMarkerTopicResult::default().with_name(topic.name.clone()).with_partitions(partitions)
+}
+
+fn audit(
+    services: &Services,
+    context: &RequestContext,
+    marker: &WritableTxnMarker,
+    topics: &[WritableTxnMarkerTopicResult],
+) {
+    let id = marker.producer_id.0;
+    let commit = marker.transaction_result;
+    for topic in topics {
+        for partition in &topic.partitions {
+            let index = partition.partition_index;
+            let resource = format!("Topic:{} partition={index} producer_id={id} commit={commit}", topic.name.as_str());
+            let error = kafka_protocol::ResponseError::try_from_code(partition.error_code);
+            services.audit().log_result(&context.session, "WriteTxnMarkers", &resource, error);
+        }
+    }
+}
+
+fn topic_error(topic: &WritableTxnMarkerTopic, code: i16) -> WritableTxnMarkerTopicResult {
+    let partitions = topic.partition_indexes.iter().map(|index| partition_result(*index, code));
+    WritableTxnMarkerTopicResult::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
 }
 
 fn partition_result(index: i32, code: i16) -> WritableTxnMarkerPartitionResult {

@@ -34,6 +34,7 @@ impl BackPressure {
         if cluster.membership.is_single_broker() {
             return None;
         }
+
         let mut demands: BTreeMap<u32, ShardDemand> = BTreeMap::new();
         for data in &request.topic_data {
             let Ok(topic) = topic_of(image, data, version) else { continue };
@@ -46,18 +47,24 @@ impl BackPressure {
                 }
             }
         }
+
         let mut waits = Vec::new();
         for (shard, demand) in demands {
             if let Some(turn) = demand.partition.and_then(|partition| partition.throttle(demand.bytes)) {
                 waits.push((shard, turn));
             }
         }
-        (!waits.is_empty()).then_some(Self(waits))
+        if waits.is_empty() { None } else { Some(Self(waits)) }
     }
 
     /// Returns the shards that had no room before the deadline.
     pub(crate) async fn wait(self, deadline: Instant) -> Vec<u32> {
-        let wait = |(shard, turn)| async move { timeout_at(deadline, turn).await.is_err().then_some(shard) };
-        join_all(self.0.into_iter().map(wait)).await.into_iter().flatten().collect()
+        let waits = self.0.into_iter().map(|(shard, turn)| async move {
+            match timeout_at(deadline, turn).await {
+                Ok(()) => None,
+                Err(_) => Some(shard),
+            }
+        });
+        join_all(waits).await.into_iter().flatten().collect()
     }
 }

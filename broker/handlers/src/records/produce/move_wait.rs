@@ -14,7 +14,7 @@ use super::topic_of;
 /// Time after the start of a move in which produce requests for its partition wait for the new leader. Clients that are refused
 /// pause twice as long each time, and would return long after the move has finished.
 pub(crate) const MOVE_WAIT: Duration = Duration::from_secs(2);
-/// Interval at which a partition is looked for that this broker is about to open.
+/// How often a request checks whether this broker has opened a partition that has arrived.
 const OPEN_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The partitions that a request waits for.
@@ -24,7 +24,7 @@ pub(crate) struct MoveWait {
 }
 
 impl MoveWait {
-    /// `None` if the request may go on.
+    /// Returns `None` if the request does not have to wait.
     pub(crate) fn of(
         services: &Services,
         image: &CatalogImage,
@@ -32,23 +32,29 @@ impl MoveWait {
         version: i16,
     ) -> Option<Self> {
         // Most requests end here: no partition moves, and none has just arrived.
-        if image.moves.running.is_empty() {
-            let last = image.moves.history.back()?;
-            time_left(&*services.clock, last.finished_ms)?;
+        let has_recent_move = !image.moves.running.is_empty()
+            || image.moves.history.back().is_some_and(|last| time_left(&*services.clock, last.finished_ms).is_some());
+        if !has_recent_move {
+            return None;
         }
+
         let mut partitions = Vec::new();
-        let mut longest = None;
+        let mut longest = Duration::ZERO;
         for data in &request.topic_data {
             let Ok(topic) = topic_of(image, data, version) else { continue };
             for id in data.partition_data.iter().map(|data| PartitionId { topic: topic.id, index: data.index }) {
                 if let Some(left) = wait_time(services, image, id) {
                     partitions.push(id);
-                    longest = longest.max(Some(left));
+                    longest = longest.max(left);
                 }
             }
         }
+        if partitions.is_empty() {
+            return None;
+        }
+
         let client_timeout = Duration::from_millis(request.timeout_ms.max(0) as u64);
-        longest.map(|longest| Self { partitions, deadline: Instant::now() + longest.min(client_timeout) })
+        Some(Self { partitions, deadline: Instant::now() + longest.min(client_timeout) })
     }
 
     pub(crate) async fn wait(mut self, services: &Services) {
@@ -60,6 +66,7 @@ impl MoveWait {
                 if self.partitions.is_empty() {
                     return;
                 }
+
                 // The catalog reports the end of a move, but nothing reports that this broker has opened the partition.
                 if !self.partitions.iter().any(|id| image.moves.running.contains_key(id)) {
                     sleep(OPEN_CHECK_INTERVAL).await;
@@ -68,6 +75,7 @@ impl MoveWait {
                 }
             }
         };
+
         // Afterwards the request is refused, as during a failover.
         let _ = timeout_at(self.deadline, arrived).await;
     }
@@ -82,6 +90,7 @@ fn wait_time(services: &Services, image: &CatalogImage, id: PartitionId) -> Opti
         Some(_) => return None,
         None => image.moves.placed(id).filter(|placed| is_own(placed.shard))?.moved_ms,
     };
+
     let left = time_left(&*services.clock, since_ms)?;
     let is_open = cluster.logs.get(id).is_ok();
     if is_open { None } else { Some(left) }

@@ -56,6 +56,7 @@ impl TransactionVerification {
         version: i16,
     ) -> Option<Self> {
         let transactional_id = request.transactional_id.as_ref()?;
+
         let mut producer = None;
         let mut partitions = HashMap::new();
         for data in &request.topic_data {
@@ -64,6 +65,7 @@ impl TransactionVerification {
             if topic.active_mirror().is_some() {
                 continue;
             }
+
             for partition in &data.partition_data {
                 let header = partition.records.as_deref().and_then(|records| BatchHeader::parse(records).ok());
                 let Some(header) = header.filter(|header| header.attributes.transactional()) else { continue };
@@ -72,24 +74,24 @@ impl TransactionVerification {
                 if *producer.get_or_insert(batch_producer) != batch_producer {
                     continue;
                 }
+
                 let Ok(log) = cluster.partition(topic, partition.index) else { continue };
                 if let Ok(Some(_)) = log.begin_verification(header.producer_id, header.producer_epoch) {
                     partitions.insert((topic.id, partition.index), Arc::from(topic.name.as_str()));
                 }
             }
         }
-        let producer = producer.filter(|_| !partitions.is_empty())?;
-        Some(Self { transactional_id: transactional_id.to_string(), producer, partitions, version })
+
+        if partitions.is_empty() {
+            return None;
+        }
+        Some(Self { transactional_id: transactional_id.to_string(), producer: producer?, partitions, version })
     }
 
     pub(crate) async fn ask_coordinator(self, services: &Services) -> VerifiedPartitions {
-        let (producer_id, producer_epoch) = self.producer;
-        let guard = |(topic, index): PartitionKey| {
-            let partition = services.cluster.logs.get(PartitionId { topic, index }).ok()?;
-            partition.begin_verification(producer_id, producer_epoch).ok()?
-        };
-        let guards = || Ok(self.partitions.keys().map(|key| (*key, guard(*key))).collect::<HashMap<_, _>>());
+        let guards = || Ok(self.begin_verifications(services));
         let answer = services.verify_transaction(self.verify_request(), &ConfirmedLeases::NONE, guards).await;
+
         let not_in_transaction = match self.version {
             ABORTABLE.. => ResponseError::TransactionAbortable,
             _ => ResponseError::InvalidTxnState,
@@ -106,6 +108,20 @@ impl TransactionVerification {
             verified.insert((topic_id, index), result);
         }
         VerifiedPartitions(verified)
+    }
+
+    /// Returns the guard of each partition that is open here and still needs one.
+    fn begin_verifications(&self, services: &Services) -> HashMap<PartitionKey, Option<VerificationGuard>> {
+        let (producer_id, producer_epoch) = self.producer;
+        let mut guards = HashMap::with_capacity(self.partitions.len());
+        for &(topic, index) in self.partitions.keys() {
+            let guard = match services.cluster.logs.get(PartitionId { topic, index }) {
+                Ok(partition) => partition.begin_verification(producer_id, producer_epoch).unwrap_or(None),
+                Err(_) => None,
+            };
+            guards.insert((topic, index), guard);
+        }
+        guards
     }
 
     fn verify_request(&self) -> VerifyPartitionsRequest {

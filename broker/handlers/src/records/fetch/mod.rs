@@ -1,0 +1,351 @@
+//! Fetch: reads whole batches from many partitions, and waits for new records as long as the client allows. Responses refer to
+//! records in files.
+//!
+//! No read waits for a bucket. A fetch returns what is in memory and starts the loads of the rest, which run concurrently and
+//! outlive it.
+
+mod read;
+mod response;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{FutureExt, StreamExt};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::FetchRequest;
+use lockgate_auth::{Access, AuthorizationError, AuthorizeRequest, authorize};
+use lockgate_catalog::Topic;
+use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_catalog::quota::QuotaKey;
+use lockgate_common::limits;
+use lockgate_log::limits::STORED_RECORDS_WAIT;
+use lockgate_log::read_ahead::{ColdPartition, linger};
+use lockgate_log::{IsolationLevel, LogError, Partition};
+use lockgate_monitoring::metrics::ClientZone;
+use lockgate_protocol::fetch::{FetchResponse, FetchedPartition};
+use lockgate_services::clients::fetch_sessions::{FetchKey, FetchPlan, FetchPosition, Subscriptions};
+use lockgate_services::clients::zones;
+use lockgate_services::{ClientServices, Services};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use crate::RequestContext;
+
+const QUOTA_KEY: QuotaKey = QuotaKey::ConsumerByteRate;
+/// First version with topic ids instead of names.
+const TOPIC_IDS: i16 = 13;
+/// First version whose clients are known to handle empty batches. Older ones get as few of them as possible, and an empty
+/// batch alone does not end their wait: they may not move past it, and would ask again at once.
+const EMPTY_BATCHES: i16 = 12;
+/// A response with nothing but empty batches is this much later than the client's limit, which is rounded down. Before that
+/// limit, segmentio/kafka-go takes such a response as a reason to go back to offset 1.
+const GAP_DELAY: Duration = Duration::from_millis(5);
+
+/// Answers a fetch request. `frame` is the memory of its frame, and is released before the request waits.
+pub async fn fetch<F>(services: &Services, context: &RequestContext, request: FetchRequest, frame: F) -> FetchResponse {
+    if let Some(response) = throttled_response(&services.clients, context, &request) {
+        return response;
+    }
+
+    let version = services.cluster.catalog.image().version;
+    let (plan, subscriptions) =
+        match services.clients.fetch_sessions.plan(&request, &context.session.principal, version) {
+            Ok(planned) => planned,
+            Err(error) => return FetchResponse { error_code: error.code(), ..FetchResponse::default() },
+        };
+
+    let reader = FetchReader::new(services, context, &request, plan);
+    drop((request, frame));
+    reader.run(subscriptions).await
+}
+
+/// The empty response to a client that has used up its quota (KIP-219).
+fn throttled_response(
+    clients: &ClientServices,
+    context: &RequestContext,
+    request: &FetchRequest,
+) -> Option<FetchResponse> {
+    let throttle_time_ms = clients.quotas.debt_ms(QUOTA_KEY, context.client());
+    if throttle_time_ms == 0 {
+        return None;
+    }
+
+    let session = clients.fetch_sessions.continue_throttled(request, &context.session.principal);
+    let (session_id, error_code) = match session {
+        Ok(session_id) => (session_id, 0),
+        Err(error) => (0, error.code()),
+    };
+    Some(FetchResponse { throttle_time_ms, error_code, session_id, ..FetchResponse::default() })
+}
+
+/// Partitions of a fetch with their topics. Those that the client may not read get errors.
+struct FetchTargets<'a> {
+    keys: &'a indexmap::map::Slice<FetchKey, FetchPosition>,
+    by_id: bool,
+    topics: Vec<Result<Arc<Topic>, ResponseError>>,
+}
+
+impl FetchTargets<'_> {
+    fn readable_topic(&self, access: &Access, key: &FetchKey) -> Result<Arc<Topic>, ResponseError> {
+        let image = access.image();
+        let topic = if self.by_id { image.topic_by_id(key.id) } else { image.topic(&key.name) };
+        let readable = |name: &str| access.allows(Operation::Read, ResourceType::Topic, name);
+        match topic {
+            Some(topic) if readable(topic.name.as_str()) => Ok(topic.clone()),
+            Some(_) => Err(ResponseError::TopicAuthorizationFailed),
+            None if self.by_id => Err(ResponseError::UnknownTopicId),
+            None if readable(&key.name) => Err(ResponseError::UnknownTopicOrPartition),
+            None => Err(ResponseError::TopicAuthorizationFailed),
+        }
+    }
+}
+
+impl AuthorizeRequest for FetchTargets<'_> {
+    type Denied = ();
+
+    fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
+        // The partitions of a topic usually follow each other, so its ACLs are checked once.
+        let mut previous = None;
+        for key in self.keys.keys() {
+            let topic = match self.topics.last() {
+                Some(topic) if previous == Some((key.id, &key.name)) => topic.clone(),
+                _ => self.readable_topic(access, key),
+            };
+            self.topics.push(topic);
+            previous = Some((key.id, &key.name));
+        }
+        Ok(())
+    }
+}
+
+/// The state of one fetch. `topics` and `partitions` are in the order of the plan, and `at` is always a position in that order.
+struct FetchReader<'a> {
+    services: &'a Services,
+    context: &'a RequestContext,
+    plan: FetchPlan,
+    /// The topic of each partition, if it exists.
+    topics: Vec<Option<Arc<Topic>>>,
+    partitions: Vec<Result<Arc<Partition>, LogError>>,
+    isolation: IsolationLevel,
+    max_bytes: usize,
+    min_bytes: usize,
+    deadline: Instant,
+    /// This deadline applies instead while records are being loaded from the bucket.
+    load_deadline: Instant,
+    /// When the wait that the client asked for ends. It may be longer than the broker allows.
+    client_deadline: Instant,
+    /// Notified when a load has ended.
+    loaded: Arc<Notify>,
+    /// `None` if this broker has no zone.
+    client_zone: Option<ClientZone>,
+}
+
+/// The result of reading the partitions of a plan.
+#[derive(Default)]
+struct ReadResult {
+    partitions: Vec<FetchedPartition>,
+    bytes: usize,
+    /// Bytes of the partitions that have only an empty batch, before version [`EMPTY_BATCHES`]. They are not in `bytes`.
+    gap_bytes: usize,
+    has_errors: bool,
+    /// The next fetch of the session starts after this partition.
+    last_served: Option<usize>,
+    /// The partitions whose next records are in the bucket.
+    cold: Vec<ColdPartition>,
+}
+
+impl ReadResult {
+    fn has_only_gaps(&self) -> bool {
+        self.bytes == 0 && self.gap_bytes > 0
+    }
+}
+
+/// Why a fetch has stopped waiting.
+enum WakeUp {
+    Changed(FetchKey),
+    /// Records have arrived from the bucket.
+    Loaded,
+    /// The time is up, there is nothing to wait for, or the broker stops.
+    End,
+}
+
+impl<'a> FetchReader<'a> {
+    fn new(services: &'a Services, context: &'a RequestContext, request: &FetchRequest, plan: FetchPlan) -> Self {
+        // A response has at most the bytes of one second, so that throttle times stay short. Kafka limits them to its quota windows.
+        let allowance =
+            services.clients.quotas.rate(QUOTA_KEY, context.client()).map_or(usize::MAX, |rate| rate as usize);
+        let wait = Duration::from_millis(request.max_wait_ms.clamp(0, limits::FETCH_WAIT_MS) as u64);
+        let now = Instant::now();
+
+        Self {
+            services,
+            context,
+            plan,
+            topics: Vec::new(),
+            partitions: Vec::new(),
+            isolation: if request.isolation_level == 1 {
+                IsolationLevel::ReadCommitted
+            } else {
+                IsolationLevel::ReadUncommitted
+            },
+            max_bytes: (request.max_bytes.max(0) as usize).min(limits::FETCH_BYTES).min(allowance),
+            min_bytes: (request.min_bytes.max(0) as usize).min(allowance),
+            deadline: now + wait,
+            load_deadline: now + if wait.is_zero() { STORED_RECORDS_WAIT } else { wait },
+            client_deadline: now + Duration::from_millis(request.max_wait_ms.max(0) as u64),
+            loaded: Arc::default(),
+            client_zone: zones::consumer_zone(services, &context.session, &request.rack_id),
+        }
+    }
+
+    async fn run(mut self, mut subscriptions: Subscriptions) -> FetchResponse {
+        self.add_changed(None, &mut subscriptions);
+        let mut result = self.read_partitions(ReadResult::default()).await;
+
+        while !self.is_complete(&result) {
+            self.subscribe(&result, &mut subscriptions);
+            let wake_up = tokio::select! {
+                changed = timeout_at(self.deadline(&result), subscriptions.next()) => match changed {
+                    Ok(Some(key)) => WakeUp::Changed(key),
+                    Ok(None) | Err(_) => WakeUp::End,
+                },
+                () = self.loaded.notified() => WakeUp::Loaded,
+                () = self.services.stopping.cancelled() => WakeUp::End,
+            };
+            let changed = match wake_up {
+                WakeUp::Changed(key) => Some(key),
+                WakeUp::Loaded => None,
+                WakeUp::End => {
+                    self.recheck_leases(&mut result);
+                    break;
+                }
+            };
+
+            self.add_changed(changed, &mut subscriptions);
+            result = self.read_partitions(result).await;
+        }
+
+        // Before an empty response all partitions are read, because no subscription reports a new log start or a lost lease.
+        if result.bytes == 0 && !self.plan.is_full {
+            self.services.clients.fetch_sessions.add_all(&mut self.plan);
+            result = self.read_partitions(result).await;
+        }
+
+        let linger = linger(&result.cold, result.bytes, self.max_bytes);
+        if !linger.is_zero() && !result.has_errors {
+            tokio::time::sleep_until(self.deadline.min(Instant::now() + linger)).await;
+        }
+
+        // If the wait was cut short, as by a stop of the broker, an empty batch would come too early for kafka-go (see
+        // `GAP_DELAY`), so it is left out. That client asks for one partition at a time.
+        if result.has_only_gaps()
+            && Instant::now() < self.client_deadline + GAP_DELAY
+            && let [only] = &mut result.partitions[..]
+        {
+            only.records.pieces.clear();
+        }
+
+        self.into_response(result, subscriptions)
+    }
+
+    /// Finds the partitions that were added to the plan.
+    fn find_partitions(&mut self) {
+        let keys = &self.plan.partitions[self.partitions.len()..];
+        let targets = FetchTargets { keys, by_id: self.context.version >= TOPIC_IDS, topics: Vec::new() };
+        let topics = match authorize(targets, self.services.access(&self.context.session)) {
+            Ok(targets) => targets.request.topics,
+            Err((refusal, _)) => vec![Err(refusal.0); keys.len()],
+        };
+
+        for (topic, key) in topics.into_iter().zip(keys.keys()) {
+            self.partitions.push(match &topic {
+                Ok(topic) => self.services.cluster.partition(topic, key.index),
+                Err(code) => Err(LogError::Refused { code: *code, message: code.to_string() }),
+            });
+            self.topics.push(topic.ok());
+        }
+    }
+
+    fn is_complete(&self, result: &ReadResult) -> bool {
+        // Records in the bucket count towards `min_bytes`, like those of older segments in Kafka.
+        let min_bytes = if result.cold.is_empty() && !result.has_only_gaps() { self.min_bytes } else { 1 };
+        result.has_errors || result.bytes >= min_bytes || Instant::now() >= self.deadline(result)
+    }
+
+    fn deadline(&self, result: &ReadResult) -> Instant {
+        let deadline = if result.cold.is_empty() { self.deadline } else { self.load_deadline };
+        if result.has_only_gaps() { deadline + GAP_DELAY } else { deadline }
+    }
+
+    /// Subscribes to the partitions that were read and have no subscription.
+    fn subscribe(&mut self, result: &ReadResult, subscriptions: &mut Subscriptions) {
+        let read = self.partitions.iter().zip(&result.partitions);
+        for ((key, position), (partition, fetched)) in self.plan.partitions.iter_mut().zip(read) {
+            if let Ok(partition) = partition
+                && fetched.error_code == 0
+                && !position.is_subscribed
+            {
+                position.is_subscribed = true;
+                let mut durable = partition.watch();
+                let key = key.clone();
+                let seen = fetched.high_watermark;
+                subscriptions.push(Box::pin(async move {
+                    let _ = durable.wait_for(|durable| durable.end != seen || durable.failed.is_some()).await;
+                    key
+                }));
+            }
+        }
+    }
+
+    /// Adds `first`, and all other partitions that have changed by now, to the plan.
+    fn add_changed(&mut self, first: Option<FetchKey>, subscriptions: &mut Subscriptions) {
+        // Without `unconstrained`, Tokio would report ready subscriptions as pending once the task has used up its budget.
+        let ready = std::iter::from_fn(|| tokio::task::unconstrained(subscriptions.next()).now_or_never()?);
+        let changed: Vec<_> = first.into_iter().chain(ready).collect();
+        if !changed.is_empty() {
+            self.services.clients.fetch_sessions.add_changed(&mut self.plan, &changed);
+        }
+    }
+
+    /// Whether nothing can be read from a partition until it changes.
+    fn is_at_end(&self, at: usize, fetched: &FetchedPartition) -> bool {
+        is_empty(fetched) && self.plan.partitions[at].offset >= fetched.high_watermark
+    }
+
+    fn key(&self, at: usize) -> &FetchKey {
+        self.plan.partitions.get_index(at).expect("the partition is in the plan").0
+    }
+
+    /// The lease is checked after every read, because another broker may have taken over while this one was suspended.
+    fn check_lease(&self, at: usize) -> Result<(), LogError> {
+        let topic = self.topics[at].as_ref().ok_or(LogError::UnknownPartition)?;
+        self.services.cluster.check_lease(topic, self.key(at).index, &self.context.leases)
+    }
+
+    /// Leases may have expired during a wait without new records.
+    fn recheck_leases(&self, result: &mut ReadResult) {
+        for (at, fetched) in result.partitions.iter_mut().enumerate() {
+            if fetched.error_code == 0
+                && let Err(error) = self.check_lease(at)
+            {
+                *fetched = self.partition_error(at, &error);
+            }
+        }
+    }
+
+    fn partition_error(&self, at: usize, error: &LogError) -> FetchedPartition {
+        let index = self.key(at).index;
+        let mut fetched = FetchedPartition::error(index, error.code().code());
+        if let Some(topic) = &self.topics[at]
+            && error.code() == ResponseError::NotLeaderOrFollower
+        {
+            fetched.current_leader =
+                self.services.cluster.leader_hint(topic, index).map(|leader| (leader.id, leader.epoch));
+        }
+        fetched
+    }
+}
+
+fn is_empty(fetched: &FetchedPartition) -> bool {
+    fetched.error_code == 0 && fetched.diverging.is_none() && fetched.records.is_empty()
+}

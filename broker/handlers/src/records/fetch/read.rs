@@ -1,0 +1,186 @@
+//! One pass of a fetch over its partitions: reads what is available, and starts the loads of what is in the bucket.
+
+use kafka_protocol::ResponseError;
+use lockgate_log::read_ahead::{ColdPartition, start_loads};
+use lockgate_log::store::{ColdRead, Offset};
+use lockgate_log::{FilteredFetch, IsolationLevel, LogBounds, LogError, Partition};
+use lockgate_protocol::fetch::FetchedPartition;
+use lockgate_services::clients::fetch_sessions::{FetchKey, FetchPosition};
+
+use super::{EMPTY_BATCHES, FetchReader, ReadResult};
+
+/// First version with the epoch of the client's last record, by which it learns that its log diverges (KIP-320).
+const LAST_FETCHED_EPOCH: i16 = 12;
+
+/// The result of reading one partition.
+struct PartitionRead {
+    fetched: FetchedPartition,
+    cold: Option<ColdRead>,
+    is_gap: bool,
+}
+
+impl ReadResult {
+    /// Adds a partition's read to the totals, and returns its part of the response.
+    fn count_read(&mut self, at: usize, read: PartitionRead) -> FetchedPartition {
+        let PartitionRead { fetched, cold, is_gap } = read;
+        if is_gap {
+            self.gap_bytes += fetched.records.len();
+        } else {
+            self.bytes += fetched.records.len();
+        }
+
+        if let Some(read) = cold {
+            let next_offset = fetched.records.next_offset;
+            let has_records = !fetched.records.is_empty();
+            self.cold.push(ColdPartition { at, next_offset, has_records, read });
+        }
+        fetched
+    }
+}
+
+impl FetchReader<'_> {
+    /// Reads all partitions of the plan, except those that were at their end in `previous` and have not changed.
+    pub(super) async fn read_partitions(&mut self, previous: ReadResult) -> ReadResult {
+        self.find_partitions();
+
+        let mut result = ReadResult { partitions: Vec::with_capacity(self.partitions.len()), ..ReadResult::default() };
+        let mut previous = previous.partitions.into_iter();
+        for (at, (partition, (key, position))) in self.partitions.iter().zip(&self.plan.partitions).enumerate() {
+            if let Some(fetched) = previous.next()
+                && position.is_subscribed
+                && self.is_at_end(at, &fetched)
+            {
+                result.partitions.push(fetched);
+                continue;
+            }
+
+            let left = self.max_bytes.saturating_sub(result.bytes + result.gap_bytes);
+            let fetched = match partition {
+                Ok(partition) => {
+                    let read = self.read_partition(partition, key, position, left, result.bytes == 0).await;
+                    match self.check_lease(at).and(read) {
+                        Ok(read) => result.count_read(at, read),
+                        Err(error) => self.partition_error(at, &error),
+                    }
+                }
+                // For partitions that it does not have, Kafka returns an empty list of aborted transactions instead of none.
+                Err(error) => FetchedPartition { aborted: Some(Vec::new()), ..self.partition_error(at, error) },
+            };
+
+            result.has_errors |= fetched.error_code != 0 || fetched.diverging.is_some();
+            if !fetched.records.is_empty() {
+                result.last_served = Some(at);
+            }
+            result.partitions.push(fetched);
+        }
+
+        self.read_ahead(&mut result);
+        result
+    }
+
+    fn read_ahead(&self, result: &mut ReadResult) {
+        let first_without_load =
+            start_loads(&result.cold, self.max_bytes, |cold, bytes| match &self.partitions[cold.at] {
+                Ok(partition) => partition.read_ahead(cold.next_offset, bytes, &self.loaded),
+                Err(_) => 0,
+            });
+
+        // A partition without a load must not be passed over, but records that did not fit come first.
+        if let Some(first_without_load) = first_without_load
+            && !self.has_omitted_records(result)
+        {
+            result.last_served = match result.last_served {
+                Some(last_served) if first_without_load > 0 => Some(last_served.min(first_without_load - 1)),
+                _ => None,
+            };
+        }
+    }
+
+    /// Whether a partition after the last served one has records in memory, for which the response had no room.
+    fn has_omitted_records(&self, result: &ReadResult) -> bool {
+        let later = result.last_served.map_or(0, |at| at + 1);
+        result.partitions.iter().enumerate().skip(later).any(|(at, fetched)| {
+            let end = match self.isolation {
+                IsolationLevel::ReadUncommitted => fetched.high_watermark,
+                IsolationLevel::ReadCommitted => fetched.last_stable,
+            };
+            let cold = result.cold.binary_search_by_key(&at, |cold| cold.at);
+            let is_waiting = cold.is_ok_and(|found| result.cold[found].is_waiting());
+            self.plan.partitions[at].offset < end && !is_waiting
+        })
+    }
+
+    async fn read_partition(
+        &self,
+        partition: &Partition,
+        key: &FetchKey,
+        position: &FetchPosition,
+        left: usize,
+        at_least_one: bool,
+    ) -> Result<PartitionRead, LogError> {
+        partition.check_epoch(position.current_epoch)?;
+        if let Some(diverging) = self.diverging_epoch(partition, position)? {
+            let bounds = partition.bounds();
+            let fetched = FetchedPartition {
+                high_watermark: bounds.high_watermark,
+                last_stable: bounds.last_stable,
+                log_start: bounds.log_start,
+                diverging: Some(diverging),
+                ..FetchedPartition::error(key.index, 0)
+            };
+            return Ok(PartitionRead { fetched, cold: None, is_gap: false });
+        }
+
+        let max_bytes = (position.max_bytes.max(0) as usize).min(left);
+        let from = position.offset;
+        let FilteredFetch { fetched, cold, is_gap } = if self.context.version < EMPTY_BATCHES {
+            partition.fetch_without_empty_batches(from, max_bytes, at_least_one, self.isolation, &self.loaded).await?
+        } else {
+            let (fetched, cold) =
+                partition.fetch_buffered(from, max_bytes, at_least_one, self.isolation, &self.loaded).await?;
+            FilteredFetch { fetched, cold, is_gap: false }
+        };
+
+        let fetched = FetchedPartition {
+            index: key.index,
+            error_code: 0,
+            high_watermark: fetched.bounds.high_watermark,
+            last_stable: fetched.bounds.last_stable,
+            log_start: fetched.bounds.log_start,
+            aborted: (self.isolation == IsolationLevel::ReadCommitted).then_some(fetched.aborted),
+            diverging: None,
+            current_leader: None,
+            records: fetched.slice,
+        };
+        Ok(PartitionRead { fetched, cold, is_gap })
+    }
+
+    /// The epoch and end offset from which the client's log diverges: the epoch of its last record ended earlier in this log.
+    fn diverging_epoch(
+        &self,
+        partition: &Partition,
+        position: &FetchPosition,
+    ) -> Result<Option<(i32, Offset)>, LogError> {
+        if self.context.version < LAST_FETCHED_EPOCH || position.last_fetched_epoch < 0 {
+            return Ok(None);
+        }
+
+        let Some(end) = partition.epoch_end(position.last_fetched_epoch) else {
+            // A partition that has just failed has no epochs, and `check_epoch` returns its error.
+            partition.check_epoch(-1)?;
+            return Err(LogError::Refused {
+                code: ResponseError::OffsetOutOfRange,
+                message: format!("the end offset of leader epoch {} is unknown", position.last_fetched_epoch),
+            });
+        };
+
+        // Deleted records cannot be compared.
+        let LogBounds { log_start, log_end, .. } = partition.bounds();
+        if position.offset < log_start {
+            return Err(LogError::OffsetOutOfRange { wanted: position.offset, start: log_start, end: log_end });
+        }
+
+        let differs = end.leader_epoch < position.last_fetched_epoch || end.end_offset < position.offset;
+        Ok(differs.then_some((end.leader_epoch, end.end_offset)))
+    }
+}

@@ -1,0 +1,101 @@
+//! Ends a fetch: charges the quota, updates the session, and builds the response.
+
+use lockgate_protocol::fetch::{FetchResponse, FetchedTopic, NodeEndpoint};
+use lockgate_services::clients::fetch_sessions::{FetchKey, Subscriptions};
+use lockgate_services::usage::Direction;
+
+use super::{FetchReader, QUOTA_KEY, ReadResult, is_empty};
+
+impl FetchReader<'_> {
+    pub(super) fn into_response(mut self, result: ReadResult, mut subscriptions: Subscriptions) -> FetchResponse {
+        let quotas = &self.services.clients.quotas;
+        let mut throttle_time_ms = 0;
+        if quotas.is_set(QUOTA_KEY) {
+            // Other connections of the same client may have used up the quota during the wait.
+            throttle_time_ms = quotas.debt_ms(QUOTA_KEY, self.context.client());
+            if throttle_time_ms > 0 && result.bytes > 0 {
+                let principal = &self.context.session.principal;
+                let session_id = self.services.clients.fetch_sessions.end_if_new(&self.plan, principal);
+                return FetchResponse { throttle_time_ms, session_id, ..FetchResponse::default() };
+            }
+            throttle_time_ms = quotas.charge(QUOTA_KEY, self.context.client(), result.bytes as f64);
+        }
+
+        let mut unfinished = None;
+        if self.plan.session_id != 0 {
+            unfinished = Some(self.unfinished_partitions(&result).collect());
+            self.subscribe(&result, &mut subscriptions);
+        }
+
+        let mut topics: Vec<FetchedTopic> = Vec::new();
+        let mut leaders = Vec::new();
+        let mut bytes = 0;
+        for (at, fetched) in result.partitions.into_iter().enumerate() {
+            let sent = (fetched.error_code == 0).then_some((fetched.high_watermark, fetched.log_start));
+            let last_sent = std::mem::replace(&mut self.plan.partitions[at].last_sent, sent);
+            // A session leaves out the partitions about which there is nothing new to say.
+            if self.plan.incremental && is_empty(&fetched) && last_sent == sent {
+                continue;
+            }
+
+            if let Some((leader_id, _)) = fetched.current_leader {
+                leaders.push(leader_id);
+            }
+            if !fetched.records.is_empty() {
+                self.count_sent(at, fetched.records.len());
+                bytes += fetched.records.len() as u64;
+            }
+
+            let key = self.key(at);
+            match topics.last_mut() {
+                Some(topic) if topic.id == key.id && topic.name == key.name => topic.partitions.push(fetched),
+                _ => topics.push(FetchedTopic { name: key.name.clone(), id: key.id, partitions: vec![fetched] }),
+            }
+        }
+
+        if let Some(unfinished) = unfinished {
+            self.services.clients.fetch_sessions.record_response(&self.plan, unfinished, subscriptions);
+        }
+        if let Some(traffic) = self.services.metrics.zone_traffic()
+            && let Some(client) = &self.client_zone
+        {
+            traffic.count_fetched(client, bytes);
+        }
+
+        FetchResponse {
+            throttle_time_ms,
+            session_id: self.plan.session_id,
+            topics,
+            leaders: self.leader_endpoints(leaders),
+            ..FetchResponse::default()
+        }
+    }
+
+    /// The partitions that the session's next fetch reads. It starts behind the last one that was served, so that none starves.
+    fn unfinished_partitions(&self, result: &ReadResult) -> impl Iterator<Item = FetchKey> {
+        let count = result.partitions.len();
+        let first = result.last_served.map_or(0, |at| at + 1);
+        (first..count)
+            .chain(0..first)
+            .filter(|at| !self.is_at_end(*at, &result.partitions[*at]))
+            .map(|at| self.key(at).clone())
+    }
+
+    fn count_sent(&self, at: usize, bytes: usize) {
+        if let Ok(partition) = &self.partitions[at] {
+            partition.count_sent(bytes);
+        }
+        if let Some(topic) = &self.topics[at] {
+            self.services.metrics.count_fetched(topic.name.as_str(), bytes as u64);
+            self.services.count_traffic(&self.context.session, topic.id, Direction::Fetched, bytes as u64);
+        }
+    }
+
+    fn leader_endpoints(&self, leaders: Vec<i32>) -> Vec<NodeEndpoint> {
+        self.context
+            .nodes(&self.services.cluster.membership, leaders)
+            .into_iter()
+            .map(|node| NodeEndpoint { node_id: node.id, host: node.host, port: node.port, rack: node.rack })
+            .collect()
+    }
+}

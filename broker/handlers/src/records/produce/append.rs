@@ -1,0 +1,345 @@
+//! Appends the batches of a produce request that has nothing more to wait for, and builds its response.
+
+use std::collections::HashSet;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::produce_response::{
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse,
+};
+use kafka_protocol::messages::{BrokerId, ProduceRequest, ProduceResponse};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_auth::AuthorizedRequest;
+use lockgate_catalog::{CatalogImage, Topic};
+use lockgate_log::header::is_transactional;
+use lockgate_log::store::{Offset, StoreError};
+use lockgate_log::{Acks, BadRecord, LogAppendInfo, LogError};
+use lockgate_services::Services;
+use lockgate_services::acknowledgement::advice::ProduceSample;
+use lockgate_services::clients::refused_batches::SentBatch;
+use lockgate_services::clients::zones;
+use lockgate_services::usage::Direction;
+use uuid::Uuid;
+
+use super::{Checks, PendingProduce, ProduceOptions, ResponsePosition, UndurableAppend, topic_of};
+use crate::{RequestContext, topic_name};
+
+/// First version with the current leader along with NOT_LEADER_OR_FOLLOWER (KIP-951).
+const CURRENT_LEADER: i16 = 10;
+
+pub(super) fn append(
+    services: &Services,
+    context: &RequestContext,
+    request: AuthorizedRequest<ProduceRequest>,
+    options: ProduceOptions,
+    checks: &Checks,
+) -> PendingProduce {
+    let ProduceOptions { acks, deadline, has_transactional_id } = options;
+    let mut appender = BatchAppender {
+        services,
+        context,
+        acks: match acks.unwrap_or(Acks::Leader) {
+            // In a cluster, acks=1 also waits for the bucket: unflushed records are lost with their broker.
+            Acks::Leader if !services.cluster.membership.is_single_broker() => Acks::All,
+            acks => acks,
+        },
+        invalid_acks: acks.err(),
+        has_transactional_id,
+        checks,
+        undurable: Vec::new(),
+        leader_hints: Vec::new(),
+        record_errors_left: lockgate_log::limits::RECORD_ERRORS,
+        seen: HashSet::new(),
+        appended_bytes: 0,
+        sample: ProduceSample::start(services, &context.session),
+    };
+
+    let responses = appender.append_topics(request);
+    appender.report_errors(&responses);
+
+    zones::count_produced(services, &context.session, appender.appended_bytes);
+    let endpoints = appender.leader_endpoints();
+    let response = ProduceResponse::default().with_responses(responses).with_node_endpoints(endpoints);
+    PendingProduce { response, undurable: appender.undurable, acks: appender.acks, deadline, _sample: appender.sample }
+}
+
+/// Appends the batches of one request.
+struct BatchAppender<'a> {
+    services: &'a Services,
+    context: &'a RequestContext,
+    acks: Acks,
+    invalid_acks: Option<ResponseError>,
+    has_transactional_id: bool,
+    checks: &'a Checks,
+    undurable: Vec<UndurableAppend>,
+    /// Leaders that the response refers to.
+    leader_hints: Vec<i32>,
+    /// How many more refused records fit into the response.
+    record_errors_left: usize,
+    /// The partitions that the request has named so far.
+    seen: HashSet<(Uuid, i32)>,
+    appended_bytes: u64,
+    sample: Option<ProduceSample>,
+}
+
+impl BatchAppender<'_> {
+    fn append_topics(&mut self, authorized: AuthorizedRequest<ProduceRequest>) -> Vec<TopicProduceResponse> {
+        let AuthorizedRequest { request, denied, access, .. } = authorized;
+        let mut responses = Vec::with_capacity(request.topic_data.len() + denied.len());
+        for topic in request.topic_data {
+            let position = responses.len();
+            let partitions = self.append_topic(access.image(), &topic, position);
+            responses.push(topic_response(&topic).with_partition_responses(partitions));
+        }
+        responses.extend(denied.iter().map(|topic| refuse(topic, ResponseError::TopicAuthorizationFailed)));
+        responses
+    }
+
+    fn report_errors(&self, responses: &[TopicProduceResponse]) {
+        for topic in responses {
+            for partition in &topic.partition_responses {
+                let Some(error) = ResponseError::try_from_code(partition.error_code) else { continue };
+                // This error asks a producer to retry while the coordinator of its transaction moves.
+                if self.has_transactional_id && error == ResponseError::NotEnoughReplicas {
+                    continue;
+                }
+
+                let message = partition.error_message.as_deref().unwrap_or_default();
+                let name = topic_name(self.services, &topic.name, topic.topic_id);
+                self.context.report_refused(self.services, &name, error, message);
+            }
+        }
+    }
+
+    fn append_topic(
+        &mut self,
+        image: &CatalogImage,
+        data: &TopicProduceData,
+        position: usize,
+    ) -> Vec<PartitionProduceResponse> {
+        let topic = match self.invalid_acks {
+            Some(error) => Err(error),
+            None => topic_of(image, data, self.context.version),
+        };
+
+        let mut responses = Vec::with_capacity(data.partition_data.len());
+        for partition in &data.partition_data {
+            let response = match topic {
+                Ok(topic) => self.append_batch(
+                    topic,
+                    partition,
+                    ResponsePosition { topic: position, partition: responses.len() },
+                ),
+                Err(error) => partition_error(partition.index, error),
+            };
+
+            // Later batches of an idempotent producer must not overtake one that it will send again.
+            if ResponseError::try_from_code(response.error_code).is_some_and(is_retried) {
+                let sent = match topic {
+                    Ok(topic) => sent_batch(topic.name.as_str(), topic.id, partition),
+                    Err(_) => sent_batch(data.name.as_str(), Uuid::nil(), partition),
+                };
+                self.services.clients.refused_batches.note_refused(sent);
+            }
+            responses.push(response);
+        }
+        responses
+    }
+
+    fn append_batch(
+        &mut self,
+        topic: &Topic,
+        data: &PartitionProduceData,
+        position: ResponsePosition,
+    ) -> PartitionProduceResponse {
+        match self.try_append(topic, data) {
+            Ok(appended) => {
+                let response = PartitionProduceResponse::default()
+                    .with_index(data.index)
+                    .with_base_offset(appended.base_offset)
+                    .with_log_append_time_ms(appended.log_append_time)
+                    .with_log_start_offset(appended.log_start);
+                // A duplicate is acknowledged only when the original is durable.
+                if self.acks == Acks::All || (appended.duplicate && self.acks == Acks::Leader) {
+                    self.undurable.push(UndurableAppend { position, appended });
+                }
+                response
+            }
+            Err(error) => self.error_response(topic, data.index, error),
+        }
+    }
+
+    fn error_response(&mut self, topic: &Topic, index: i32, error: AppendError) -> PartitionProduceResponse {
+        let AppendError { error, log_start } = error;
+        let message = StrBytes::from_string(error.to_string());
+        let mut response =
+            partition_error(index, error.code()).with_error_message(Some(message)).with_log_start_offset(log_start);
+        if let LogError::BadRecords(records) = &error {
+            response.record_errors = self.record_errors(records);
+        }
+
+        if error.code() == ResponseError::NotLeaderOrFollower
+            && self.context.version >= CURRENT_LEADER
+            && let Some(leader) = self.services.cluster.leader_hint(topic, index)
+        {
+            response.current_leader =
+                LeaderIdAndEpoch::default().with_leader_id(BrokerId(leader.id)).with_leader_epoch(leader.epoch);
+            self.leader_hints.push(leader.id);
+        }
+        response
+    }
+
+    fn try_append(&mut self, topic: &Topic, data: &PartitionProduceData) -> Result<LogAppendInfo, AppendError> {
+        if !self.seen.insert((topic.id, data.index)) {
+            let message = "duplicate partition in the request";
+            return Err(refused(ResponseError::InvalidRequest, message).into());
+        }
+        let partition = self.services.cluster.partition(topic, data.index)?;
+        let Some(records) = data.records.clone().filter(|records| !records.is_empty()) else {
+            return Err(refused(ResponseError::InvalidRecord, "the request has no records for this partition").into());
+        };
+        let bytes = records.len() as u64;
+
+        self.check_batch(topic, data.index, &records)?;
+
+        let guard = self
+            .checks
+            .transactions
+            .guard(topic.id, data.index)
+            .map_err(|code| refused(code, "verification by the transaction coordinator failed"))?;
+
+        let sent = sent_batch(topic.name.as_str(), topic.id, data);
+        let earlier = self.services.clients.refused_batches.earlier_than(sent);
+        if let Some(sample) = &mut self.sample {
+            sample.route(self.services, topic, &partition, bytes);
+        }
+        let appended = partition.append_verified(records, self.acks, guard, earlier).map_err(|error| {
+            // Without a lease, the state that refused the batch may be out of date.
+            let error =
+                self.services.cluster.check_lease(topic, data.index, &self.context.leases).err().unwrap_or(error);
+            AppendError { log_start: if has_log_start(&error) { partition.bounds().log_start } else { -1 }, error }
+        })?;
+
+        if !appended.duplicate {
+            self.services.clients.refused_batches.note_appended(sent);
+        }
+        if appended.is_expired {
+            let records = appended.last_offset - appended.base_offset + 1;
+            self.context.report_expired(self.services, topic.name.as_str(), records as u64);
+        }
+
+        self.services.metrics.count_produced(topic.name.as_str(), bytes);
+        self.services.count_traffic(&self.context.session, topic.id, Direction::Produced, bytes);
+        self.appended_bytes += bytes;
+        if let Some(sample) = &mut self.sample {
+            sample.add_batch(topic, data.index, bytes);
+        }
+        Ok(appended)
+    }
+
+    /// Refuses a batch that lacks its transactional id, has invalid schema ids, or is for a shard without room.
+    fn check_batch(&self, topic: &Topic, index: i32, records: &[u8]) -> Result<(), LogError> {
+        // The right to write a transaction was checked by the id in the request.
+        if !self.has_transactional_id && is_transactional(records) {
+            return Err(refused(
+                ResponseError::TransactionalIdAuthorizationFailed,
+                "a transactional batch requires a transactional id in the request",
+            ));
+        }
+        if let Some(refusal) = self.checks.schemas.get(&(topic.id, index)) {
+            return Err(refusal.clone());
+        }
+        if topic.shard(index).is_some_and(|shard| self.checks.full_shards.contains(&shard)) {
+            let reason = "the bucket is too slow: the shard had no room within the timeout of the request";
+            return Err(LogError::Store(StoreError::Rejected(reason.into())));
+        }
+        Ok(())
+    }
+
+    /// Describes the records that got their batch refused, as many as the response still has room for.
+    fn record_errors(&mut self, records: &[BadRecord]) -> Vec<BatchIndexAndErrorMessage> {
+        let records = &records[..records.len().min(self.record_errors_left)];
+        self.record_errors_left -= records.len();
+        let mut errors = Vec::with_capacity(records.len());
+        for record in records {
+            let message = StrBytes::from_string(record.fault.to_string());
+            let error = BatchIndexAndErrorMessage::default().with_batch_index(record.index);
+            errors.push(error.with_batch_index_error_message(Some(message)));
+        }
+        errors
+    }
+
+    /// Addresses of the leaders that the response refers to.
+    fn leader_endpoints(&mut self) -> Vec<NodeEndpoint> {
+        let leaders = std::mem::take(&mut self.leader_hints);
+        self.context
+            .nodes(&self.services.cluster.membership, leaders)
+            .into_iter()
+            .map(|node| {
+                NodeEndpoint::default()
+                    .with_node_id(BrokerId(node.id))
+                    .with_host(node.host)
+                    .with_port(node.port)
+                    .with_rack(node.rack)
+            })
+            .collect()
+    }
+}
+
+/// Why a batch was not appended.
+struct AppendError {
+    error: LogError,
+    /// The log start offset if the response has it along with this error, otherwise -1.
+    log_start: Offset,
+}
+
+impl From<LogError> for AppendError {
+    fn from(error: LogError) -> Self {
+        Self { error, log_start: -1 }
+    }
+}
+
+/// Whether the response has the log start offset along with this error: Kafka tells it with errors that it calls unexpected.
+fn has_log_start(error: &LogError) -> bool {
+    !matches!(
+        error.code(),
+        ResponseError::UnknownTopicOrPartition
+            | ResponseError::NotLeaderOrFollower
+            | ResponseError::MessageTooLarge
+            | ResponseError::CorruptMessage
+            | ResponseError::KafkaStorageError
+    )
+}
+
+/// Whether clients send the batch again after this error.
+fn is_retried(error: ResponseError) -> bool {
+    error.is_retriable() || error == ResponseError::ConcurrentTransactions
+}
+
+fn sent_batch<'a>(topic: &'a str, topic_id: Uuid, data: &'a PartitionProduceData) -> SentBatch<'a> {
+    SentBatch { topic, topic_id, partition: data.index, records: data.records.as_deref().unwrap_or_default() }
+}
+
+fn refused(code: ResponseError, message: &str) -> LogError {
+    LogError::Refused { code, message: message.to_owned() }
+}
+
+fn topic_response(topic: &TopicProduceData) -> TopicProduceResponse {
+    // A copy of the name, because the response may wait, and the name in the request would keep the whole frame in memory.
+    let name = StrBytes::from_string(topic.name.to_string());
+    TopicProduceResponse::default().with_name(name.into()).with_topic_id(topic.topic_id)
+}
+
+pub(super) fn refuse(topic: &TopicProduceData, error: ResponseError) -> TopicProduceResponse {
+    let partitions = topic.partition_data.iter().map(|partition| partition_error(partition.index, error));
+    topic_response(topic).with_partition_responses(partitions.collect())
+}
+
+fn partition_error(index: i32, error: ResponseError) -> PartitionProduceResponse {
+    PartitionProduceResponse::default()
+        .with_index(index)
+        .with_error_code(error.code())
+        .with_base_offset(-1)
+        .with_log_append_time_ms(-1)
+        .with_log_start_offset(-1)
+}
