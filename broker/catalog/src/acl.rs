@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+/// Defines enums whose variants have Kafka's wire codes, with the conversions to and from those codes.
 macro_rules! wire_enums {
     ($($(#[$doc:meta])* pub enum $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $code:literal,)+ })+) => {$(
         $(#[$doc])*

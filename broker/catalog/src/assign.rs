@@ -4,6 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::CatalogImage;
 
+/// A shard that may get the next partition. Candidates are ordered by their fields, and the lowest one is preferred.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    partitions_of_topic: usize,
+    all_partitions: i64,
+    shard: u32,
+}
+
 impl CatalogImage {
     /// Chooses shards for `count` new partitions of a topic, whose existing ones are in `existing`. It prefers shards
     /// with the fewest partitions of the topic, then those with the fewest of all topics. Empty with a single broker.
@@ -12,18 +20,24 @@ impl CatalogImage {
         for shard in existing {
             *own.entry(*shard).or_default() += 1;
         }
-        let of = |shard: u32| {
-            let load = self.shard_loads.get(&shard).copied().unwrap_or(0);
-            (own.get(&shard).copied().unwrap_or(0), load, shard)
-        };
-        // The set is ordered by preference: the first shard gets the next partition.
-        let mut shards: BTreeSet<(usize, i64, u32)> = (1..=self.data_shards).map(of).collect();
-        let mut next = || {
-            let (own, load, shard) = shards.pop_first()?;
-            shards.insert((own + 1, load + 1, shard));
-            Some(shard)
-        };
-        (0..count).map_while(|_| next()).collect()
+
+        let mut candidates: BTreeSet<_> = (1..=self.data_shards)
+            .map(|shard| Candidate {
+                partitions_of_topic: own.get(&shard).copied().unwrap_or(0),
+                all_partitions: self.shard_loads.get(&shard).copied().unwrap_or(0),
+                shard,
+            })
+            .collect();
+
+        let mut chosen = Vec::new();
+        for _ in 0..count {
+            let Some(mut best) = candidates.pop_first() else { break };
+            chosen.push(best.shard);
+            best.partitions_of_topic += 1;
+            best.all_partitions += 1;
+            candidates.insert(best);
+        }
+        chosen
     }
 }
 

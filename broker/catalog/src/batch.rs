@@ -13,9 +13,11 @@ pub(super) struct CatalogBatch {
 
 impl CatalogBatch {
     pub(super) fn encode(records: Vec<CatalogRecord>) -> Result<Self, CatalogError> {
-        let to_bytes = |record| serde_json::to_vec(record).map(Bytes::from);
-        let encoded: Result<_, serde_json::Error> = records.iter().map(to_bytes).collect();
-        let encoded = encoded.map_err(|error| CatalogError::Log(error.to_string().into()))?;
+        let mut encoded = Vec::with_capacity(records.len());
+        for record in &records {
+            let json = serde_json::to_vec(record).map_err(|error| CatalogError::Log(error.to_string().into()))?;
+            encoded.push(Bytes::from(json));
+        }
         Ok(Self { records, encoded })
     }
 

@@ -96,9 +96,11 @@ impl BrokerSettings {
 
     pub(crate) fn apply(&mut self, config: &str, value: Option<&str>) {
         let Some(address) = config.strip_prefix(REPORT_PREFIX) else {
-            self.finalized = self.finalized.max(value.and_then(|count| count.parse().ok()).unwrap_or(0));
+            let count = value.and_then(|count| count.parse().ok()).unwrap_or(0);
+            self.finalized = self.finalized.max(count);
             return;
         };
+
         match value.and_then(|value| serde_json::from_str(value).ok()) {
             Some(report) => self.reports.insert(address.to_owned(), report),
             None => self.reports.remove(address),
@@ -107,7 +109,8 @@ impl BrokerSettings {
 
     pub(crate) fn snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
         let reports = self.reports.iter().map(|(address, report)| CatalogRecord::settings_of(address, Some(report)));
-        reports.chain((self.finalized > 0).then(|| CatalogRecord::finalized(self.finalized)))
+        let finalized = (self.finalized > 0).then(|| CatalogRecord::finalized(self.finalized));
+        reports.chain(finalized)
     }
 
     /// The report of this process. A broker of release 0.3.0 has none.
@@ -156,6 +159,7 @@ impl BrokerSettings {
             if brokers_by_value.len() == 1 {
                 continue;
             }
+
             for (value, brokers) in brokers_by_value {
                 let value = match value {
                     None => "(default)",

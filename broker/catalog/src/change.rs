@@ -36,16 +36,23 @@ impl Catalog {
         &self,
         mut decide: impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E> + Send,
     ) -> Result<T, ChangeError<E>> {
+        // `store_change` is not generic, so the result or the refusal of the last decision is kept here.
         let mut last = None;
-        let mut records = |image: &CatalogImage| {
-            last.insert(decide(image)).as_mut().map(|(records, _)| std::mem::take(records)).map_err(drop)
+        let mut records = |image: &CatalogImage| match decide(image) {
+            Ok((records, answer)) => {
+                last = Some(Ok(answer));
+                Ok(records)
+            }
+            Err(refusal) => {
+                last = Some(Err(refusal));
+                Err(())
+            }
         };
+
         if let Err(ChangeError::Catalog(error)) = self.store_change(&mut records).await {
             return Err(ChangeError::Catalog(error));
         }
-        last.expect("a change is decided before it is stored or refused")
-            .map(|(_, answer)| answer)
-            .map_err(ChangeError::Refused)
+        last.expect("a change is decided before it is stored or refused").map_err(ChangeError::Refused)
     }
 
     /// Runs the attempts of a change. It is boxed and not generic, so that it is compiled once for all changes.
@@ -60,6 +67,7 @@ impl Catalog {
                     CommitError::Catalog(error) => ChangeError::Catalog(error),
                 });
             };
+
             let changed = timeout(CHANGE_TIMEOUT, self.change_in_cluster(&**controller, decide)).await;
             changed.unwrap_or_else(|_| Err(ChangeError::Catalog(CatalogError::Unknown("timed out".to_owned()))))
         })
@@ -81,6 +89,7 @@ impl Catalog {
                 Err(AttemptError::Final(error)) => return Err(error),
                 Err(AttemptError::NoController(reason)) => reason,
             };
+
             if Instant::now() >= deadline {
                 return Err(ChangeError::Catalog(CatalogError::NoController(reason)));
             }
@@ -109,12 +118,14 @@ impl Catalog {
             if !self.is_usable() {
                 return Err(AttemptError::NoController("this broker has not read the catalog yet".to_owned()));
             }
+
             let image = self.image();
             let records = decide(&image).map_err(|reason| AttemptError::Final(ChangeError::Refused(reason)))?;
             let batch = CatalogBatch::encode(records).map_err(AttemptError::catalog)?;
             if batch.is_empty() {
                 return Ok(());
             }
+
             let proposal = CatalogProposal { version: image.version, records: batch.into_encoded() };
             let mut proposed = pin!(controller.propose(proposal));
             let proposed = tokio::select! {
@@ -126,6 +137,7 @@ impl Catalog {
                     proposed.await
                 }
             };
+
             match proposed {
                 Ok(version) => {
                     self.wait_until_version(version).await;
@@ -136,14 +148,14 @@ impl Catalog {
                     if turn.is_none() {
                         turn = Some(self.proposal_turn.lock().await);
                     }
-                    let _ =
-                        timeout_at(Instant::now() + NEWER_IMAGE_TIMEOUT, self.wait_until_version(image.version + 1))
-                            .await;
+                    let deadline = Instant::now() + NEWER_IMAGE_TIMEOUT;
+                    let _ = timeout_at(deadline, self.wait_until_version(image.version + 1)).await;
                 }
                 Err(ProposeError::NoController(reason)) => return Err(AttemptError::NoController(reason)),
                 Err(ProposeError::Unknown(error)) => return Err(AttemptError::catalog(error)),
             }
         }
+
         drop(turn);
         Err(AttemptError::NoController("this broker has just become controller".to_owned()))
     }

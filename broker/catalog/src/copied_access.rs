@@ -21,15 +21,22 @@ impl AccessItem {
     /// The records that create this item as it is in the image; none if the image lacks it.
     pub fn records(&self, image: &CatalogImage) -> Vec<CatalogRecord> {
         match self {
-            Self::Acl(acl) => Vec::from_iter(image.acls.contains(acl).then(|| CatalogRecord::Acl(acl.clone()))),
+            Self::Acl(acl) if image.acls.contains(acl) => vec![CatalogRecord::Acl(acl.clone())],
+            Self::Acl(_) => Vec::new(),
             Self::Quota(entity) => {
-                let record =
-                    |(&key, &value)| CatalogRecord::ClientQuota { entity: entity.clone(), key, value: Some(value) };
-                image.quotas.get(entity).into_iter().flatten().map(record).collect()
+                let Some(values) = image.quotas.get(entity) else { return Vec::new() };
+                values
+                    .iter()
+                    .map(|(&key, &value)| CatalogRecord::ClientQuota {
+                        entity: entity.clone(),
+                        key,
+                        value: Some(value),
+                    })
+                    .collect()
             }
             Self::User(user) => {
-                let credentials = image.users.get(user).into_iter().flat_map(|credentials| credentials.iter());
-                let records = credentials.map(|(&mechanism, credential)| CatalogRecord::UserCredential {
+                let Some(credentials) = image.users.get(user) else { return Vec::new() };
+                let records = credentials.iter().map(|(&mechanism, credential)| CatalogRecord::UserCredential {
                     user: user.clone(),
                     mechanism,
                     credential: credential.clone(),
@@ -39,18 +46,21 @@ impl AccessItem {
         }
     }
 
+    /// The records that remove this item from the image.
     pub fn removal(&self, image: &CatalogImage) -> Vec<CatalogRecord> {
-        let removal = |record| match record {
-            CatalogRecord::Acl(acl) => Some(CatalogRecord::AclDeleted(acl)),
-            CatalogRecord::ClientQuota { entity, key, .. } => {
-                Some(CatalogRecord::ClientQuota { entity, key, value: None })
-            }
-            CatalogRecord::UserCredential { user, mechanism, .. } => {
-                Some(CatalogRecord::UserCredentialDeleted { user, mechanism })
-            }
-            _ => None,
-        };
-        self.records(image).into_iter().filter_map(removal).collect()
+        self.records(image)
+            .into_iter()
+            .filter_map(|record| match record {
+                CatalogRecord::Acl(acl) => Some(CatalogRecord::AclDeleted(acl)),
+                CatalogRecord::ClientQuota { entity, key, .. } => {
+                    Some(CatalogRecord::ClientQuota { entity, key, value: None })
+                }
+                CatalogRecord::UserCredential { user, mechanism, .. } => {
+                    Some(CatalogRecord::UserCredentialDeleted { user, mechanism })
+                }
+                _ => None,
+            })
+            .collect()
     }
 }
 
@@ -68,8 +78,11 @@ impl CatalogImage {
     /// Makes the item that `record` changes this cluster's own. If the change is a mirror's, a
     /// [`CatalogRecord::AccessCopied`] follows and marks the item as a copy again.
     pub(crate) fn forget_copy(&mut self, record: &CatalogRecord) {
+        if self.copied_access.is_empty() {
+            return;
+        }
+
         let item = match record {
-            _ if self.copied_access.is_empty() => return,
             CatalogRecord::Acl(acl) | CatalogRecord::AclDeleted(acl) => AccessItem::Acl(acl.clone()),
             CatalogRecord::ClientQuota { entity, .. } => AccessItem::Quota(entity.clone()),
             CatalogRecord::UserCredential { user, .. } | CatalogRecord::UserCredentialDeleted { user, .. } => {

@@ -31,10 +31,12 @@ impl UpdateHistory {
     pub(super) fn push(&mut self, base: u64, version: u64, records: Vec<Bytes>) {
         self.bytes += size(&records);
         self.updates.push_back((base, CatalogUpdate { base: Some(base), version, records }));
+
         // The newest change is always kept, even if it is larger than the limit.
         while self.updates.len() > 1 && (self.updates.len() > KEPT_UPDATES || self.bytes > KEPT_BYTES) {
-            let oldest = self.updates.pop_front();
-            self.bytes -= oldest.map_or(0, |(_, update)| size(&update.records));
+            if let Some((_, oldest)) = self.updates.pop_front() {
+                self.bytes -= size(&oldest.records);
+            }
         }
     }
 
@@ -77,6 +79,7 @@ impl FeedFollower {
             if self.leader.stop.is_cancelled() {
                 return None;
             }
+
             self.versions.borrow_and_update();
             let update = match self.next_update() {
                 NextUpdate::Change(update) => update,
@@ -90,6 +93,7 @@ impl FeedFollower {
                     continue;
                 }
             };
+
             self.version = Some(update.version);
             return Some(update);
         }
@@ -127,8 +131,11 @@ impl Catalog {
         let Some(leader) = self.leader() else { return stream::empty().boxed() };
         let version = (from > 0).then_some(from);
         let follower = FeedFollower { catalog: Arc::clone(self), leader, versions: self.watch(), version };
-        let step = |mut follower: FeedFollower| async move { Some((follower.next().await?, follower)) };
-        stream::unfold(follower, step).boxed()
+        stream::unfold(follower, |mut follower| async move {
+            let update = follower.next().await?;
+            Some((update, follower))
+        })
+        .boxed()
     }
 
     /// Applies an update of the leader's feed, and returns this broker's version. Older updates are ignored.
@@ -143,6 +150,7 @@ impl Catalog {
             return Ok(self.image().version);
         }
         let batch = CatalogBatch::decode(records)?;
+
         let mut role = self.role.lock();
         if role.leader.is_some() {
             return Err(CatalogError::Feed("this broker leads the catalog itself".to_owned()));
@@ -151,6 +159,7 @@ impl Catalog {
         if role.usable && version <= current.version {
             return Ok(current.version);
         }
+
         let mut image = match base {
             None if version >= current.version => CatalogImage::default(),
             Some(base) if base == current.version => CatalogImage::clone(&current),
@@ -161,6 +170,7 @@ impl Catalog {
                 return Err(CatalogError::Feed(message));
             }
         };
+
         batch.apply(&mut image);
         image.version = version;
         role.usable = true;

@@ -7,9 +7,16 @@ use super::{CatalogImage, CatalogRecord};
 impl CatalogRecord {
     /// The record that switches to a feature's format, for good. Earlier releases stop at it.
     pub fn format_of(feature: Feature) -> Option<Self> {
-        let records =
-            [Self::Format5, Self::Format6, Self::Format7, Self::Format8, Self::Format9, Self::Format10, Self::Format11];
-        records.into_iter().nth(usize::from(feature.format()? - 5))
+        match feature.format()? {
+            5 => Some(Self::Format5),
+            6 => Some(Self::Format6),
+            7 => Some(Self::Format7),
+            8 => Some(Self::Format8),
+            9 => Some(Self::Format9),
+            10 => Some(Self::Format10),
+            11 => Some(Self::Format11),
+            _ => None,
+        }
     }
 
     /// The record that asks all brokers for a feature, or withdraws that.
@@ -19,6 +26,7 @@ impl CatalogRecord {
     }
 }
 
+/// The feature that a hidden broker config with this name asks for.
 pub(crate) fn requested_by(config: &str) -> Option<Feature> {
     Feature::ALL.iter().copied().find(|one| matches!(one.activation(), Activation::FirstUse(name) if name == config))
 }

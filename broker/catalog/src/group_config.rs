@@ -274,9 +274,12 @@ pub fn from_file(settings: GroupTimes, share: &ShareGroupSettings) -> BTreeMap<S
     let set = [(HEARTBEAT_INTERVAL, settings.heartbeat_interval), (SESSION_TIMEOUT, settings.session_timeout)];
     let set = set.map(|(name, time)| (name, time.as_millis()));
     let share = share.bounded().map(|bounded| (bounded.name, u128::from(bounded.default)));
-    let own = |(name, value): (&str, u128)| (name.to_owned(), value.to_string());
-    let changed = |(name, value): &(&str, u128)| find(name).is_some_and(|config| config.default != value.to_string());
-    set.into_iter().chain(share).filter(changed).map(own).collect()
+
+    set.into_iter()
+        .chain(share)
+        .map(|(name, value)| (name.to_owned(), value.to_string()))
+        .filter(|(name, value)| find(name).is_some_and(|config| config.default != value))
+        .collect()
 }
 
 /// Timeout and heartbeat interval for the members of a group.
@@ -307,9 +310,12 @@ impl GroupTimes {
     fn validate(self, prefix: &str, allowed: Option<&RangeInclusive<u64>>) -> Result<(), String> {
         let name = format!("{prefix}.session.timeout.ms");
         let session = self.session_timeout.as_millis() as u64;
-        if let Some(allowed) = allowed.filter(|allowed| !allowed.contains(&session)) {
+        if let Some(allowed) = allowed
+            && !allowed.contains(&session)
+        {
             return Err(format!("{name} must be from {} to {}, but it is {session}", allowed.start(), allowed.end()));
         }
+
         if self.heartbeat_interval >= self.session_timeout {
             let interval = self.heartbeat_interval.as_millis();
             return Err(format!("{name} ({session}) must be greater than {prefix}.heartbeat.interval.ms ({interval})"));
@@ -318,15 +324,17 @@ impl GroupTimes {
     }
 }
 
-/// Checks configs of a group that depend on each other. `session_timeouts`: the allowed ones (milliseconds).
+/// Checks configs of a group that depend on each other. `session_timeouts` are the allowed ones (milliseconds).
 pub fn validate_together(
     configs: &BTreeMap<String, String>,
     defaults: GroupTimes,
     image: &CatalogImage,
     session_timeouts: RangeInclusive<u64>,
 ) -> Result<(), String> {
+    // The bounds apply only to a timeout that the group sets itself.
     let if_set = |name| configs.contains_key(name).then_some(&session_timeouts);
     defaults.with(configs).validate("consumer", if_set(SESSION_TIMEOUT))?;
+
     let streams = StreamsConfig::new(Some(configs), &image.broker_configs);
     streams.times.validate("streams", if_set(streams_config::SESSION_TIMEOUT))
 }
@@ -341,6 +349,7 @@ pub fn validate_streams_defaults(
     if times == StreamsConfig::new(None, &image.broker_configs).times {
         return Ok(());
     }
+
     let allowed = broker.contains_key("group.streams.session.timeout.ms").then_some(&session_timeouts);
     times.validate("group.streams", allowed)?;
     for (group, configs) in image.group_configs.iter() {

@@ -158,32 +158,8 @@ impl CatalogImage {
                 let entry = Arc::make_mut(&mut self.users).entry(user.clone()).or_default();
                 Arc::make_mut(entry).insert(*mechanism, credential.clone());
             }
-            CatalogRecord::UserCredentialDeleted { user, mechanism } => {
-                let users = Arc::make_mut(&mut self.users);
-                if let Some(entry) = users.get_mut(user) {
-                    Arc::make_mut(entry).remove(mechanism);
-                    if entry.is_empty() {
-                        users.remove(user);
-                    }
-                }
-            }
-            CatalogRecord::BrokerConfig { name, value } if name == schema_ids::CONFIG_NAME => {
-                self.schema_ids.apply(value.as_deref());
-            }
-            CatalogRecord::BrokerConfig { name, value } if BrokerSettings::is_stored_in(name) => {
-                Arc::make_mut(&mut self.broker_settings).apply(name, value.as_deref());
-            }
-            CatalogRecord::BrokerConfig { name, value } if let Some(feature) = format::requested_by(name) => {
-                self.requested_features.retain(|other| *other != feature);
-                self.requested_features.extend(value.as_ref().map(|_| feature));
-            }
-            CatalogRecord::BrokerConfig { name, value } => {
-                let configs = Arc::make_mut(&mut self.broker_configs);
-                match value {
-                    Some(value) => configs.insert(name.clone(), value.clone()),
-                    None => configs.remove(name),
-                };
-            }
+            CatalogRecord::UserCredentialDeleted { user, mechanism } => self.delete_credential(user, *mechanism),
+            CatalogRecord::BrokerConfig { name, value } => self.set_broker_config(name, value.as_deref()),
             CatalogRecord::GroupConfig { group, name, value } => self.set_group_config(group, name, value.as_deref()),
             CatalogRecord::ClientQuota { entity, key, value } => self.set_quota(entity, *key, *value),
             CatalogRecord::DataShards { count } => self.data_shards = self.data_shards.max(*count),
@@ -235,9 +211,40 @@ impl CatalogImage {
         self.count_partitions(deleted.as_deref(), None);
         self.moves.forget_topic(id);
         self.forget_former_names(id);
+
         // A single broker deletes the records together with the topic. An unknown topic comes from a snapshot.
         if deleted.is_none_or(|topic| !topic.shards.is_empty()) {
             self.remember_deleted(id);
+        }
+    }
+
+    fn delete_credential(&mut self, user: &str, mechanism: ScramMechanism) {
+        let users = Arc::make_mut(&mut self.users);
+        if let Some(entry) = users.get_mut(user) {
+            Arc::make_mut(entry).remove(&mechanism);
+            if entry.is_empty() {
+                users.remove(user);
+            }
+        }
+    }
+
+    /// Some state is stored as hidden broker configs, which earlier releases keep and ignore. It has its own fields here.
+    fn set_broker_config(&mut self, name: &str, value: Option<&str>) {
+        if name == schema_ids::CONFIG_NAME {
+            self.schema_ids.apply(value);
+        } else if BrokerSettings::is_stored_in(name) {
+            Arc::make_mut(&mut self.broker_settings).apply(name, value);
+        } else if let Some(feature) = format::requested_by(name) {
+            self.requested_features.retain(|other| *other != feature);
+            if value.is_some() {
+                self.requested_features.push(feature);
+            }
+        } else {
+            let configs = Arc::make_mut(&mut self.broker_configs);
+            match value {
+                Some(value) => configs.insert(name.to_owned(), value.to_owned()),
+                None => configs.remove(name),
+            };
         }
     }
 
@@ -279,14 +286,22 @@ impl CatalogImage {
         records.extend(self.format_snapshot());
         records.extend(self.broker_settings.snapshot());
         records.push(CatalogRecord::ProducerIds { next: self.next_producer_id });
-        records.extend((self.data_shards > 0).then_some(CatalogRecord::DataShards { count: self.data_shards }));
-        records.extend((self.schema_ids != SchemaIds::default()).then(|| self.schema_ids.record()));
-        records.extend(self.restored.clone().map(CatalogRecord::Restored));
+        if self.data_shards > 0 {
+            records.push(CatalogRecord::DataShards { count: self.data_shards });
+        }
+        if self.schema_ids != SchemaIds::default() {
+            records.push(self.schema_ids.record());
+        }
+        if let Some(restored) = &self.restored {
+            records.push(CatalogRecord::Restored(restored.clone()));
+        }
+
         records.extend(self.deleted_topics.iter().map(|id| CatalogRecord::TopicDeleted { id: *id }));
         records.extend(self.topics.values().map(|topic| CatalogRecord::Topic(Topic::clone(topic))));
         records.extend(self.retained_snapshot());
         records.extend(self.moves.snapshot());
         records.extend(self.mirror_snapshot());
+
         records.extend(self.acls.iter().map(|binding| CatalogRecord::Acl(AclBinding::clone(binding))));
         for (user, credentials) in self.users.iter() {
             records.extend(credentials.iter().map(|(mechanism, credential)| CatalogRecord::UserCredential {
@@ -295,11 +310,10 @@ impl CatalogImage {
                 credential: credential.clone(),
             }));
         }
-        records.extend(
-            self.broker_configs
-                .iter()
-                .map(|(name, value)| CatalogRecord::BrokerConfig { name: name.clone(), value: Some(value.clone()) }),
-        );
+
+        for (name, value) in self.broker_configs.iter() {
+            records.push(CatalogRecord::BrokerConfig { name: name.clone(), value: Some(value.clone()) });
+        }
         for (group, configs) in self.group_configs.iter() {
             records.extend(configs.iter().map(|(name, value)| CatalogRecord::GroupConfig {
                 group: group.clone(),
@@ -314,6 +328,7 @@ impl CatalogImage {
                 value: Some(*value),
             }));
         }
+
         records.extend(self.copied_access_snapshot());
         records.extend(self.namespaces.iter().map(|one| CatalogRecord::Namespace(Box::new(one.clone()))));
         records.push(CatalogRecord::SnapshotEnd);

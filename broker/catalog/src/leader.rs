@@ -78,11 +78,13 @@ impl Catalog {
     pub async fn lead(&self, log: Box<dyn CatalogLog>, barrier: Arc<dyn VersionBarrier>) -> Result<u64, CatalogError> {
         let term = self.role.lock().term;
         let (writer, image) = CatalogLogWriter::open(log).await?;
+
         let mut role = self.role.lock();
         if role.term != term {
             return Err(stopped_leading_error());
         }
         self.check_version(&image)?;
+
         let version = image.version;
         role.begin(CatalogLeader::new(writer, barrier));
         self.publish(image);
@@ -119,6 +121,7 @@ impl Catalog {
         let no_controller = |reason: &str| ProposeError::NoController(reason.to_owned());
         let leader = self.leader().ok_or_else(|| no_controller("this broker does not lead the catalog"))?;
         let batch = CatalogBatch::decode(proposal.records).map_err(|error| no_controller(&error.to_string()))?;
+
         let decide = |image: &CatalogImage| {
             if image.version == proposal.version { Ok(batch) } else { Err(CommitError::Refused(image.version)) }
         };
@@ -141,17 +144,20 @@ impl Catalog {
         if writer.stale {
             self.reread(leader, &mut writer).await.map_err(CommitError::Catalog)?;
         }
+
         let current = self.image();
         let batch = decide(&current)?;
         if batch.is_empty() {
             return Ok(current.version);
         }
+
         let mut next = CatalogImage::clone(&current);
         batch.apply(&mut next);
         let written = leader.while_leading(writer.append(batch.encoded().to_vec())).await;
-        next.version = written.and_then(|written| written).map_err(CommitError::Catalog)?;
+        next.version = written.flatten().map_err(CommitError::Catalog)?;
         let version = next.version;
         self.publish_as_leader(leader, current.version, next, batch.into_encoded()).map_err(CommitError::Catalog)?;
+
         // The writer's lock ends with `shorten_log`: the next change does not wait until this one is applied
         // everywhere.
         let applied =
@@ -163,6 +169,7 @@ impl Catalog {
     /// Reads the log again after an append with an unknown outcome.
     async fn reread(&self, leader: &CatalogLeader, writer: &mut CatalogLogWriter) -> Result<(), CatalogError> {
         let image = leader.while_leading(writer.reread()).await??;
+
         let role = self.role.lock();
         if !role.is(leader) {
             return Err(stopped_leading_error());
@@ -171,6 +178,7 @@ impl Catalog {
             writer.stale = true;
             return Err(error);
         }
+
         let mut history = leader.history.lock();
         history.clear();
         self.publish(image);
@@ -196,8 +204,11 @@ impl Catalog {
     ) -> Result<(), CatalogError> {
         let written = leader.while_leading(writer.snapshot(image)).await?;
         // A part of the snapshot may be in the log, so that the image's version is not the log's end any more.
-        writer.stale |= written.is_err();
+        if written.is_err() {
+            writer.stale = true;
+        }
         let (version, start) = written?;
+
         let unchanged = CatalogImage { version, ..CatalogImage::clone(image) };
         self.publish_as_leader(leader, image.version, unchanged, Vec::new())?;
         leader.while_leading(writer.forget_before(start, version)).await?
@@ -215,6 +226,7 @@ impl Catalog {
         if !role.is(leader) {
             return Err(stopped_leading_error());
         }
+
         let mut history = leader.history.lock();
         history.push(base, image.version, records);
         self.publish(image);

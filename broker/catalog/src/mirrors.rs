@@ -55,7 +55,10 @@ impl Findings {
 impl Mirror {
     /// The time at which the mirror stops. If it stops at offsets, partitions without one stop at the mirror's creation.
     pub fn stop_at_ms(&self) -> Option<i64> {
-        self.spec.stop_at_ms.or((!self.spec.stop_at_offsets.is_empty()).then_some(self.created_ms))
+        match self.spec.stop_at_ms {
+            None if !self.spec.stop_at_offsets.is_empty() => Some(self.created_ms),
+            time => time,
+        }
     }
 
     /// Whether the mirror reads its source.
@@ -70,11 +73,18 @@ impl Mirror {
     /// The records that cancel the mirror's promotions and set it to `state`, which has to be one that keeps the secrets.
     pub fn cancel_records(&self, image: &CatalogImage, state: MirrorState) -> Vec<CatalogRecord> {
         let promoting = [TopicMirrorState::Promoting, TopicMirrorState::Sealed { outcome: MirrorOutcome::Promoted }];
-        let topics = image.topics_of_mirror(self.id).filter(|(_, origin)| promoting.contains(&origin.state));
-        let topics =
-            topics.map(|(topic, _)| CatalogRecord::Topic(topic.with_mirror_state(TopicMirrorState::Mirroring)));
+        let mut records = Vec::new();
+        for (topic, origin) in image.topics_of_mirror(self.id) {
+            if promoting.contains(&origin.state) {
+                records.push(CatalogRecord::Topic(topic.with_mirror_state(TopicMirrorState::Mirroring)));
+            }
+        }
+
         let changed = Self { state, ..self.clone() };
-        topics.chain((changed != *self).then(|| changed.into_record())).collect()
+        if changed != *self {
+            records.push(changed.into_record());
+        }
+        records
     }
 }
 
@@ -165,10 +175,13 @@ impl Topic {
 
     /// The log settings of the partitions of a topic that is not internal, without a journal.
     pub fn log_config(&self, defaults: &TopicDefaults) -> LogConfig {
-        let mode = self.active_mirror().map_or(WriteMode::Writable, |origin| {
-            let mirror = origin.mirror_name.as_str().into();
-            if origin.state.is_mirrored() { WriteMode::Mirrored { mirror } } else { WriteMode::Sealed { mirror } }
-        });
+        let mode = match self.active_mirror() {
+            Some(origin) => {
+                let mirror = origin.mirror_name.as_str().into();
+                if origin.state.is_mirrored() { WriteMode::Mirrored { mirror } } else { WriteMode::Sealed { mirror } }
+            }
+            None => WriteMode::Writable,
+        };
         LogConfig { mode, ..log_config(&self.configs, defaults, false) }
     }
 

@@ -36,6 +36,23 @@ pub fn topic_of_subject(subject: &str) -> Option<&str> {
     topic.filter(|topic| TopicName::parse(topic).is_ok())
 }
 
+/// Finds the namespace whose prefix begins the name. Prefixes do not overlap, so only the last one up to the name can.
+fn find<'a>(map: &'a BTreeMap<String, Arc<StoredNamespace>>, name: &str) -> Option<&'a StoredNamespace> {
+    let (prefix, found) = map.range::<str, _>((Bound::Unbounded, Bound::Included(name))).next_back()?;
+    name.starts_with(prefix).then_some(found)
+}
+
+/// Whether a prefix of subjects also matches a subject of a topic whose name is shorter than the namespace's prefix.
+/// For example, `orders-` matches `orders-value`, which belongs to the topic `orders`.
+fn matches_shorter_topic(subject_prefix: &str, namespace_prefix: &str) -> bool {
+    namespace_prefix.char_indices().any(|(length, _)| {
+        SUBJECT_SUFFIXES.iter().any(|suffix| {
+            let subject = format!("{}{suffix}", &namespace_prefix[..length]);
+            subject.starts_with(subject_prefix) && topic_of_subject(&subject).is_some()
+        })
+    })
+}
+
 impl Namespaces {
     pub fn is_empty(&self) -> bool {
         self.by_prefix.is_empty()
@@ -50,12 +67,11 @@ impl Namespaces {
     }
 
     pub fn of(&self, resource: ResourceType, name: &str) -> Option<&StoredNamespace> {
-        fn find<'a>(map: &'a BTreeMap<String, Arc<StoredNamespace>>, name: &str) -> Option<&'a StoredNamespace> {
-            let (prefix, found) = map.range::<str, _>((Bound::Unbounded, Bound::Included(name))).next_back()?;
-            name.starts_with(prefix).then_some(found)
+        if self.is_empty() {
+            return None;
         }
+
         match resource {
-            _ if self.is_empty() => None,
             ResourceType::Topic => find(&self.by_prefix, name).or_else(|| find(&self.by_dead_letter_prefix, name)),
             ResourceType::Subject if let Some(topic) = topic_of_subject(name) => self.of(ResourceType::Topic, topic),
             ResourceType::Subject | ResourceType::Group | ResourceType::TransactionalId => find(&self.by_prefix, name),
@@ -67,16 +83,13 @@ impl Namespaces {
     pub fn of_acl(&self, acl: &AclBinding) -> Option<&StoredNamespace> {
         let name = acl.resource_name.as_str();
         let namespace = self.of(acl.resource_type, name)?;
-        if (acl.resource_type, acl.pattern_type) != (ResourceType::Subject, PatternType::Prefixed) {
+        if acl.resource_type != ResourceType::Subject || acl.pattern_type != PatternType::Prefixed {
             return Some(namespace);
         }
-        // The prefix `orders-` also matches `orders-value`, which belongs to the topic `orders`.
+
         let prefix = &namespace.spec.prefix;
-        let mut of_shorter_topics = prefix.char_indices().flat_map(|(length, _)| {
-            SUBJECT_SUFFIXES.iter().map(move |suffix| format!("{}{suffix}", &prefix[..length]))
-        });
-        let is_matched = |subject: String| subject.starts_with(name) && topic_of_subject(&subject).is_some();
-        (name.starts_with(prefix) && !of_shorter_topics.any(is_matched)).then_some(namespace)
+        let is_inside = name.starts_with(prefix) && !matches_shorter_topic(name, prefix);
+        is_inside.then_some(namespace)
     }
 
     pub fn insert(&mut self, namespace: &StoredNamespace) {

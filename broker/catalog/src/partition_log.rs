@@ -45,6 +45,7 @@ impl CatalogLog for PartitionCatalogLog {
             let timestamp = self.clock.now_ms();
             let records: Vec<_> =
                 records.into_iter().map(|value| NewRecord { key: None, value: Some(value), timestamp }).collect();
+
             let partition = self.logs.get(CATALOG_PARTITION).map_err(log_error)?;
             let mut appended = partition.append_records(&records).map_err(log_error)?;
             appended.wait_until_durable().await.map_err(log_error)?;
@@ -56,6 +57,7 @@ impl CatalogLog for PartitionCatalogLog {
         Box::pin(async move {
             let partition = self.logs.get(CATALOG_PARTITION).map_err(log_error)?;
             let bounds = partition.bounds();
+
             // Waits until all records are durable: the image must not have any that a crash could lose.
             let mut durable = partition.watch();
             let is_durable =
@@ -84,6 +86,7 @@ async fn read_from(partition: &Partition, bounds: LogBounds) -> Result<Vec<(i64,
             break;
         }
         from = slice.next_offset;
+
         let batches = read_slice(slice).await.map_err(|error| log_error(error.into()))?;
         let records = read_records(batches).map_err(log_error)?;
         let wanted = records.into_iter().filter(|record| record.offset >= bounds.log_start);

@@ -78,7 +78,9 @@ impl CatalogImage {
 
     pub(crate) fn take_retained(&mut self, id: Uuid) -> Option<Arc<Topic>> {
         // Readers compare the map's address, so it is copied only if it changes.
-        self.retained.get(&id)?;
+        if !self.retained.contains_key(&id) {
+            return None;
+        }
         Some(Arc::make_mut(&mut self.retained).remove(&id)?.topic)
     }
 

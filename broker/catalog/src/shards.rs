@@ -22,11 +22,13 @@ impl Catalog {
     /// Adds data shards until there are `count`. Shards are never removed.
     pub async fn add_data_shards(&self, count: u32) -> Result<(), CatalogError> {
         let changed = self.change(|image| {
-            let record = (image.data_shards < count).then_some(CatalogRecord::DataShards { count });
-            let is_added = record.is_some();
-            Ok::<_, Infallible>((record.into_iter().collect(), is_added))
+            let is_added = image.data_shards < count;
+            let records = if is_added { vec![CatalogRecord::DataShards { count }] } else { Vec::new() };
+            Ok::<_, Infallible>((records, is_added))
         });
-        if changed.await.map_err(|ChangeError::Catalog(error)| error)? {
+
+        let is_added = changed.await.map_err(|ChangeError::Catalog(error)| error)?;
+        if is_added {
             tracing::info!(count, "data shards added");
         }
         Ok(())
@@ -44,11 +46,16 @@ impl CatalogImage {
         if !self.shard_loads.contains_key(&shard) {
             return Vec::new();
         }
-        let of = |topic: &'_ Arc<Topic>| -> Vec<PartitionId> {
-            let here = (0..).zip(&topic.shards).filter(|(_, of)| **of == shard);
-            here.map(|(index, _)| topic.partition_id(index)).collect()
-        };
-        self.stored_topics().flat_map(|topic| of(topic).into_iter().map(move |id| (id, topic))).collect()
+
+        let mut partitions = Vec::new();
+        for topic in self.stored_topics() {
+            for (index, &its_shard) in (0..).zip(&topic.shards) {
+                if its_shard == shard {
+                    partitions.push((topic.partition_id(index), topic));
+                }
+            }
+        }
+        partitions
     }
 
     /// Updates the number of partitions of each shard, with the shards of some partitions before and after a change.
@@ -56,6 +63,7 @@ impl CatalogImage {
         if before == after {
             return;
         }
+
         let loads = Arc::make_mut(&mut self.shard_loads);
         for shard in after {
             *loads.entry(*shard).or_default() += 1;

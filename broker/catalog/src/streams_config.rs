@@ -48,6 +48,7 @@ impl<'a> StreamsConfig<'a> {
             own.or_else(|| broker.get(config.broker_name)).map_or(config.default, |value| value.trim())
         };
         let time = |name| Duration::from_millis(text(name).parse().unwrap_or_default());
+
         Self {
             times: GroupTimes { session_timeout: time(SESSION_TIMEOUT), heartbeat_interval: time(HEARTBEAT_INTERVAL) },
             initial_rebalance_delay: time(INITIAL_REBALANCE_DELAY),

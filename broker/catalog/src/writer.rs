@@ -46,24 +46,30 @@ impl CatalogLogWriter {
 
     /// Whether the log has many more records than the image needs.
     pub(super) fn is_long(&self, image: &CatalogImage) -> bool {
-        let objects = image.topics.len() + image.acls.len() + image.users.len() + image.broker_configs.len();
-        let objects = objects + image.broker_settings.reports.len();
-        let objects = objects + image.group_configs.values().map(|configs| configs.len()).sum::<usize>();
-        let objects = objects + image.retained.len() + image.former_names.values().map(|ids| ids.len()).sum::<usize>();
-        let needed = objects + image.quotas.values().map(|values| values.len()).sum::<usize>();
-        self.records_in_log >= (needed + image.moves.record_count()) * 2 + SNAPSHOT_SLACK
+        let needed = image.topics.len()
+            + image.acls.len()
+            + image.users.len()
+            + image.broker_configs.len()
+            + image.broker_settings.reports.len()
+            + image.group_configs.values().map(|configs| configs.len()).sum::<usize>()
+            + image.retained.len()
+            + image.former_names.values().map(|ids| ids.len()).sum::<usize>()
+            + image.quotas.values().map(|values| values.len()).sum::<usize>()
+            + image.moves.record_count();
+        self.records_in_log >= needed * 2 + SNAPSHOT_SLACK
     }
 
     /// Appends a snapshot of the image. Returns its version, and its first offset, where the log may begin.
     pub(super) async fn snapshot(&mut self, image: &CatalogImage) -> Result<(u64, i64), CatalogError> {
         let records = image.snapshot();
-        let mut written = None;
-        for batch in records.chunks(SNAPSHOT_BATCH) {
-            let end = self.append(CatalogBatch::encode(batch.to_vec())?.into_encoded()).await?;
-            let (start, _) = written.unwrap_or((end - batch.len() as u64, end));
-            written = Some((start, end));
+        let mut start = image.version;
+        let mut version = image.version;
+        for (number, batch) in records.chunks(SNAPSHOT_BATCH).enumerate() {
+            version = self.append(CatalogBatch::encode(batch.to_vec())?.into_encoded()).await?;
+            if number == 0 {
+                start = version - batch.len() as u64;
+            }
         }
-        let (start, version) = written.unwrap_or((image.version, image.version));
         Ok((version, start as i64))
     }
 
@@ -86,16 +92,19 @@ async fn replay(log: &dyn CatalogLog) -> Result<(CatalogImage, usize), CatalogEr
             .map_err(|error| CatalogError::Damaged { offset, reason: error.to_string() })?;
         records.push((offset, record));
     }
+
     let last_end = records.iter().rposition(|(_, record)| *record == CatalogRecord::SnapshotEnd);
     let mut image = CatalogImage::default();
     let mut version = 0;
     for (index, (offset, record)) in records.iter().enumerate() {
-        let unfinished = last_end.is_none_or(|end| index > end);
-        if *record != CatalogRecord::SnapshotStart || !unfinished {
+        let starts_incomplete_snapshot =
+            *record == CatalogRecord::SnapshotStart && last_end.is_none_or(|end| index > end);
+        if !starts_incomplete_snapshot {
             image.apply(record);
         }
         version = *offset as u64 + 1;
     }
+
     image.version = version;
     Ok((image, count))
 }

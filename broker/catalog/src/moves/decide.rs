@@ -74,6 +74,7 @@ impl MovePlan {
         if placement.epoch_offset > limits::EPOCH_OFFSET {
             return Err(MoveRefusal::TooManyMoves);
         }
+
         if cause.pins() {
             self.push(placed_record(id, Placement { pinned_until_ms: self.pin_end_ms(), ..placement }));
         } else if running.is_some() {
@@ -81,10 +82,11 @@ impl MovePlan {
         } else if to != placement.shard && self.image.is_pinned(id, self.now_ms) {
             return Err(MoveRefusal::Pinned);
         }
+
         let next = NextMove { to, cause, reason: request.reason.clone() };
         match running {
             Some(running) => {
-                let next = (to != running.to).then_some(next);
+                let next = if to == running.to { None } else { Some(next) };
                 self.push(CatalogRecord::MoveStarted(PartitionMove { next, ..running }));
             }
             None if to == placement.shard => {}
@@ -107,6 +109,8 @@ impl MovePlan {
         let before = self.image.placement(id)?;
         let topic = self.image.stored_topic(id.topic)?.name.clone();
         assert_eq!((before.shard, before.move_number + 1), (moved.from, number), "a move starts where the last ended");
+
+        // The new offset puts the leader epoch above all that clients may have seen from the source.
         let shown_epoch = outcome.source_epoch.saturating_add(before.epoch_offset);
         let placement = Placement {
             shard: moved.to,
@@ -115,6 +119,7 @@ impl MovePlan {
             moved_ms: self.now_ms,
             pinned_until_ms: if moved.cause.pins() { self.pin_end_ms() } else { before.pinned_until_ms },
         };
+
         let next = moved.next.take();
         let MoveOutcome { from_broker, to_broker, .. } = outcome;
         let finished = FinishedMove { topic, moved, from_broker, to_broker, finished_ms: self.now_ms };
@@ -146,10 +151,12 @@ impl MovePlan {
 
     /// Adds a record to the plan. The first record about a move switches the cluster to format 6.
     fn push(&mut self, record: CatalogRecord) {
-        let switch = (!self.image.has_format(Feature::PartitionMoves)).then_some(CatalogRecord::Format6);
-        for record in switch.into_iter().chain([record]) {
-            self.image.apply(&record);
-            self.records.push(record);
+        if !self.image.has_format(Feature::PartitionMoves) {
+            self.image.apply(&CatalogRecord::Format6);
+            self.records.push(CatalogRecord::Format6);
         }
+
+        self.image.apply(&record);
+        self.records.push(record);
     }
 }

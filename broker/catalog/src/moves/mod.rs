@@ -178,6 +178,7 @@ impl Moves {
         if self.history.contains(finished) {
             return;
         }
+
         let history = Arc::make_mut(&mut self.history);
         history.push_back(finished.clone());
         if history.len() > limits::MOVE_HISTORY {
@@ -220,13 +221,16 @@ impl CatalogImage {
     }
 
     pub(crate) fn place(&mut self, id: PartitionId, placement: Placement) {
-        let Some(before) = self.placement(id).filter(|before| before.move_number <= placement.move_number) else {
+        let Some(before) = self.placement(id) else { return };
+        if before.move_number > placement.move_number {
             return;
-        };
+        }
+
         Arc::make_mut(&mut self.moves.placed).insert(id, placement);
         if self.moves.running.get(&id).is_some_and(|running| running.number <= placement.move_number) {
             Arc::make_mut(&mut self.moves.running).remove(&id);
         }
+
         if before.move_number < placement.move_number
             && let Some(topic) = self.stored_topic_mut(id.topic)
         {

@@ -233,6 +233,7 @@ impl ShareGroupSettings {
         let [session, heartbeat, lock, deliveries, locks] = self.bounded().map(|bounded| bounded.value(configs));
         let time = |ms: u32| Duration::from_millis(ms.into());
         let offset_reset = configs.get(OFFSET_RESET).and_then(|value| OffsetReset::parse(value));
+
         ShareGroupConfig {
             session_timeout: time(session),
             heartbeat_interval: time(heartbeat),
@@ -259,15 +260,18 @@ impl ShareGroupSettings {
     /// Checks a change of a group's configs against the bounds. A value that stays is not checked again, because [`Self::of`] limits it.
     pub fn validate_change(&self, old: &Configs, new: &Configs) -> Result<(), String> {
         let is_changed = |bounded: BoundedConfig| bounded.own(old) != bounded.own(new);
-        for bounded @ BoundedConfig { name, min, max, .. } in self.bounded() {
+        for bounded in self.bounded() {
+            let BoundedConfig { name, min, max, .. } = bounded;
             if is_changed(bounded) && bounded.own(new).is_some_and(|own| !(min..=max).contains(&own)) {
                 return Err(format!("{name} must be in the range {min} to {max} inclusive."));
             }
         }
+
         let [session, heartbeat, ..] = self.bounded();
         if (is_changed(session) || is_changed(heartbeat)) && session.value(new) <= heartbeat.value(new) {
             return Err(format!("{SESSION_TIMEOUT} must be greater than {HEARTBEAT_INTERVAL}"));
         }
+
         let RedeliveryBackoff { first, max } = RedeliveryBackoff::of(new);
         if max < first {
             let first = first.as_millis();

@@ -23,24 +23,37 @@ impl OffsetReset {
     }
 }
 
-/// `PnDTnHnMn.nS` as Java reads it: every part may be missing or have a sign. The sum must not be negative.
+/// Parses `PnDTnHnMn.nS` as Java does: every part may be missing or have a sign. The sum must not be negative.
 fn parse_duration(text: &str) -> Option<Duration> {
     let sign = if text.starts_with('-') { -1 } else { 1 };
     let parts = text.strip_prefix(['-', '+']).unwrap_or(text).strip_prefix('P')?;
     if parts.is_empty() || parts.ends_with('T') {
         return None;
     }
+
     let (mut date, mut time) = parts.split_once('T').unwrap_or((parts, ""));
-    let take = |rest: &mut &str, unit: char| {
-        let Some((number, after)) = rest.split_once(unit) else { return Some(0) };
-        *rest = after;
-        number.parse::<i64>().ok().map(i128::from)
-    };
-    let minutes = take(&mut date, 'D')? * 1440 + take(&mut time, 'H')? * 60 + take(&mut time, 'M')?;
+    let days = take_part(&mut date, 'D')?;
+    let hours = take_part(&mut time, 'H')?;
+    let minutes = take_part(&mut time, 'M')?;
     let rest = if time.is_empty() { 0 } else { parse_seconds(time.strip_suffix('S')?)? };
-    let nanos = sign * (minutes * 60 * NANOS_PER_SECOND + rest);
+    if !date.is_empty() {
+        return None;
+    }
+
+    let total_minutes = (days * 24 + hours) * 60 + minutes;
+    let nanos = sign * (total_minutes * 60 * NANOS_PER_SECOND + rest);
+    if nanos < 0 {
+        return None;
+    }
     let seconds = i64::try_from(nanos / NANOS_PER_SECOND).ok()?;
-    (date.is_empty() && nanos >= 0).then(|| Duration::new(seconds as u64, (nanos % NANOS_PER_SECOND) as u32))
+    Some(Duration::new(seconds as u64, (nanos % NANOS_PER_SECOND) as u32))
+}
+
+/// Removes a number and its unit from the start of `rest`. A missing part counts as 0.
+fn take_part(rest: &mut &str, unit: char) -> Option<i128> {
+    let Some((number, after)) = rest.split_once(unit) else { return Some(0) };
+    *rest = after;
+    number.parse::<i64>().ok().map(i128::from)
 }
 
 /// Parses seconds with an optional fraction, and returns nanoseconds.
@@ -49,6 +62,7 @@ fn parse_seconds(text: &str) -> Option<i128> {
     if fraction.len() > 9 || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
+
     let nanos: i128 = format!("{fraction:0<9}").parse().ok()?;
     let whole_nanos = i128::from(whole.parse::<i64>().ok()?) * NANOS_PER_SECOND;
     Some(if whole.starts_with('-') { whole_nanos - nanos } else { whole_nanos + nanos })

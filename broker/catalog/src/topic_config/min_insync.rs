@@ -18,8 +18,11 @@ const MARKER: &str = "lockgate.mask.min.insync.replicas";
 /// Makes masking the default of a catalog that has never been changed. Other catalogs keep their default.
 pub async fn mask_in_new_catalog(catalog: &Catalog) -> Result<(), CatalogError> {
     let marked = catalog.change(|image| {
-        let marker = CatalogRecord::BrokerConfig { name: MARKER.to_owned(), value: Some("true".to_owned()) };
-        Ok::<_, Infallible>((if image.version == 0 { vec![marker] } else { Vec::new() }, ()))
+        let mut records = Vec::new();
+        if image.version == 0 {
+            records.push(CatalogRecord::BrokerConfig { name: MARKER.to_owned(), value: Some("true".to_owned()) });
+        }
+        Ok::<_, Infallible>((records, ()))
     });
     marked.await.map_err(|ChangeError::Catalog(error)| error)
 }

@@ -117,7 +117,7 @@ pub struct TopicDefaults<'a> {
 impl<'a> TopicDefaults<'a> {
     /// All default values of a config with their sources, in order of precedence.
     pub fn values_of(&self, config: &ConfigDefinition) -> impl Iterator<Item = (ConfigSource, &'a str)> + use<'a> {
-        let dynamic = self.dynamic.get(config.broker_name).filter(|_| !config.broker_name.is_empty());
+        let dynamic = if config.broker_name.is_empty() { None } else { self.dynamic.get(config.broker_name) };
         let dynamic = dynamic.map(|value| (ConfigSource::DynamicDefaultBroker, value.as_str()));
 
         let file = match self.file.get(config.name) {
@@ -149,9 +149,10 @@ impl<'a> EffectiveConfig<'a> {
         configs: &'a BTreeMap<String, String>,
         defaults: &TopicDefaults<'a>,
     ) -> Self {
-        let own = configs.get(config.name).map(|value| (ConfigSource::Topic, value.as_str()));
-        let default = (ConfigSource::Default, config.default);
-        let (source, value) = own.or_else(|| defaults.values_of(config).next()).unwrap_or(default);
+        let (source, value) = match configs.get(config.name) {
+            Some(own) => (ConfigSource::Topic, own.as_str()),
+            None => defaults.values_of(config).next().unwrap_or((ConfigSource::Default, config.default)),
+        };
         Self { config, value, source }
     }
 }
@@ -188,13 +189,15 @@ pub fn schema_validation(
         ("confluent.key.schema.validation", "confluent.key.subject.name.strategy"),
         ("confluent.value.schema.validation", "confluent.value.subject.name.strategy"),
     ];
+
     names.map(|(enabled, strategy)| {
-        value(enabled)?.eq_ignore_ascii_case("true").then(|| {
-            match STRATEGIES.iter().position(|name| value(strategy) == Some(name)) {
-                Some(1) => SubjectNameStrategy::TopicRecordName,
-                Some(2) => SubjectNameStrategy::RecordName,
-                _ => SubjectNameStrategy::TopicName,
-            }
+        if !value(enabled)?.eq_ignore_ascii_case("true") {
+            return None;
+        }
+        Some(match STRATEGIES.iter().position(|name| value(strategy) == Some(name)) {
+            Some(1) => SubjectNameStrategy::TopicRecordName,
+            Some(2) => SubjectNameStrategy::RecordName,
+            _ => SubjectNameStrategy::TopicName,
         })
     })
 }
@@ -206,9 +209,10 @@ fn text_value<'a>(configs: &'a BTreeMap<String, String>, defaults: &TopicDefault
 
 /// The value of a numeric config. If the stored one was valid only in an earlier release, the table's default applies.
 fn number<T: std::str::FromStr>(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, name: &str) -> T {
-    let value = text_value(configs, defaults, name).parse().ok();
-    let default = || find(name).and_then(|config| config.default.parse().ok());
-    value.or_else(default).expect("defaults of the table are valid")
+    if let Ok(value) = text_value(configs, defaults, name).parse() {
+        return value;
+    }
+    find(name).and_then(|config| config.default.parse().ok()).expect("defaults of the table are valid")
 }
 
 /// One of the two limits for timestamps. As in Kafka 3.6, their predecessor applies unless the topic has the newer limit.
@@ -224,6 +228,7 @@ pub fn log_config(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, 
     let text = |name| text_value(configs, defaults, name);
     let long = |name| number::<i64>(configs, defaults, name);
     let size = |name| number::<i64>(configs, defaults, name).max(0) as u64;
+
     let (compression, compression_level) = match text("compression.type") {
         "uncompressed" => (CompressionType::Uncompressed, None),
         "gzip" => (
@@ -235,6 +240,7 @@ pub fn log_config(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, 
         "zstd" => (CompressionType::Zstd, Some(number(configs, defaults, "compression.zstd.level"))),
         _ => (CompressionType::Producer, None),
     };
+
     let policies: Vec<_> = list_items(text("cleanup.policy")).collect();
     LogConfig {
         cleanup: CleanupPolicy { delete: policies.contains(&"delete"), compact: policies.contains(&"compact") },

@@ -10,6 +10,7 @@ pub fn check_value(name: &str, kind: ConfigType, valid: ValidValues, value: &str
     if value.len() > limits::CONFIG_VALUE {
         return Err(format!("Invalid value for configuration {name}: longer than {} bytes", limits::CONFIG_VALUE));
     }
+
     let invalid = |why: &str| Err(format!("Invalid value {value} for configuration {name}: {why}"));
     match valid {
         ValidValues::Boolean if text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false") => Ok(()),
@@ -53,19 +54,17 @@ pub fn check_value(name: &str, kind: ConfigType, valid: ValidValues, value: &str
         ValidValues::Unsupported(accepted, feature) => {
             invalid(&format!("Lockgate does not support {feature}; remove the config, or set it to {accepted}"))
         }
+        ValidValues::ThrottledReplicas if text.is_empty() || text == "*" || list_items(text).all(is_replica) => Ok(()),
         ValidValues::ThrottledReplicas => {
-            let pair = |item: &str| {
-                item.split_once(':').is_some_and(|(partition, broker)| {
-                    partition.parse::<u32>().is_ok() && broker.parse::<u32>().is_ok()
-                })
-            };
-            if text.is_empty() || text == "*" || list_items(text).all(pair) {
-                Ok(())
-            } else {
-                invalid("Must be the literal '*' or a list of replicas in the form [partitionId]:[brokerId]")
-            }
+            invalid("Must be the literal '*' or a list of replicas in the form [partitionId]:[brokerId]")
         }
     }
+}
+
+/// Whether an item has the form `partition:broker`.
+fn is_replica(item: &str) -> bool {
+    item.split_once(':')
+        .is_some_and(|(partition, broker)| partition.parse::<u32>().is_ok() && broker.parse::<u32>().is_ok())
 }
 
 fn type_holds(kind: ConfigType, number: i64) -> bool {
