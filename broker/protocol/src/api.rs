@@ -211,6 +211,7 @@ pub fn fuzz_request(frame: &[u8]) {
     if !request.has_supported_version() {
         return;
     }
+
     use lockgate_messages::{Newest, OffsetCommitRequest, OffsetFetchRequest, TxnOffsetCommitRequest};
     match request.api.key {
         ApiKey::ApiVersions => {
@@ -222,6 +223,7 @@ pub fn fuzz_request(frame: &[u8]) {
         ApiKey::TxnOffsetCommit => return drop(request.decode::<Newest<TxnOffsetCommitRequest>>()),
         _ => {}
     }
+
     macro_rules! decode {
         ($([$key:ident $min:literal..=$max:literal $handler:ident $throttle_time:ident $pipelining:ident
             $on_disconnect:ident $relay:ident $request:ident])*) => {

@@ -5,15 +5,17 @@ use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use lockgate_messages::ApiKey;
 
 use super::schema::FieldType::{Fixed, Text};
-use super::schema::{self, Field, LAST, MalformedRequest, RequestSchema, SchemaChecker, field};
+use super::schema::{self, Field, LAST, MalformedRequest, RequestSchema, SchemaChecker, TEXT_LENGTH_BYTES, field};
 use super::{EncodedRequest, EncodedResponse, ProtocolError, encode};
 
+/// First version with the name and version of the client's library.
+const WITH_SOFTWARE: i16 = 3;
 /// First version with the expected broker.
 const WITH_BROKER: i16 = 5;
 
 static FIELDS: [Field; 4] = [
-    field("ClientSoftwareName", Text, 3, LAST),
-    field("ClientSoftwareVersion", Text, 3, LAST),
+    field("ClientSoftwareName", Text, WITH_SOFTWARE, LAST),
+    field("ClientSoftwareVersion", Text, WITH_SOFTWARE, LAST),
     field("ClusterId", Text, WITH_BROKER, LAST).nullable(WITH_BROKER, LAST),
     field("NodeId", Fixed(4), WITH_BROKER, LAST),
 ];
@@ -43,27 +45,33 @@ pub fn expected_broker(request: &EncodedRequest) -> Result<ExpectedBroker<'_>, P
 
 fn decode(body: &[u8]) -> Result<ExpectedBroker<'_>, MalformedRequest> {
     schema::check(ApiKey::ApiVersions as i16, WITH_BROKER, body)?;
+
     let mut reader = SchemaChecker::new(body, WITH_BROKER, true);
-    let mut text =
-        |name| reader.read_length(name, true, 2)?.map(|length| reader.take_bytes(name, length as usize)).transpose();
-    text("ClientSoftwareName")?;
-    text("ClientSoftwareVersion")?;
-    let cluster_id = text("ClusterId")?;
+    read_text(&mut reader, "ClientSoftwareName")?;
+    read_text(&mut reader, "ClientSoftwareVersion")?;
+    let cluster_id = read_text(&mut reader, "ClusterId")?;
     let node_id = i32::from_be_bytes(reader.read_array("NodeId")?);
     Ok(ExpectedBroker { cluster_id, node_id: (node_id != -1).then_some(node_id) })
 }
 
+/// Reads a string that may be null.
+fn read_text<'a>(reader: &mut SchemaChecker<'a>, name: &'static str) -> Result<Option<&'a [u8]>, MalformedRequest> {
+    match reader.read_length(name, true, TEXT_LENGTH_BYTES)? {
+        Some(length) => reader.take_bytes(name, length as usize).map(Some),
+        None => Ok(None),
+    }
+}
+
 /// The name and version of the client's library (KIP-511), if the request has them.
 pub fn client_software(request: &EncodedRequest) -> Option<String> {
-    if request.api.key != ApiKey::ApiVersions || request.version < 3 {
+    if request.api.key != ApiKey::ApiVersions || request.version < WITH_SOFTWARE {
         return None;
     }
+
     let mut reader = SchemaChecker::new(&request.body, request.version, true);
-    let mut text = || {
-        let length = reader.read_length("", true, 2).ok()??;
-        str::from_utf8(reader.take_bytes("", length as usize).ok()?).ok()
-    };
-    Some(format!("{:.64} {:.64}", text()?, text()?))
+    let Ok(Some(name)) = read_text(&mut reader, "ClientSoftwareName") else { return None };
+    let Ok(Some(version)) = read_text(&mut reader, "ClientSoftwareVersion") else { return None };
+    Some(format!("{:.64} {:.64}", str::from_utf8(name).ok()?, str::from_utf8(version).ok()?))
 }
 
 /// Encodes a response of any supported version.

@@ -12,12 +12,24 @@ use super::EncodedResponse;
 use super::frame_encoder::FrameEncoder;
 use super::response::start_frame;
 
+/// First version with the log start offset.
+const LOG_START: i16 = 5;
+/// First version with fetch sessions.
+const SESSIONS: i16 = 7;
+/// First version with a preferred read replica.
+const READ_REPLICA: i16 = 11;
 /// First version with compact lengths and tagged fields.
 const FLEXIBLE: i16 = 12;
 /// First version with topic ids instead of names.
 const TOPIC_IDS: i16 = 13;
 /// First version with addresses of current leaders.
 const NODE_ENDPOINTS: i16 = 16;
+
+/// The tagged fields of a partition.
+const DIVERGING_EPOCH_TAG: u32 = 0;
+const CURRENT_LEADER_TAG: u32 = 1;
+/// The tagged field of the whole response.
+const NODE_ENDPOINTS_TAG: u32 = 0;
 
 #[derive(Debug, Default)]
 pub struct FetchResponse {
@@ -90,6 +102,7 @@ impl FetchResponse {
         self.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.records.len()).sum()
     }
 
+    /// Estimates the size of the fields without the records, as the capacity of their buffer.
     fn size_hint(&self) -> usize {
         64 + self.topics.iter().map(|topic| 32 + topic.name.len() + topic.partitions.len() * 96).sum::<usize>()
     }
@@ -98,10 +111,11 @@ impl FetchResponse {
 impl FrameEncoder {
     fn put_response(&mut self, response: FetchResponse) {
         self.frame.put_i32(response.throttle_time_ms);
-        if self.version >= 7 {
+        if self.version >= SESSIONS {
             self.frame.put_i16(response.error_code);
             self.frame.put_i32(response.session_id);
         }
+
         self.put_array_len(response.topics.len());
         for topic in response.topics {
             self.put_topic(topic);
@@ -117,6 +131,7 @@ impl FrameEncoder {
         } else {
             self.put_string(&topic.name);
         }
+
         self.put_array_len(topic.partitions.len());
         for partition in topic.partitions {
             self.put_partition(partition);
@@ -129,14 +144,16 @@ impl FrameEncoder {
         self.frame.put_i16(partition.error_code);
         self.frame.put_i64(partition.high_watermark);
         self.frame.put_i64(partition.last_stable);
-        if self.version >= 5 {
+        if self.version >= LOG_START {
             self.frame.put_i64(partition.log_start);
         }
+
         self.put_aborted_transactions(partition.aborted.as_deref());
-        if self.version >= 11 {
+        if self.version >= READ_REPLICA {
             // -1 means that there is no preferred read replica.
             self.frame.put_i32(-1);
         }
+
         self.put_records(partition.records);
         if self.flexible {
             self.put_partition_tags(partition.diverging, partition.current_leader);
@@ -153,6 +170,7 @@ impl FrameEncoder {
             }
             return;
         };
+
         self.put_array_len(aborted.len());
         for (producer_id, first_offset) in aborted {
             self.frame.put_i64(*producer_id);
@@ -161,19 +179,24 @@ impl FrameEncoder {
         }
     }
 
-    /// Writes the tagged fields 0 (diverging epoch) and 1 (current leader).
     fn put_partition_tags(&mut self, diverging: Option<(i32, Offset)>, leader: Option<(i32, i32)>) {
         // The number of fields comes first. Each has its tag, its size, its values, and a 0 for no tagged fields of its own.
-        self.put_varint(u32::from(diverging.is_some()) + u32::from(leader.is_some()));
+        self.put_varint(match (diverging, leader) {
+            (Some(_), Some(_)) => 2,
+            (None, None) => 0,
+            _ => 1,
+        });
+
         if let Some((epoch, end_offset)) = diverging {
-            self.put_varint(0);
+            self.put_varint(DIVERGING_EPOCH_TAG);
             self.put_varint(4 + 8 + 1);
             self.frame.put_i32(epoch);
             self.frame.put_i64(end_offset);
             self.put_varint(0);
         }
+
         if let Some((node_id, epoch)) = leader {
-            self.put_varint(1);
+            self.put_varint(CURRENT_LEADER_TAG);
             self.put_varint(4 + 4 + 1);
             self.frame.put_i32(node_id);
             self.frame.put_i32(epoch);
@@ -181,15 +204,16 @@ impl FrameEncoder {
         }
     }
 
-    /// Writes the response's tagged field 0, which has the addresses of the leaders.
+    /// Writes the response's tagged fields. The only one has the addresses of the leaders.
     fn put_leaders(&mut self, leaders: &[NodeEndpoint]) {
         if self.version < NODE_ENDPOINTS || leaders.is_empty() {
             return self.put_varint(0);
         }
+
         let mut field = FrameEncoder::new(self.version, true, BytesMut::new());
         field.put_node_endpoints(leaders);
         self.put_varint(1);
-        self.put_varint(0);
+        self.put_varint(NODE_ENDPOINTS_TAG);
         self.put_varint(field.frame.len() as u32);
         self.frame.put_slice(&field.frame);
     }

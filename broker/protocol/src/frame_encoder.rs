@@ -5,11 +5,12 @@ use lockgate_log::store::{BatchSlice, ByteSource};
 
 use super::EncodedResponse;
 use super::fetch::NodeEndpoint;
-use super::response::finish_frame;
+use super::response::{LENGTH_BYTES, finish_frame};
 
 /// Collects the parts of a frame. `frame` has the fields since the last records, which are a part of their own.
 pub(super) struct FrameEncoder {
     pub(super) version: i16,
+    /// Flexible versions have tagged fields, and write a length as a varint that is one more, so that 0 can mean null.
     pub(super) flexible: bool,
     pub(super) frame: BytesMut,
     parts: Vec<ByteSource>,
@@ -52,6 +53,7 @@ impl FrameEncoder {
         if len == 0 {
             return;
         }
+
         let before = self.frame.split().freeze();
         self.push_fields(before);
         self.parts.extend(records.pieces);
@@ -94,12 +96,14 @@ impl FrameEncoder {
         if self.parts.is_empty() {
             return EncodedResponse { parts: vec![ByteSource::Memory(finish_frame(self.frame, 0))] };
         }
+
         let rest = self.frame.split().freeze();
         self.push_fields(rest);
-        let length = (self.fields_len - 4 + records_len) as u32;
+
+        let length = (self.fields_len - LENGTH_BYTES + records_len) as u32;
         if let Some(ByteSource::Memory(first)) = self.parts.first_mut() {
             let mut patched = BytesMut::from(&first[..]);
-            patched[..4].copy_from_slice(&length.to_be_bytes());
+            patched[..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
             *first = patched.freeze();
         }
         EncodedResponse { parts: self.parts }

@@ -53,6 +53,7 @@ impl EncodedRequest {
         let code = start.try_get_i16().map_err(short)?;
         let version = start.try_get_i16().map_err(short)?;
         let correlation_id = start.try_get_i32().map_err(short)?;
+
         let api = Api::find(code).ok_or(ProtocolError::UnknownApi(code))?;
         if !api.supports(version) {
             return match api.key {
@@ -60,6 +61,7 @@ impl EncodedRequest {
                 key => Err(ProtocolError::UnsupportedVersion { key, version }),
             };
         }
+
         let header_version = api.key.request_header_version(version);
         schema::check_header(header_version, &frame).map_err(|error| ProtocolError::Header(error.to_string()))?;
         let header = RequestHeader::decode(&mut frame, header_version)
@@ -78,11 +80,12 @@ impl EncodedRequest {
         let version = self.version;
         let body_error = |reason: String| ProtocolError::Body { key, version, reason };
         schema::check(key as i16, version, &self.body).map_err(|error| body_error(error.to_string()))?;
+
         let mut body = self.body.clone();
         let request = R::decode(&mut body, version).map_err(|error| body_error(error.to_string()))?;
-        match body.len() {
-            trailing if trailing <= schema::MAX_TRAILING_BYTES => Ok(request),
-            trailing => Err(body_error(format!("{trailing} trailing bytes"))),
+        if body.len() > schema::MAX_TRAILING_BYTES {
+            return Err(body_error(format!("{} trailing bytes", body.len())));
         }
+        Ok(request)
     }
 }

@@ -7,6 +7,11 @@ use lockgate_log::store::ByteSource;
 
 use super::ProtocolError;
 
+/// A frame begins with its length, which does not count these bytes.
+pub(super) const LENGTH_BYTES: usize = 4;
+/// The length, the correlation id, and one byte for empty tagged fields.
+const MAX_HEADER_BYTES: usize = LENGTH_BYTES + 4 + 1;
+
 /// A response frame in parts, with its length and header. Empty when the client wants no response.
 #[derive(Debug, Default)]
 pub struct EncodedResponse {
@@ -23,11 +28,10 @@ impl EncodedResponse {
     }
 
     /// The message without its length and header; `None` when parts of it are ranges of files.
-    pub fn into_body(mut self, header_version: i16) -> Option<Bytes> {
-        match (self.parts.pop(), self.parts.is_empty()) {
-            (Some(ByteSource::Memory(frame)), true) => Some(frame.slice(start_frame(header_version, 0, 0).len()..)),
-            _ => None,
-        }
+    pub fn into_body(self, header_version: i16) -> Option<Bytes> {
+        let [ByteSource::Memory(frame)] = self.parts.as_slice() else { return None };
+        let header_bytes = start_frame(header_version, 0, 0).len();
+        Some(frame.slice(header_bytes..))
     }
 }
 
@@ -42,6 +46,7 @@ pub fn encode<R: Encodable + HeaderVersion>(
     if size > limits::RESPONSE_BYTES {
         return Err(ProtocolError::Encode(format!("{size} bytes exceed the limit of {}", limits::RESPONSE_BYTES)));
     }
+
     let mut frame = start_frame(R::header_version(version), correlation_id, size);
     response.encode(&mut frame, version).map_err(to_error)?;
     Ok(EncodedResponse { parts: vec![ByteSource::Memory(finish_frame(frame, 0))] })
@@ -49,7 +54,7 @@ pub fn encode<R: Encodable + HeaderVersion>(
 
 /// Starts a frame: room for the length, the correlation id, and empty tagged fields where the header has them.
 pub(super) fn start_frame(header_version: i16, correlation_id: i32, size_hint: usize) -> BytesMut {
-    let mut frame = BytesMut::with_capacity(size_hint + 9);
+    let mut frame = BytesMut::with_capacity(size_hint + MAX_HEADER_BYTES);
     frame.put_i32(0);
     frame.put_i32(correlation_id);
     if header_version >= 1 {
@@ -60,7 +65,7 @@ pub(super) fn start_frame(header_version: i16, correlation_id: i32, size_hint: u
 
 /// Writes the frame's length, counting `following` bytes that are sent after it.
 pub(super) fn finish_frame(mut frame: BytesMut, following: usize) -> Bytes {
-    let length = (frame.len() - 4 + following) as u32;
-    frame[..4].copy_from_slice(&length.to_be_bytes());
+    let length = (frame.len() - LENGTH_BYTES + following) as u32;
+    frame[..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
     frame.freeze()
 }

@@ -55,12 +55,13 @@ pub struct AcquiredRecords {
 impl ShareFetchResponse {
     pub fn encode(self, version: i16, correlation_id: i32) -> EncodedResponse {
         let records_len = self.records_len();
-        let size_hint = 64 + self.partitions().map(|partition| 48 + partition.acquired.len() * 19).sum::<usize>();
-        let frame = start_frame(Message::header_version(version), correlation_id, size_hint);
+        let frame = start_frame(Message::header_version(version), correlation_id, self.size_hint());
         let mut encoder = FrameEncoder::new(version, true, frame);
+
         encoder.frame.put_i32(self.throttle_time_ms);
         put_error(&mut encoder, self.error_code, self.error_message.as_deref());
         encoder.frame.put_i32(self.acquisition_lock_timeout_ms);
+
         encoder.put_array_len(self.topics.len());
         for topic in self.topics {
             encoder.frame.put_slice(topic.id.as_bytes());
@@ -70,6 +71,7 @@ impl ShareFetchResponse {
             }
             encoder.put_no_tags();
         }
+
         encoder.put_node_endpoints(&self.leaders);
         encoder.put_no_tags();
         encoder.finish(records_len)
@@ -77,6 +79,11 @@ impl ShareFetchResponse {
 
     pub fn records_len(&self) -> usize {
         self.partitions().map(|partition| partition.records.len()).sum()
+    }
+
+    /// Estimates the size of the fields without the records, as the capacity of their buffer.
+    fn size_hint(&self) -> usize {
+        64 + self.partitions().map(|partition| 48 + partition.acquired.len() * 19).sum::<usize>()
     }
 
     fn partitions(&self) -> impl Iterator<Item = &SharedPartition> {
@@ -93,11 +100,13 @@ fn put_partition(encoder: &mut FrameEncoder, partition: SharedPartition) {
     encoder.frame.put_i32(partition.index);
     put_error(encoder, partition.error_code, partition.error_message.as_deref());
     put_error(encoder, partition.acknowledge_error_code, partition.acknowledge_error_message.as_deref());
+
     // Kafka sends zeros, too. Clients read the leader only along with an error that asks for it.
     let (node_id, epoch) = partition.current_leader.unwrap_or_default();
     encoder.frame.put_i32(node_id);
     encoder.frame.put_i32(epoch);
     encoder.put_no_tags();
+
     encoder.put_records(partition.records);
     encoder.put_array_len(partition.acquired.len());
     for range in partition.acquired {

@@ -25,7 +25,9 @@ impl ThrottleTime {
 }
 
 fn position_in_frame(api: &Api, version: i16) -> Option<usize> {
-    let header_bytes = FRAME_HEADER_BYTES + usize::from(api.key.response_header_version(version) >= 1);
+    // Since header version 1, one more byte says that there are no tagged fields.
+    let has_tags = api.key.response_header_version(version) >= 1;
+    let header_bytes = if has_tags { FRAME_HEADER_BYTES + 1 } else { FRAME_HEADER_BYTES };
     api.throttle_time.position(version).map(|position| header_bytes + position)
 }
 
@@ -43,6 +45,7 @@ pub fn set_throttle_time(api: &Api, version: i16, response: &mut EncodedResponse
     if frame.len() < position + 4 {
         return;
     }
+
     let mut changed = BytesMut::from(std::mem::take(frame));
     changed[position..position + 4].copy_from_slice(&throttle_ms.to_be_bytes());
     *frame = changed.freeze();

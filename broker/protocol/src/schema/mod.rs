@@ -15,6 +15,11 @@ pub(super) const LAST: i16 = i16::MAX;
 /// Bytes before the client id: key, version, correlation id.
 const FIXED_HEADER: usize = 8;
 
+/// The size of a string's length in versions that are not flexible.
+pub(super) const TEXT_LENGTH_BYTES: usize = 2;
+/// The size of the length of bytes or of an array in those versions.
+const ARRAY_LENGTH_BYTES: usize = 4;
+
 /// Why a request is not decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum MalformedRequest {
@@ -105,6 +110,7 @@ pub fn check(key: i16, version: i16, body: &[u8]) -> Result<(), MalformedRequest
     let has_version = |schema: &RequestSchema| schema.first <= version && version <= schema.last;
     let known = request_schema(key).filter(has_version).or_else(|| api_versions::schema(key).filter(has_version));
     let schema = known.ok_or(MalformedRequest::UnknownVersion { key, version })?;
+
     let mut checker = SchemaChecker::new(body, version, version >= schema.flexible);
     checker.check_fields(schema.fields)?;
     match checker.rest.len() {
@@ -123,6 +129,7 @@ pub const MAX_TRAILING_BYTES: usize = 4;
 pub fn check_header(header_version: i16, frame: &[u8]) -> Result<usize, MalformedRequest> {
     let mut checker = SchemaChecker::new(frame, header_version, header_version >= 2);
     checker.take_bytes("RequestHeader", FIXED_HEADER)?;
+
     if header_version >= 1 {
         // The client id is never compact, so that brokers can read it in versions that they do not know.
         let length = i64::from(i16::from_be_bytes(checker.read_array("ClientId")?));
@@ -132,6 +139,7 @@ pub fn check_header(header_version: i16, frame: &[u8]) -> Result<usize, Malforme
             return Err(MalformedRequest::Length { field: "ClientId", length });
         }
     }
+
     if checker.flexible {
         checker.check_tags(&[])?;
     }
@@ -161,15 +169,15 @@ impl<'a> SchemaChecker<'a> {
     fn check_value(&mut self, name: &'static str, kind: FieldType, nullable: bool) -> Result<(), MalformedRequest> {
         match kind {
             FieldType::Fixed(size) => self.take_bytes(name, size).map(drop),
-            FieldType::Text => match self.read_length(name, nullable, 2)? {
+            FieldType::Text => match self.read_length(name, nullable, TEXT_LENGTH_BYTES)? {
                 Some(length) => self.check_text(name, length as usize),
                 None => Ok(()),
             },
-            FieldType::Bytes => match self.read_length(name, nullable, 4)? {
+            FieldType::Bytes => match self.read_length(name, nullable, ARRAY_LENGTH_BYTES)? {
                 Some(length) => self.take_bytes(name, length as usize).map(drop),
                 None => Ok(()),
             },
-            FieldType::Array(element) => match self.read_length(name, nullable, 4)? {
+            FieldType::Array(element) => match self.read_length(name, nullable, ARRAY_LENGTH_BYTES)? {
                 Some(count) => self.check_elements(name, *element, count),
                 None => Ok(()),
             },
@@ -189,37 +197,31 @@ impl<'a> SchemaChecker<'a> {
             return Err(MalformedRequest::Count { field: name, count, remaining });
         }
         self.count_elements(count)?;
+
         if let FieldType::Fixed(size) = element {
             return self.take_bytes(name, count as usize * size).map(drop);
         }
-        (0..count).try_for_each(|_| self.check_value(name, element, false))
+        for _ in 0..count {
+            self.check_value(name, element, false)?;
+        }
+        Ok(())
     }
 
     /// The minimum encoded size of a value. An empty array is only its length, so elements do not count.
     fn min_size(&self, kind: FieldType) -> usize {
         match kind {
             FieldType::Fixed(size) => size,
-            FieldType::Text => {
-                if self.flexible {
-                    1
-                } else {
-                    2
-                }
-            }
-            FieldType::Bytes | FieldType::Array(_) => {
-                if self.flexible {
-                    1
-                } else {
-                    4
-                }
-            }
+            FieldType::Text | FieldType::Bytes | FieldType::Array(_) if self.flexible => 1,
+            FieldType::Text => TEXT_LENGTH_BYTES,
+            FieldType::Bytes | FieldType::Array(_) => ARRAY_LENGTH_BYTES,
             FieldType::Struct(fields) => {
                 let present = fields.iter().filter(|field| field.tag.is_none() && field.in_version(self.version));
-                let size = |field: &Field| match field.kind {
+                let sizes = present.map(|field| match field.kind {
                     FieldType::Struct(_) if field.may_be_null(self.version) => 1,
                     kind => self.min_size(kind),
-                };
-                present.map(size).sum::<usize>() + usize::from(self.flexible)
+                });
+                let tag_count_bytes = if self.flexible { 1 } else { 0 };
+                sizes.sum::<usize>() + tag_count_bytes
             }
         }
     }
@@ -229,6 +231,7 @@ impl<'a> SchemaChecker<'a> {
         const NAME: &str = "tagged fields";
         let count = self.read_varint(NAME)?;
         self.count_elements(count)?;
+
         let mut next = 0;
         for _ in 0..count {
             let tag = self.read_varint(NAME)?;
@@ -236,18 +239,20 @@ impl<'a> SchemaChecker<'a> {
                 return Err(MalformedRequest::Tag { tag });
             }
             next = u64::from(tag) + 1;
+
             let size = self.read_varint(NAME)? as usize;
             let value = self.take_bytes(NAME, size)?;
-            let known = fields.iter().find(|field| field.tag == Some(tag));
-            if let Some(field) = known {
-                if !field.in_version(self.version) {
-                    return Err(MalformedRequest::Tag { tag });
-                }
-                let behind = std::mem::replace(&mut self.rest, value);
-                self.check_value(field.name, field.kind, field.may_be_null(self.version))?;
-                if !std::mem::replace(&mut self.rest, behind).is_empty() {
-                    return Err(MalformedRequest::Tag { tag });
-                }
+            let Some(field) = fields.iter().find(|field| field.tag == Some(tag)) else { continue };
+            if !field.in_version(self.version) {
+                return Err(MalformedRequest::Tag { tag });
+            }
+
+            // The value is checked on its own, as if the request ended with it.
+            let behind = std::mem::replace(&mut self.rest, value);
+            self.check_value(field.name, field.kind, field.may_be_null(self.version))?;
+            let unused = std::mem::replace(&mut self.rest, behind);
+            if !unused.is_empty() {
+                return Err(MalformedRequest::Tag { tag });
             }
         }
         Ok(())
@@ -260,11 +265,14 @@ impl<'a> SchemaChecker<'a> {
         nullable: bool,
         width: usize,
     ) -> Result<Option<u32>, MalformedRequest> {
-        let length = match (self.flexible, width) {
-            (true, _) => i64::from(self.read_varint(name)?) - 1,
-            (false, 2) => i64::from(i16::from_be_bytes(self.read_array(name)?)),
-            (false, _) => i64::from(i32::from_be_bytes(self.read_array(name)?)),
+        let length = if self.flexible {
+            i64::from(self.read_varint(name)?) - 1
+        } else if width == TEXT_LENGTH_BYTES {
+            i64::from(i16::from_be_bytes(self.read_array(name)?))
+        } else {
+            i64::from(i32::from_be_bytes(self.read_array(name)?))
         };
+
         match u32::try_from(length) {
             Ok(length) => Ok(Some(length)),
             Err(_) if length == -1 && nullable => Ok(None),
