@@ -8,7 +8,7 @@ pub trait Clock: Send + Sync + 'static {
     /// Wall clock time in milliseconds since 1970.
     fn now_ms(&self) -> i64;
 
-    /// The time for expiry. If clocks differ, the earliest one, so that less expires.
+    /// The time by which data expires. If clocks differ, it is that of the earliest one, so that less expires.
     fn expiry_now_ms(&self) -> i64 {
         self.now_ms()
     }

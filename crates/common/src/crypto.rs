@@ -1,4 +1,4 @@
-//! ring with one thing more: it verifies signatures by P-521 keys, which Java and OpenSSL make and accept.
+//! The TLS crypto provider: ring, extended to verify signatures by P-521 keys, which Java and OpenSSL make and accept.
 
 use std::sync::LazyLock;
 
@@ -20,12 +20,11 @@ static SHA256: P521 = P521 { signature: alg_id::ECDSA_SHA256, hash: |message| Sh
 static SHA384: P521 = P521 { signature: alg_id::ECDSA_SHA384, hash: |message| Sha384::digest(message).to_vec() };
 static SHA512: P521 = P521 { signature: alg_id::ECDSA_SHA512, hash: |message| Sha512::digest(message).to_vec() };
 
-/// Made once and kept, since rustls wants them to live as long as the process.
+/// They are built once and leaked, because rustls wants them to live as long as the process.
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     let known = ring::default_provider().signature_verification_algorithms;
-    let p521: [Algorithm; 3] = [&SHA256, &SHA384, &SHA512];
+
     // TLS 1.3 looks at the first algorithm of a scheme only. TLS 1.2 tries all, since there a scheme names no curve.
-    let with = |known: &[Algorithm], more: Algorithm| -> &'static [Algorithm] { [known, &[more]].concat().leak() };
     let mut mapping: Vec<(SignatureScheme, &'static [Algorithm])> = known.mapping.to_vec();
     for (scheme, algorithms) in &mut mapping {
         match *scheme {
@@ -35,8 +34,15 @@ static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
         }
     }
     mapping.push((SignatureScheme::ECDSA_NISTP521_SHA512, with(&[], &SHA512)));
+
+    let p521: [Algorithm; 3] = [&SHA256, &SHA384, &SHA512];
     WebPkiSupportedAlgorithms { all: [known.all, &p521].concat().leak(), mapping: mapping.leak() }
 });
+
+/// Returns the known algorithms with one more at their end.
+fn with(known: &[Algorithm], more: Algorithm) -> &'static [Algorithm] {
+    [known, &[more]].concat().leak()
+}
 
 #[derive(Debug)]
 struct P521 {

@@ -1,9 +1,13 @@
 //! Sizes, error codes and the text of clients, as people read them.
 
+const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+
+/// A size with its unit, such as `1.5 MiB` or `512 KiB`.
 pub fn bytes(value: f64) -> String {
-    let power = (value.max(1.0).log2() as usize / 10).min(5);
+    let power = (value.max(1.0).log2() as usize / 10).min(UNITS.len() - 1);
     let scaled = value / 1024f64.powi(power as i32);
-    format!("{scaled:.*} {}", usize::from(power > 0 && scaled < 100.0), ["B", "KiB", "MiB", "GiB", "TiB", "PiB"][power])
+    let decimals = if power > 0 && scaled < 100.0 { 1 } else { 0 };
+    format!("{scaled:.decimals$} {}", UNITS[power])
 }
 
 /// Kafka's name of a code, such as `TOPIC_ALREADY_EXISTS`.

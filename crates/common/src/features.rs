@@ -40,6 +40,7 @@ macro_rules! features {
     };
 }
 
+// Each row has the variant, its bit, its name, its stored format, and its activation.
 features! {
     /// Shards can have journal members. Sent as protocol version 2.
     Journal = 0, "journal", None, Setting;
@@ -74,9 +75,14 @@ impl Feature {
     /// Whether the previous release lacks this feature. In a development build, end-to-end tests make earlier features
     /// count as new with `LOCKGATE_TEST_PREVIOUS_FEATURES`.
     pub fn is_new(self) -> bool {
-        let variable = cfg!(debug_assertions).then(|| std::env::var("LOCKGATE_TEST_PREVIOUS_FEATURES").ok()).flatten();
-        let previous = variable.and_then(|count| count.parse().ok());
-        self as usize >= previous.unwrap_or(FEATURES_OF_PREVIOUS_RELEASE)
+        let previous = if cfg!(debug_assertions)
+            && let Ok(count) = std::env::var("LOCKGATE_TEST_PREVIOUS_FEATURES")
+        {
+            count.parse().unwrap_or(FEATURES_OF_PREVIOUS_RELEASE)
+        } else {
+            FEATURES_OF_PREVIOUS_RELEASE
+        };
+        self as usize >= previous
     }
 
     /// The features that have a format, the oldest first.

@@ -12,7 +12,7 @@ const RESERVE_DIVISOR: u64 = 10;
 const LITTLE_DIVISOR: u64 = 100;
 /// However small the limit, a principal that holds this much may use the reserve: one client has several connections or sessions.
 const LEAST_LITTLE: u64 = 4;
-/// Holders that a report names for each limit.
+/// A report names at most this many holders for each limit.
 pub const NAMED_HOLDERS: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,8 +22,13 @@ impl SharedLimit {
     /// A limit without a setting. In a development build, end-to-end tests lower it with `LOCKGATE_TEST_LIMIT_DIVISOR`.
     pub fn fixed(limit: usize) -> Self {
         static DIVISOR: LazyLock<u64> = LazyLock::new(|| {
-            let text = cfg!(debug_assertions).then(|| std::env::var("LOCKGATE_TEST_LIMIT_DIVISOR").ok()).flatten();
-            text.map_or(1, |text| text.parse().expect("LOCKGATE_TEST_LIMIT_DIVISOR must be a number"))
+            if cfg!(debug_assertions)
+                && let Ok(text) = std::env::var("LOCKGATE_TEST_LIMIT_DIVISOR")
+            {
+                text.parse().expect("LOCKGATE_TEST_LIMIT_DIVISOR must be a number")
+            } else {
+                1
+            }
         });
         Self(limit as u64 / *DIVISOR)
     }
@@ -37,17 +42,27 @@ impl SharedLimit {
         (self.0 / LITTLE_DIVISOR).max(LEAST_LITTLE)
     }
 
-    /// Whether `more` may be added to `used`. `held` is only called beyond the limit; `None` is no principal.
+    /// Whether `more` may be added to `used`. Only beyond the limit, `held` is asked how much the principal holds. It returns
+    /// `None` if there is no principal.
     pub fn admits(self, used: u64, more: u64, held: impl FnOnce() -> Option<u64>) -> bool {
         let after = used.saturating_add(more);
-        let is_little = |held: u64| held.saturating_add(more) <= self.little();
-        more == 0 || after <= self.0 || (after - self.0 <= self.reserve() && held().is_some_and(is_little))
+        if more == 0 || after <= self.0 {
+            return true;
+        }
+
+        let fits_into_reserve = after - self.0 <= self.reserve();
+        fits_into_reserve && held().is_some_and(|held| held.saturating_add(more) <= self.little())
     }
 
     /// Whether `more` may be added where a failover can take the use far beyond the limit. Only the principals that hold
     /// little then count against the reserve.
     pub fn admits_after_failover(self, amounts: impl Iterator<Item = u64>, held: u64, more: u64) -> bool {
-        held + more <= self.little() && amounts.filter(|it| *it <= self.little()).sum::<u64>() + more <= self.reserve()
+        if held + more > self.little() {
+            return false;
+        }
+
+        let used_reserve: u64 = amounts.filter(|amount| *amount <= self.little()).sum();
+        used_reserve + more <= self.reserve()
     }
 }
 
@@ -79,7 +94,7 @@ struct Account {
 }
 
 impl Holdings {
-    /// Counts until it is dropped.
+    /// Adds an amount for a holder. It counts until the returned value is dropped.
     pub fn take(self: &Arc<Self>, holder: Option<&str>, amount: u64) -> Holding {
         let mut holding = Holding { all: self.clone(), account: holder.map(|name| self.account(name)), amount: 0 };
         holding.set(amount);
@@ -101,12 +116,15 @@ impl Holdings {
 
     /// Whether `more` may be added to `used`, which a failover can raise without asking.
     pub fn admits_at(&self, limit: SharedLimit, used: u64, holder: Option<&str>, more: u64) -> bool {
-        limit.admits(used, more, || holder.map(|holder| self.held_by(holder)))
-            || holder.map(|holder| self.held_by(holder)).is_some_and(|held| {
-                let accounts = self.accounts();
-                let amounts = accounts.by_holder.values().map(|account| account.amount.load(Ordering::Relaxed));
-                limit.admits_after_failover(amounts, held, more)
-            })
+        if limit.admits(used, more, || holder.map(|holder| self.held_by(holder))) {
+            return true;
+        }
+
+        let Some(holder) = holder else { return false };
+        let held = self.held_by(holder);
+        let accounts = self.accounts();
+        let amounts = accounts.by_holder.values().map(|account| account.amount.load(Ordering::Relaxed));
+        limit.admits_after_failover(amounts, held, more)
     }
 
     pub fn largest(&self) -> Vec<(String, u64)> {
@@ -122,10 +140,12 @@ impl Holdings {
         if let Some(account) = accounts.by_holder.get(holder) {
             return account.clone();
         }
+
         if accounts.by_holder.len() >= accounts.prune_at {
             accounts.by_holder.retain(|_, account| Arc::strong_count(account) > 1);
             accounts.prune_at = accounts.by_holder.len() * 2 + 64;
         }
+
         let account = Arc::new(Account { holder: holder.into(), amount: AtomicU64::new(0) });
         accounts.by_holder.insert(account.holder.clone(), account.clone());
         account

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
+use std::ops::Range;
 use std::path::Path;
 
 /// The size limit of a file, which is far above any password, key, CA bundle or config file (bytes).
@@ -12,13 +13,14 @@ const CHUNK: usize = 64 << 10;
 const UTF8_MARK: [u8; 3] = [0xEF, 0xBB, 0xBF];
 const UTF16_LE_MARK: [u8; 2] = [0xFF, 0xFE];
 const UTF16_BE_MARK: [u8; 2] = [0xFE, 0xFF];
+const HIGH_SURROGATES: Range<u16> = 0xD800..0xDC00;
 
 /// The whole text of a small file. No error repeats any of it.
 pub fn read(path: &Path) -> io::Result<String> {
     decode_text(read_bytes(path)?)
 }
 
-/// A properties file: Java reads those as ISO 8859-1, so what is not UTF-8 is that.
+/// Reads a properties file. Java reads those as ISO 8859-1, so that is assumed if the file is not UTF-8.
 pub fn read_java(path: &Path) -> io::Result<String> {
     let bytes = read_bytes(path)?;
     match std::str::from_utf8(&bytes) {
@@ -56,6 +58,7 @@ fn decode_text(bytes: Vec<u8>) -> io::Result<String> {
         let line = line_at(at, &bytes);
         return Err(invalid(format!("it is binary, or text in another encoding than UTF-8 (line {line})")));
     }
+
     String::from_utf8(bytes).map_err(|error| {
         let line = line_at(error.utf8_error().valid_up_to(), error.as_bytes());
         invalid(format!("line {line} is not UTF-8; save the file as UTF-8"))
@@ -106,12 +109,14 @@ impl<R: Read> Utf8Reader<R> {
                 self.raw.drain(..mark.len());
                 break;
             }
+
             let undecided = marks.iter().any(|(mark, _)| mark.starts_with(&self.raw));
             if !undecided || self.fill()? == 0 {
                 self.encoding = Encoding::Bytes;
                 break;
             }
         }
+
         if self.encoding == Encoding::Bytes {
             self.ready = std::mem::take(&mut self.raw);
         }
@@ -137,17 +142,20 @@ impl<R: Read> Utf8Reader<R> {
         let unit = |pair: &[u8]| {
             if big_endian { u16::from_be_bytes([pair[0], pair[1]]) } else { u16::from_le_bytes([pair[0], pair[1]]) }
         };
-        let mut complete = self.raw.len() & !1;
-        let is_high = |unit: u16| (0xD800..0xDC00).contains(&unit);
-        if !ended && complete >= 2 && is_high(unit(&self.raw[complete - 2..])) {
+
+        // A unit has two bytes. A high surrogate is the first of the two units of a character.
+        let mut complete = self.raw.len() - self.raw.len() % 2;
+        if !ended && complete >= 2 && HIGH_SURROGATES.contains(&unit(&self.raw[complete - 2..])) {
             complete -= 2;
         }
         if ended && self.raw.len() % 2 == 1 {
             return Err(invalid("it begins like UTF-16, and its last character is incomplete"));
         }
+
         let text: Result<String, _> = char::decode_utf16(self.raw[..complete].chunks_exact(2).map(unit)).collect();
         let text =
             text.map_err(|_| invalid("it has a UTF-16 byte order mark but is not valid UTF-16; save it as UTF-8"))?;
+
         self.raw.drain(..complete);
         self.ready = text.into_bytes();
         self.at = 0;
@@ -163,6 +171,7 @@ impl<R: Read> Read for Utf8Reader<R> {
         if self.encoding == Encoding::Unknown {
             self.detect()?;
         }
+
         while self.at == self.ready.len() {
             let Encoding::Utf16 { big_endian } = self.encoding else { return self.inner.read(into) };
             let ended = self.fill()? == 0;
@@ -171,6 +180,7 @@ impl<R: Read> Read for Utf8Reader<R> {
             }
             self.convert(big_endian, ended)?;
         }
+
         let length = into.len().min(self.ready.len() - self.at);
         into[..length].copy_from_slice(&self.ready[self.at..self.at + length]);
         self.at += length;

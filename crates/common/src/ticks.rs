@@ -23,7 +23,8 @@ pub fn sleep_about(duration: Duration) -> Sleep {
 
 fn nearest_tick(first: Instant, time: Instant) -> Instant {
     let latest = time + TICK / 2;
-    latest - Duration::from_nanos(((latest - first).as_nanos() % TICK.as_nanos()) as u64)
+    let since_tick = (latest - first).as_nanos() % TICK.as_nanos();
+    latest - Duration::from_nanos(since_tick as u64)
 }
 
 #[cfg(test)]

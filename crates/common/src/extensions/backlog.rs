@@ -35,11 +35,11 @@ pub struct ReadPosition {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Backlog {
     pub log_start: i64,
-    /// The age of the first one. It is 0 without a record, and `None` if the record has no timestamp.
+    /// The age of the first record. It is 0 without a record, and `None` if the record has no timestamp.
     pub seconds: Option<u64>,
-    /// The larger of the shares of `retention.ms` and `retention.bytes` that it has used up. From 1 on, it may be deleted.
+    /// How much of `retention.ms` or `retention.bytes` the first record has used up, whichever is more. From 1 on, it may be deleted.
     pub retention_used: f64,
-    /// Its offset, or the high watermark if only markers and aborted records are left. Releases before 0.5.0 do not tell it.
+    /// The first record's offset, or the high watermark if only markers and aborted records are left. Releases before 0.5.0 omit it.
     #[serde(default)]
     pub next_offset: Option<i64>,
 }

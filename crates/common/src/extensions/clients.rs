@@ -82,21 +82,30 @@ impl ClientStatus {
             "address" => self.name.address.clone(),
             "connections" => self.connections.to_string(),
             "received" | "sent" => bytes(self.count(column) as f64),
-            "top_request" => {
-                let apis =
-                    self.counts.iter().filter(|(name, count)| name.starts_with(char::is_uppercase) && **count > 0);
-                apis.max_by_key(|(_, count)| **count).map(|(api, count)| format!("{api} {count}")).unwrap_or_default()
-            }
+            "top_request" => self.top_request().unwrap_or_default(),
             "latest_error" => self.latest_error.as_ref().map(ClientEvent::text).unwrap_or_default(),
             _ => self.count(column).to_string(),
         }
+    }
+
+    /// The most used API with its count. Among the counts, only those of APIs begin with a capital letter.
+    fn top_request(&self) -> Option<String> {
+        let (api, count) = self
+            .counts
+            .iter()
+            .filter(|(name, count)| name.starts_with(char::is_uppercase) && **count > 0)
+            .max_by_key(|(_, count)| **count)?;
+        Some(format!("{api} {count}"))
     }
 
     /// Puts the largest numbers and the newest errors first. Text is in alphabetical order.
     pub fn sort(clients: &mut [Self], column: &str) {
         match column {
             "connections" => clients.sort_by_key(|client| Reverse(client.connections)),
-            "latest_error" => clients.sort_by_cached_key(|client| Reverse(client.latest_error.clone().map(Reverse))),
+            // Clients without an error come last.
+            "latest_error" => {
+                clients.sort_by_cached_key(|client| (client.latest_error.is_none(), client.latest_error.clone()))
+            }
             _ => clients.sort_by_cached_key(|client| (Reverse(client.count(column)), client.cell(column))),
         }
     }
@@ -108,11 +117,16 @@ impl ClientStatus {
             if part.name != sum.name {
                 return false;
             }
+
             sum.connections += part.connections;
             for (name, count) in &part.counts {
                 *sum.counts.entry(name.clone()).or_default() += count;
             }
-            sum.latest_error = sum.latest_error.iter().chain(&part.latest_error).min().cloned();
+            if let Some(error) = &part.latest_error
+                && sum.latest_error.as_ref().is_none_or(|newest| error < newest)
+            {
+                sum.latest_error = Some(error.clone());
+            }
             true
         });
     }

@@ -136,10 +136,13 @@ impl MirrorSpec {
 pub fn matches_pattern(pattern: &str, name: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
     let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let between = name.strip_prefix(first).and_then(|name| name.strip_suffix(last));
-    between.is_some_and(|between| {
-        middle.split('*').try_fold(between, |text, part| Some(text.split_once(part)?.1)).is_some()
-    })
+    let Some(mut between) = name.strip_prefix(first).and_then(|name| name.strip_suffix(last)) else { return false };
+
+    for part in middle.split('*') {
+        let Some((_, after)) = between.split_once(part) else { return false };
+        between = after;
+    }
+    true
 }
 
 /// The cluster that a mirror reads.
@@ -343,16 +346,25 @@ fn known_fields<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Mir
     use serde_json::Value;
 
     fn retain_known(value: &mut Value, known: &Value) {
+        let (Value::Object(fields), Value::Object(known)) = (value, known) else { return };
         // An empty object in `known` is a map, whose keys are all kept.
-        if let (Value::Object(fields), Some(known)) = (value, known.as_object().filter(|known| !known.is_empty())) {
-            fields.retain(|name, field| known.get(name).map(|known| retain_known(field, known)).is_some());
+        if known.is_empty() {
+            return;
+        }
+
+        fields.retain(|name, _| known.contains_key(name));
+        for (name, field) in fields {
+            retain_known(field, &known[name]);
         }
     }
 
-    let source = MirrorSource { tls: Some(MirrorTls::default()), sasl: Some(MirrorSasl::default()), ..<_>::default() };
+    // In this spec every optional part is set, so that its JSON names all fields of this release.
+    let source =
+        MirrorSource { tls: Some(MirrorTls::default()), sasl: Some(MirrorSasl::default()), ..MirrorSource::default() };
     let all = MirrorSpec { source, acls: true, cluster_acls: true, quotas: true, users: true, ..MirrorSpec::default() };
     let mut known = serde_json::to_value(all).map_err(D::Error::custom)?;
     known["stop_at_offsets"] = Value::Null;
+
     let mut spec = Value::deserialize(deserializer)?;
     retain_known(&mut spec, &known);
     serde_json::from_value(spec).map_err(D::Error::custom)

@@ -86,7 +86,7 @@ pub struct Identity {
     pub principal: String,
     pub groups: Vec<String>,
     pub is_super_user: bool,
-    /// Prefixes of those that it owns.
+    /// The prefixes of the namespaces that the caller owns.
     pub namespaces: Vec<String>,
     /// Expiry of its token or certificate, milliseconds since 1970.
     pub expires_ms: Option<i64>,

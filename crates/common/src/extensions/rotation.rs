@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 pub enum Rotation {
     /// One step of replacing the certificate authority.
     Authority(AuthorityStep),
-    /// Nothing yet: asks for a certificate signing request for the next authority. The answer is PEM text.
+    /// Asks for a certificate signing request for the next authority, and replaces nothing yet. The answer is PEM text.
     AuthorityRequest,
-    /// The certificate authority: its first step, with the certificate that another PKI has made for the request. PEM text,
-    /// with the issuers behind it.
+    /// Begins to replace the authority, with the certificate that another PKI has issued for that request. It is PEM text,
+    /// followed by its issuers.
     AuthorityCertificate(String),
     /// The password of a user whose credential is stored under the cluster URL.
     Password(String),
@@ -21,11 +21,11 @@ pub enum Rotation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AuthorityStep {
-    /// Make the next one, and trust both.
+    /// Creates the next authority, and trusts both.
     Begin,
-    /// Have the next one sign the brokers' certificates.
+    /// Lets the next authority sign the brokers' certificates.
     Switch,
-    /// Trust the former one no more.
+    /// Stops trusting the former authority.
     Finish,
 }
 

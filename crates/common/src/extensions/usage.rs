@@ -54,7 +54,10 @@ pub struct PrincipalUsage {
 impl LimitUsage {
     /// `3 of 10`, or `3` without a limit.
     pub fn text(&self) -> String {
-        self.max.map_or(self.used.to_string(), |max| format!("{} of {max}", self.used))
+        match self.max {
+            Some(max) => format!("{} of {max}", self.used),
+            None => self.used.to_string(),
+        }
     }
 }
 

@@ -5,22 +5,33 @@ use std::collections::BTreeSet;
 /// A unique valid label for each text. Texts that are valid labels are used unchanged. If others have the same label,
 /// all but the first get a number.
 pub fn labels(texts: &[String]) -> Vec<String> {
+    // Valid texts reserve their labels first, so that no converted text takes one of them.
     let mut taken: BTreeSet<String> = texts.iter().filter(|text| label(text) == **text).cloned().collect();
     let mut used = BTreeSet::new();
-    texts
-        .iter()
-        .map(|text| {
-            let plain = label(text);
-            if plain == *text && used.insert(plain.clone()) {
-                return plain;
-            }
-            let numbered = (2_u64..).map(|number| format!("{plain}_{number}"));
-            let free = std::iter::once(plain.clone()).chain(numbered).find(|label| !taken.contains(label));
-            let free = free.unwrap_or(plain);
+
+    let mut labels = Vec::with_capacity(texts.len());
+    for text in texts {
+        let plain = label(text);
+        if plain == *text && used.insert(plain.clone()) {
+            labels.push(plain);
+        } else {
+            let free = first_free(&plain, &taken);
             taken.insert(free.clone());
-            free
-        })
-        .collect()
+            labels.push(free);
+        }
+    }
+    labels
+}
+
+/// The first of `plain`, `plain_2`, `plain_3` and so on that is not taken.
+fn first_free(plain: &str, taken: &BTreeSet<String>) -> String {
+    let mut candidate = plain.to_owned();
+    let mut number = 1_u64;
+    while taken.contains(&candidate) {
+        number += 1;
+        candidate = format!("{plain}_{number}");
+    }
+    candidate
 }
 
 /// Replaces each sequence of characters that are not ASCII letters, digits or underscores by one underscore.
@@ -33,10 +44,12 @@ fn label(text: &str) -> String {
             label.push('_');
         }
     }
+
     let has_added_underscore = !text.ends_with('_');
     if has_added_underscore && label.ends_with('_') {
         label.pop();
     }
+
     match label.chars().next() {
         None => "unnamed".to_owned(),
         Some(first) if first.is_ascii_digit() => format!("_{label}"),

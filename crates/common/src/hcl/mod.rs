@@ -48,6 +48,7 @@ fn format_attributes(attributes: &[(String, HclExpression)], depth: usize) -> St
     let indent = "  ".repeat(depth);
     let mut text = String::new();
     let is_object = |(_, value): &(String, HclExpression)| matches!(value, HclExpression::Object(_));
+
     for (at, group) in attributes.chunk_by(|a, b| !is_object(a) && !is_object(b)).enumerate() {
         if at > 0 {
             text.push('\n');
@@ -96,6 +97,7 @@ pub fn quoted(text: &str) -> String {
             _ => literal.push(letter),
         }
     }
+
     literal.push('"');
     literal
 }

@@ -51,10 +51,12 @@ const LENIENT: GeneralPurpose = GeneralPurpose::new(
 
 /// All certificates, at least one. Text around the blocks and blocks of other kinds are passed over.
 pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    let blocks = blocks(text)?;
-    let certificates = blocks.iter().filter(|block| matches!(block.label, "CERTIFICATE" | "X509 CERTIFICATE"));
-    let certificates: Vec<_> =
-        certificates.map(|block| block.der().map(CertificateDer::from)).collect::<Result<_, _>>()?;
+    let mut certificates = Vec::new();
+    for block in blocks(text)? {
+        if matches!(block.label, "CERTIFICATE" | "X509 CERTIFICATE") {
+            certificates.push(CertificateDer::from(block.der()?));
+        }
+    }
     if certificates.is_empty() { Err(PemError::NoCertificate) } else { Ok(certificates) }
 }
 
@@ -66,10 +68,11 @@ pub fn revocation_lists(text: &str) -> Result<Vec<Vec<u8>>, PemError> {
 /// The first private key, if TLS can use it.
 pub fn private_key(text: &str) -> Result<PrivateKeyDer<'static>, PemError> {
     for block in blocks(text)? {
-        // OpenSSL's old form says so in a header line.
+        // OpenSSL's old format marks an encrypted key in a header line.
         if block.label == "ENCRYPTED PRIVATE KEY" || block.body.contains("ENCRYPTED") {
             return Err(PemError::Encrypted);
         }
+
         let key = match block.label {
             "PRIVATE KEY" => PrivateKeyDer::Pkcs8(block.der()?.into()),
             "RSA PRIVATE KEY" => PrivateKeyDer::Pkcs1(block.der()?.into()),
@@ -84,7 +87,7 @@ pub fn private_key(text: &str) -> Result<PrivateKeyDer<'static>, PemError> {
     Err(PemError::NoKey)
 }
 
-/// The certificates as text that every parser takes, and nothing else of the text. One that is such stays as it is.
+/// Returns the certificates as text that every parser accepts. Text that is valid already, and has no private key, is unchanged.
 pub fn certificate_bundle(text: &str) -> Result<String, PemError> {
     let certificates = certificates(text)?;
     let plain = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
@@ -124,6 +127,7 @@ fn blocks(text: &str) -> Result<Vec<Block<'_>>, PemError> {
     const BEGIN: &str = "-----BEGIN ";
     const END: &str = "-----END ";
     const DASHES: &str = "-----";
+
     let mut blocks = Vec::new();
     let mut rest = text;
     while let Some((_, begun)) = rest.split_once(BEGIN) {
@@ -136,6 +140,7 @@ fn blocks(text: &str) -> Result<Vec<Block<'_>>, PemError> {
         blocks.push(Block { label, body });
         rest = after;
     }
+
     if blocks.is_empty() { Err(PemError::NoBlock) } else { Ok(blocks) }
 }
 
@@ -148,13 +153,14 @@ impl Block<'_> {
             let mut letters = line.chars().peekable();
             while let Some(letter) = letters.next() {
                 match letter {
-                    // `\n`, `\r\n`, `\\n`, or one that joins lines.
+                    // A backslash is dropped, together with the letter of an escaped line break (`\n`, `\r`).
                     '\\' => drop(letters.next_if(|next| matches!(next, 'n' | 'r'))),
                     letter if letter.is_whitespace() => {}
                     letter => base64.push(letter),
                 }
             }
         }
+
         match LENIENT.decode(base64) {
             Ok(der) if !der.is_empty() => Ok(der),
             _ => Err(PemError::Damaged),
