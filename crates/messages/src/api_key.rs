@@ -46,13 +46,16 @@ api_keys! {
     StreamsGroupTopologyDescriptionUpdate = 93, UnregisterController = 94,
 }
 
-/// All versions of the APIs that `kafka-protocol` lacks are flexible.
+/// The header versions of flexible messages. All versions of the APIs that `kafka-protocol` lacks are flexible.
+const FLEXIBLE_REQUEST_HEADER: i16 = 2;
+const FLEXIBLE_RESPONSE_HEADER: i16 = 1;
+
 impl ApiKey {
     pub fn request_header_version(self, version: i16) -> i16 {
-        LibraryKey::try_from(self as i16).map_or(2, |key| key.request_header_version(version))
+        LibraryKey::try_from(self as i16).map_or(FLEXIBLE_REQUEST_HEADER, |key| key.request_header_version(version))
     }
 
     pub fn response_header_version(self, version: i16) -> i16 {
-        LibraryKey::try_from(self as i16).map_or(1, |key| key.response_header_version(version))
+        LibraryKey::try_from(self as i16).map_or(FLEXIBLE_RESPONSE_HEADER, |key| key.response_header_version(version))
     }
 }

@@ -1,4 +1,4 @@
-//! Kafka's flexible encoding, with compact lengths and tagged fields, and the macros that define messages with it.
+//! Kafka's flexible encoding, with compact lengths and tagged fields.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,8 @@ fn put_varint<B: ByteBufMut>(buf: &mut B, value: usize) -> Result<()> {
 }
 
 fn varint_size(value: usize) -> usize {
-    (value | 1).ilog2() as usize / 7 + 1
+    // Each byte holds seven bits.
+    value.max(1).ilog2() as usize / 7 + 1
 }
 
 fn read_varint<B: ByteBuf>(buf: &mut B) -> Result<usize> {
@@ -42,7 +43,7 @@ fn read_varint<B: ByteBuf>(buf: &mut B) -> Result<usize> {
     anyhow::bail!("varint exceeds 32 bits")
 }
 
-/// `None` for null.
+/// Reads a length, which is stored as one more so that 0 can mean null. Returns `None` for null.
 fn read_length<B: ByteBuf>(buf: &mut B) -> Result<Option<usize>> {
     Ok(read_varint(buf)?.checked_sub(1))
 }
@@ -69,7 +70,7 @@ macro_rules! numbers {
 numbers!(i8: put_i8 try_get_i8, i16: put_i16 try_get_i16, i32: put_i32 try_get_i32, i64: put_i64 try_get_i64,
     u16: put_u16 try_get_u16, u128: put_u128 try_get_u128);
 
-/// Values that are encoded as another type.
+/// Implements [`Value`] for types that are encoded as another type. Each row has the conversion to that type, and the one back.
 macro_rules! converted {
     ($($outer:ty as $inner:ty: $into:expr, $from:expr;)+) => {
         $(impl Value for $outer {
@@ -104,8 +105,9 @@ converted! {
 
 impl Value for Option<StrBytes> {
     fn put<B: ByteBufMut>(&self, buf: &mut B, _: i16) -> Result<()> {
-        put_varint(buf, self.as_ref().map_or(0, |text| text.len() + 1))?;
-        buf.put_slice(self.as_deref().unwrap_or_default().as_bytes());
+        let Some(text) = self else { return put_varint(buf, 0) };
+        put_varint(buf, text.len() + 1)?;
+        buf.put_slice(text.as_bytes());
         Ok(())
     }
 
@@ -122,11 +124,18 @@ impl Value for Option<StrBytes> {
 impl<T: Value> Value for Vec<T> {
     fn put<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
         put_varint(buf, self.len() + 1)?;
-        self.iter().try_for_each(|item| item.put(buf, version))
+        for item in self {
+            item.put(buf, version)?;
+        }
+        Ok(())
     }
 
     fn size(&self, version: i16) -> Result<usize> {
-        self.iter().try_fold(varint_size(self.len() + 1), |sum, item| Ok(sum + item.size(version)?))
+        let mut size = varint_size(self.len() + 1);
+        for item in self {
+            size += item.size(version)?;
+        }
+        Ok(size)
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
@@ -147,8 +156,14 @@ impl<T: Value> Value for Option<Vec<T>> {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        // Grows with the elements that are there, not with the number that the message claims.
-        read_length(buf)?.map(|count| (0..count).map(|_| T::read(buf, version)).collect()).transpose()
+        let Some(count) = read_length(buf)? else { return Ok(None) };
+
+        // The list grows with the elements that are there, not with the number that the message claims.
+        let mut items = Vec::new();
+        for _ in 0..count {
+            items.push(T::read(buf, version)?);
+        }
+        Ok(Some(items))
     }
 }
 
@@ -158,15 +173,22 @@ pub(crate) trait Nullable: Value {}
 impl<T: Nullable> Value for Option<T> {
     fn put<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
         buf.put_i8(if self.is_some() { 1 } else { -1 });
-        self.iter().try_for_each(|value| value.put(buf, version))
+        match self {
+            Some(value) => value.put(buf, version),
+            None => Ok(()),
+        }
     }
 
     fn size(&self, version: i16) -> Result<usize> {
-        Ok(1 + self.as_ref().map_or(Ok(0), |value| value.size(version))?)
+        match self {
+            Some(value) => Ok(1 + value.size(version)?),
+            None => Ok(1),
+        }
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        (buf.try_get_i8()? >= 0).then(|| T::read(buf, version)).transpose()
+        let is_null = buf.try_get_i8()? < 0;
+        if is_null { Ok(None) } else { T::read(buf, version).map(Some) }
     }
 }
 
@@ -197,151 +219,4 @@ impl Value for BTreeMap<i32, Bytes> {
         }
         Ok(fields)
     }
-}
-
-macro_rules! or_default {
-    () => {
-        Default::default()
-    };
-    ($value:expr) => {
-        $value
-    };
-}
-
-macro_rules! has_version {
-    ($version:ident) => {
-        true
-    };
-    ($version:ident $since:literal) => {
-        $version >= $since
-    };
-    ($version:ident $since:literal $until:literal) => {
-        ($since..=$until).contains(&$version)
-    };
-}
-
-/// Defines a struct from its fields: name, name of the builder, type, default, and the first version or a range. Other
-/// versions omit a field. Only name and type are required.
-macro_rules! structure {
-    ($(#[$doc:meta])* $name:ident {
-        $($(#[$field_doc:meta])* $field:ident $($builder:ident)?: $kind:ty $(= $default:expr)?
-            $(, $since:literal $(..= $until:literal)?)?;)+
-    }) => {
-        $(#[$doc])*
-        #[derive(Clone, Debug, PartialEq)]
-        pub struct $name {
-            $($(#[$field_doc])* pub $field: $kind,)+
-            pub unknown_tagged_fields: std::collections::BTreeMap<i32, bytes::Bytes>,
-        }
-
-        impl Default for $name {
-            fn default() -> Self {
-                Self { $($field: or_default!($($default)?),)+ unknown_tagged_fields: Default::default() }
-            }
-        }
-
-        impl $name {
-            $($(pub fn $builder(mut self, value: $kind) -> Self {
-                self.$field = value;
-                self
-            })?)+
-
-            pub fn with_unknown_tagged_field(mut self, tag: i32, value: bytes::Bytes) -> Self {
-                self.unknown_tagged_fields.insert(tag, value);
-                self
-            }
-        }
-
-        impl $crate::codec::Value for $name {
-            fn put<B: kafka_protocol::protocol::buf::ByteBufMut>(&self, buf: &mut B, version: i16) -> anyhow::Result<()> {
-                $(if has_version!(version $($since $($until)?)?) {
-                    $crate::codec::Value::put(&self.$field, buf, version)?;
-                })+
-                $crate::codec::Value::put(&self.unknown_tagged_fields, buf, version)
-            }
-
-            fn size(&self, version: i16) -> anyhow::Result<usize> {
-                let mut size = $crate::codec::Value::size(&self.unknown_tagged_fields, version)?;
-                $(if has_version!(version $($since $($until)?)?) {
-                    size += $crate::codec::Value::size(&self.$field, version)?;
-                })+
-                Ok(size)
-            }
-
-            fn read<B: kafka_protocol::protocol::buf::ByteBuf>(buf: &mut B, version: i16) -> anyhow::Result<Self> {
-                Ok(Self {
-                    $($field: match has_version!(version $($since $($until)?)?) {
-                        true => $crate::codec::Value::read(buf, version)?,
-                        false => or_default!($($default)?),
-                    },)+
-                    unknown_tagged_fields: $crate::codec::Value::read(buf, version)?,
-                })
-            }
-        }
-    };
-}
-
-/// Nested types of `kafka-protocol` that are the same in later versions. They are encoded in the last one that it knows.
-macro_rules! unchanged {
-    ($($name:ty),+ $(,)?) => {
-        $(impl $crate::codec::Value for $name {
-            fn put<B: ByteBufMut>(&self, buf: &mut B, _: i16) -> Result<()> {
-                self.encode(buf, Self::VERSIONS.max)
-            }
-
-            fn size(&self, _: i16) -> Result<usize> {
-                self.compute_size(Self::VERSIONS.max)
-            }
-
-            fn read<B: ByteBuf>(buf: &mut B, _: i16) -> Result<Self> {
-                Self::decode(buf, Self::VERSIONS.max)
-            }
-        })+
-    };
-}
-
-/// Implements the traits of `kafka-protocol` for the request and the response of an API.
-macro_rules! api {
-    ($key:ident $min:literal..=$max:literal: $request:ident, $response:ident) => {
-        api!(@message $request, $min, $max, 2);
-        api!(@message $response, $min, $max, 1);
-
-        impl Request for $request {
-            const KEY: i16 = $crate::ApiKey::$key as i16;
-            type Response = $response;
-        }
-    };
-    (@message $name:ident, $min:literal, $max:literal, $header:literal) => {
-        impl Message for $name {
-            const VERSIONS: VersionRange = VersionRange { min: $min, max: $max };
-            const DEPRECATED_VERSIONS: Option<VersionRange> = None;
-        }
-
-        impl HeaderVersion for $name {
-            fn header_version(_: i16) -> i16 {
-                $header
-            }
-        }
-
-        api!(@codec $name, $min, $max);
-    };
-    (@codec $name:ident, $min:literal, $max:literal) => {
-        impl Encodable for $name {
-            fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-                anyhow::ensure!(($min..=$max).contains(&version), "version {version} is not supported");
-                $crate::codec::Value::put(self, buf, version)
-            }
-
-            fn compute_size(&self, version: i16) -> Result<usize> {
-                $crate::codec::Value::size(self, version)
-            }
-        }
-
-        impl Decodable for $name {
-            fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-                anyhow::ensure!(($min..=$max).contains(&version), "version {version} is not supported");
-                $crate::codec::Value::read(buf, version)
-            }
-        }
-    };
 }

@@ -4,8 +4,9 @@
 //! with versions that are not flexible stay those of `kafka-protocol`, and get their last version from [`Newest`].
 
 #[macro_use]
-mod codec;
+mod macros;
 mod api_key;
+mod codec;
 pub mod describe_share_group_offsets_response;
 mod newest;
 mod share;

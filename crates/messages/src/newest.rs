@@ -38,6 +38,8 @@ impl<T: HeaderVersion> HeaderVersion for Newest<T> {
     }
 }
 
+/// Implements the traits of `kafka-protocol` for [`Newest`] messages. The given version is encoded through [`Value`], and all
+/// earlier ones by `kafka-protocol`.
 macro_rules! newest {
     ($($version:literal: $request:ident, $response:ident;)+) => {
         $(newest!(@message $request, $version);
@@ -66,7 +68,8 @@ macro_rules! newest {
 
         impl Decodable for Newest<$name> {
             fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-                if version == $version { $name::read(buf, version) } else { $name::decode(buf, version) }.map(Self)
+                let message = if version == $version { $name::read(buf, version)? } else { $name::decode(buf, version)? };
+                Ok(Self(message))
             }
         }
     };
@@ -105,8 +108,10 @@ macro_rules! layouts {
             }
 
             fn size(&self, version: i16) -> Result<usize> {
-                let tags = self.unknown_tagged_fields.size(version)?;
-                Ok(tags $(+ self.$field.size(version)?)+ $(+ <$added>::default().size(version)?)?)
+                let mut size = self.unknown_tagged_fields.size(version)?;
+                $(size += self.$field.size(version)?;)+
+                $(size += <$added>::default().size(version)?;)?
+                Ok(size)
             }
 
             fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
@@ -130,10 +135,10 @@ layouts! {
     };
     TxnOffsetCommitResponse { throttle_time_ms, topics };
     DescribeLogDirsResponse { throttle_time_ms, error_code, results };
-    // Whether the folder is cordoned.
+    // The new field says whether the folder is cordoned.
     DescribeLogDirsResult { error_code, log_dir, topics, total_bytes, usable_bytes } + bool;
     DeleteGroupsResponse { throttle_time_ms, results };
-    // An error message.
+    // The new field is an error message.
     DeletableGroupResult { group_id, error_code } + Option<StrBytes>;
 }
 
@@ -155,10 +160,9 @@ macro_rules! tagged_topic_id {
 
             fn with_topic_id(self, id: Uuid) -> Self {
                 if id.is_nil() {
-self
-} else {
-self.with_unknown_tagged_field(TOPIC_ID_TAG, Bytes::copy_from_slice(id.as_bytes()))
-}
+                    return self;
+                }
+                self.with_unknown_tagged_field(TOPIC_ID_TAG, Bytes::copy_from_slice(id.as_bytes()))
             }
         }
 
@@ -176,7 +180,8 @@ self.with_unknown_tagged_field(TOPIC_ID_TAG, Bytes::copy_from_slice(id.as_bytes(
             fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
                 let topic = Self::default().with_topic_id(Value::read(buf, version)?);
                 let topic = topic.with_partitions(Value::read(buf, version)?);
-                BTreeMap::read(buf, version).map(|_| topic)
+                let _tagged_fields = BTreeMap::read(buf, version)?;
+                Ok(topic)
             }
         })+
     };

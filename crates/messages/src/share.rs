@@ -28,51 +28,51 @@ unchanged!(
 );
 
 structure!(ShareFetchRequest {
-    group_id with_group_id: Option<GroupId> = None, 1;
-    member_id with_member_id: Option<StrBytes> = Some(StrBytes::new()), 1;
+    group_id with_group_id: Option<GroupId>, since 1;
+    member_id with_member_id: Option<StrBytes> = Some(StrBytes::new()), since 1;
     /// 0 opens a session, and -1 closes it.
-    share_session_epoch with_share_session_epoch: i32 = 0, 1;
-    max_wait_ms with_max_wait_ms: i32 = 0, 1;
-    min_bytes with_min_bytes: i32 = 0, 1;
-    max_bytes with_max_bytes: i32 = i32::MAX, 1;
-    max_records with_max_records: i32 = 0, 1;
-    batch_size with_batch_size: i32 = 0, 1;
+    share_session_epoch with_share_session_epoch: i32, since 1;
+    max_wait_ms with_max_wait_ms: i32, since 1;
+    min_bytes with_min_bytes: i32, since 1;
+    max_bytes with_max_bytes: i32 = i32::MAX, since 1;
+    max_records with_max_records: i32, since 1;
+    batch_size with_batch_size: i32, since 1;
     /// 0 acquires whole batches, 1 at most `max_records`.
-    share_acquire_mode with_share_acquire_mode: i8 = 0, 2;
+    share_acquire_mode with_share_acquire_mode: i8, since 2;
     /// Whether acknowledgements renew locks.
-    is_renew_ack with_is_renew_ack: bool = false, 2;
-    topics with_topics: Vec<FetchTopic> = Vec::new(), 1;
-    forgotten_topics_data with_forgotten_topics_data: Vec<ForgottenTopic> = Vec::new(), 1;
+    is_renew_ack with_is_renew_ack: bool, since 2;
+    topics with_topics: Vec<FetchTopic>, since 1;
+    forgotten_topics_data with_forgotten_topics_data: Vec<ForgottenTopic>, since 1;
 });
 
 structure!(ShareFetchResponse {
-    throttle_time_ms with_throttle_time_ms: i32 = 0, 1;
-    error_code with_error_code: i16 = 0, 1;
-    error_message with_error_message: Option<StrBytes> = None, 1;
-    acquisition_lock_timeout_ms with_acquisition_lock_timeout_ms: i32 = 0, 1;
-    responses with_responses: Vec<ShareFetchableTopicResponse> = Vec::new(), 1;
-    node_endpoints with_node_endpoints: Vec<share_fetch_response::NodeEndpoint> = Vec::new(), 1;
+    throttle_time_ms with_throttle_time_ms: i32, since 1;
+    error_code with_error_code: i16, since 1;
+    error_message with_error_message: Option<StrBytes>, since 1;
+    acquisition_lock_timeout_ms with_acquisition_lock_timeout_ms: i32, since 1;
+    responses with_responses: Vec<ShareFetchableTopicResponse>, since 1;
+    node_endpoints with_node_endpoints: Vec<share_fetch_response::NodeEndpoint>, since 1;
 });
 
 structure!(ShareAcknowledgeRequest {
-    group_id with_group_id: Option<GroupId> = None, 1;
-    member_id with_member_id: Option<StrBytes> = Some(StrBytes::new()), 1;
+    group_id with_group_id: Option<GroupId>, since 1;
+    member_id with_member_id: Option<StrBytes> = Some(StrBytes::new()), since 1;
     /// -1 closes the session.
-    share_session_epoch with_share_session_epoch: i32 = 0, 1;
+    share_session_epoch with_share_session_epoch: i32, since 1;
     /// Whether acknowledgements renew locks.
-    is_renew_ack with_is_renew_ack: bool = false, 2;
-    topics with_topics: Vec<AcknowledgeTopic> = Vec::new(), 1;
+    is_renew_ack with_is_renew_ack: bool, since 2;
+    topics with_topics: Vec<AcknowledgeTopic>, since 1;
 });
 
 structure!(ShareAcknowledgeResponse {
-    throttle_time_ms with_throttle_time_ms: i32 = 0, 1;
-    error_code with_error_code: i16 = 0, 1;
-    error_message with_error_message: Option<StrBytes> = None, 1;
-    acquisition_lock_timeout_ms with_acquisition_lock_timeout_ms: i32 = 0, 2;
-    responses with_responses: Vec<ShareAcknowledgeTopicResponse> = Vec::new(), 1;
-    node_endpoints with_node_endpoints: Vec<share_acknowledge_response::NodeEndpoint> = Vec::new(), 1;
+    throttle_time_ms with_throttle_time_ms: i32, since 1;
+    error_code with_error_code: i16, since 1;
+    error_message with_error_message: Option<StrBytes>, since 1;
+    acquisition_lock_timeout_ms with_acquisition_lock_timeout_ms: i32, since 2;
+    responses with_responses: Vec<ShareAcknowledgeTopicResponse>, since 1;
+    node_endpoints with_node_endpoints: Vec<share_acknowledge_response::NodeEndpoint>, since 1;
 });
 
 structure!(DescribeShareGroupOffsetsRequest {
-    groups with_groups: Vec<DescribeShareGroupOffsetsRequestGroup> = Vec::new(), 0;
+    groups with_groups: Vec<DescribeShareGroupOffsetsRequestGroup>;
 });

@@ -46,14 +46,14 @@ structure!(StreamsGroupHeartbeatResponse {
     member_id: StrBytes;
     member_epoch: i32;
     heartbeat_interval_ms: i32;
-    acceptable_recovery_lag_legacy: i32, 0..=0;
+    acceptable_recovery_lag_legacy: i32, since 0 until 0;
     task_offset_interval_ms: i32;
-    acceptable_recovery_lag: i64 = -1, 1;
+    acceptable_recovery_lag: i64 = -1, since 1;
     status: Option<Vec<Status>> = Some(Vec::new());
     active_tasks: Option<Vec<TaskIds>>;
     standby_tasks: Option<Vec<TaskIds>>;
     warmup_tasks: Option<Vec<TaskIds>>;
-    topology_description_required: bool, 1;
+    topology_description_required: bool, since 1;
     endpoint_information_epoch: i32;
     partitions_by_user_endpoint: Option<Vec<EndpointToPartitions>>;
 });
@@ -108,7 +108,7 @@ structure!(EndpointToPartitions {
 structure!(StreamsGroupDescribeRequest {
     group_ids with_group_ids: Vec<GroupId>;
     include_authorized_operations: bool;
-    include_topology_description: bool, 1;
+    include_topology_description: bool, since 1;
 });
 
 structure!(StreamsGroupDescribeResponse {
@@ -127,9 +127,9 @@ structure!(DescribedGroup {
     members: Vec<DescribedMember>;
     authorized_operations: i32 = i32::MIN;
     /// The marker of a null structure: descriptions need a plugin of Kafka's broker.
-    topology_description: i8 = -1, 1;
-    topology_description_status: i8, 1;
-    assignor_name: Option<StrBytes>, 1;
+    topology_description: i8 = -1, since 1;
+    topology_description_status: i8, since 1;
+    assignor_name: Option<StrBytes>, since 1;
 });
 
 structure!(DescribedTopology {
