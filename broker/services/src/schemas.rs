@@ -87,18 +87,20 @@ fn is_protected(config: &Config, image: &CatalogImage, topic: &Topic) -> bool {
 /// This has to be called before the checks below.
 pub async fn update_protection(services: &Services, name: &str) -> Result<(), TopicError> {
     let image = services.cluster.catalog.image();
-    let is_unknown = |topic: &Arc<Topic>| !is_protected(&services.config, &image, topic);
-    if name != SCHEMAS_TOPIC || !services.config.schema_registry.enabled || !image.topic(name).is_some_and(is_unknown) {
+    let is_registry_topic = name == SCHEMAS_TOPIC && services.config.schema_registry.enabled;
+    if !is_registry_topic || image.topic(name).is_none_or(|topic| is_protected(&services.config, &image, topic)) {
         return Ok(());
     }
+
     let mut reason = "timed out".to_owned();
     let updated = tokio::time::timeout(READ_TIMEOUT, async {
         while let Err(error) = services.schemas.update_catalog(services).await {
             reason = error.to_string();
             tokio::time::sleep(READ_RETRY_PAUSE).await;
         }
-    });
-    let updated = updated.await;
+    })
+    .await;
+
     updated.map_err(|_| {
         TopicError::Protected(format!(
             "cannot change topic '{name}' before the schema registry has read it ({reason}); try again. \
@@ -127,7 +129,8 @@ pub(crate) fn check_configs(
     configs: &BTreeMap<String, String>,
 ) -> Result<(), TopicError> {
     let mut policies = list_items(configs.get(CLEANUP_POLICY).map_or("", String::as_str)).peekable();
-    if policies.peek().is_some() && policies.all(|policy| policy == COMPACT) {
+    let is_only_compacted = policies.peek().is_some() && policies.all(|policy| policy == COMPACT);
+    if is_only_compacted {
         return Ok(());
     }
     check_unprotected(config, image, topic, "use another cleanup.policy than compact for")

@@ -26,6 +26,7 @@ pub async fn admit(services: &Services, creations: &[AclCreation]) -> Vec<Result
     if has_subjects && services.config.schema_registry.enabled {
         services.cluster.wait_for_feature(Feature::SubjectAcls).await;
     }
+
     let mut bindings: Vec<_> = creations.iter().map(|creation| storable(services, binding(creation)?)).collect();
     services.cluster.admit_group_acls(&mut bindings).await;
     bindings
@@ -55,7 +56,7 @@ pub fn acls_by_namespace<'a>(image: &CatalogImage, acls: impl Iterator<Item = &'
     counts
 }
 
-/// The binding, if it can have an effect.
+/// Parses a creation. A binding that could have no effect is refused.
 pub fn binding(creation: &AclCreation) -> Result<AclBinding, AclError> {
     let invalid = |message: String| (ResponseError::InvalidRequest, message);
     let code = |what: &str, code: i8| invalid(format!("Invalid {what} {code}."));
@@ -71,7 +72,9 @@ pub fn binding(creation: &AclCreation) -> Result<AclBinding, AclError> {
         permission: Permission::from_code(creation.permission_type)
             .ok_or_else(|| code("permission type", creation.permission_type))?,
     };
-    check_resource(&binding).and_then(|()| check_principal(&binding.principal)).map_err(invalid)?;
+
+    check_resource(&binding).map_err(invalid)?;
+    check_principal(&binding.principal).map_err(invalid)?;
     if binding.host != WILDCARD && binding.host.parse::<IpAddr>().is_err() {
         return Err(invalid(format!("The host `{}` is neither an IP address nor *.", binding.host)));
     }
@@ -86,10 +89,12 @@ fn check_resource(binding: &AclBinding) -> Result<(), String> {
     if name.len() > MAX_NAME {
         return Err(format!("The resource name is longer than {MAX_NAME} bytes."));
     }
+
     let is_wildcard = binding.pattern_type == PatternType::Literal && name == WILDCARD;
     if binding.resource_type == ResourceType::Cluster && name != CLUSTER_NAME && !is_wildcard {
         return Err(format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}."));
     }
+
     if binding.operation == Operation::All || supported_operations(binding.resource_type).contains(&binding.operation) {
         return Ok(());
     }

@@ -16,14 +16,15 @@ fn group_of(binding: &AclBinding) -> Option<&str> {
 }
 
 fn check(binding: &AclBinding) -> Result<(), AclError> {
-    let message = match (group_of(binding), binding.permission) {
-        (Some(_), Permission::Deny) => {
+    let Some(group) = group_of(binding) else { return Ok(()) };
+    let message = match binding.permission {
+        Permission::Deny => {
             "ACLs of groups can only allow: a Deny would not apply to a token without the claim. Deny the user instead."
         }
-        (Some(WILDCARD), Permission::Allow) => {
+        Permission::Allow if group == WILDCARD => {
             "Group:* is not a wildcard; name one group, or use User:* for all users."
         }
-        (Some(_), Permission::Allow) | (None, _) => return Ok(()),
+        Permission::Allow => return Ok(()),
     };
     Err((ResponseError::InvalidRequest, message.to_owned()))
 }
@@ -42,6 +43,7 @@ impl ClusterServices {
                 *entry = Err(invalid);
                 continue;
             }
+
             if activation.is_none() {
                 activation = Some(self.require_feature(Feature::GroupAcls).await);
             }

@@ -13,6 +13,7 @@ pub fn entity(entry: &EntryData) -> Result<QuotaEntity, String> {
     if entry.entity.is_empty() {
         return Err("Invalid empty client quota entity".to_owned());
     }
+
     let mut entity = BTreeMap::new();
     for part in &entry.entity {
         let kind = &*part.entity_type;
@@ -31,18 +32,22 @@ pub fn entity(entry: &EntryData) -> Result<QuotaEntity, String> {
             _ => {}
         }
     }
+
     if let Some(address) = entity.get(&EntityType::Ip) {
         if entity.len() > 1 {
             let message = "Invalid quota entity combination, IP entity should not be combined with User or ClientId";
             return Err(message.to_owned());
         }
-        if let Some(address) = address.as_ref().filter(|address| address.parse::<IpAddr>().is_err()) {
+        if let Some(address) = address
+            && address.parse::<IpAddr>().is_err()
+        {
             return Err(format!("{address} is not a valid IP or resolvable host."));
         }
     }
     Ok(QuotaEntity(entity))
 }
 
+/// The catalog records for those operations that change a quota of the entity.
 pub fn records(image: &CatalogImage, entity: &QuotaEntity, ops: &[OpData]) -> Result<Vec<CatalogRecord>, String> {
     let mut named = BTreeSet::new();
     let mut records = Vec::new();
@@ -50,16 +55,17 @@ pub fn records(image: &CatalogImage, entity: &QuotaEntity, ops: &[OpData]) -> Re
         if !named.insert(&*op.key) {
             return Err(format!("Duplicate quota key {} not updating quota for this entity {entity}", &*op.key));
         }
-        let current = |key| image.quotas.get(entity).and_then(|values| values.get(&key)).copied();
-        let known = QuotaKey::parse(&op.key).filter(|key| applies_to(*key, entity));
-        let value = match (op.remove, known) {
+
+        let key = match QuotaKey::parse(&op.key) {
+            Some(key) if applies_to(key, entity) => key,
             // Removing an unknown quota is not an error in Kafka.
-            (true, None) => continue,
-            (true, Some(_)) => None,
-            (false, None) => return Err(format!("Invalid configuration key {}", &*op.key)),
-            (false, Some(key)) => Some(QuotaValue(check_value(key, op.value)?)),
+            _ if op.remove => continue,
+            _ => return Err(format!("Invalid configuration key {}", &*op.key)),
         };
-        if let Some(key) = known.filter(|key| current(*key) != value) {
+        let value = if op.remove { None } else { Some(QuotaValue(check_value(key, op.value)?)) };
+
+        let current = image.quotas.get(entity).and_then(|values| values.get(&key)).copied();
+        if current != value {
             records.push(CatalogRecord::ClientQuota { entity: entity.clone(), key, value });
         }
     }
@@ -77,6 +83,7 @@ fn check_value(key: QuotaKey, value: f64) -> Result<f64, String> {
     if value <= 0.0 {
         return Err(format!("Quota {name} must be greater than 0"));
     }
+
     let (largest, kind) = match key {
         QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate => (i64::MAX as f64, "LONG"),
         QuotaKey::ConnectionCreationRate => (f64::from(i32::MAX), "INT"),

@@ -3,8 +3,9 @@
 /// Kafka's limits for iterations.
 pub const MIN_ITERATIONS: i32 = 4096;
 pub const MAX_ITERATIONS: i32 = 16384;
-/// Longest user name, as SASL accepts it, and longest salt (bytes).
+/// The longest user name that SASL accepts (bytes).
 pub const MAX_NAME: usize = 1024;
+/// The longest salt (bytes).
 pub const MAX_SALT: usize = 1024;
-/// Users in the catalog: they are all in memory.
+/// The number of users is limited, because they are all in memory.
 pub const MAX_USERS: usize = 200_000;

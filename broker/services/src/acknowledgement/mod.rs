@@ -25,7 +25,7 @@ pub fn is_journal_default(config: &Config) -> bool {
 /// Whether topics may have a journal. If the default is the bucket, the operator has to bound the wait for lost journal
 /// members first: otherwise one topic could keep all others of its shard offline forever.
 pub fn allows_journals(config: &Config) -> bool {
-    is_journal_default(config) || config.cluster.url.is_some() && config.cluster.journal_wait_ms.is_some()
+    is_journal_default(config) || (config.cluster.url.is_some() && config.cluster.journal_wait_ms.is_some())
 }
 
 /// Whether the journal acknowledges the topic's records on this broker. Internal topics have no config of their own.
@@ -35,7 +35,10 @@ pub fn is_journaled(config: &Config, topic: &Topic) -> bool {
 
 /// Whether the topic's records may go to the bucket alone, although it counts as journaled.
 pub(crate) fn is_auto(config: &Config, topic: &Topic) -> bool {
-    topic.configs.get(NAME).map_or(config.cluster.acknowledge == Acknowledgement::Auto, |value| value == AUTO)
+    match topic.configs.get(NAME) {
+        Some(value) => value == AUTO,
+        None => config.cluster.acknowledge == Acknowledgement::Auto,
+    }
 }
 
 /// The config file's defaults for topics. In a cluster they always include `acknowledge`: tools do not copy static
@@ -69,16 +72,21 @@ pub(crate) async fn admit_topics(services: &Services, topics: &mut [Result<Arc<T
 
 /// Refuses changes of topics to `auto`, if not all brokers support it.
 pub(crate) async fn admit_alterations(services: &Services, alterations: &mut [ConfigAlteration]) {
-    let is_auto =
-        |(name, edit): &(String, _)| name == NAME && matches!(edit, ConfigEdit::Set(value) if value.trim() == AUTO);
-    let has_auto = |one: &ConfigAlteration| one.resource_type == TOPIC && one.edits.iter().flatten().any(is_auto);
-    if alterations.iter().any(has_auto)
+    if alterations.iter().any(sets_auto)
         && let Err(reason) = require_auto(services).await
     {
-        for alteration in alterations.iter_mut().filter(|one| has_auto(one)) {
+        for alteration in alterations.iter_mut().filter(|alteration| sets_auto(alteration)) {
             alteration.edits = Err((ResponseError::InvalidConfig, reason.clone()));
         }
     }
+}
+
+fn sets_auto(alteration: &ConfigAlteration) -> bool {
+    let Ok(edits) = &alteration.edits else { return false };
+    alteration.resource_type == TOPIC
+        && edits
+            .iter()
+            .any(|(name, edit)| name == NAME && matches!(edit, ConfigEdit::Set(value) if value.trim() == AUTO))
 }
 
 async fn require_auto(services: &Services) -> Result<(), String> {
@@ -102,6 +110,7 @@ pub(crate) fn check_change(
     if config.cluster.url.is_none() || before.get(NAME) == Some(value) {
         return Ok(());
     }
+
     let refuse =
         |reason: &str| Err(TopicError::Config(format!("Invalid value {value} for configuration {NAME}: {reason}")));
     if value != BUCKET && !allows_journals(config) {

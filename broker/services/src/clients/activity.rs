@@ -11,10 +11,10 @@ use lockgate_messages::ApiKey;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Longer than the name of any topic.
+/// The texts of an error are cut at this length, which is longer than the name of any topic.
 const ERROR_CHARACTERS: usize = 256;
 
-/// In the order of [`CLIENT_COUNTS`].
+/// The counters of a client, in the order of [`CLIENT_COUNTS`].
 pub enum Count {
     Connects,
     Requests,
@@ -67,10 +67,11 @@ impl ClientActivity {
         self.count_error_on(summary, ResourceType::Topic, topic, detail);
     }
 
-    /// The same for any kind of resource.
+    /// Like [`Self::count_error`], for any kind of resource.
     pub fn count_error_on(&self, summary: String, resource: ResourceType, name: &str, detail: &str) {
         self.add(Count::Errors, 1);
-        let [name, detail] = [name, detail].map(|text| printable(text, ERROR_CHARACTERS));
+        let name = printable(name, ERROR_CHARACTERS);
+        let detail = printable(detail, ERROR_CHARACTERS);
         *self.latest_error.lock() = Some(LatestError { at: Instant::now(), summary, resource, name, detail });
     }
 
@@ -80,7 +81,8 @@ impl ClientActivity {
             counts.insert(name.to_string(), count.load(Relaxed));
         }
         for api in ApiKey::ALL {
-            if let count @ 1.. = self.requests[*api as usize].load(Relaxed) {
+            let count = self.requests[*api as usize].load(Relaxed);
+            if count > 0 {
                 counts.insert(format!("{api:?}"), count);
             }
         }

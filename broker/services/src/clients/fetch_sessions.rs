@@ -35,6 +35,8 @@ const MAX_FULL_READ_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_SUBSCRIBED_BYTES: usize = limits::FETCH_SESSION_BYTES / 4;
 const COUNT_LIMIT: SharedLimit = SharedLimit(limits::FETCH_SESSIONS as u64);
 const MEMORY_LIMIT: SharedLimit = SharedLimit(limits::FETCH_SESSION_BYTES as u64);
+/// Epoch of requests that start a session.
+const INITIAL_EPOCH: i32 = 0;
 /// Epoch of requests without a session, or that end one.
 const FINAL_EPOCH: i32 = -1;
 
@@ -95,7 +97,7 @@ pub struct FetchPlan {
     pub session_id: i32,
     /// The response leaves out partitions without changes.
     pub incremental: bool,
-    /// It has all partitions of its session.
+    /// Whether the plan has all partitions of its session.
     pub is_full: bool,
     next_epoch: i32,
     catalog_version: u64,
@@ -125,14 +127,16 @@ impl FetchSessions {
         let mut sessions = self.sessions.lock();
         let id = request.session_id;
         let epoch = request.session_epoch;
-        if epoch == FINAL_EPOCH || epoch == 0 {
+        if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
             sessions.end(id, principal);
             let partitions = requested_partitions(request);
-            let session_id = if epoch == 0 { sessions.start(principal, &partitions, catalog_version) } else { 0 };
+            let session_id =
+                if epoch == INITIAL_EPOCH { sessions.start(principal, &partitions, catalog_version) } else { 0 };
             let plan =
                 FetchPlan { partitions, session_id, incremental: false, is_full: true, next_epoch: 1, catalog_version };
             return Ok((plan, Subscriptions::new()));
         }
+
         let session = sessions.advance(request, principal)?;
         let mut plan = FetchPlan {
             partitions: IndexMap::new(),
@@ -142,6 +146,7 @@ impl FetchSessions {
             next_epoch: session.next_epoch,
             catalog_version,
         };
+
         // The subscription of a forgotten partition stays until that partition changes, so all are dropped when too many pile up.
         let subscriptions = session.subscriptions.take().filter(|kept| kept.len() <= 2 * session.partitions.len());
         if subscriptions.is_none() {
@@ -149,13 +154,11 @@ impl FetchSessions {
                 position.is_subscribed = false;
             }
         }
+
         for key in &session.unfinished {
             plan.add(key, &session.partitions);
         }
-        let (read_at, version) = session.last_full_read;
-        let interval = FULL_READ_INTERVAL_PER_PARTITION * session.partitions.len() as u32;
-        let is_due = read_at.elapsed() >= interval.clamp(MIN_FULL_READ_INTERVAL, MAX_FULL_READ_INTERVAL);
-        if subscriptions.is_none() || version != catalog_version || is_due {
+        if subscriptions.is_none() || session.is_full_read_due(catalog_version) {
             session.add_all(&mut plan);
         }
         Ok((plan, subscriptions.unwrap_or_default()))
@@ -170,6 +173,7 @@ impl FetchSessions {
                 plan.add(key, &session.partitions);
             }
         }
+
         for key in changed {
             if let Some(position) = plan.partitions.get_mut(key) {
                 position.is_subscribed = false;
@@ -185,7 +189,7 @@ impl FetchSessions {
 
     /// Continues the session of a throttled request, which gets an empty response. It starts no session. Returns the session's id, or 0.
     pub fn continue_throttled(&self, request: &FetchRequest, principal: &Principal) -> Result<i32, ResponseError> {
-        if matches!(request.session_epoch, FINAL_EPOCH | 0) {
+        if matches!(request.session_epoch, FINAL_EPOCH | INITIAL_EPOCH) {
             self.sessions.lock().end(request.session_id, principal);
             return Ok(0);
         }
@@ -206,6 +210,7 @@ impl FetchSessions {
     pub fn record_response(&self, plan: &FetchPlan, unfinished: IndexSet<FetchKey>, kept: Subscriptions) {
         let SessionTable { by_id, bytes } = &mut *self.sessions.lock();
         let Some(session) = by_id.get_mut(&plan.session_id) else { return };
+
         // The client may have sent its next request without waiting. That one then has subscriptions of its own.
         let is_latest = session.next_epoch == plan.next_epoch;
         for (key, sent) in &plan.partitions {
@@ -216,6 +221,7 @@ impl FetchSessions {
                 }
             }
         }
+
         if is_latest {
             session.unfinished = unfinished;
             session.subscriptions = (*bytes <= MAX_SUBSCRIBED_BYTES).then_some(kept);
@@ -255,6 +261,13 @@ impl FetchPlan {
 }
 
 impl FetchSession {
+    fn is_full_read_due(&self, catalog_version: u64) -> bool {
+        let (read_at, version) = self.last_full_read;
+        let interval = FULL_READ_INTERVAL_PER_PARTITION * self.partitions.len() as u32;
+        version != catalog_version
+            || read_at.elapsed() >= interval.clamp(MIN_FULL_READ_INTERVAL, MAX_FULL_READ_INTERVAL)
+    }
+
     fn add_all(&mut self, plan: &mut FetchPlan) {
         plan.partitions.reserve(self.partitions.len().saturating_sub(plan.partitions.len()));
         for (key, position) in &self.partitions {
@@ -276,6 +289,7 @@ impl FetchSession {
         if !request.forgotten_topics_data.is_empty() {
             self.unfinished.retain(|key| self.partitions.contains_key(key));
         }
+
         for (key, mut position) in requested_partitions(request) {
             match self.partitions.get(&key) {
                 Some(known) => {
@@ -303,7 +317,7 @@ fn requested_partitions(request: &FetchRequest) -> IndexMap<FetchKey, FetchPosit
     partitions
 }
 
-/// A copy, because the name in the request would keep the whole frame in memory as long as the session lives.
+/// Copies the name, which would otherwise keep the request's whole frame in memory as long as the session lives.
 fn copy_name(name: &StrBytes) -> StrBytes {
     StrBytes::from_string(name.to_string())
 }
@@ -323,11 +337,13 @@ impl SessionTable {
         if session.next_epoch != epoch {
             return Err(ResponseError::InvalidFetchSessionEpoch);
         }
+
         session.next_epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
         session.last_used = Instant::now();
         self.bytes -= session.bytes;
         session.update(request);
         self.bytes += session.bytes;
+
         if !self.has_room(principal, 0, 0) {
             // The client continues without a session, or starts a new one when there is room.
             self.remove(id);
@@ -335,14 +351,19 @@ impl SessionTable {
         self.by_id.get_mut(&id).ok_or(ResponseError::FetchSessionIdNotFound)
     }
 
-    /// Whether the sessions are within their limits with these in addition.
+    /// Whether the limits allow the principal this many more sessions and bytes.
     fn has_room(&self, principal: &Principal, sessions: usize, bytes: usize) -> bool {
         let own = || self.by_id.values().filter(|session| session.principal == *principal);
+        if !COUNT_LIMIT.admits(self.by_id.len() as u64, sessions as u64, || Some(own().count() as u64)) {
+            return false;
+        }
 
-        let held_bytes = || Some((own().map(|session| session.bytes).sum::<usize>() + bytes) as u64);
         // A session that has grown is counted already, so its last byte is checked.
-        COUNT_LIMIT.admits(self.by_id.len() as u64, sessions as u64, || Some(own().count() as u64))
-            && MEMORY_LIMIT.admits((self.bytes + bytes).saturating_sub(1) as u64, 1, held_bytes)
+        let before_last_byte = (self.bytes + bytes).saturating_sub(1) as u64;
+        MEMORY_LIMIT.admits(before_last_byte, 1, || {
+            let held: usize = own().map(|session| session.bytes).sum();
+            Some((held + bytes) as u64)
+        })
     }
 
     fn end(&mut self, id: i32, principal: &Principal) {
@@ -363,14 +384,16 @@ impl SessionTable {
         if partitions.is_empty() || partitions.len() > limits::PARTITIONS_PER_FETCH {
             return 0;
         }
+
         let now = Instant::now();
         while !self.has_room(principal, 1, bytes) {
             let oldest = self.by_id.iter().min_by_key(|(_, session)| session.last_used);
-            match oldest.map(|(id, session)| (*id, session.last_used)) {
-                Some((id, last_used)) if now.duration_since(last_used) >= MIN_EVICTION_AGE => self.remove(id),
+            match oldest {
+                Some((&id, session)) if now.duration_since(session.last_used) >= MIN_EVICTION_AGE => self.remove(id),
                 _ => return 0,
             }
         }
+
         let mut random = rand::rng();
         let id = loop {
             let id = random.random_range(1..i32::MAX);
@@ -378,6 +401,7 @@ impl SessionTable {
                 break id;
             }
         };
+
         let session = FetchSession {
             bytes,
             principal: principal.clone(),

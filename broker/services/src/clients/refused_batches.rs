@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 /// For so long, even retries wait for an earlier batch that was refused: some clients retry each request on its own.
 const REORDER_WINDOW: Duration = Duration::from_secs(10);
-/// Partitions of producers in one generation. Both generations take 7 MiB at most.
+/// The most entries in one generation, one for each producer and partition. Both generations take 7 MiB at most.
 const MAX_ENTRIES: usize = 50_000;
 
 /// A batch as the client has addressed it.
@@ -31,6 +31,7 @@ pub struct SentBatch<'a> {
     pub records: &'a [u8],
 }
 
+/// The refused batches of one producer in one partition.
 #[derive(Clone, Copy)]
 struct Refusals {
     topic_id: Uuid,
@@ -40,7 +41,8 @@ struct Refusals {
 }
 
 impl Refusals {
-    /// A batch for a deleted topic of the same name may have been written there, by another broker.
+    /// Whether a batch before `sequence` is still expected. One for a deleted topic of the same name is not: another broker
+    /// may have written it there.
     fn awaits_lower_than(&self, sequence: i32, topic_id: Uuid) -> bool {
         is_before(self.lowest_sequence, sequence)
             && self.lowest_refused_at.elapsed() < REORDER_WINDOW
@@ -50,7 +52,8 @@ impl Refusals {
 
 /// Sequences wrap around after `i32::MAX`.
 fn is_before(earlier: i32, later: i32) -> bool {
-    (1..1 << 30).contains(&(later.wrapping_sub(earlier) & i32::MAX))
+    let distance = later.wrapping_sub(earlier) & i32::MAX;
+    distance > 0 && distance <= i32::MAX / 2
 }
 
 /// Entries expire a generation at a time, so a full table still accepts new ones.
@@ -109,12 +112,15 @@ impl RefusedBatches {
 
     pub fn note_appended(&self, batch: SentBatch<'_>) {
         if let Some((key, _)) = self.key_if_any(batch) {
-            self.update(|entries| (entries.current.remove(&key), entries.previous.remove(&key)));
+            self.update(|entries| {
+                entries.current.remove(&key);
+                entries.previous.remove(&key);
+            });
         }
     }
 
     fn key_if_any(&self, batch: SentBatch<'_>) -> Option<(u64, i32)> {
-        self.has_entries.load(Ordering::Acquire).then(|| self.key(batch)).flatten()
+        if self.has_entries.load(Ordering::Acquire) { self.key(batch) } else { None }
     }
 
     /// The key and the first sequence; `None` unless the producer is idempotent.
@@ -130,7 +136,9 @@ impl RefusedBatches {
             entries.previous = std::mem::take(&mut entries.current);
             entries.rotated_at = Some(Instant::now());
         }
+
         let result = change(entries);
+
         let is_empty = entries.current.is_empty() && entries.previous.is_empty();
         if is_empty {
             *entries = Generations::default();

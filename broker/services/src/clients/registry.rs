@@ -44,7 +44,10 @@ struct Client {
 
 impl Clients {
     fn forget_departed(&mut self, before: Option<Instant>) {
-        self.by_name.retain(|_, client| !client.connections.is_empty() || client.left > before);
+        self.by_name.retain(|_, client| {
+            let has_left_recently = client.left.is_some_and(|left| before.is_none_or(|before| left > before));
+            !client.connections.is_empty() || has_left_recently
+        });
     }
 }
 
@@ -58,6 +61,7 @@ impl ClientRegistry {
                 clients.forget_departed(swept);
             }
         }
+
         let client = clients.by_name.entry(name.clone()).or_default();
         client.connections.insert(id, close);
         client.activity.add(Count::Connects, 1);
@@ -71,7 +75,12 @@ impl ClientRegistry {
         client.connections.remove(&id);
         if !is_renamed {
             client.left = Some(Instant::now());
-        } else if client.activity.counts[Count::Connects as usize].fetch_sub(1, Relaxed) == 1 {
+            return;
+        }
+
+        // A renamed connection no longer counts here. A name that never had another connection is forgotten.
+        let connects = client.activity.counts[Count::Connects as usize].fetch_sub(1, Relaxed);
+        if connects == 1 {
             clients.remove(name);
         }
     }
@@ -90,6 +99,7 @@ impl Services {
         if let ClientsRequest::Disconnect { principal } = &request {
             self.audit().log_change(access.session(), "DisconnectClients", Principal::parse(principal).as_str());
         }
+
         let query = Query::Clients(request.clone());
         let (of_peers, missing_brokers) = self.ask_peers::<ClientsResponse>(access.session(), &query).await;
         // This broker comes last, because the caller may be closing its own connection.
@@ -99,6 +109,7 @@ impl Services {
             all.disconnected += response.disconnected;
             all.rebalances.extend(response.rebalances);
         }
+
         ClientStatus::merge(&mut all.clients);
         all.rebalances.sort_by_key(|event| event.seconds_ago);
         all.rebalances.truncate(SHOWN_REBALANCES);

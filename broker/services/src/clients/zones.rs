@@ -15,12 +15,17 @@ use crate::Services;
 /// their racks change, so they stay in the zone of the last leader.
 pub fn replicas_without_leader(membership: &Membership, topic: &Topic, index: i32) -> Vec<BrokerId> {
     let in_zone = topic.shard(index).and_then(|shard| membership.broker_in_zone_of(shard));
-    in_zone.or_else(|| membership.replica_without_leader(index)).map(BrokerId).into_iter().collect()
+    match in_zone.or_else(|| membership.replica_without_leader(index)) {
+        Some(id) => vec![BrokerId(id)],
+        None => Vec::new(),
+    }
 }
 
 /// Counts the bytes that a produce request has appended. It has no rack.
 pub fn count_produced(services: &Services, session: &Session, bytes: u64) {
-    if let Some(traffic) = services.metrics.zone_traffic().filter(|_| bytes > 0) {
+    if let Some(traffic) = services.metrics.zone_traffic()
+        && bytes > 0
+    {
         traffic.count_produced(&client_zone(services, traffic, session, ""), bytes);
     }
 }
@@ -39,11 +44,16 @@ fn client_zone(services: &Services, traffic: &ZoneTraffic, session: &Session, ra
     if rack.is_empty() {
         return ClientZone::Unknown;
     }
-    let is_rack = |zone: &&Arc<str>| ***zone == *rack;
+
+    // A rack counts as a zone only if the settings or one of the brokers name it.
     let mut configured = std::iter::once(traffic.broker_zone()).chain(subnets.iter().map(|subnet| &subnet.zone));
-    let of_broker = || {
-        let view = services.cluster.membership.view()?;
-        view.brokers.values().map(|broker| &broker.zone).find(is_rack).cloned()
-    };
-    configured.find(is_rack).cloned().or_else(of_broker).map_or(ClientZone::Other, ClientZone::Named)
+    if let Some(zone) = configured.find(|zone| zone.as_ref() == rack) {
+        return ClientZone::Named(Arc::clone(zone));
+    }
+    if let Some(view) = services.cluster.membership.view()
+        && let Some(broker) = view.brokers.values().find(|broker| &*broker.zone == rack)
+    {
+        return ClientZone::Named(Arc::clone(&broker.zone));
+    }
+    ClientZone::Other
 }

@@ -33,10 +33,13 @@ impl ClusterServices {
     /// The names of the features that wait for `lockgate cluster finalize`.
     pub fn held_features(&self) -> Vec<String> {
         let image = self.catalog.image();
-        let is_active = |feature| image.has_format(feature) || self.membership.is_active(feature);
-        let held =
-            Feature::ALL.iter().filter(|feature| image.broker_settings.holds(**feature) && !is_active(**feature));
-        held.map(|feature| feature.name().to_owned()).collect()
+        Feature::ALL
+            .iter()
+            .copied()
+            .filter(|&feature| image.broker_settings.holds(feature))
+            .filter(|&feature| !image.has_format(feature) && !self.membership.is_active(feature))
+            .map(|feature| feature.name().to_owned())
+            .collect()
     }
 
     /// Ends the hold on the features of this release. Returns the names of those that were held.
@@ -44,6 +47,7 @@ impl ClusterServices {
         let Some(view) = self.membership.view() else {
             return Err(invalid("cannot finalize: this is a single broker, which holds no features back".to_owned()));
         };
+
         let held = self.held_features();
         let changed = self.catalog.change(|image| {
             for (id, broker) in &view.brokers {
@@ -70,10 +74,12 @@ impl ClusterServices {
         if !is_active() && self.catalog.image().broker_settings.holds(feature) {
             return Ok(false);
         }
+
         if !is_active() {
             self.catalog.change(|image| Ok((request_records(image, feature, !image.has_format(feature)), ()))).await?;
             self.wait_for_feature(feature).await;
         }
+
         // The request is withdrawn in any case, so that a failed attempt does not activate the feature later.
         let switched = self.catalog.change(|image| {
             let mut records = Vec::new();
@@ -109,12 +115,14 @@ fn refusal_reason(feature: Feature, is_held: bool) -> String {
         Feature::AutoAcknowledge => "topics with this value",
         other => other.name(),
     };
+
     if is_held {
         return format!(
             "{subject} are held back by the setting hold_features, so that the upgrade can be rolled back; \
              `lockgate cluster finalize` allows them"
         );
     }
+
     let advice = "see `lockgate cluster status`, finish the upgrade and try again";
     match feature.format() {
         Some(format) => format!("{subject} need a release with format {format} on all brokers; {advice}"),

@@ -52,6 +52,7 @@ impl ClusterServices {
         } else {
             Some(self.state_partition(key).ok_or(ResponseError::CoordinatorNotAvailable)?)
         };
+
         let check = move || match &state {
             Some((topic, index)) if !self.has_state_lease(topic, *index, leases) => Err(ResponseError::NotCoordinator),
             _ => Ok(()),

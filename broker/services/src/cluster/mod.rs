@@ -97,6 +97,7 @@ impl ClusterServices {
             let epoch = self.partition(topic, index).ok().map(|partition| partition.leader_epoch());
             return self.membership.leader_of(topic.shard(index), epoch);
         };
+
         // A moved partition adds an offset to the epoch of its shard, so that its leader epoch never goes back.
         let open = self.logs.get(id).ok().filter(|partition| partition.shard() == Some(placed.shard));
         let writer_epoch = open.map(|partition| partition.leader_epoch() - placed.epoch_offset);
@@ -154,12 +155,18 @@ impl ClusterServices {
         if self.membership.is_single_broker() {
             return false;
         }
+
         let image = self.catalog.image();
         let Some(topic) = image.topic(kind.topic().name) else { return false };
-        let leader = |index| topic.shard(index).and_then(|shard| self.membership.leader(shard));
-        let is_led_by_peer = |index| leader(index).is_some_and(|leader| leader.id != self.membership.id());
-        image.moves.has_running(topic.id)
-            || (0..topic.partitions).any(|index| !is_led_by_peer(index) && self.partition(topic, index).is_err())
+        if image.moves.has_running(topic.id) {
+            return true;
+        }
+
+        (0..topic.partitions).any(|index| {
+            let leader = topic.shard(index).and_then(|shard| self.membership.leader(shard));
+            let is_led_by_peer = leader.is_some_and(|leader| leader.id != self.membership.id());
+            !is_led_by_peer && self.partition(topic, index).is_err()
+        })
     }
 }
 

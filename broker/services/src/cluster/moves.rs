@@ -83,6 +83,7 @@ impl ClusterServices {
         decide: impl Fn(&CatalogImage, &mut MovePlan) -> T + Send + Sync,
     ) -> Result<T, MoveError> {
         self.can_move_partitions()?;
+
         let changed = self.catalog.change(|image| {
             let mut plan = MovePlan::new(image, now_ms);
             let result = decide(image, &mut plan);
@@ -90,6 +91,7 @@ impl ClusterServices {
             let switches = !image.has_format(Feature::PartitionMoves) && !records.is_empty();
             Ok::<_, Infallible>((records, (result, switches)))
         });
+
         let (result, switched) = changed.await.map_err(|ChangeError::Catalog(error)| error)?;
         if switched {
             tracing::info!(format = 6, "cluster switched format");
@@ -100,6 +102,7 @@ impl ClusterServices {
     /// Adds data shards until each of these brokers has one, or the time is up. Returns the last view.
     pub async fn provide_shards(&self, brokers: &BTreeSet<BrokerId>) -> Result<Arc<View>, MoveError> {
         self.can_move_partitions()?;
+
         let started = Instant::now();
         let mut has_added = false;
         loop {
@@ -109,6 +112,7 @@ impl ClusterServices {
             if lacking.is_empty() || started.elapsed() >= limits::SHARD_WAIT {
                 return Ok(view);
             }
+
             // A shard without an owner may be on its way to one of them.
             if view.shards.len() >= count as usize {
                 let is_overdue = !has_added && started.elapsed() >= JOIN_TIME;
@@ -128,13 +132,16 @@ impl ClusterServices {
 fn shards_to_add(view: &View, broker: BrokerId, is_overdue: bool) -> u32 {
     let is_controller = |id: BrokerId| view.controller_id == Some(id);
     let accepting: Vec<_> = view.brokers.iter().filter(|(_, broker)| !broker.draining).map(|(id, _)| *id).collect();
+
     // Shards are never removed, so none is added while an even spread of the existing ones may still give the broker one.
-    let is_enough = view.shards.len() + usize::from(!is_controller(broker)) >= accepting.len();
+    let shard_of_controller = if is_controller(broker) { 0 } else { 1 };
+    let is_enough = view.shards.len() + shard_of_controller >= accepting.len();
     if !accepting.contains(&broker) || (is_enough && !is_overdue) {
         return 0;
     }
-    let comes_first = |id: BrokerId| (is_controller(id), id) <= (is_controller(broker), broker);
-    accepting.into_iter().filter(|id| comes_first(*id) && !has_shard(view, *id)).count() as u32
+
+    let turn = |id: BrokerId| (is_controller(id), id);
+    accepting.into_iter().filter(|&id| turn(id) <= turn(broker) && !has_shard(view, id)).count() as u32
 }
 
 fn has_shard(view: &View, broker: BrokerId) -> bool {

@@ -45,25 +45,22 @@ pub(crate) async fn check(
 ) {
     let image = access.image();
     let principal = access.session().principal.as_str();
-    let is_first = |alteration: &&mut ConfigAlteration| {
-        alteration.resource_type == GROUP
-            && !image.group_configs.contains_key(alteration.resource_name.as_str())
-            && alteration.edits.iter().flatten().any(|(_, edit)| *edit != ConfigEdit::Delete)
-    };
     let mut added = 0;
     // Counting what the principal holds reads all configs, so it is done once, and only beyond the limit.
     let mut stored = None;
-    let firsts: Vec<_> = alterations.iter_mut().filter(is_first).collect();
-    for alteration in firsts {
-        let held = || {
+
+    for alteration in alterations {
+        if !sets_first_configs(image, alteration) {
+            continue;
+        }
+
+        let is_within_limit = limit().admits(image.group_configs.len() as u64 + added, 1, || {
             let stored = stored.get_or_insert_with(|| by_holder(image).get(principal).copied().unwrap_or(0));
             Some(*stored + added)
-        };
-        let is_admitted = if limit().admits(image.group_configs.len() as u64 + added, 1, held) {
-            Ok(true)
-        } else {
-            services.has_group(&alteration.resource_name, leases).await
-        };
+        });
+        let is_admitted =
+            if is_within_limit { Ok(true) } else { services.has_group(&alteration.resource_name, leases).await };
+
         match is_admitted {
             Ok(true) => added += 1,
             Ok(false) => alteration.edits = Err(refusal(limit().0, "groups that do not exist")),
@@ -73,6 +70,13 @@ pub(crate) async fn check(
             }
         }
     }
+}
+
+fn sets_first_configs(image: &CatalogImage, alteration: &ConfigAlteration) -> bool {
+    let Ok(edits) = &alteration.edits else { return false };
+    alteration.resource_type == GROUP
+        && !image.group_configs.contains_key(alteration.resource_name.as_str())
+        && edits.iter().any(|(_, edit)| *edit != ConfigEdit::Delete)
 }
 
 /// Keeps or adds the holder in the configs that a group has after a change.
@@ -88,6 +92,7 @@ pub(crate) fn admit(
     if before.is_empty() && !after.is_empty() && groups >= most {
         return Err(refusal(most, "further groups"));
     }
+
     let holder = if before.is_empty() && groups >= limit().little() {
         Some(access.session().principal.as_str())
     } else {

@@ -1,5 +1,9 @@
-use lockgate_auth::{Principal, Session};
+use std::collections::BTreeMap;
 
+use lockgate_auth::{Principal, Session};
+use lockgate_catalog::CatalogRecord;
+
+use super::decide::{BROKER_THROTTLES, TOPIC_THROTTLES};
 use super::*;
 
 /// The records of an alteration by a super user.

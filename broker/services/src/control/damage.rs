@@ -20,6 +20,7 @@ pub async fn respond(
     if request.start.is_some() {
         audit.log_read(&session, "CheckCluster");
     }
+
     let audit = Box::new(move |resource: &str| audit.log_change(&session, "RepairShard", resource));
     services.admin.control.check_or_repair(request, audit).await
 }
@@ -29,7 +30,13 @@ pub async fn offline_shards(services: &Services, view: &View) -> BTreeMap<u32, S
     if view.shards.len() >= services.cluster.catalog.image().data_shards as usize {
         return BTreeMap::new();
     }
+
     let status = services.admin.control.status().await.unwrap_or_default();
-    let damage = serde_json::from_slice::<ClusterStatus>(&status).into_iter().flat_map(|status| status.damage);
-    damage.filter(|one| one.kind == NoticedDamage::OFFLINE).map(|one| (one.shard, one.detail)).collect()
+    let Ok(status) = serde_json::from_slice::<ClusterStatus>(&status) else { return BTreeMap::new() };
+    status
+        .damage
+        .into_iter()
+        .filter(|damage| damage.kind == NoticedDamage::OFFLINE)
+        .map(|damage| (damage.shard, damage.detail))
+        .collect()
 }

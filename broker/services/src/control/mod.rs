@@ -79,6 +79,7 @@ pub async fn rotate_secret(trust: &ClusterTrust, catalog: &Catalog, rotation: Ro
         }
         Rotation::Password(user) => trust.rotate_password(&user, catalog).await.map(|()| Bytes::new()),
     };
+
     result.map_err(|error| {
         let code = match &error {
             TrustError::Refused(_) => ResponseError::PolicyViolation,
@@ -95,9 +96,8 @@ pub fn to_json(result: &impl Serialize) -> Bytes {
 
 /// The status as JSON.
 pub fn encode_status(status: &ClusterStatus) -> Result<Bytes, ControlError> {
-    let failed = |error: serde_json::Error| ControlError {
+    serde_json::to_vec(status).map(Bytes::from).map_err(|error| ControlError {
         code: ResponseError::UnknownServerError,
         reason: format!("cannot serialize the status: {error}"),
-    };
-    serde_json::to_vec(status).map(Bytes::from).map_err(failed)
+    })
 }

@@ -15,10 +15,12 @@ pub async fn respond(
     session: &Arc<Session>,
     request: BackupRequest,
 ) -> Result<Vec<RestorePointStatus>, ControlError> {
-    if matches!(request, BackupRequest::Create { retention_ms: Some(ms) } if !RESTORE_POINT_RETENTION_MS.contains(&ms))
+    if let BackupRequest::Create { retention_ms: Some(ms) } = request
+        && !RESTORE_POINT_RETENTION_MS.contains(&ms)
     {
         return Err(invalid("the retention must be from 1 s to 366 days; copy a point to keep it longer".to_owned()));
     }
+
     let control = services.admin.control.clone();
     let audit = services.clients.authorizer.audit().clone();
     let session = session.clone();
@@ -36,6 +38,7 @@ pub async fn respond(
         }
         Ok(points)
     });
+
     let reason = "outcome unknown; check before retrying".to_owned();
     running.await.map_err(|_| ControlError { code: ResponseError::UnknownServerError, reason })?
 }

@@ -47,6 +47,7 @@ impl ClusterControl for SingleBrokerControl {
             clock_ahead_ms: 0,
             problems: Vec::new(),
         };
+
         let status = ClusterStatus {
             cluster_id: self.trust.cluster_id().to_owned(),
             controller: Some(self.id),

@@ -72,6 +72,7 @@ impl Services {
                  the broker config errors.deadletterqueue.topic.name.prefix"
             )));
         }
+
         let topic = image.topic(name).ok_or(DeadLetterTopicError::Missing)?;
         let default = self.config.topic_defaults.get(ACCEPTS_DEAD_LETTERS);
         let accepts = topic.configs.get(ACCEPTS_DEAD_LETTERS).or(default);
@@ -88,11 +89,9 @@ impl Services {
         let image = self.cluster.catalog.image();
         let stored = image.group_configs.get(group).and_then(|configs| configs.get(AUTHOR_CONFIG));
         let Some(author) = stored.and_then(|json| serde_json::from_str::<CopyAuthor>(json).ok()) else { return false };
-        self.access(&Arc::new(author.into_session())).without_ownership_through_groups().allows(
-            Operation::Read,
-            ResourceType::Topic,
-            source_topic,
-        )
+
+        let access = self.access(&Arc::new(author.into_session())).without_ownership_through_groups();
+        access.allows(Operation::Read, ResourceType::Topic, source_topic)
     }
 }
 
@@ -110,6 +109,7 @@ fn check_writable(image: &CatalogImage, name: &str) -> Result<(), String> {
         return Err(format!("{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"));
     }
     TopicName::parse(name).map_err(|error| format!("{DEAD_LETTER_TOPIC}: {error}"))?;
+
     let reason = if name == SCHEMAS_TOPIC {
         "belongs to the schema registry"
     } else if image.topic(name).is_some_and(|topic| topic.active_mirror().is_some()) {
@@ -123,20 +123,23 @@ fn check_writable(image: &CatalogImage, name: &str) -> Result<(), String> {
 /// Whether the edits choose the topic or switch on copies, even if they repeat the stored values.
 fn is_chosen(edits: &[(String, ConfigEdit)], config: &DeadLetterConfig) -> bool {
     let is_set = |wanted: &str| edits.iter().any(|(name, edit)| name == wanted && matches!(edit, ConfigEdit::Set(_)));
-    is_set(DEAD_LETTER_TOPIC) || config.copies_records && is_set(DEAD_LETTER_COPIES)
+    is_set(DEAD_LETTER_TOPIC) || (config.copies_records && is_set(DEAD_LETTER_COPIES))
 }
 
 /// Whether an alteration of a group switches on copies, or chooses their topic.
 pub(crate) fn chooses_copies(image: &CatalogImage, alteration: &ConfigAlteration) -> bool {
     let Ok(edits) = &alteration.edits else { return false };
-    let stored = image.group_configs.get(alteration.resource_name.as_str()).filter(|_| !alteration.replace);
-    let mut configs = stored.cloned().unwrap_or_default();
+    let mut configs = match image.group_configs.get(alteration.resource_name.as_str()) {
+        Some(stored) if !alteration.replace => stored.clone(),
+        _ => BTreeMap::new(),
+    };
     for (name, edit) in edits {
         match edit {
             ConfigEdit::Set(value) => configs.insert(name.clone(), value.trim().to_owned()),
             _ => configs.remove(name),
         };
     }
+
     DeadLetterConfig::of(&configs).is_some_and(|config| config.copies_records && is_chosen(edits, &config))
 }
 
@@ -152,12 +155,14 @@ pub fn admit(
         configs.remove(AUTHOR_CONFIG);
     }
     let Some(config) = config.filter(|config| is_chosen(edits, config)) else { return Ok(()) };
+
     if !access.allows(Operation::Write, ResourceType::Topic, &config.topic) {
         let message =
             format!("setting {DEAD_LETTER_TOPIC} or {DEAD_LETTER_COPIES} needs Write on the dead letter topic");
         return Err((ResponseError::TopicAuthorizationFailed, message));
     }
     check_writable(image, &config.topic).map_err(|message| (ResponseError::InvalidConfig, message))?;
+
     if config.copies_records {
         if !access.without_ownership_through_groups().allows(Operation::Write, ResourceType::Topic, &config.topic) {
             let message = format!(

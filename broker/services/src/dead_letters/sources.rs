@@ -30,6 +30,7 @@ impl Services {
         if !self.cluster.catalog.image().has_format(Feature::ShareGroups) {
             return Ok(());
         }
+
         let may_read = match self.group_coordinator_location(group) {
             LeaderLocation::ThisBroker => {
                 self.may_read_topics_of(access, leases, group).await.map_err(PeerFailure::Refused)
@@ -41,6 +42,7 @@ impl Services {
             }
             LeaderLocation::Unavailable => Err(PeerFailure::NoResponse("it has no coordinator".into())),
         };
+
         match may_read {
             Ok(true) => Ok(()),
             Ok(false) => {
@@ -66,6 +68,7 @@ impl Services {
         let offsets =
             self.cluster.as_coordinator(CoordinatorKey::Group(group), leases, self.groups.share_offsets(group)).await;
         let ids: BTreeSet<_> = offsets.map_err(|code| code.to_string())?.iter().map(|offset| offset.topic).collect();
+
         let image = self.cluster.catalog.image();
         let access = access.without_ownership_through_groups();
         let mut topics = ids.into_iter().filter_map(|id| image.topic_by_id(id));

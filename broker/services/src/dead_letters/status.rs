@@ -12,7 +12,6 @@ use lockgate_catalog::topic_config::log_config;
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::extensions::{DeadLetterCheck, WaitingLetters, WaitingLettersQuery};
-use lockgate_coordinator::group::ShareOffset;
 
 use super::{DeadLetterTopicError, new_topic_configs};
 use crate::Services;
@@ -27,6 +26,35 @@ const OTHER_REASON: &str = "they are being written, or wait for a worker's first
 
 fn dead_letter_topic_of(image: &CatalogImage, group: &str) -> Option<String> {
     Some(DeadLetterConfig::of(image.group_configs.get(group)?)?.topic)
+}
+
+fn sees_group(access: &Access, group: &str) -> bool {
+    access.allows_unaudited(Operation::Describe, ResourceType::Group, group)
+        || access.allows_unaudited(Operation::DescribeConfigs, ResourceType::Group, group)
+}
+
+/// The groups whose dead letters a change may affect.
+fn affected_groups(access: &Access, check: &DeadLetterCheck) -> Vec<String> {
+    let image = access.image();
+    match check {
+        DeadLetterCheck::Group { name, .. } if sees_group(access, name) => vec![name.clone()],
+        DeadLetterCheck::Group { .. } => Vec::new(),
+        DeadLetterCheck::Topic { name, .. } => groups_sending_to(image, |topic| topic == name),
+        DeadLetterCheck::Brokers { .. } => groups_sending_to(image, |_| true),
+        DeadLetterCheck::DeletedTopics(names) => {
+            let names = BTreeSet::from_iter(names);
+            groups_sending_to(image, |topic| names.contains(topic))
+        }
+    }
+}
+
+fn groups_sending_to(image: &CatalogImage, is_changed: impl Fn(&String) -> bool) -> Vec<String> {
+    image
+        .group_configs
+        .iter()
+        .filter(|(_, configs)| configs.get(DEAD_LETTER_TOPIC).is_some_and(&is_changed))
+        .map(|(group, _)| group.clone())
+        .collect()
 }
 
 /// The catalog as it is after the change.
@@ -76,48 +104,36 @@ impl Services {
                 Some(format!("the dead letter topic cannot be created: {error}"))
             }
             Err(error) => Some(error.to_string()),
-            Ok(topic) => log_config(&topic.configs, &self.topic_defaults(image), false).cleanup.compact.then(|| {
+            Ok(topic) if log_config(&topic.configs, &self.topic_defaults(image), false).cleanup.compact => Some(
                 "the dead letter topic is compacted, so it refuses letters without a key; set its config \
                  cleanup.policy=delete"
-                    .to_owned()
-            }),
+                    .to_owned(),
+            ),
+            Ok(_) => None,
         }
     }
 
     pub fn dead_letter_warnings(&self, access: &Access, check: DeadLetterCheck) -> Vec<String> {
-        let sees_group = |group: &str| {
-            let mut operations = [Operation::Describe, Operation::DescribeConfigs].into_iter();
-            operations.any(|operation| access.allows_unaudited(operation, ResourceType::Group, group))
-        };
-        let groups_sending_to = |is_changed: &dyn Fn(&String) -> bool| -> Vec<String> {
-            let groups = access.image().group_configs.iter();
-            let groups = groups.filter(|(_, configs)| configs.get(DEAD_LETTER_TOPIC).is_some_and(is_changed));
-            groups.map(|(group, _)| group.clone()).collect()
-        };
-        let groups = match &check {
-            DeadLetterCheck::Group { name, .. } if sees_group(name) => vec![name.clone()],
-            DeadLetterCheck::Group { .. } => Vec::new(),
-            DeadLetterCheck::Topic { name, .. } => groups_sending_to(&|topic| topic == name),
-            DeadLetterCheck::Brokers { .. } => groups_sending_to(&|_| true),
-            DeadLetterCheck::DeletedTopics(names) => {
-                let names = BTreeSet::from_iter(names);
-                groups_sending_to(&|topic| names.contains(topic))
-            }
-        };
+        let groups = affected_groups(access, &check);
         if groups.is_empty() {
             return Vec::new();
         }
+
         let image = image_after(access.image(), check);
-        let warning = |group: &String| {
-            let topic = dead_letter_topic_of(&image, group).filter(|topic| access.sees_topic(topic))?;
-            let problem = self.dead_letter_problem(&image, group)?;
-            let who = if sees_group(group) { format!("The share group {group}") } else { "A share group".to_owned() };
-            Some(format!(
-                "{who} sends its dead letters to {topic}, and a letter that is not stored stalls its partition. After \
-                 this change {problem}."
-            ))
-        };
-        groups.iter().filter_map(warning).collect::<BTreeSet<_>>().into_iter().collect()
+        let warnings: BTreeSet<_> =
+            groups.iter().filter_map(|group| self.dead_letter_warning(access, &image, group)).collect();
+        warnings.into_iter().collect()
+    }
+
+    fn dead_letter_warning(&self, access: &Access, image: &CatalogImage, group: &str) -> Option<String> {
+        let topic = dead_letter_topic_of(image, group).filter(|topic| access.sees_topic(topic))?;
+        let problem = self.dead_letter_problem(image, group)?;
+        let who =
+            if sees_group(access, group) { format!("The share group {group}") } else { "A share group".to_owned() };
+        Some(format!(
+            "{who} sends its dead letters to {topic}, and a letter that is not stored stalls its partition. After \
+             this change {problem}."
+        ))
     }
 
     pub async fn waiting_letters(
@@ -132,6 +148,7 @@ impl Services {
         if dead_letter_topic_of(access.image(), &group).is_none() {
             return Ok(Vec::new());
         }
+
         let letters = match self.group_coordinator_location(&group) {
             LeaderLocation::Peer(address) => {
                 let answer =
@@ -153,6 +170,7 @@ impl Services {
         if !access.allows(Operation::Describe, ResourceType::Group, group) {
             return Err("this request needs Describe on the group".to_owned());
         }
+
         Ok(to_json(&self.stored_waiting_letters(&access, &ConfirmedLeases::NONE, group).await?))
     }
 
@@ -171,15 +189,19 @@ impl Services {
             }
             _ => self.dead_letter_problem(image, group),
         };
-        let waiting = |offset: ShareOffset| {
-            let records = offset.snapshot?.awaiting_dead_letter();
-            let topic = image
-                .topic_names
-                .get(&offset.topic)
-                .filter(|topic| records > 0 && access.sees_topic(topic.as_str()))?;
-            let reason = reason.as_deref().unwrap_or(OTHER_REASON).to_owned();
-            Some(WaitingLetters { topic: topic.to_string(), partition: offset.partition, records, reason })
-        };
-        Ok(offsets.map_err(|code| code.to_string())?.into_iter().filter_map(waiting).collect())
+
+        let mut waiting = Vec::new();
+        for offset in offsets.map_err(|code| code.to_string())? {
+            let Some(snapshot) = offset.snapshot else { continue };
+            let records = snapshot.awaiting_dead_letter();
+            if records > 0
+                && let Some(topic) = image.topic_names.get(&offset.topic)
+                && access.sees_topic(topic.as_str())
+            {
+                let reason = reason.as_deref().unwrap_or(OTHER_REASON).to_owned();
+                waiting.push(WaitingLetters { topic: topic.to_string(), partition: offset.partition, records, reason });
+            }
+        }
+        Ok(waiting)
     }
 }

@@ -27,6 +27,7 @@ pub async fn purge_deleted_topics(services: Arc<Services>, clock: Arc<dyn Clock>
             }
             continue;
         }
+
         if catalog.leads()
             && let Err(error) = purge_due(&services, &*clock).await
         {
@@ -40,12 +41,12 @@ pub async fn purge_deleted_topics(services: Arc<Services>, clock: Arc<dyn Clock>
 async fn purge_due(services: &Services, clock: &dyn Clock) -> Result<(), ControlError> {
     let cluster = &services.cluster;
     let now_ms = clock.expiry_now_ms();
-    let is_expired = |retained: &RetainedTopic| retained.deletion.purge_ms <= now_ms;
     for retained in cluster.catalog.image().retained.values() {
-        if is_expired(retained) {
+        if retained.deletion.purge_ms <= now_ms {
             finish(&services.cluster, retained, "grace period").await?;
         }
     }
+
     if !cluster.membership.is_single_broker() {
         return Ok(());
     }
@@ -69,6 +70,7 @@ async fn finish(cluster: &ClusterServices, retained: &RetainedTopic, cause: &'st
     let cluster = cluster.clone();
     let id = retained.topic.id;
     let deletion = retained.deletion.clone();
+
     let purged = async move { purge(&cluster, id, cause, |now| now.deletion == deletion).await.map(drop) };
     logs.run_to_completion(purged).await.unwrap_or(Ok(()))
 }
@@ -83,6 +85,7 @@ fn missing_bytes(space: StorageSpace, reserve_bytes: u64) -> u64 {
 fn oldest_with<'a>(image: &'a CatalogImage, sizes: &HashMap<Uuid, u64>, mut bytes: u64) -> Vec<&'a RetainedTopic> {
     let mut oldest: Vec<_> = image.retained.values().collect();
     oldest.sort_by_key(|retained| retained.deletion.deleted_ms);
+
     oldest.retain(|retained| {
         let size = sizes.get(&retained.topic.id).copied().unwrap_or(0);
         let is_needed = bytes > 0 && size > 0;
@@ -92,7 +95,7 @@ fn oldest_with<'a>(image: &'a CatalogImage, sizes: &HashMap<Uuid, u64>, mut byte
     oldest
 }
 
-/// Ends the grace period of a topic that `is_meant`. In a cluster, the owners of its shards then delete its partitions.
+/// Ends the grace period of a topic, if `is_meant` accepts it. In a cluster, the owners of its shards then delete its partitions.
 pub(super) async fn purge(
     cluster: &ClusterServices,
     id: Uuid,
@@ -107,6 +110,7 @@ pub(super) async fn purge(
         Ok((vec![CatalogRecord::TopicDeleted { id }], retained.clone()))
     });
     let purged = changed.await?;
+
     if cluster.membership.is_single_broker() {
         topics::delete_partitions(cluster, &purged.topic, 0).await;
     }

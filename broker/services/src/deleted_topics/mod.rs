@@ -26,35 +26,39 @@ pub async fn respond(
     if !access.allows_on_cluster_or_owns(Operation::Alter) {
         return Err(ControlError { code: ResponseError::ClusterAuthorizationFailed, reason: String::new() });
     }
+
     Ok(match request {
-        DeletedTopicsRequest::List => {
-            access.audit().log_read(access.session(), "ListDeletedTopics");
-            let mut all: Vec<_> = services.cluster.catalog.image().retained.values().map(status).collect();
-            all.retain(|topic| {
-                access.allows_on_cluster(Operation::Alter)
-                    || access.allows_as_owner(Operation::Describe, &[(ResourceType::Topic, &topic.name)])
-            });
-            all.sort_by(|a, b| (&a.name, a.deleted_ms).cmp(&(&b.name, b.deleted_ms)));
-            all
-        }
+        DeletedTopicsRequest::List => list(services, access),
         DeletedTopicsRequest::Restore { id, name } => vec![restore(services, access, &id, name.as_deref()).await?],
-        DeletedTopicsRequest::Purge { id } => {
-            let id = parse_id(&id)?;
-            let cluster = services.cluster.clone();
-            let name = authorize(access, access.image(), id, Operation::Delete, None)?.topic.name.clone();
-            let access = access.clone();
-            let purged = finish(services, async move {
-                let purged = status(&expiry::purge(&cluster, id, "request", |it| it.topic.name == name).await?);
-                access.audit().log_change(
-                    access.session(),
-                    "PurgeTopic",
-                    &format!("Topic:{} with id {}", purged.name, purged.id),
-                );
-                Ok(purged)
-            });
-            vec![purged.await?]
-        }
+        DeletedTopicsRequest::Purge { id } => vec![purge(services, access, &id).await?],
     })
+}
+
+fn list(services: &Services, access: &Access) -> Vec<DeletedTopicStatus> {
+    access.audit().log_read(access.session(), "ListDeletedTopics");
+
+    let mut all: Vec<_> = services.cluster.catalog.image().retained.values().map(status).collect();
+    all.retain(|topic| {
+        access.allows_on_cluster(Operation::Alter)
+            || access.allows_as_owner(Operation::Describe, &[(ResourceType::Topic, &topic.name)])
+    });
+    all.sort_by(|a, b| (&a.name, a.deleted_ms).cmp(&(&b.name, b.deleted_ms)));
+    all
+}
+
+async fn purge(services: &Services, access: &Access, id: &str) -> Result<DeletedTopicStatus, ControlError> {
+    let id = parse_id(id)?;
+    let name = authorize(access, access.image(), id, Operation::Delete, None)?.topic.name.clone();
+
+    let cluster = services.cluster.clone();
+    let access = access.clone();
+    finish(services, async move {
+        let purged = status(&expiry::purge(&cluster, id, "request", |retained| retained.topic.name == name).await?);
+        let resource = format!("Topic:{} with id {}", purged.name, purged.id);
+        access.audit().log_change(access.session(), "PurgeTopic", &resource);
+        Ok(purged)
+    })
+    .await
 }
 
 async fn restore(
@@ -65,15 +69,19 @@ async fn restore(
 ) -> Result<DeletedTopicStatus, ControlError> {
     let id = parse_id(id)?;
     let name = name.map(TopicName::parse).transpose().map_err(TopicError::from)?;
+
+    let image = services.cluster.catalog.image();
+    let deleted = &authorize(access, &image, id, Operation::Create, name.as_ref())?.topic;
+    if let Some(name) = &name
+        && *name != deleted.name
+    {
+        let renamed = Topic { name: name.clone(), ..Topic::clone(deleted) };
+        topics::TopicAdmission::new(services, &image, true).admit_renamed(&renamed, deleted.name.as_str())?;
+    }
+
     let cluster = services.cluster.clone();
     let access = access.clone();
     let config = services.config.clone();
-    let image = cluster.catalog.image();
-    let deleted = &authorize(&access, &image, id, Operation::Create, name.as_ref())?.topic;
-    if let Some(name) = name.clone().filter(|name| *name != deleted.name) {
-        let renamed = Topic { name, ..Topic::clone(deleted) };
-        topics::TopicAdmission::new(services, &image, true).admit_renamed(&renamed, deleted.name.as_str())?;
-    }
     finish(services, async move {
         let changed = cluster.catalog.change(|image| {
             let retained = authorize(&access, image, id, Operation::Create, name.as_ref())?;
@@ -83,12 +91,10 @@ async fn restore(
             Ok::<_, ControlError>((vec![CatalogRecord::Topic(topic)], (status(retained), name)))
         });
         let (deleted, name) = changed.await?;
+
         configs::configure_stored_topic(&cluster, &config, id);
-        access.audit().log_change(
-            access.session(),
-            "RestoreTopic",
-            &format!("Topic:{} with id {} as {name}", deleted.name, deleted.id),
-        );
+        let resource = format!("Topic:{} with id {} as {name}", deleted.name, deleted.id);
+        access.audit().log_change(access.session(), "RestoreTopic", &resource);
         tracing::info!(topic = %name, %id, "deleted topic restored");
         Ok(DeletedTopicStatus { name: name.to_string(), ..deleted })
     })
@@ -106,6 +112,7 @@ fn authorize<'a>(
     if access.allows_on_cluster(Operation::Alter) {
         return find(image, id);
     }
+
     let name = image.retained.get(&id).map_or("", |retained| retained.topic.name.as_str());
     let may_purge = image.namespaces.of(ResourceType::Topic, name).is_some_and(|it| it.owners_may_purge);
     let what = if !access.allows_as_owner(operation, &[(ResourceType::Topic, name)]) {
@@ -117,6 +124,7 @@ fn authorize<'a>(
     } else {
         return find(image, id);
     };
+
     access.log_denied(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
     Err(ControlError {
         code: ResponseError::ClusterAuthorizationFailed,

@@ -22,9 +22,9 @@ impl Services {
         self.cluster.coordinator_location(CoordinatorKey::Group(group))
     }
 
-    /// Returns when a client that has not ended its transaction since AddOffsetsToTxn may be waiting for a group coordinator that has
-    /// left the cluster, and the group has a new one. librdkafka looks that up only when one of its connections opens or
-    /// closes, and otherwise waits for ever.
+    /// Returns when a client that has sent AddOffsetsToTxn may be stuck: a broker has left the cluster lately, and the group has
+    /// a coordinator. librdkafka looks up a new coordinator only when one of its connections opens or closes, and otherwise waits
+    /// for the old one for ever.
     pub async fn wait_for_stalled_offset_commit(&self, group: &str) {
         let mut checks = 0;
         while checks < STALL_CHECKS {
@@ -41,6 +41,7 @@ impl Services {
         if self.cluster.catalog.image().has_format(Feature::ShareGroups) {
             return Ok(());
         }
+
         self.cluster
             .as_coordinator_sync(CoordinatorKey::Group(group), leases, || self.groups.check_share_group_id(group))?;
         self.cluster

@@ -92,10 +92,8 @@ impl Services {
             match request {
                 SharePeerRequest::Load { group, loads } => {
                     let load = self.groups.load_share_states(&group, &loads);
-                    self.cluster
-                        .as_coordinator(CoordinatorKey::Group(&group), leases, load)
-                        .await
-                        .map(SharePeerResponse::Loaded)
+                    let loaded = self.cluster.as_coordinator(CoordinatorKey::Group(&group), leases, load).await;
+                    loaded.map(SharePeerResponse::Loaded)
                 }
                 SharePeerRequest::Write { group, writes } => {
                     let write = self.groups.write_share_states(&group, writes);
@@ -111,21 +109,23 @@ impl Services {
 
     async fn find_or_create_dead_letter_topic(self: &Arc<Self>, name: &str) -> Result<Arc<Topic>, TopicRefusal> {
         let image = self.cluster.catalog.image();
-        let found = self.dead_letter_topic(&image, name);
-        let creates = self.config.share_groups.creates_dead_letter_topics(&image);
-        if !(creates && matches!(found, Err(DeadLetterTopicError::Missing))) {
-            return Ok(found?);
+        match self.dead_letter_topic(&image, name) {
+            Err(DeadLetterTopicError::Missing) if self.config.share_groups.creates_dead_letter_topics(&image) => {}
+            found => return Ok(found?),
         }
+
         let wanted =
             NewTopic { name: name.to_owned(), partitions: -1, replication_factor: -1, configs: new_topic_configs() };
-        // A task of its own, because a creation must not be cancelled halfway.
+        // It runs in a task of its own, because a creation must not be cancelled halfway.
         let services = Arc::clone(self);
         let session = lockgate_auth::Session::internal("Broker:dead-letters", "broker");
         let create = async move { create_topics(&services, &session, vec![wanted], false).await.pop() };
-        let created = self.admin.running_changes.spawn(create).await.ok().flatten();
-        Ok(created
-            .ok_or(DeadLetterTopicError::Missing)?
-            .map_err(|error| format!("cannot create the topic: {error}"))?)
+
+        match self.admin.running_changes.spawn(create).await {
+            Ok(Some(Ok(topic))) => Ok(topic),
+            Ok(Some(Err(error))) => Err(format!("cannot create the topic: {error}").into()),
+            Ok(None) | Err(_) => Err(DeadLetterTopicError::Missing.into()),
+        }
     }
 
     /// Stores a batch in a partition that this broker leads, as a producer with `acks=all` would.
@@ -133,10 +133,12 @@ impl Services {
         let image = self.cluster.catalog.image();
         let topic = image.topic_by_id(id.topic).ok_or(ResponseError::UnknownTopicId)?;
         self.dead_letter_topic(&image, topic.name.as_str()).map_err(|_| ResponseError::InvalidTopicException)?;
+
         let partition = self.cluster.partition(topic, id.index).map_err(|error| error.code())?;
         if let Some(turn) = partition.throttle(batch.len()) {
             turn.await;
         }
+
         let bytes = batch.len() as u64;
         let mut appended = partition.append(batch, Acks::All).map_err(|error| error.code())?;
         self.metrics.count_produced(topic.name.as_str(), bytes);

@@ -73,8 +73,7 @@ impl Services {
         if query.positions.len() > BacklogQuery::MAX_POSITIONS {
             return Err(invalid(format!("a query may have at most {} positions", BacklogQuery::MAX_POSITIONS)));
         }
-        let is_visible = |topic: &str| access.sees_topic(topic);
-        Ok(self.backlogs(&query.positions, is_visible).await)
+        Ok(self.backlogs(&query.positions, |topic| access.sees_topic(topic)).await)
     }
 
     /// Asks the leaders. The result has one entry for each position, which is `None` if it is not known.
@@ -86,13 +85,17 @@ impl Services {
         let image = self.cluster.catalog.image();
         let mut by_leader: HashMap<Option<Address>, Vec<usize>> = HashMap::new();
         for (index, position) in positions.iter().enumerate() {
-            let Some(topic) = image.topic(&position.topic).filter(|_| is_visible(&position.topic)) else { continue };
+            let Some(topic) = image.topic(&position.topic) else { continue };
+            if !is_visible(&position.topic) {
+                continue;
+            }
             let peer = match self.cluster.leader_location(topic, position.partition) {
                 LeaderLocation::Peer(address) => Some(address),
                 LeaderLocation::ThisBroker | LeaderLocation::Unavailable => None,
             };
             by_leader.entry(peer).or_default().push(index);
         }
+
         let queries = by_leader.into_iter().map(|(peer, indexes)| async move {
             let wanted = indexes.iter().map(|index| positions[*index].clone()).collect();
             let found = match peer {
@@ -103,6 +106,7 @@ impl Services {
             };
             indexes.into_iter().zip(found)
         });
+
         let mut backlogs = vec![None; positions.len()];
         for (index, backlog) in join_all(queries).await.into_iter().flatten() {
             backlogs[index] = backlog;

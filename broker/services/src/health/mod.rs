@@ -33,7 +33,11 @@ pub struct Health {
 impl Health {
     /// Why this broker cannot use the bucket. The text is as public as `/readyz`.
     pub fn bucket_problem(&self) -> Option<String> {
-        Some(self.problems.lock().iter().find(|problem| problem.kind == BrokerProblem::BUCKET)?.message.clone())
+        self.problems
+            .lock()
+            .iter()
+            .find(|problem| problem.kind == BrokerProblem::BUCKET)
+            .map(|problem| problem.message.clone())
     }
 }
 
@@ -59,6 +63,7 @@ impl Services {
             Some(problem) => ControlError { reason: format!("the controller is unavailable, and {problem}"), ..error },
             None => error,
         })?;
+
         // It is not read into its type, which would drop the fields that a controller of a later release adds.
         let mut status: Value = serde_json::from_slice(&status).unwrap_or_default();
         if let Some(Value::Array(brokers)) = status.get_mut("brokers") {
@@ -71,15 +76,16 @@ impl Services {
         let problems = match broker["address"].as_str() {
             Some(address) if broker["id"] != self.cluster.membership.id() => {
                 let answer = self.ask_health(address.into(), &Query::Problems, PROBLEMS_TIMEOUT).await;
-                let silent = || BrokerProblem::new("silent", "the broker did not answer in time".to_owned());
-                answer.unwrap_or_else(|| vec![silent()])
+                answer.unwrap_or_else(|| {
+                    vec![BrokerProblem::new("silent", "the broker did not answer in time".to_owned())]
+                })
             }
             _ => self.admin.health.problems.lock().clone(),
         };
         broker["problems"] = json!(problems);
     }
 
-    /// `None` without an answer. The list is empty if the broker's release does not know the query.
+    /// Returns `None` if the broker does not answer, and an empty list if its release does not know the query.
     async fn ask_health<T: DeserializeOwned>(&self, to: Address, query: &Query, limit: Duration) -> Option<Vec<T>> {
         match timeout(limit, self.cluster.ask_peer(to, &own_session(), query)).await.ok()? {
             Err(PeerFailure::Refused(_)) => Some(Vec::new()),
@@ -92,6 +98,7 @@ impl Services {
         if request.session.principal != own_session().principal {
             return Err("only brokers may send this query".to_owned());
         }
+
         Ok(match serde_json::from_slice(&request.body).map_err(|error| error.to_string())? {
             Query::Problems => to_json(&*self.admin.health.problems.lock()),
             Query::Backlogs(positions) => to_json(&self.own_backlogs(positions).await),

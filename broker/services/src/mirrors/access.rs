@@ -26,7 +26,7 @@ pub async fn checked_acls(services: &Services, acls: &[AclCreation]) -> Vec<Resu
     admit(services, acls).await.into_iter().map(|checked| checked.map_err(|(_, reason)| reason)).collect()
 }
 
-/// The records are those of [`AccessItem::records`].
+/// Checks a quota, and returns its records in the form of [`AccessItem::records`].
 pub fn checked_quota(entry: &EntryData) -> Result<(QuotaEntity, Vec<CatalogRecord>), String> {
     let entity = quotas::entity(entry)?;
     let mut image = CatalogImage::default();
@@ -36,7 +36,7 @@ pub fn checked_quota(entry: &EntryData) -> Result<(QuotaEntity, Vec<CatalogRecor
     Ok((entity.clone(), AccessItem::Quota(entity).records(&image)))
 }
 
-/// The records are those of [`AccessItem::records`].
+/// Checks a user, and returns its records in the form of [`AccessItem::records`].
 pub fn checked_user(
     services: &Services,
     name: &str,
@@ -45,6 +45,7 @@ pub fn checked_user(
     if services.config.super_users.iter().any(|user| Principal::parse(user) == Principal::user(name)) {
         return Err("it is in `super_users` here");
     }
+
     let mut records = Vec::new();
     for (&mechanism, credential) in credentials {
         let is_valid = (1..=MAX_NAME).contains(&name.len())
@@ -69,6 +70,7 @@ pub fn check_limits(image: &CatalogImage, records: &[CatalogRecord]) -> Result<(
     for record in records {
         after.apply(record);
     }
+
     // A cluster that is beyond a limit already may still get changes that add nothing.
     let check = |kind: &str, before: usize, after: usize, limit: usize| {
         if after > before.max(limit) {
@@ -88,19 +90,22 @@ pub fn credentials(
     query: &CredentialsQuery,
 ) -> Result<Credentials, ControlError> {
     let session = access.session();
-    if !services.config.listeners.iter().any(|listener| *listener.name == *session.listener && listener.protocol.tls())
-    {
+    let has_tls =
+        services.config.listeners.iter().any(|listener| *listener.name == *session.listener && listener.protocol.tls());
+    if !has_tls {
         let reason = "credentials are given out only on a listener with TLS".to_owned();
         return Err(ControlError { code: ResponseError::PolicyViolation, reason });
     }
+
     let users = access.image().users.iter().filter(|(name, _)| !FIRST_USERS.contains(&name.as_str()));
     let users = serde_json::json!(BTreeMap::from_iter(users.map(|(name, credentials)| (name, &**credentials))));
     let mut hasher = DefaultHasher::new();
     users.to_string().hash(&mut hasher);
     let fingerprint = hasher.finish();
-    let users = (query.known != Some(fingerprint)).then_some(users);
-    if users.is_some() {
-        services.clients.authorizer.audit().log_read(session, "ReadCredentials");
+    if query.known == Some(fingerprint) {
+        return Ok(Credentials { fingerprint, users: None });
     }
-    Ok(Credentials { fingerprint, users })
+
+    services.clients.authorizer.audit().log_read(session, "ReadCredentials");
+    Ok(Credentials { fingerprint, users: Some(users) })
 }

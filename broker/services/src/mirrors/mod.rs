@@ -84,6 +84,7 @@ impl Services {
             Ok((records, (result, changed_topics)))
         });
         let (result, changed_topics) = changed.await?;
+
         for id in changed_topics {
             configs::configure_stored_topic(&self.cluster, &self.config, id);
         }

@@ -33,6 +33,7 @@ impl Services {
             Err(ResponseError::GroupIdNotFound) => return Ok(false),
             prepared => prepared?,
         }
+
         let store = self.groups.store_mirrored_share_offsets(group, mirror_created_ms, offsets);
         self.cluster.as_coordinator(CoordinatorKey::Group(group), &ConfirmedLeases::NONE, store).await
     }

@@ -2,18 +2,29 @@
 
 use std::collections::BTreeSet;
 
+use lockgate_catalog::namespaces::StoredNamespace;
 use serde_json::{Value, json};
 
 use super::{Changed, status};
 
 /// Returns one line for each owner, limit or rule, such as `added owners="User:alice"`.
 pub(super) fn differences(Changed { before, after }: &Changed) -> Vec<String> {
-    let [before, after] =
-        [before, after].map(|stored| settings("", &json!(stored.as_ref().map(|it| status(it).namespace))));
+    let before = settings_of(before.as_ref());
+    let after = settings_of(after.as_ref());
+
     let removed = before.difference(&after).map(|setting| format!("removed {setting}"));
-    removed.chain(after.difference(&before).map(|setting| format!("added {setting}"))).collect()
+    let added = after.difference(&before).map(|setting| format!("added {setting}"));
+    removed.chain(added).collect()
 }
 
+fn settings_of(stored: Option<&StoredNamespace>) -> BTreeSet<String> {
+    match stored {
+        Some(stored) => settings("", &json!(status(stored).namespace)),
+        None => BTreeSet::new(),
+    }
+}
+
+/// Flattens JSON to lines such as `limits.partitions=10`. `path` has a dot before each name, and the first dot is dropped.
 fn settings(path: &str, value: &Value) -> BTreeSet<String> {
     match value {
         Value::Object(fields) => fields.iter().flat_map(|(name, it)| settings(&format!("{path}.{name}"), it)).collect(),

@@ -17,9 +17,9 @@ pub(crate) use self::rules::{Rules, check_new_defaults, enforce};
 use crate::Services;
 use crate::control::ControlError;
 
-/// Lines of a list in a response. The others are counted.
+/// A list in a response has at most this many lines. The others are only counted.
 const LISTED_LINES: usize = 1_000;
-/// Names in one line of a message.
+/// One line of a message has at most this many names.
 pub(crate) const NAMES_IN_LINE: usize = 10;
 
 enum Change {
@@ -71,31 +71,27 @@ pub async fn respond(
         NamespaceRequest::Update { namespace, dry_run } => (Change::Update(namespace), dry_run),
         NamespaceRequest::Delete { prefix, dry_run } => (Change::Delete { prefix }, dry_run),
     };
+
     let Changed { before, after } = if dry_run {
         let (_, planned) = decide(&services.config, &services.cluster.catalog.image(), &change)?;
         planned
     } else {
-        let entry = services.audit().begin(access.session(), change.audit_operation(), change.audit_resource());
-        let changed = store(services, &change).await;
-        entry.end(changed.as_ref().err().map(|error| error.code));
-        let changed = changed?;
-        for difference in audit::differences(&changed) {
-            let resource = format!("Namespace:{} {difference}", change.prefix());
-            services.audit().log_change(access.session(), change.audit_operation(), &resource);
-        }
-        changed
+        store_and_audit(services, access, &change).await?
     };
+
     let image = services.cluster.catalog.image();
     let Some(after) = after else {
         let deleted =
             before.map(|before| NamespaceStatus { remaining_acls: acls_inside(&image, &before), ..status(&before) });
         return Ok(Vec::from_iter(deleted));
     };
+
     let mut status = NamespaceStatus { violations: violations(services, &image, &after), ..status(&after) };
     status.warnings = Rules::new(&after).warnings(&services.topic_defaults(&image));
     for owner in after.spec.owners.iter().filter(|owner| !validate::is_known_owner(&services.config, &image, owner)) {
         status.warnings.push(format!("owner {owner} does not exist yet, unless it logs in without a password"));
     }
+
     match before {
         None => status.taken_over = taken_over(services, &image, &after).await,
         // An owner was removed. No ACL says who has created it, so all of them are listed.
@@ -109,6 +105,19 @@ pub async fn respond(
 
 fn rules_text(namespace: &Namespace) -> serde_json::Value {
     serde_json::json!({"report_only": namespace.report_only, "limits": namespace.limits, "topics": namespace.topics})
+}
+
+async fn store_and_audit(services: &Services, access: &Access, change: &Change) -> Result<Changed, ControlError> {
+    let entry = services.audit().begin(access.session(), change.audit_operation(), change.audit_resource());
+    let changed = store(services, change).await;
+    entry.end(changed.as_ref().err().map(|error| error.code));
+    let changed = changed?;
+
+    for difference in audit::differences(&changed) {
+        let resource = format!("Namespace:{} {difference}", change.prefix());
+        services.audit().log_change(access.session(), change.audit_operation(), &resource);
+    }
+    Ok(changed)
 }
 
 async fn store(services: &Services, change: &Change) -> Result<Changed, ControlError> {
@@ -137,11 +146,14 @@ fn decide(
             Some(validate::to_store(config, image, spec, before.as_ref())?)
         }
     };
-    let records = match &after {
-        _ if before == after => Vec::new(),
-        Some(after) => vec![CatalogRecord::Namespace(Box::new(after.clone()))],
-        None => vec![CatalogRecord::NamespaceDeleted { prefix: prefix.to_owned() }],
-    };
+
+    let mut records = Vec::new();
+    if before != after {
+        records.push(match &after {
+            Some(after) => CatalogRecord::Namespace(Box::new(after.clone())),
+            None => CatalogRecord::NamespaceDeleted { prefix: prefix.to_owned() },
+        });
+    }
     Ok((records, Changed { before, after }))
 }
 
@@ -157,16 +169,25 @@ fn list(
 ) -> Result<Vec<NamespaceStatus>, ControlError> {
     let image = access.image();
     let sees_all = access.allows_on_cluster(Operation::Describe);
-    let visible = image.namespaces.iter().filter(|namespace| sees_all || access.owns(namespace));
-    let found = visible.filter(|namespace| prefix.as_ref().is_none_or(|prefix| namespace.spec.prefix == *prefix));
-    let violations = |namespace| if with_violations { violations(services, image, namespace) } else { Vec::new() };
-    let found: Vec<_> =
-        found.map(|namespace| NamespaceStatus { violations: violations(namespace), ..status(namespace) }).collect();
-    match prefix {
-        Some(prefix) if found.is_empty() && sees_all => Err(not_found(&prefix)),
-        _ if found.is_empty() && !sees_all => Err(crate::usage::denial(access, "namespaces")),
-        _ => Ok(found),
+
+    let mut found = Vec::new();
+    for namespace in image.namespaces.iter() {
+        let is_visible = sees_all || access.owns(namespace);
+        if is_visible && prefix.as_ref().is_none_or(|prefix| namespace.spec.prefix == *prefix) {
+            let violations = if with_violations { violations(services, image, namespace) } else { Vec::new() };
+            found.push(NamespaceStatus { violations, ..status(namespace) });
+        }
     }
+
+    if found.is_empty() {
+        if !sees_all {
+            return Err(crate::usage::denial(access, "namespaces"));
+        }
+        if let Some(prefix) = prefix {
+            return Err(not_found(&prefix));
+        }
+    }
+    Ok(found)
 }
 
 fn status(StoredNamespace { spec, dead_letter_prefix, owners_may_purge }: &StoredNamespace) -> NamespaceStatus {
@@ -198,11 +219,15 @@ fn acls_inside(image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String>
 fn violations(services: &Services, image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String> {
     let rules = Rules::new(namespace);
     let defaults = services.topic_defaults(image);
-    let exceeded = services.namespace_limits(namespace, namespace.partitions(image), 0).into_iter();
-    let exceeded = exceeded.filter(|limit| limit.max.is_some_and(|max| limit.used > max));
+
+    let exceeded = services
+        .namespace_limits(namespace, namespace.partitions(image), 0)
+        .into_iter()
+        .filter(|limit| limit.max.is_some_and(|max| limit.used > max))
+        .map(|limit| format!("{}: {}", limit.name, limit.text()));
     let of_topics =
         namespace.topics(image).flat_map(|topic| rules.of_topic(topic.name.as_str(), &topic.configs, &defaults));
-    limited(exceeded.map(|limit| format!("{}: {}", limit.name, limit.text())).chain(of_topics))
+    limited(exceeded.chain(of_topics))
 }
 
 /// Describes what exists already inside a new namespace, and so comes under the control of its owners.
@@ -210,6 +235,7 @@ async fn taken_over(services: &Services, image: &CatalogImage, namespace: &Store
     let (subjects, referenced) = services.schemas.contents_of(&alone(namespace));
     let counts = services.count_prefix(&namespace.spec.prefix).await;
     let topics = namespace.topics(image).map(|topic| topic.name.to_string()).collect();
+
     let mut lines = Vec::new();
     for (kind, names) in [
         ("topics", topics),
@@ -223,6 +249,7 @@ async fn taken_over(services: &Services, image: &CatalogImage, namespace: &Store
             lines.push(format!("{kind} ({}): {first}{rest}", names.len()));
         }
     }
+
     for (kind, count) in [("groups", counts.groups), ("transactional ids", counts.transactional_ids)] {
         if count > 0 {
             lines.push(format!("{kind} ({count})"));

@@ -66,7 +66,9 @@ impl<'a> Rules<'a> {
     pub(super) fn warnings(&self, defaults: &TopicDefaults<'_>) -> Vec<String> {
         let prefix = &self.namespace.spec.prefix;
         let mut warnings = self.of_configs(&format!("{prefix}*"), None, Effective { own: &Configs::new(), defaults });
-        if self.name.as_ref().and_then(|pattern| excludes_prefix(pattern, prefix)) == Some(true) {
+        if let Some(pattern) = &self.name
+            && excludes_prefix(pattern, prefix) == Some(true)
+        {
             warnings.push(format!("the name pattern matches no name that begins with '{prefix}'; include the prefix"));
         }
         warnings
@@ -89,9 +91,13 @@ impl<'a> Rules<'a> {
     /// Returns the name that the rules apply to, which is without the prefix for dead letters. An exempt topic has none.
     fn subject_to_rules<'n>(&self, name: &'n str) -> Option<&'n str> {
         let StoredNamespace { spec, dead_letter_prefix, .. } = self.namespace;
-        let start = dead_letter_prefix.as_ref().filter(|prefix| name.starts_with(*prefix));
-        let own_name = &name[start.map_or(0, |prefix| prefix.len() - spec.prefix.len())..];
-        (!self.exempt.iter().any(|regex| regex.is_match(name) || regex.is_match(own_name))).then_some(own_name)
+        let own_name = match dead_letter_prefix {
+            Some(prefix) if name.starts_with(prefix) => &name[prefix.len() - spec.prefix.len()..],
+            _ => name,
+        };
+
+        let is_exempt = self.exempt.iter().any(|regex| regex.is_match(name) || regex.is_match(own_name));
+        if is_exempt { None } else { Some(own_name) }
     }
 
     /// Returns the violations of the rules for configs. A value that was wrong `before` may stay, or come closer to its rule.
@@ -100,6 +106,7 @@ impl<'a> Rules<'a> {
         if self.subject_to_rules(topic).is_none() {
             return violations;
         }
+
         for (name, rule) in &self.namespace.spec.topics.configs {
             let Some(config) = topic_config::find(name) else { continue };
             let value = after.value_of(config);
@@ -110,6 +117,7 @@ impl<'a> Rules<'a> {
                     continue;
                 }
             }
+
             let origin = if after.own.contains_key(name) { "" } else { " by default" };
             violations.push(format!("topic '{topic}': {name} is {value}{origin}, but must be {expected}"));
         }
@@ -123,6 +131,7 @@ fn deviation(ConfigRule { min, max, one_of }: &ConfigRule, value: &str) -> Optio
     if !one_of.is_empty() && !one_of.iter().any(|allowed| items(allowed) == items(value)) {
         return Some(Deviation { distance: u64::MAX, expected: format!("one of {:?}", Vec::from_iter(one_of)) });
     }
+
     // In Kafka's configs, -1 means unlimited.
     let number = match value.parse().ok()? {
         -1 => i64::MAX,
@@ -141,12 +150,16 @@ fn deviation(ConfigRule { min, max, one_of }: &ConfigRule, value: &str) -> Optio
 
 /// Refuses violations, unless the namespace only reports them. They are logged then, if `is_final` says that the change is stored.
 pub(crate) fn enforce(namespace: &StoredNamespace, violations: Vec<String>, is_final: bool) -> Result<(), TopicError> {
+    if violations.is_empty() {
+        return Ok(());
+    }
+
     let prefix = &namespace.spec.prefix;
     let violation = violations.join("; ");
-    if !violations.is_empty() && !namespace.spec.report_only {
+    if !namespace.spec.report_only {
         return Err(TopicError::Protected(format!("{violation} (rule of namespace '{prefix}')")));
     }
-    if !violations.is_empty() && is_final {
+    if is_final {
         tracing::warn!(namespace = prefix, violation, "namespace rule violated");
     }
     Ok(())

@@ -27,6 +27,7 @@ pub(super) fn to_store(
         let reason = format!("namespace limit reached: a cluster can have {NAMESPACES}");
         return Err(ControlError { code: ResponseError::PolicyViolation, reason });
     }
+
     let start = config.share_groups.dead_letter_prefix(image);
     let dead_letter_prefix = match before {
         Some(before) => before.dead_letter_prefix.clone(),
@@ -40,16 +41,21 @@ pub(super) fn to_store(
         dead_letter_prefix,
         owners_may_purge,
     };
+
     for other in image.namespaces.iter().filter(|other| other.spec.prefix != spec.prefix) {
-        let mut pairs = namespace.topic_prefixes().flat_map(|own| other.topic_prefixes().map(move |its| (own, its)));
-        if let Some((own, its)) = pairs.find(|(own, its)| overlap(own, its)) {
-            let other = &other.spec.prefix;
-            return Err(invalid(format!(
-                "'{own}' overlaps with '{its}' of namespace '{other}'; choose another prefix"
-            )));
-        }
+        check_no_overlap(&namespace, other).map_err(invalid)?;
     }
     Ok(namespace)
+}
+
+fn check_no_overlap(namespace: &StoredNamespace, other: &StoredNamespace) -> Result<(), String> {
+    for own in namespace.topic_prefixes() {
+        if let Some(its) = other.topic_prefixes().find(|its| overlap(own, its)) {
+            let other = &other.spec.prefix;
+            return Err(format!("'{own}' overlaps with '{its}' of namespace '{other}'; choose another prefix"));
+        }
+    }
+    Ok(())
 }
 
 /// Whether the cluster has a password for this owner, or an issuer whose prefix it has. It cannot know other users.
@@ -74,18 +80,19 @@ fn check(spec: &Namespace) -> Result<(), String> {
             "a namespace may have {MAX_NAMESPACE_BYTES} bytes as JSON, and {MAX_EXEMPT_PATTERNS} exempt patterns"
         ));
     }
-    let is_special = |character: char| character == '*' || character.is_control() || character.is_whitespace();
-    if !(1..=MAX_PREFIX_BYTES).contains(&prefix.len()) || prefix.starts_with(['_', ':']) || prefix.contains(is_special)
-    {
+
+    if !is_valid_prefix(prefix) {
         return Err(format!(
             "{prefix:?} is not a valid prefix: it must have 1 to {MAX_PREFIX_BYTES} bytes, no * and no spaces, and not begin with _ or :"
         ));
     }
+
     for owner in owners {
-        if !matches!(owner.split_once(':'), Some(("User" | "Group", name)) if !["", "*"].contains(&name)) {
+        if !is_valid_owner(owner) {
             return Err(format!("{owner:?} is not a valid owner: name one principal as User:NAME or Group:NAME"));
         }
     }
+
     for pattern in topics.name_pattern.iter().chain(&topics.exempt) {
         compile_whole(pattern).map_err(|error| format!("{pattern:?} is not a valid regular expression: {error}"))?;
     }
@@ -93,6 +100,19 @@ fn check(spec: &Namespace) -> Result<(), String> {
         check_rule(name, rule).map_err(|why| format!("rule for {name}: {why}"))?;
     }
     Ok(())
+}
+
+fn is_valid_prefix(prefix: &str) -> bool {
+    (1..=MAX_PREFIX_BYTES).contains(&prefix.len())
+        && !prefix.starts_with(['_', ':'])
+        && !prefix.contains(|character: char| character == '*' || character.is_control() || character.is_whitespace())
+}
+
+fn is_valid_owner(owner: &str) -> bool {
+    match owner.split_once(':') {
+        Some(("User" | "Group", name)) => !name.is_empty() && name != "*",
+        _ => false,
+    }
 }
 
 fn check_rule(name: &str, ConfigRule { min, max, one_of }: &ConfigRule) -> Result<(), String> {

@@ -19,7 +19,7 @@ pub use self::queries::{PeerApi, PeerQuery};
 pub struct RelayedRequest {
     /// The client's session at that broker.
     pub session: Session,
-    /// A number, because the other broker may have another release with more APIs.
+    /// The key is a plain number, because the other broker may have another release with more APIs.
     pub api_key: i16,
     pub version: i16,
     pub body: Bytes,
@@ -28,7 +28,7 @@ pub struct RelayedRequest {
 /// Why a request to another broker has no result.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerFailure {
-    /// It may have been carried out.
+    /// The request may have been carried out all the same.
     #[error("{0}")]
     NoResponse(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The text is that broker's own.

@@ -18,8 +18,10 @@ pub(crate) fn partition_limit(brokers: usize) -> SharedLimit {
 
 pub(crate) fn partitions_by_holder(image: &CatalogImage) -> HashMap<&str, u64> {
     let mut held = HashMap::new();
-    for (holder, topic) in image.stored_topics().filter_map(|topic| Some((topic.holder.as_deref()?, topic))) {
-        *held.entry(holder).or_default() += u64::from(topic.partitions.unsigned_abs());
+    for topic in image.stored_topics() {
+        if let Some(holder) = topic.holder.as_deref() {
+            *held.entry(holder).or_default() += u64::from(topic.partitions.unsigned_abs());
+        }
     }
     held
 }
@@ -68,13 +70,8 @@ impl<'a> TopicAdmission<'a> {
         let more = u64::from(more.unsigned_abs());
         let used = image.partitions.unsigned_abs() + self.added;
         let limit = partition_limit(self.services.cluster.membership.ids().len());
-        let mut has_reserve = |holder: &str| {
-            let all = self.held.get_or_insert_with(|| partitions_by_holder(image));
-            let held = all.get(holder).copied().unwrap_or(0);
-            limit.admits(used, more, || Some(held + self.added))
-                || limit.admits_after_failover(all.values().copied(), held, self.added + more)
-        };
-        if used + more > limit.0 && !topic.holder.as_deref().is_some_and(&mut has_reserve) {
+
+        if used + more > limit.0 && !self.has_reserve(topic, limit, used, more) {
             let remedy = if image.retained.is_empty() {
                 "delete topics first"
             } else {
@@ -85,9 +82,19 @@ impl<'a> TopicAdmission<'a> {
                 limit.0
             )));
         }
+
         self.admit_to_namespace(topic.name.as_str(), more, configs)?;
         self.added += more;
         Ok(())
+    }
+
+    /// Whether the topic's holder may add partitions although the cluster is at its limit.
+    fn has_reserve(&mut self, topic: &Topic, limit: SharedLimit, used: u64, more: u64) -> bool {
+        let Some(holder) = topic.holder.as_deref() else { return false };
+        let all = self.held.get_or_insert_with(|| partitions_by_holder(self.image));
+        let held = all.get(holder).copied().unwrap_or(0);
+        limit.admits(used, more, || Some(held + self.added))
+            || limit.admits_after_failover(all.values().copied(), held, self.added + more)
     }
 
     /// The rules for names and configs apply only with `configs`, which a topic that merely grows does not pass.
@@ -101,9 +108,16 @@ impl<'a> TopicAdmission<'a> {
         let Some(namespace) = image.namespaces.of(ResourceType::Topic, name) else { return Ok(()) };
         let known = self.namespaces.entry(&namespace.spec.prefix);
         let (rules, used) = known.or_insert_with(|| (Rules::new(namespace), namespace.partitions(image)));
+
         let defaults = self.services.topic_defaults(image);
-        let mut violations = configs.map_or_else(Vec::new, |configs| rules.of_topic(name, configs, &defaults));
-        if let Some(limit) = namespace.spec.limits.partitions.filter(|limit| more > 0 && *used + more > *limit) {
+        let mut violations = match configs {
+            Some(configs) => rules.of_topic(name, configs, &defaults),
+            None => Vec::new(),
+        };
+        if let Some(limit) = namespace.spec.limits.partitions
+            && more > 0
+            && *used + more > limit
+        {
             violations.push(format!("topic '{name}': cannot add {more} partitions to {used}; the limit is {limit}"));
             let mut deleted = Vec::from_iter(namespace.deleted_topics(image));
             deleted.sort_by_key(|topic| -topic.partitions);
@@ -112,6 +126,7 @@ impl<'a> TopicAdmission<'a> {
                     .push(format!("deleted topic '{}' holds {} until it is purged", topic.name, topic.partitions));
             }
         }
+
         enforce(namespace, violations, self.is_final)?;
         *used += more;
         Ok(())

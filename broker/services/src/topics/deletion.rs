@@ -31,7 +31,9 @@ pub async fn delete_topics(
     for &id in ids {
         match prepare_deletion(services, id, grace_ms).await {
             Ok(()) => prepared.push(id),
-            Err(error) => _ = results.insert(id, Err(error)),
+            Err(error) => {
+                results.insert(id, Err(error));
+            }
         }
     }
 
@@ -113,8 +115,9 @@ fn retention_record(services: &Services, topic: &Topic, session: &Session, grace
         deleted_by: session.principal.as_str().to_owned(),
         purge_ms: deleted_ms.saturating_add_unsigned(grace_ms),
     };
+
     // The mirror of a stopped topic starts over in a new one, so this one comes back as an ordinary topic.
-    let mirror = topic.mirror.clone().filter(|_| topic.active_mirror().is_none());
+    let mirror = if topic.active_mirror().is_some() { None } else { topic.mirror.clone() };
     CatalogRecord::TopicRetained { topic: Topic { mirror, ..topic.clone() }, deletion }
 }
 

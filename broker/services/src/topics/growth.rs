@@ -50,6 +50,7 @@ async fn grow(
 ) -> Result<(), TopicError> {
     schemas::update_protection(services, name).await?;
     let _lock = lock_topic_changes(services).await;
+
     let image = services.cluster.catalog.image();
     let topic = image.topic(name).cloned().ok_or(TopicError::Unknown)?;
     let wanted = topic_with_partitions(services, &image, &topic, holder, count)?;
@@ -57,17 +58,11 @@ async fn grow(
     if validate_only {
         return Ok(());
     }
+
     if services.cluster.membership.is_single_broker() {
-        let created = stream::iter(partitions_from(services, &wanted, topic.partitions))
-            .map(|(id, config)| services.cluster.logs.open(id, config, true))
-            .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);
-        // Waits for all partitions, so that none is created after the others are deleted.
-        let created = created.fold(Ok(()), |created, opened| future::ready(created.and(opened.map(drop))));
-        if let Err(error) = created.await {
-            delete_partitions(&services.cluster, &wanted, topic.partitions).await;
-            return Err(error.into());
-        }
+        create_new_partitions(services, &wanted, topic.partitions).await?;
     }
+
     let changed = services.cluster.catalog.change(|image| {
         // Configs may have changed meanwhile. If partitions were added, this change fails.
         let current = image.topic_by_id(topic.id).ok_or(TopicError::Unknown)?;
@@ -76,11 +71,27 @@ async fn grow(
         Ok::<_, TopicError>((vec![CatalogRecord::Topic(Topic::clone(&grown))], grown))
     });
     let grown = changed.await?;
+
     if services.cluster.membership.is_single_broker() {
         // The topic may have changed since the new partitions were opened.
         configs::configure_stored_topic(&services.cluster, &services.config, grown.id);
     } else {
         wait_for_own_partitions(&services.cluster, std::iter::once(&grown)).await
+    }
+    Ok(())
+}
+
+/// Creates a single broker's partitions from `first` on. If one fails, all of them are deleted again.
+async fn create_new_partitions(services: &Services, topic: &Topic, first: i32) -> Result<(), TopicError> {
+    let created = stream::iter(partitions_from(services, topic, first))
+        .map(|(id, config)| services.cluster.logs.open(id, config, true))
+        .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);
+
+    // Waits for all partitions, so that none is created after the others are deleted.
+    let created = created.fold(Ok(()), |created, opened| future::ready(created.and(opened.map(drop))));
+    if let Err(error) = created.await {
+        delete_partitions(&services.cluster, topic, first).await;
+        return Err(error.into());
     }
     Ok(())
 }
@@ -95,6 +106,7 @@ fn topic_with_partitions(
 ) -> Result<Topic, TopicError> {
     let partitions = check_partition_count(topic, count)?;
     schemas::check_unprotected(&services.config, image, topic, "add partitions to")?;
+
     let mut shards = topic.shards.clone();
     shards.extend(assign_shards(services, image, &topic.shards, partitions - topic.partitions)?);
     let holder = topic.holder.clone().or_else(|| Some(holder.into()));

@@ -9,9 +9,15 @@ use lockgate_cluster_state::balancer::{OwnedShard, place_partitions};
 /// Chooses one shard of each broker. `None` while shards are about to change their owners: then only all shards together
 /// are sure to be spread over all brokers.
 pub(super) fn on_each_broker(image: &CatalogImage, view: &View, existing: &[u32], count: usize) -> Option<Vec<u32>> {
-    let serving = view.brokers.iter().filter(|(_, broker)| !broker.draining);
     // The controller spreads shards by their number, and counts its own shard 0.
-    let mut held: BTreeMap<_, _> = serving.map(|(id, _)| (*id, u32::from(view.controller_id == Some(*id)))).collect();
+    let mut held = BTreeMap::new();
+    for (&id, broker) in &view.brokers {
+        if !broker.draining {
+            let is_controller = view.controller_id == Some(id);
+            held.insert(id, if is_controller { 1 } else { 0 });
+        }
+    }
+
     let mut shards = Vec::new();
     for shard in 1..=image.data_shards {
         let owner = view.shards.get(&shard)?.owner;
@@ -19,11 +25,14 @@ pub(super) fn on_each_broker(image: &CatalogImage, view: &View, existing: &[u32]
         let partitions = image.shard_loads.get(&shard).map_or(0, |count| count.unsigned_abs());
         shards.push(OwnedShard { shard, owner, zone: &view.brokers[&owner].zone, partitions });
     }
+
+    // Shards are about to change their owners while they are not spread evenly.
     let controller_is_idle = shards.iter().all(|shard| Some(shard.owner) != view.controller_id);
     let most = if controller_is_idle { 1 } else { held.values().min()? + 1 };
     if held.values().any(|count| *count > most) {
         return None;
     }
+
     place_partitions(&shards, existing, count)
 }
 

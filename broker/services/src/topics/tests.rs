@@ -1,3 +1,7 @@
+use lockgate_catalog::CatalogRecord;
+use uuid::Uuid;
+
+use super::creation::CollisionKeys;
 use super::*;
 
 #[test]

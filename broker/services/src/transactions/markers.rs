@@ -34,7 +34,9 @@ impl LocalMarkerWriter {
             Some(CoordinatorKind::Group) => return self.groups.end_transaction(partition, marker).await,
             Some(CoordinatorKind::Transaction) | None => {}
         }
+
         let image = self.cluster.catalog.image();
+        // A deleted or renamed topic is addressed by an alias of its id.
         let is_former = parse_id_alias(topic).is_some();
         let index = partition;
         let Some(topic) = find_topic(&image, topic, index) else {
@@ -48,14 +50,17 @@ impl LocalMarkerWriter {
             }
             found => found?,
         };
+
         if is_former {
             // Without an open transaction, the marker was meant for the topic that has taken over the name.
             let bounds = self.cluster.partition(topic, index)?.bounds();
-            let is_open = |one: &ActiveProducer| one.producer_id == marker.producer_id && one.transaction_start >= 0;
-            if bounds.last_stable == bounds.log_end && !partition.active_producers()?.iter().any(is_open) {
+            if bounds.last_stable == bounds.log_end
+                && !has_open_transaction(&partition.active_producers()?, marker.producer_id)
+            {
                 return self.cluster.confirm_lease(topic, index).await;
             }
         }
+
         partition.append_marker(marker)?.wait_until_durable().await
     }
 
@@ -107,9 +112,16 @@ impl LocalMarkerWriter {
     }
 }
 
+fn has_open_transaction(producers: &[ActiveProducer], producer_id: i64) -> bool {
+    producers.iter().any(|producer| producer.producer_id == producer_id && producer.transaction_start >= 0)
+}
+
 /// The topic with this name or alias, if it has the partition.
 fn find_topic<'a>(image: &'a CatalogImage, name: &str, partition: i32) -> Option<&'a Arc<Topic>> {
-    let topic = parse_id_alias(name).map_or_else(|| image.topic(name), |id| image.stored_topic(id));
+    let topic = match parse_id_alias(name) {
+        Some(id) => image.stored_topic(id),
+        None => image.topic(name),
+    };
     topic.filter(|topic| (0..topic.partitions).contains(&partition))
 }
 
@@ -131,6 +143,7 @@ impl ClusterMarkerWriter {
             Some(_) => self.local.leader_location(topic, partition),
             None => LeaderLocation::ThisBroker,
         };
+
         match (leader, peers) {
             (LeaderLocation::Peer(address), Some(peers)) => {
                 let attempt = self.sent.fetch_add(1, Ordering::Relaxed) + 1;

@@ -47,6 +47,7 @@ impl Services {
                 if !verification.is_within_limits() {
                     return Err(ResponseError::InvalidRequest);
                 }
+
                 for _ in 0..VERIFICATION_ATTEMPTS {
                     let before = guard()?;
                     let missing = peers.add_or_verify(address.clone(), verification.clone()).await?;
@@ -68,19 +69,16 @@ impl Services {
     ) -> Result<TransactionPartitions, ResponseError> {
         // A partition that this broker's catalog does not have yet would count as deleted when the transaction ends.
         let image = self.cluster.catalog.image();
-        let is_known =
-            |topic: &str, index: &i32| image.topic(topic).is_some_and(|topic| (0..topic.partitions).contains(index));
-        if !verification.partitions.iter().all(|(topic, indexes)| indexes.iter().all(|index| is_known(topic, index))) {
-            return Err(ResponseError::CoordinatorLoadInProgress);
+        for (topic, indexes) in &verification.partitions {
+            let known = image.topic(topic).map_or(0, |topic| topic.partitions);
+            if !indexes.iter().all(|index| (0..known).contains(index)) {
+                return Err(ResponseError::CoordinatorLoadInProgress);
+            }
         }
+
         let id = verification.id.clone();
-        self.cluster
-            .as_coordinator(
-                CoordinatorKey::TransactionalId(&id),
-                &ConfirmedLeases::NONE,
-                self.add_or_verify(verification),
-            )
-            .await
+        let answer = self.add_or_verify(verification);
+        self.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), &ConfirmedLeases::NONE, answer).await
     }
 
     /// The transactions of these producers that this broker coordinates.
@@ -88,6 +86,7 @@ impl Services {
         let leases = &self.cluster.confirm_leases().await;
         let topic = self.cluster.catalog.image().topic(CoordinatorKind::Transaction.topic().name).cloned();
         let Some(topic) = topic else { return FoundTransactions::default() };
+
         // The leases are checked before the search too, because a state may be from the shard that its partition has just left.
         let leased: Vec<_> =
             (0..topic.partitions).filter(|index| self.cluster.has_state_lease(&topic, *index, leases)).collect();
@@ -115,5 +114,6 @@ pub fn offsets_partition(
     groups: &group::GroupCoordinator,
 ) -> Result<TransactionPartitions, ResponseError> {
     let partition = groups.partition_for(group)?;
-    Ok([(Arc::from(CoordinatorKind::Group.topic().name), [partition].into())].into())
+    let topic = Arc::from(CoordinatorKind::Group.topic().name);
+    Ok(TransactionPartitions::from([(topic, [partition].into())]))
 }

@@ -19,8 +19,13 @@ const BLOCK_SIZE: i64 = 1000;
 /// 2026-01-01, from which the clock counts (ms since 1970).
 const CLOCK_START_MS: i64 = 1_767_225_600_000;
 const IDS_PER_MS: i64 = 1024;
-/// Ids stay below this, so that they are exact in JSON. The clock may use half of them, which lasts for 139 years.
+/// Ids stay below this, so that they are exact in JSON.
 const MAX_ID: i64 = 1 << 53;
+/// The clock may use half of the ids, which lasts for 139 years.
+const MAX_ID_BY_CLOCK: i64 = MAX_ID / 2;
+/// From here on no ids are skipped, so that the rest lasts.
+const MAX_ID_WITH_SKIP: i64 = MAX_ID / 4 * 3;
+/// The first block of a process skips a random number of ids below this one.
 const MAX_SKIPPED_IDS: i64 = 1 << 32;
 
 /// This broker's block of producer ids.
@@ -45,9 +50,11 @@ impl ProducerIdAllocator {
     async fn allocate_from_block(&self) -> Result<i64, CatalogError> {
         let mut block = self.block.lock().await;
         if block.is_empty() {
-            let skip = if block.end == 0 { rand::random_range(0..MAX_SKIPPED_IDS) } else { 0 };
+            let is_first_block = block.end == 0;
+            let skip = if is_first_block { rand::random_range(0..MAX_SKIPPED_IDS) } else { 0 };
             *block = reserve_block(&self.catalog, self.clock.now_ms(), skip).await?;
         }
+
         let id = block.start;
         block.start += 1;
         Ok(id)
@@ -67,10 +74,13 @@ impl ProducerIdGenerator for ProducerIdAllocator {
 /// While the catalog is ahead of the clock, only the random `skip` of a process's first block avoids the ids that a restore
 /// has forgotten.
 fn block_start(next: i64, now_ms: i64, skip: i64) -> i64 {
-    match now_ms.saturating_sub(CLOCK_START_MS).saturating_mul(IDS_PER_MS) {
-        by_clock if (next..MAX_ID / 2).contains(&by_clock) => by_clock,
-        _ if next < MAX_ID / 4 * 3 => next + skip,
-        _ => next,
+    let by_clock = now_ms.saturating_sub(CLOCK_START_MS).saturating_mul(IDS_PER_MS);
+    if (next..MAX_ID_BY_CLOCK).contains(&by_clock) {
+        by_clock
+    } else if next < MAX_ID_WITH_SKIP {
+        next + skip
+    } else {
+        next
     }
 }
 

@@ -17,7 +17,7 @@ use crate::cluster::CoordinatorKey;
 use crate::configs::group_limit;
 use crate::control::ControlError;
 
-/// Groups, and transactional ids, that a broker deletes or names for one request.
+/// A broker deletes or names at most this many groups, and as many transactional ids, for one request.
 const FREED_PER_REQUEST: usize = 10_000;
 const FREED_AT_ONCE: usize = 500;
 /// Groups whose configs are deleted for one request. They have to fit into one catalog change.
@@ -33,6 +33,7 @@ impl Services {
         let query = Query::Free(request.clone());
         let (mut freed, (of_peers, missing)) =
             tokio::join!(self.free_own(access, leases, &request), self.ask_peers::<Freed>(access.session(), &query));
+
         for part in of_peers {
             freed.add(part);
         }
@@ -53,6 +54,7 @@ impl Services {
         let ids = permitted(self.transactions.find_unused(request), Operation::Write, ResourceType::TransactionalId);
         let configs =
             permitted(self.find_unused_configs(request, leases), Operation::AlterConfigs, ResourceType::Group);
+
         if request.dry_run {
             freed.groups = groups.len() as u64;
             freed.group_names = groups.iter().take(FREED_PER_REQUEST).map(|id| id.to_string()).collect();
@@ -60,6 +62,7 @@ impl Services {
             freed.group_configs = configs.len() as u64;
             return freed;
         }
+
         let groups = &groups[..groups.len().min(FREED_PER_REQUEST)];
         let ids = &ids[..ids.len().min(FREED_PER_REQUEST)];
         let configs = &configs[..configs.len().min(CONFIGS_PER_REQUEST)];
@@ -73,32 +76,24 @@ impl Services {
             configs.len()
         );
         let entry = self.audit().begin(access.session(), "FreeUnused", resource);
+
         let mut error = None;
-        let deleted_groups = delete_all(groups, &mut error, |id| async move {
-            let entry = self.audit().begin(access.session(), "DeleteGroups", format!("Group:{id}"));
-            let deleted = self.groups.delete_unused(&id, request);
-            let deleted = self.cluster.as_coordinator(CoordinatorKey::Group(&id), leases, deleted).await;
-            entry.end(match deleted {
-                Ok(true) => None,
-                Ok(false) => Some(ResponseError::NonEmptyGroup),
-                // It may be deleted all the same.
-                Err(_) => Some(ResponseError::RequestTimedOut),
-            });
-            deleted
-        })
-        .await;
+        let deleted_groups = delete_all(groups, &mut error, |id| self.free_group(access, leases, request, id)).await;
         freed.groups = deleted_groups.len() as u64;
         freed.group_names.extend(deleted_groups);
+
         let deleted_ids = delete_all(ids, &mut error, |id| async move {
             let deleted = self.transactions.delete_unused(&id, request);
             self.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), leases, deleted).await
         })
         .await;
         freed.transactional_ids = deleted_ids.len() as u64;
+
         match self.cluster.catalog.change(|image| Ok::<_, Infallible>((config_deletions(image, configs), ()))).await {
             Ok(()) => freed.group_configs = configs.len() as u64,
             Err(lockgate_catalog::ChangeError::Catalog(failure)) => error = Some(failure.code()),
         }
+
         // Some may be deleted, so the entry stays without a known result after an error.
         entry.end(error.map(|_| ResponseError::RequestTimedOut));
         if let Some(error) = error {
@@ -107,10 +102,32 @@ impl Services {
         freed
     }
 
+    /// Deletes a group, with an audit entry. Returns false if it is in use again.
+    async fn free_group(
+        &self,
+        access: &Access,
+        leases: &ConfirmedLeases,
+        request: &FreeRequest,
+        id: Arc<str>,
+    ) -> Result<bool, ResponseError> {
+        let entry = self.audit().begin(access.session(), "DeleteGroups", format!("Group:{id}"));
+        let deleted = self.groups.delete_unused(&id, request);
+        let deleted = self.cluster.as_coordinator(CoordinatorKey::Group(&id), leases, deleted).await;
+
+        entry.end(match deleted {
+            Ok(true) => None,
+            Ok(false) => Some(ResponseError::NonEmptyGroup),
+            // It may be deleted all the same.
+            Err(_) => Some(ResponseError::RequestTimedOut),
+        });
+        deleted
+    }
+
     fn find_unused_configs(&self, request: &FreeRequest, leases: &ConfirmedLeases) -> Vec<Arc<str>> {
         if !request.group_configs {
             return Vec::new();
         }
+
         let image = self.cluster.catalog.image();
         let unused = image.group_configs.iter().filter(|(group, configs)| {
             group.starts_with(&request.prefix)
@@ -121,7 +138,7 @@ impl Services {
     }
 }
 
-/// Returns those that were deleted, and keeps the last error.
+/// Returns the ids that were deleted. If a deletion fails, the first such error replaces `error`.
 async fn delete_all<F: Future<Output = Result<bool, ResponseError>>>(
     ids: &[Arc<str>],
     error: &mut Option<ResponseError>,
@@ -129,12 +146,20 @@ async fn delete_all<F: Future<Output = Result<bool, ResponseError>>>(
 ) -> Vec<String> {
     let deletions: Vec<_> = ids.iter().cloned().map(delete).collect();
     let results: Vec<_> = stream::iter(deletions).buffered(FREED_AT_ONCE).collect().await;
-    *error = results.iter().find_map(|result| result.err()).or(*error);
+
+    if let Some(failure) = results.iter().find_map(|result| result.err()) {
+        *error = Some(failure);
+    }
     ids.iter().zip(results).filter(|(_, result)| *result == Ok(true)).map(|(id, _)| id.to_string()).collect()
 }
 
 fn config_deletions(image: &CatalogImage, groups: &[Arc<str>]) -> Vec<CatalogRecord> {
-    let stored = groups.iter().filter_map(|group| image.group_configs.get_key_value(&**group));
-    let names = stored.flat_map(|(group, configs)| configs.keys().map(move |name| (group.clone(), name.clone())));
-    names.map(|(group, name)| CatalogRecord::GroupConfig { group, name, value: None }).collect()
+    let mut records = Vec::new();
+    for group in groups {
+        let Some(configs) = image.group_configs.get(&**group) else { continue };
+        for name in configs.keys() {
+            records.push(CatalogRecord::GroupConfig { group: group.to_string(), name: name.clone(), value: None });
+        }
+    }
+    records
 }

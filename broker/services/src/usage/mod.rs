@@ -45,21 +45,15 @@ impl Services {
         if !sees_all && access.own_namespaces().next().is_none() {
             return Err(denial(access, "usage"));
         }
+
         let (of_peers, missing_brokers) = self.ask_peers::<Usage>(access.session(), &Query::Usage).await;
         let mut usage = Usage { missing_brokers, ..self.own_usage(true) };
         for other in of_peers {
             add(&mut usage, other);
         }
+
         if !sees_all {
-            let principal = access.session().principal.as_str();
-            let owns =
-                |prefix: &str| access.image().namespaces.get(prefix).is_some_and(|namespace| access.owns(namespace));
-            usage.namespaces.retain(|namespace| owns(&namespace.prefix));
-            usage.principals.retain(|traffic| traffic.principal == principal);
-            for limit in &mut usage.limits {
-                limit.holders.retain(|(holder, _)| holder == principal);
-            }
-            usage.limits.retain(|limit| !limit.holders.is_empty());
+            keep_own_part(&mut usage, access);
         }
         Ok(usage)
     }
@@ -83,6 +77,7 @@ impl Services {
         };
         let partitions = topics::partition_limit(self.cluster.membership.ids().len());
         let configs = group_limit::limit();
+
         let mut limits = vec![
             limit(
                 "partitions",
@@ -118,6 +113,7 @@ impl Services {
         let transactions = self.transactions.runtime();
         let config = &self.config;
         let [sessions, session_partitions] = self.share.session_holdings();
+
         let mut limits = vec![
             entries("groups", groups.partitions.entry_count(), &groups.admission),
             of("group_memory_bytes", self.groups.memory_holdings(), SharedLimit::fixed(MAX_BYTES).0),
@@ -148,6 +144,7 @@ impl Services {
     fn namespace_usage(&self, image: &CatalogImage) -> Vec<NamespaceUsage> {
         let prefix_of =
             |id| Some(&*image.namespaces.of(ResourceType::Topic, image.stored_topic(id)?.name.as_str())?.spec.prefix);
+
         let mut partitions = HashMap::<_, u64>::new();
         let mut bytes = HashMap::<_, u64>::new();
         for topic in image.stored_topics() {
@@ -157,16 +154,33 @@ impl Services {
             *bytes.entry(prefix_of(id.topic)).or_default() += size;
         }
         let acls = acls_by_namespace(image, image.acls.iter().map(AsRef::as_ref));
-        let usage = |namespace: &StoredNamespace| {
-            let prefix = namespace.spec.prefix.as_str();
-            let [produced_bytes, fetched_bytes] = self.clients.traffic.of_namespace(prefix);
-            let partitions = partitions.get(&Some(prefix)).copied().unwrap_or(0);
-            let stored_bytes = bytes.get(&Some(prefix)).copied().unwrap_or(0);
-            let limits = self.namespace_limits(namespace, partitions, acls.get(prefix).copied().unwrap_or(0));
-            NamespaceUsage { prefix: prefix.to_owned(), stored_bytes, produced_bytes, fetched_bytes, limits }
-        };
-        image.namespaces.iter().map(usage).collect()
+
+        image
+            .namespaces
+            .iter()
+            .map(|namespace| {
+                let prefix = namespace.spec.prefix.as_str();
+                let [produced_bytes, fetched_bytes] = self.clients.traffic.of_namespace(prefix);
+                let partitions = partitions.get(&Some(prefix)).copied().unwrap_or(0);
+                let stored_bytes = bytes.get(&Some(prefix)).copied().unwrap_or(0);
+                let limits = self.namespace_limits(namespace, partitions, acls.get(prefix).copied().unwrap_or(0));
+                NamespaceUsage { prefix: prefix.to_owned(), stored_bytes, produced_bytes, fetched_bytes, limits }
+            })
+            .collect()
     }
+}
+
+/// Removes everything about other principals and their namespaces.
+fn keep_own_part(usage: &mut Usage, access: &Access) {
+    let namespaces = &access.image().namespaces;
+    usage.namespaces.retain(|part| namespaces.get(&part.prefix).is_some_and(|namespace| access.owns(namespace)));
+
+    let principal = access.session().principal.as_str();
+    usage.principals.retain(|traffic| traffic.principal == principal);
+    for limit in &mut usage.limits {
+        limit.holders.retain(|(holder, _)| holder == principal);
+    }
+    usage.limits.retain(|limit| !limit.holders.is_empty());
 }
 
 /// Adds the part of another broker.
@@ -179,6 +193,7 @@ fn add(usage: &mut Usage, other: Usage) {
         own.produced_bytes += part.produced_bytes;
         own.fetched_bytes += part.fetched_bytes;
     }
+
     let mut principals = BTreeMap::<String, PrincipalUsage>::new();
     for part in usage.principals.drain(..).chain(other.principals) {
         let sum = principals.entry(part.principal.clone()).or_default();

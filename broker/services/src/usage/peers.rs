@@ -65,17 +65,10 @@ pub async fn count_namespaces(services: Arc<Services>) {
         if !namespaces.is_empty() {
             services.groups.runtime().recount(&image);
             services.transactions.runtime().recount(&image);
-            let (of_peers, _) = services.ask_peers::<[NamespaceCounts; 2]>(&own_session(), &Query::Counts).await;
-            for (kind, admission) in services.admissions().into_iter().enumerate() {
-                let mut sums = NamespaceCounts::new();
-                let parts = of_peers.iter().flat_map(|counts| &counts[kind]);
-                for (prefix, count) in parts {
-                    *sums.entry(prefix.clone()).or_default() += count;
-                }
-                admission.set_peer_counts(sums);
-            }
+            services.update_peer_counts().await;
         }
         drop(image);
+
         let changed = versions.wait_for(|_| !Arc::ptr_eq(&namespaces, &catalog.image().namespaces)).map(drop);
         if namespaces.is_empty() { changed.await } else { timeout(COUNT_INTERVAL, changed).await.unwrap_or(()) }
     }
@@ -84,6 +77,19 @@ pub async fn count_namespaces(services: Arc<Services>) {
 impl Services {
     fn admissions(&self) -> [&Admission; 2] {
         [&self.groups.runtime().admission, &self.transactions.runtime().admission]
+    }
+
+    async fn update_peer_counts(&self) {
+        // Each broker answers with its counts in the order of `admissions`.
+        let (of_peers, _) = self.ask_peers::<[NamespaceCounts; 2]>(&own_session(), &Query::Counts).await;
+        for (kind, admission) in self.admissions().into_iter().enumerate() {
+            let mut sums = NamespaceCounts::new();
+            let parts = of_peers.iter().flat_map(|counts| &counts[kind]);
+            for (prefix, count) in parts {
+                *sums.entry(prefix.clone()).or_default() += count;
+            }
+            admission.set_peer_counts(sums);
+        }
     }
 
     /// Counts the groups and transactional ids with a prefix, in the whole cluster.
@@ -136,13 +142,18 @@ impl Services {
         query: &Query,
     ) -> (Vec<T>, Vec<String>) {
         let membership = &self.cluster.membership;
-        let others = membership.ids().into_iter().filter(|id| *id != membership.id());
-        let ask = |id| {
-            Some(self.ask(membership.address(id)?, session, query).map_err(move |why| format!("broker {id}: {why}")))
-        };
+        let mut queries = Vec::new();
+        for id in membership.ids() {
+            if id != membership.id()
+                && let Some(address) = membership.address(id)
+            {
+                queries.push(self.ask(address, session, query).map_err(move |why| format!("broker {id}: {why}")));
+            }
+        }
+
         let mut responses = Vec::new();
         let mut missing = Vec::new();
-        for result in join_all(others.filter_map(ask)).await {
+        for result in join_all(queries).await {
             match result {
                 Ok(response) => responses.push(response),
                 Err(reason) => missing.push(reason),

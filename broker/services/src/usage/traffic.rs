@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::Services;
 
-/// Principals with their own counters, and so their own time series.
+/// At most this many principals get their own counters, and so their own time series.
 const COUNTED_PRINCIPALS: usize = 1_000;
 /// Stands for all further principals.
 const OTHERS: &str = "others";
@@ -40,6 +40,7 @@ fn add(counters: &Counters, name: &str, most: usize, direction: Direction, bytes
         counters[direction as usize].fetch_add(bytes, Ordering::Relaxed);
         return;
     }
+
     // Only the first bytes of a name need the write lock.
     drop(known);
     counters.write().entry(name.to_owned()).or_default()[direction as usize].fetch_add(bytes, Ordering::Relaxed);
@@ -53,7 +54,9 @@ impl Traffic {
     pub(super) fn follow(&self, namespaces: &Namespaces) {
         self.is_counted.store(!namespaces.is_empty(), Ordering::Relaxed);
         self.namespaces.write().retain(|prefix, _| namespaces.get(prefix).is_some());
-        self.principals.write().retain(|_, _| !namespaces.is_empty());
+        if namespaces.is_empty() {
+            self.principals.write().clear();
+        }
     }
 
     pub(super) fn of_namespace(&self, prefix: &str) -> [u64; 2] {
@@ -61,11 +64,14 @@ impl Traffic {
     }
 
     pub(super) fn of_principals(&self) -> Vec<PrincipalUsage> {
-        let usage = |(principal, counters): (&String, _)| {
-            let [produced_bytes, fetched_bytes] = read(counters);
-            PrincipalUsage { principal: principal.clone(), produced_bytes, fetched_bytes }
-        };
-        self.principals.read().iter().map(usage).collect()
+        self.principals
+            .read()
+            .iter()
+            .map(|(principal, counters)| {
+                let [produced_bytes, fetched_bytes] = read(counters);
+                PrincipalUsage { principal: principal.clone(), produced_bytes, fetched_bytes }
+            })
+            .collect()
     }
 }
 
@@ -75,6 +81,7 @@ impl Services {
         if !traffic.is_counted.load(Ordering::Relaxed) || bytes == 0 {
             return;
         }
+
         add(&traffic.principals, session.principal.as_str(), COUNTED_PRINCIPALS, direction, bytes);
         let image = self.cluster.catalog.image();
         let name = image.topic_names.get(&topic);

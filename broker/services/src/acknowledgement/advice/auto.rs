@@ -1,6 +1,10 @@
 //! Chooses between journal and bucket for each topic with `acknowledge = "auto"`, separately in each shard.
 //!
 //! Whether producers send larger batches when they have to wait cannot be seen in advance, so the bucket is tried. Nothing is stored.
+//!
+//! A topic starts in the journal, and switches to the bucket when that is cheaper. It returns if the journal becomes cheaper, or if
+//! the bucket holds its producers back, which is measured as *strain*. It then has to *stay* in the journal for some time, and
+//! each return because of strain doubles that time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -16,6 +20,7 @@ use crate::limits::AUTO_CONNECTIONS;
 
 /// Time between decisions.
 const WINDOW: Duration = Duration::from_secs(1);
+/// The longest time for which a topic has to stay in the journal.
 const MAX_STAY: Duration = Duration::from_secs(6 * 3_600);
 /// After this time without a return, the next stay is as short as the first.
 const STAY_RESET: Duration = Duration::from_secs(5 * 60);
@@ -29,14 +34,14 @@ const JAVA_BATCH: u64 = 16 << 10;
 const FULL_SHARE: f64 = 0.9;
 /// Producers that always wait are held back if their topic gets less than this share of its average requests and bytes.
 const SLOWED: f64 = 0.75;
-/// A switch or one slow write, and the backlog after it, also slow a topic and fill requests, but for fewer windows.
+/// A topic returns to the journal at this strain. A switch or one slow write also strains it, but for fewer windows.
 const STRAINED_WINDOWS: u32 = 3;
 /// The waits of a producer with one request in flight add up to at most this multiple of the time in which it waits.
 const MAX_OVERLAP: f64 = 1.05;
 
 #[derive(Default)]
 pub(super) struct AutoChoices {
-    /// Costs are those of the average load of this time, and a new leader stays in the journal for as long.
+    /// Costs are calculated from the average load over this time. A new leader stays in the journal for as long.
     averaged: Duration,
     window_start: Option<Instant>,
     shards: BTreeMap<u32, ShardChoices>,
@@ -295,8 +300,8 @@ impl TopicChoice {
     }
 }
 
-/// Whether it sends full batches of the default size, and would need more in flight than Java allows. `waits` is the share of the
-/// window for which each request would wait.
+/// Whether a producer sends full batches of the default size, and would need more requests in flight than Java allows.
+/// `waits` is the share of the window for which each request would wait for the bucket.
 fn would_be_limited(load: &ConnectionLoad, waits: f64) -> bool {
     has_small_full_batches(load) && load.requests as f64 * waits >= FULL_PIPELINES[1].start
 }
@@ -313,16 +318,28 @@ impl Producer {
     /// send, and cannot put more into them.
     fn strain(&self, elapsed: Duration, is_slowed: bool) -> u32 {
         let load = &self.load;
-        let [one, five] = FULL_PIPELINES.map(|full| full.contains(&load.waited.div_duration_f64(elapsed)));
+        let [one_request, five_requests] = FULL_PIPELINES;
+        let in_flight = load.waited.div_duration_f64(elapsed);
+        let waits_with_five = five_requests.contains(&in_flight);
+        let waits_with_one = one_request.contains(&in_flight)
         // Several requests in a part of the window, as at a producer's start or end, also average one.
-        let one = one && self.busy.div_duration_f64(elapsed) >= FULL_PIPELINES[0].start;
+&& self.busy.div_duration_f64(elapsed) >= one_request.start
         // A producer whose requests overlap can send more of them.
-        let one = one && load.waited <= self.busy.mul_f64(MAX_OVERLAP);
-        // A single small request may be that of a program that waits for each record.
-        if one && load.batch_bytes() < SMALL_FULL_BATCH.end || five && has_small_full_batches(load) {
-            return STRAINED_WINDOWS;
+&& load.waited <= self.busy.mul_f64(MAX_OVERLAP);
+        if !waits_with_one && !waits_with_five {
+            return 0;
         }
-        u32::from((one || five) && (is_slowed || load.bytes / load.requests >= FULL_REQUEST))
+
+        // A single small request may be that of a program that waits for each record.
+        if (waits_with_one && load.batch_bytes() < SMALL_FULL_BATCH.end)
+            || (waits_with_five && has_small_full_batches(load))
+        {
+            STRAINED_WINDOWS
+        } else if is_slowed || load.bytes / load.requests >= FULL_REQUEST {
+            1
+        } else {
+            0
+        }
     }
 }
 

@@ -120,12 +120,15 @@ pub(super) struct SampledBatch {
 }
 
 impl ProduceSample {
-    /// `None` for a single broker.
+    /// Returns `None` for a single broker, which measures nothing.
     pub fn start(services: &Services, session: &Arc<Session>) -> Option<Self> {
-        // Each connection has a session of its own.
+        if services.cluster.membership.is_single_broker() {
+            return None;
+        }
+
+        // Each connection has a session of its own, so the session's address identifies it.
         let connection = Arc::as_ptr(session).addr();
-        let is_in_cluster = !services.cluster.membership.is_single_broker();
-        is_in_cluster.then(|| Self::new(services.clients.produce_load.clone(), connection))
+        Some(Self::new(services.clients.produce_load.clone(), connection))
     }
 
     pub(super) fn new(load: Arc<ProduceLoad>, connection: usize) -> Self {
@@ -137,6 +140,7 @@ impl ProduceSample {
         let config = &services.config;
         let cluster = &services.cluster;
         let may_choose = is_auto(config, topic) && cluster.catalog.image().has_format(Feature::DataObjects);
+
         if may_choose
             && let Some(shard) = topic.shard(partition.id().index)
             && let Some(leader) = cluster.membership.leader(shard)
@@ -167,10 +171,13 @@ impl Drop for ProduceSample {
     fn drop(&mut self) {
         self.batches.sort_unstable();
         let now = Instant::now();
-        if let Some(auto) = self.load.auto.get().filter(|_| !self.auto_batches.is_empty()) {
+        if let Some(auto) = self.load.auto.get()
+            && !self.auto_batches.is_empty()
+        {
             self.auto_batches.sort_unstable();
             auto.lock().add(self.connection, &self.auto_batches, now - self.started);
         }
+
         let mut intervals = self.load.intervals.lock();
         intervals.advance(now);
         for batches in self.batches.chunk_by(|one, other| one.topic == other.topic) {
@@ -190,6 +197,7 @@ impl TopicLoad {
             shard.requests += 1;
             shard.bytes += batches.iter().map(|batch| batch.bytes).sum::<u64>();
         }
+
         if self.connections.len() < MEASURED_CONNECTIONS && self.connections.iter().all(|known| known.id != id) {
             self.connections.push(ConnectionLoad { id, ..ConnectionLoad::default() });
         }

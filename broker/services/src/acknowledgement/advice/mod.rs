@@ -77,6 +77,7 @@ fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &V
             *bucket_requests.entry(*shard).or_default() += load.requests;
         }
     }
+
     let prices = Prices::of(config, view);
     let mut advice = Vec::new();
     for (topic, load) in topics.into_iter().filter(|(topic, _)| !is_auto(config, topic)) {
@@ -84,11 +85,16 @@ fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &V
         let mut bucket_cost = 0.0;
         let mut journal_cost = 0.0;
         for (shard, load) in &load.shards {
-            let all = bucket_requests.get(shard).copied().unwrap_or(0) + if has_journal { load.requests } else { 0 };
+            // These requests would go to the shard's bucket if this topic used it.
+            let mut all = bucket_requests.get(shard).copied().unwrap_or(0);
+            if has_journal {
+                all += load.requests;
+            }
             // The topics of a shard share its flushes.
             bucket_cost += prices.of_flushes(per_second(all)) * load.requests as f64 / all as f64;
             journal_cost += prices.of_copies(per_second(load.bytes));
         }
+
         // A broker alone has no journal members.
         let may_choose = view.brokers.len() > 1;
         let mut add = |found| advice.push((topic.name.clone(), found));
@@ -102,6 +108,7 @@ fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &V
             add(Advice::BucketCheaper);
         }
     }
+
     advice.sort();
     advice
 }
@@ -133,7 +140,8 @@ impl Prices {
 
     /// The price of flushing this many requests in a second, beyond the one flush per second that a journal needs too.
     fn of_flushes(&self, requests: f64) -> f64 {
-        (requests.min(1.0 / self.flush_interval.as_secs_f64()) - 1.0).max(0.0) * WRITE_PRICE
+        let flushes = requests.min(1.0 / self.flush_interval.as_secs_f64());
+        (flushes - 1.0).max(0.0) * WRITE_PRICE
     }
 
     /// The price of copying this many bytes in a second to the journal's members.
