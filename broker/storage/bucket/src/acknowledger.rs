@@ -1,6 +1,6 @@
 //! The task of a shard that learns which writes are durable.
 //!
-//! Owner of acknowledgements: in the order of the writes it advances the partitions' durable ends, notifies callers, and
+//! Only this task acknowledges writes. In their order, it advances the partitions' durable ends, notifies callers, and
 //! releases memory.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -73,9 +73,11 @@ pub(super) async fn run_acknowledger(
         if let Some(journal) = shard.journal() {
             journal.durable(durable);
         }
+
         while let Ok(next) = pending.try_recv() {
             queue.writes.push_back(next);
         }
+
         let mut ends = NewEnds::default();
         // Memory is released first: a notified producer may send its next batch at once.
         let callers = queue.release(&shard, durable, &mut ends);
@@ -87,6 +89,7 @@ pub(super) async fn run_acknowledger(
         for caller in callers {
             let _ = caller.send(());
         }
+
         if let Some(reason) = close_reason {
             match reason {
                 slatedb::CloseReason::Fenced => shard.fail("another broker has taken over the shard"),
@@ -94,6 +97,7 @@ pub(super) async fn run_acknowledger(
             }
             return;
         }
+
         tokio::select! {
             biased;
             () = shard.acknowledger_due.notified() => {}
@@ -122,7 +126,7 @@ impl NewEnds {
 #[derive(Default)]
 struct PendingWrites {
     writes: VecDeque<PendingWrite>,
-    /// The number of the oldest writes that journal members have.
+    /// Journal members have this many of the oldest writes.
     held: usize,
 }
 
@@ -140,7 +144,7 @@ impl PendingWrites {
         }
     }
 
-    /// Releases the memory of all writes up to this one, which the bucket has. Returns the callers that wait for them.
+    /// Releases the memory of the writes up to `durable`, which the bucket has. Returns the callers that wait for them.
     fn release(&mut self, shard: &ShardContext, durable: u64, ends: &mut NewEnds) -> Vec<oneshot::Sender<()>> {
         let mut callers = Vec::new();
         let mut batches = Vec::new();
@@ -158,6 +162,7 @@ impl PendingWrites {
             }
             batches.extend(write.batches);
         }
+
         if !batches.is_empty() {
             ends.add(&batches);
             shard.memory.release(batches, self.writes.front().map(|write| write.since), &shard.settings);

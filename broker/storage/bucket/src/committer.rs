@@ -55,12 +55,14 @@ async fn commit(shard: &ShardContext, group: EndedGroup) -> Result<(), String> {
     for upload in uploads {
         upload.finish().await?;
     }
+
     if !ops.is_empty() {
         shard.memory.add_to_memtable(sequence, ops.iter().map(|op| op.len() + ROW_OVERHEAD_BYTES).sum());
         let written = shard.db.write_with_options(batch(ops), &WriteOptions { seqnum: sequence }).await;
         written.map_err(|error| format!("writing failed: {:#}", anyhow::Error::new(error)))?;
         shard.memory.broker.check_memtables(&shard.settings);
     }
+
     for caller in readable {
         let _ = caller.send(());
     }

@@ -98,10 +98,13 @@ impl ShardContext {
     pub(super) fn fail(&self, reason: &str) {
         let reason: Arc<str> = Arc::from(reason);
         let first = self.failed.send_if_modified(|failed| {
-            let first = failed.is_none();
-            failed.get_or_insert_with(|| reason.clone());
-            first
+            if failed.is_some() {
+                return false;
+            }
+            *failed = Some(reason.clone());
+            true
         });
+
         if first {
             for partition in &self.registry.all() {
                 partition.fail(&reason);

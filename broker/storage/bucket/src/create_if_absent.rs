@@ -25,6 +25,7 @@ where
             Err(error @ Error::AlreadyExists { .. }) => error,
             response => return response,
         };
+
         match store.head(location).await {
             Ok(_) => return Err(refusal),
             Err(Error::NotFound { .. }) if backoff.failures < MAX_RETRIES => {}
@@ -32,6 +33,7 @@ where
             // Without a response it is not known whether the object exists.
             Err(error) => return Err(error),
         }
+
         let pause = backoff.next_delay();
         tracing::debug!(%location, ?pause, "creation of absent object refused, retrying");
         tokio::time::sleep(pause).await;

@@ -66,8 +66,13 @@ impl DatabaseStore {
         Self { progress, ..self }
     }
 
+    /// Counts a response as progress, unless it leaves the outcome of the request open.
     fn answered<T>(&self, response: Result<T>) -> Result<T> {
-        if response.as_ref().err().is_none_or(is_definite_answer) {
+        let is_answer = match &response {
+            Ok(_) => true,
+            Err(error) => is_definite_answer(error),
+        };
+        if is_answer {
             self.progress.record();
         }
         response
@@ -130,8 +135,12 @@ impl ObjectStore for DatabaseStore {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        if !self.lists_from_offset {
+            return self.store.list(prefix);
+        }
+
         let folders = [&self.wal, &self.manifests, &self.compactions];
-        match folders.into_iter().find(|folder| self.lists_from_offset && Some(&folder.path) == prefix) {
+        match folders.into_iter().find(|folder| Some(&folder.path) == prefix) {
             Some(folder) => {
                 folder.clone().list().map_ok(|found| stream::iter(found).map(Ok)).try_flatten_stream().boxed()
             }

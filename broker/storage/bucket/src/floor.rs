@@ -65,6 +65,7 @@ pub(super) async fn run_floor(shard: Arc<ShardContext>, mut wal_ids: watch::Rece
     let warn = |error: StoreError| {
         tracing::warn!(shard = number, %error, "shard floor not written: missing objects may go unnoticed");
     };
+
     let mut stored = None;
     let mut has_warned = false;
     let raising = async {
@@ -74,13 +75,17 @@ pub(super) async fn run_floor(shard: Arc<ShardContext>, mut wal_ids: watch::Rece
                     stored = Some(wal_id);
                     has_warned = false;
                 }
-                Err(_) if std::mem::replace(&mut has_warned, true) => {}
-                Err(error) => warn(error),
+                Err(_) if has_warned => {}
+                Err(error) => {
+                    warn(error);
+                    has_warned = true;
+                }
             }
             tokio::time::sleep(FLOOR_INTERVAL).await;
         }
     };
     stop.run_until_cancelled(raising).await;
+
     let wal_id = *wal_ids.borrow();
     // An owner that was fenced would lower the floor of its successor.
     if shard.are_writes_stopped()

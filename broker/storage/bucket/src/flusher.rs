@@ -26,6 +26,7 @@ pub(super) async fn run_memtable_flusher(shard: Arc<ShardContext>, interval: Dur
         if !is_due {
             continue;
         }
+
         shard.memory.set_flushing(true);
         match shard.db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable }).await {
             // The memory is released at once, or the next round could flush a nearly empty memtable.

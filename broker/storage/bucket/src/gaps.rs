@@ -38,6 +38,7 @@ impl BucketPartitionHandle {
     ) -> Result<LoadedBatches, StoreError> {
         let mut batches = load_batches(&self.shard, rows).await?;
         let has_all = batches.len() == rows.len();
+
         // Batches that could not be loaded must not count as a gap before `end`.
         let end = if has_all { end } else { None };
         for (index, gap) in find_gaps(from, &batches, end) {
@@ -51,6 +52,7 @@ impl BucketPartitionHandle {
             batches.truncate(index);
             return Ok(LoadedBatches { batches, has_all: false });
         }
+
         self.shard.health.read_succeeded(self.partition.number, from, &batches);
         Ok(LoadedBatches { batches, has_all })
     }
@@ -66,6 +68,7 @@ impl BucketPartitionHandle {
                 .copied()
                 .collect()
         };
+
         for segment in suspects {
             if segment.row.compacted == Compacted::Never || !self.has_all_bytes(segment).await? {
                 return Ok(Some(segment));
@@ -78,6 +81,7 @@ impl BucketPartitionHandle {
         if let Some(counted) = self.partition.log.lock().counted_segments.get(&segment.start) {
             return Ok(*counted);
         }
+
         let offsets = segment.start..segment.row.end;
         let read = ReadRange { from: offsets.start, until: offsets.end, max_bytes: usize::MAX, at_least_one: true };
         let mut scan = RowScan::new(self, read, 1);
@@ -85,6 +89,7 @@ impl BucketPartitionHandle {
             scan.advance(COUNTED_BYTES, Offset::MAX).await?;
             scan.rows.clear();
         }
+
         let mut log = self.partition.log.lock();
         let has_changed = log.segments_in(offsets) != [segment] || log.log_start > segment.start;
         let has_all = has_changed || scan.bytes as u64 >= segment.row.bytes;
@@ -105,9 +110,16 @@ fn find_gaps(from: Offset, batches: &[LoadedBatch], end: Option<Offset>) -> Vec<
     let mut gaps = Vec::new();
     for (index, (last_offset, batch)) in batches.iter().enumerate() {
         let base_offset = StoredBatchHeader::parse(batch).map_or(*last_offset, |header| header.base_offset);
-        gaps.extend((next < base_offset).then_some((index, next..base_offset)));
+        if next < base_offset {
+            gaps.push((index, next..base_offset));
+        }
         next = last_offset + 1;
     }
-    gaps.extend(end.filter(|end| next < *end).map(|end| (batches.len(), next..end)));
+
+    if let Some(end) = end
+        && next < end
+    {
+        gaps.push((batches.len(), next..end));
+    }
     gaps
 }

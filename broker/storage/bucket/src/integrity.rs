@@ -49,15 +49,18 @@ impl fmt::Display for MissingObjects {
             }
             Self::WholeWal { .. } => formatter.write_str("wal/"),
             Self::Wal(holes) => {
-                let name = |ids: &RangeInclusive<u64>| match (ids.start(), ids.end()) {
-                    (first, last) if first == last => format!("wal/{first:020}.sst"),
-                    (first, last) => format!("wal/{first:020}.sst to wal/{last:020}.sst"),
-                };
-                let names: Vec<_> = holes.iter().take(MAX_NAMED_OBJECTS).map(name).collect();
-                write!(formatter, "{}{}", names.join(", "), if holes.len() > names.len() { " and more" } else { "" })
+                let names: Vec<_> = holes.iter().take(MAX_NAMED_OBJECTS).map(wal_names).collect();
+                let more = if holes.len() > names.len() { " and more" } else { "" };
+                write!(formatter, "{}{more}", names.join(", "))
             }
         }
     }
+}
+
+fn wal_names(ids: &RangeInclusive<u64>) -> String {
+    let first = ids.start();
+    let last = ids.end();
+    if first == last { format!("wal/{first:020}.sst") } else { format!("wal/{first:020}.sst to wal/{last:020}.sst") }
 }
 
 /// Fails with `Corrupt` if opening the shard would lose writes.
@@ -74,6 +77,7 @@ async fn check_boundary(bucket: &Bucket, shard: u32, name: &str) -> Result<(), S
     let path = shard_path(bucket, shard).join("gc").join(format!("{name}.boundary"));
     let Some(text) = get(bucket, &path).await? else { return Ok(()) };
     let boundary = String::from_utf8_lossy(&text).trim().parse().unwrap_or(u64::MAX);
+
     let mut newer =
         bucket.store.list_with_offset(Some(&folder), &folder.clone().join(format!("{boundary:020}.{name}")));
     match newer.try_next().await.map_err(|error| listing_error(&folder, &error))? {
@@ -87,9 +91,12 @@ async fn check_boundary(bucket: &Bucket, shard: u32, name: &str) -> Result<(), S
 /// Names the objects because of which SlateDB could not open a shard. Its own errors mostly do not.
 pub(super) async fn name_damage(bucket: &Bucket, shard: u32) -> Option<StoreError> {
     let damaged = Box::pin(Snapshot::read(bucket, shard)).await.ok()?.damaged.into_inner();
-    let corrupt_paths = damaged.into_iter().filter(|(_, (fault, _))| *fault == Fault::Corrupt);
+    let corrupt_paths = damaged.into_iter().filter(|(_, damage)| damage.fault == Fault::Corrupt);
     let names: Vec<_> = corrupt_paths.take(MAX_NAMED_OBJECTS).map(|(path, _)| path.to_string()).collect();
-    (!names.is_empty()).then(|| corrupt(format_args!("corrupt objects: {}; {REMEDY}", names.join(", "))))
+    if names.is_empty() {
+        return None;
+    }
+    Some(corrupt(format_args!("corrupt objects: {}; {REMEDY}", names.join(", "))))
 }
 
 /// Searches for missing objects, and only reads. An owner may write and delete objects meanwhile, so a finding counts
@@ -98,6 +105,7 @@ pub(super) async fn find_missing(bucket: &Bucket, shard: u32) -> Result<Option<M
     // Both are read at once, because a failover waits. The manifests that confirm a finding are read after the floor.
     let (floor, manifest) = tokio::try_join!(read_floor(bucket, shard), read_manifest(bucket, shard))?;
     let Some(mut last) = search(bucket, shard, floor, manifest).await? else { return Ok(None) };
+
     for _ in 1..MAX_SEARCHES {
         match search(bucket, shard, floor, read_manifest(bucket, shard).await?).await? {
             Some(found) if found != last => last = found,
@@ -135,28 +143,33 @@ async fn search(
             || (shard == 0 && has_objects(bucket, &shard_path(bucket, 1)).await?);
         return Ok(has_existed.then_some(MissingObjects::Manifests));
     };
+
     let floor = floor.unwrap_or_default();
     if manifest.writer_epoch() < floor.epoch {
         return Ok(Some(MissingObjects::NewestManifest { found: manifest.writer_epoch(), floor: floor.epoch }));
     }
+
     let wal = path.join("wal");
     let replayed = manifest.replay_after_wal_id();
     let listing = bucket.store.list_with_offset(Some(&wal), &wal.clone().join(format!("{replayed:020}")));
     let listed: Vec<_> = listing.try_collect().await.map_err(|error| listing_error(&wal, &error))?;
-    let mut replay = listed.iter().filter(|object| number(&object.location) > Some(replayed));
-    if let Some(object) = replay.find(|object| (1..=FOOTER_BYTES).contains(&object.size)) {
-        return Err(corrupt(format_args!("{} is truncated; {REMEDY}", object.location)));
+    for object in &listed {
+        let is_needed = number(&object.location).is_some_and(|id| id > replayed);
+        if is_needed && (1..=FOOTER_BYTES).contains(&object.size) {
+            return Err(corrupt(format_args!("{} is truncated; {REMEDY}", object.location)));
+        }
     }
+
     let ids: Vec<_> = listed.iter().filter_map(|object| number(&object.location)).collect();
     // The compactor starts after the first fence, and fences are never deleted.
     let is_gone = ids.is_empty() && manifest.compactor_epoch() > 0 && !has_objects(bucket, &wal).await?;
     let first = replayed.saturating_add(1);
-    let holes = holes(ids, first, floor.wal_id.max(manifest.next_wal_sst_id().saturating_sub(1)));
-    Ok(if holes.is_empty() {
-        is_gone.then_some(MissingObjects::WholeWal { first })
-    } else {
-        Some(MissingObjects::Wal(holes))
-    })
+    let last = floor.wal_id.max(manifest.next_wal_sst_id().saturating_sub(1));
+    let holes = holes(ids, first, last);
+    if !holes.is_empty() {
+        return Ok(Some(MissingObjects::Wal(holes)));
+    }
+    Ok(is_gone.then_some(MissingObjects::WholeWal { first }))
 }
 
 /// What `ids` lacks from `first` up to its highest one, or up to `last` if that is higher.

@@ -103,7 +103,8 @@ impl RetentionClass {
     /// The class for the same retention in a shard with format 5. Earlier releases cannot read it.
     pub(super) fn with_short_time_spans(self) -> Self {
         let count = Self::SHORT_SPANS.len() as u8;
-        if (Self::FIRST_SHORT - count..Self::FIRST_SHORT).contains(&self.0) { Self(self.0 + count) } else { self }
+        let has_replacement = (Self::FIRST_SHORT - count..Self::FIRST_SHORT).contains(&self.0);
+        if has_replacement { Self(self.0 + count) } else { self }
     }
 
     pub(super) fn from_byte(byte: u8) -> Option<Self> {
@@ -116,10 +117,12 @@ impl RetentionClass {
 
     /// The time span of records that are appended at `now_ms` (ms since 1970).
     pub(super) fn time_span(self, now_ms: i64) -> u32 {
-        let span_ms = match (self.0.checked_sub(Self::FIRST_SHORT), self.0.checked_sub(Self::FIRST_TIMED)) {
-            (Some(tier), _) => Self::SHORT_SPANS[usize::from(tier)],
-            (None, Some(tier)) => Self::TIMED[usize::from(tier)].1,
-            (None, None) => return 0,
+        let span_ms = if let Some(tier) = self.0.checked_sub(Self::FIRST_SHORT) {
+            Self::SHORT_SPANS[usize::from(tier)]
+        } else if let Some(tier) = self.0.checked_sub(Self::FIRST_TIMED) {
+            Self::TIMED[usize::from(tier)].1
+        } else {
+            return 0;
         };
         u32::try_from(now_ms.max(0) / span_ms).unwrap_or(u32::MAX)
     }
@@ -265,12 +268,15 @@ impl ShardKey {
                 (number, last_offset) => Self::Batch(prefix, number, last_offset),
             });
         }
+
         let (kind, rest) = rest.split_first()?;
         match *kind {
             KIND_SHARD if rest.is_empty() => Some(Self::Shard),
             KIND_SHARD if *rest == [JOURNAL_MEMBERS] => Some(Self::JournalMembers),
-            KIND_SHARD => Feature::with_formats()
-                .find_map(|(feature, format)| (*rest == [format - FORMAT_OFFSET]).then_some(Self::Format(feature))),
+            KIND_SHARD => {
+                let (feature, _) = Feature::with_formats().find(|(_, format)| *rest == [format - FORMAT_OFFSET])?;
+                Some(Self::Format(feature))
+            }
             KIND_PARTITION => Some(Self::Partition(u32::from_be_bytes(rest.try_into().ok()?))),
             KIND_SEGMENT => parse_number_and_offset(rest).map(|(number, start)| Self::Segment(number, start)),
             KIND_STATE => Some(Self::State(u32::from_be_bytes(rest.get(..4)?.try_into().ok()?))),

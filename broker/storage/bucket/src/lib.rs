@@ -38,6 +38,7 @@ mod memory;
 mod merges;
 mod moves;
 mod objects;
+mod opening;
 mod partition;
 mod partition_handle;
 mod preload;
@@ -200,7 +201,10 @@ impl Store for BucketStore {
         async move {
             // The placement may no longer know a partition whose topic was deleted, so the open shards are searched first.
             let found = self.shards().into_iter().find(|shard| shard.has(id));
-            let shard = found.map_or_else(|| self.shard_of(id), Ok)?;
+            let shard = match found {
+                Some(shard) => shard,
+                None => self.shard_of(id)?,
+            };
             shard.delete(id).await
         }
         .boxed()
@@ -219,7 +223,7 @@ impl Store for BucketStore {
         async move {
             let shards = std::mem::take(&mut *self.shards.write());
             let results = join_all(shards.values().map(|shard| shard.close())).await;
-            results.into_iter().fold(Ok(()), Result::and)
+            results.into_iter().collect()
         }
         .boxed()
     }

@@ -57,17 +57,20 @@ impl Shard {
             if partitions.rows_of(id).next().is_some() {
                 return Err(rejected("the partition exists"));
             }
+
             let number: PartitionNumber = partitions.next_number;
             let next_number =
                 number.checked_add(1).ok_or_else(|| rejected("the shard has no unused partition numbers"))?;
             let (partition, rows) = BucketPartition::create(number, id, options, self.context.clock.now_ms());
             let mut ops = vec![WriteOp::Put(keys::shard(), ShardRow { next_number }.encode())];
             ops.extend(rows);
+
             // The journal may lack the removal of a partition with the same id, and must not restore both.
             let has_removals = partitions.by_number.len() > partitions.by_id.len() + partitions.sealed.len();
             let route = if has_removals { WriteRoute::Withheld } else { WriteRoute::Journal };
             // The write is sent under the lock, so that the last stored number is the highest one.
             let created = self.context.write_durably(ops, route)?;
+
             let partition = Arc::new(partition);
             partitions.next_number = next_number;
             partitions.by_number.insert(number, partition.clone());
@@ -86,6 +89,7 @@ impl Shard {
         if self.context.is_ending() {
             return Err(StoreError::NotOwner(Arc::from("its shard is released")));
         }
+
         let partition = self.partition(id)?;
         let made_by = {
             let log = partition.log.lock();
@@ -96,6 +100,7 @@ impl Shard {
             let reason = format!("shard {} has it from move {made_by}, not {}", self.number(), placement.last_move);
             return Err(StoreError::NotOwner(reason.into()));
         }
+
         let leader_epoch = self.epoch().checked_add(placement.epoch_offset).filter(|epoch| *epoch >= 0);
         let leader_epoch = leader_epoch.ok_or_else(|| rejected("the partition's leader epoch is out of range"))?;
         partition.check_undamaged()?;
@@ -121,6 +126,7 @@ impl Shard {
         let handle = BucketPartitionHandle::new(self.context.clone(), partition, generation);
         let state = if is_new { Ok(Vec::new()) } else { self.preloaded.take_or_read(&handle, has_writes).await };
         let state = self.context.health.state_read(handle.partition.number, state)?;
+
         let loaded = {
             let mut log = handle.partition.log.lock();
             log.finish_opening(generation)?;
@@ -138,6 +144,7 @@ impl Shard {
                 state_end: log.end(),
             }
         };
+
         // The shard may have failed before the handle became usable; then the handle was not ended with the others.
         if let Err(error) = self.context.check_usable() {
             handle.partition.fail(&Arc::from(error.to_string()));
@@ -196,12 +203,14 @@ impl ShardContext {
         let generation = partition.log.lock().invalidate_handle("the partition was deleted");
         self.wait_readable().await?;
         let state = self.read_state(number, &[], usize::MAX).await?.entries;
+
         let deleted = {
             let mut partitions = self.registry.write();
             let mut log = partition.log.lock();
             if !log.is_current(generation) || log.moves.last() != moves.last() {
                 return Err(unknown("the partition was opened or sealed while it was being deleted"));
             }
+
             let mut ops = vec![WriteOp::Delete(keys::partition(number))];
             ops.extend(log.segments.iter().map(|segment| WriteOp::Delete(keys::segment(number, segment.start))));
             ops.extend(state.iter().map(|(key, _)| WriteOp::Delete(keys::state(number, key))));
@@ -210,6 +219,7 @@ impl ShardContext {
             deleted
         };
         deleted.await?;
+
         // From now on compaction may drop the batches.
         self.registry.write().by_number.remove(&number);
         Ok(())

@@ -74,6 +74,7 @@ impl NumberedFolder {
         if found.is_empty() {
             found = self.store.list(Some(&self.path)).try_collect().await?;
         }
+
         if let Some(oldest) = found.iter().filter_map(deletable_number).min() {
             self.move_start(start, oldest);
         }
@@ -89,7 +90,9 @@ impl NumberedFolder {
     }
 
     async fn start(&self) -> Result<u64> {
-        if let Some(boundary) = self.boundary.as_ref().filter(|_| self.start.load(Ordering::Acquire) == UNKNOWN) {
+        if let Some(boundary) = &self.boundary
+            && self.start.load(Ordering::Acquire) == UNKNOWN
+        {
             let deleted_up_to: u64 = match self.store.get(boundary).await {
                 Ok(object) => String::from_utf8_lossy(&object.bytes().await?).trim().parse().unwrap_or(0),
                 Err(Error::NotFound { .. }) => 0,
@@ -102,11 +105,13 @@ impl NumberedFolder {
 
     /// Lists the whole folder to find garbage before the start. Nothing waits for this listing, so it may be slow or fail.
     async fn find_older_garbage(self: Arc<Self>) {
-        let lower = |object: ObjectMeta| {
-            self.start.fetch_min(deletable_number(&object).unwrap_or(UNKNOWN), Ordering::AcqRel);
+        let search = self.store.list(Some(&self.path)).try_for_each(|object| {
+            if let Some(number) = deletable_number(&object) {
+                self.start.fetch_min(number, Ordering::AcqRel);
+            }
             std::future::ready(Ok(()))
-        };
-        if let Err(error) = self.store.list(Some(&self.path)).try_for_each(lower).await {
+        });
+        if let Err(error) = search.await {
             tracing::info!(folder = %self.path, %error, "search for old garbage failed");
         }
     }
@@ -118,7 +123,7 @@ pub(super) fn number(location: &Path) -> Option<u64> {
 
 /// The number of an object. Returns `None` for fences, which are empty and never deleted.
 fn deletable_number(object: &ObjectMeta) -> Option<u64> {
-    number(&object.location).filter(|_| object.size > 0)
+    if object.size == 0 { None } else { number(&object.location) }
 }
 
 #[cfg(test)]

@@ -71,7 +71,8 @@ impl ShardHeaders {
     fn add(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         match ShardKey::parse(key)? {
             ShardKey::Shard => self.next_number = ShardRow::decode(value)?.next_number,
-            ShardKey::Format(feature) => _ = self.formats.insert((FORMAT_ROW == value).then_some(feature)?),
+            ShardKey::Format(_) if FORMAT_ROW != value => return None,
+            ShardKey::Format(feature) => _ = self.formats.insert(feature),
             ShardKey::Partition(number) => _ = self.partitions.insert(number, PartitionRow::decode(value)?),
             ShardKey::Segment(number, start) => {
                 self.add_segment(number, BucketSegment { start, row: SegmentRow::decode(value)? });
@@ -138,6 +139,7 @@ impl ShardHeaders {
             if let Some(open) = segments.last_mut() {
                 open.row.compacted = Compacted::Never;
             }
+
             let partition = Arc::new(BucketPartition::new(number, row, segments, damage));
             partitions.by_number.insert(number, partition.clone());
             if row.moves.seal.is_some() {

@@ -62,11 +62,15 @@ impl BrokerMemory {
     /// The shard with the largest memtable, if all together are too large. Flushes in turn give larger files than flushes at
     /// the same time, and need less memory for their copies.
     fn next_to_flush(&self, settings: &BucketSettings) -> Option<usize> {
+        // The limit is a little more than one full memtable, but between a quarter and three quarters of their memory.
         let limit = (settings.memtable_bytes / 4).max(settings.l0_bytes / 8 * 9).min(settings.memtable_bytes / 4 * 3);
         let active = self.active.lock();
         // SlateDB flushes a full memtable by itself.
         let is_full = active.values().map(|bytes| settings.l0_bytes.min(*bytes)).sum::<usize>() > limit;
-        active.iter().filter(|_| is_full).max_by_key(|(_, bytes)| **bytes).map(|(shard, _)| *shard)
+        if !is_full {
+            return None;
+        }
+        active.iter().max_by_key(|(_, bytes)| **bytes).map(|(shard, _)| *shard)
     }
 
     pub(super) fn check_memtables(&self, settings: &BucketSettings) {
@@ -85,6 +89,7 @@ impl BrokerMemory {
             recent.bytes += bytes;
             recent.batches.push_back(RecentBatch { partition: Arc::downgrade(&partition), end, bytes });
         }
+
         while recent.bytes > limit
             && let Some(RecentBatch { partition, end, bytes }) = recent.batches.pop_front()
         {
@@ -134,7 +139,8 @@ impl ShardMemory {
     /// Gives the shard's part to the other shards. Handles may outlive a shard for long.
     pub(super) fn close(&self) {
         let mut usage = self.usage.lock();
-        if !std::mem::replace(&mut usage.closed, true) {
+        if !usage.closed {
+            usage.closed = true;
             self.broker.shards.fetch_sub(1, Ordering::Relaxed);
             self.broker.undurable.fetch_sub(usage.undurable, Ordering::AcqRel);
             self.broker.memtables.fetch_sub(usage.memtable, Ordering::AcqRel);
@@ -151,6 +157,7 @@ impl ShardMemory {
             }
             usage.internal += bytes;
         }
+
         usage.undurable += bytes;
         usage.oldest_undurable.get_or_insert_with(Instant::now);
         if !usage.closed {
@@ -162,20 +169,25 @@ impl ShardMemory {
     /// Releases batches that have become durable; the newest stay in memory for consumers. `oldest` is the time since
     /// which the next write has been waiting.
     pub(super) fn release(&self, batches: Vec<AppendedBatch>, oldest: Option<Instant>, settings: &BucketSettings) {
-        let bytes = batches.iter().map(|batch| batch.bytes).sum();
+        let bytes: usize = batches.iter().map(|batch| batch.bytes).sum();
         let internal: usize = batches.iter().filter(|batch| batch.is_internal).map(|batch| batch.bytes).sum();
         {
             let mut usage = self.usage.lock();
-            if let (1.., Some(since), Some(observer)) = (bytes, usage.oldest_undurable, self.flush_observer.get()) {
+            if bytes > 0
+                && let Some(since) = usage.oldest_undurable
+                && let Some(observer) = self.flush_observer.get()
+            {
                 observer(since.elapsed());
             }
             usage.undurable -= bytes;
             usage.internal -= internal;
-            usage.oldest_undurable = (usage.undurable > 0).then(|| oldest.unwrap_or_else(Instant::now));
+            usage.oldest_undurable =
+                if usage.undurable == 0 { None } else { Some(oldest.unwrap_or_else(Instant::now)) };
             if !usage.closed {
                 self.broker.undurable.fetch_sub(bytes, Ordering::AcqRel);
             }
         }
+
         // Large memtables have most of the newest batches anyway.
         let in_memtables = (self.broker.memtable_bytes() / 2).min(settings.recent_bytes / 4 * 3);
         self.broker.keep_recent(batches, settings.recent_bytes - in_memtables);
@@ -237,10 +249,10 @@ impl ShardMemory {
 
     fn update_active(&self, usage: &ShardUsage) {
         if usage.closed || usage.is_flushing {
-            self.broker.active.lock().remove(&self.id)
+            self.broker.active.lock().remove(&self.id);
         } else {
-            self.broker.active.lock().insert(self.id, usage.memtable)
-        };
+            self.broker.active.lock().insert(self.id, usage.memtable);
+        }
     }
 
     pub(super) fn has_memtable(&self) -> bool {

@@ -132,6 +132,7 @@ impl BucketPartition {
             unwritten_replacements: 0,
             counted_segments: HashMap::new(),
         };
+
         let durable_log_start = AtomicI64::new(row.log_start);
         let durable_move = AtomicU32::new(row.moves.last());
         Self { number, id: row.id, log: Mutex::new(log), durable_log_start, durable_move, damage }
@@ -153,6 +154,7 @@ impl BucketPartition {
         let segment = BucketSegment::empty(0, SegmentPrefix { class, time_span: class.time_span(now_ms) });
         let row = PartitionRow { id, aside: false, log_start: 0, moves: RowMoves::default() };
         let ops = [WriteOp::Put(keys::partition(number), row.encode()), segment.put_op(number, row.moves)];
+
         let mut partition = Self::new(number, row, vec![segment], None);
         let log = partition.log.get_mut();
         log.has_writes = true;
@@ -247,6 +249,7 @@ impl PartitionLog {
             self.durable.borrow().end <= self.end(),
             "the durable end never goes back within a shard's epoch"
         );
+
         self.durable = watch::Sender::new(DurableEnd { end: self.end(), failed: None });
         self.failure = None;
         Ok(())
@@ -255,9 +258,11 @@ impl PartitionLog {
     pub(super) fn fail(&mut self, reason: &Arc<str>) {
         self.failure = Some(reason.clone());
         self.durable.send_if_modified(|durable| {
-            let first = durable.failed.is_none();
-            durable.failed.get_or_insert_with(|| reason.clone());
-            first
+            if durable.failed.is_some() {
+                return false;
+            }
+            durable.failed = Some(reason.clone());
+            true
         });
     }
 
@@ -274,8 +279,10 @@ impl PartitionLog {
     }
 
     pub(super) fn check_usable(&self, generation: u64) -> Result<(), StoreError> {
+        if generation != self.generation {
+            return Err(unknown("the partition was reopened"));
+        }
         match &self.failure {
-            _ if generation != self.generation => Err(unknown("the partition was reopened")),
             // Consumers are sent to the next leader, and see no storage error.
             Some(reason) if &**reason == BEING_RELEASED => Err(StoreError::NotOwner(reason.clone())),
             Some(reason) => Err(StoreError::Unknown(reason.clone())),
@@ -312,6 +319,7 @@ impl PartitionLog {
         let is_journaled = self.options.journaled && !self.bypasses_journal;
         let was_left_out = self.is_left_out;
         self.is_left_out = !is_journaled;
+
         if !is_journaled {
             WriteRoute::Bucket
         } else if was_left_out {
@@ -338,10 +346,10 @@ impl PartitionLog {
                 batch.base_offset, batch.last_offset
             )));
         }
-        if size <= MAX_BATCH_BYTES {
-            return Ok(());
+        if size > MAX_BATCH_BYTES {
+            return Err(rejected(format_args!("a batch of {size} bytes is too large to be stored")));
         }
-        Err(rejected(format_args!("a batch of {size} bytes is too large to be stored")))
+        Ok(())
     }
 
     /// Appends a checked batch in memory. The caller sends the returned writes before anything else for this partition.
@@ -356,6 +364,7 @@ impl PartitionLog {
         if self.must_roll(bytes.len() as u64, batch.last_offset, prefix, now_ms) {
             self.push_segment(BucketSegment::empty(batch.base_offset, prefix));
         }
+
         let segment = self.open_segment(prefix);
         // A segment gets its prefix with its first batch.
         if segment.row.bytes == 0 {
@@ -367,6 +376,7 @@ impl PartitionLog {
         if segment.row.first_append_ms < 0 {
             segment.row.first_append_ms = now_ms;
         }
+
         let segment = *segment;
         let key = keys::batch(segment.row.prefix, number, batch.last_offset);
         let mut ops = vec![WriteOp::Put(key, bytes.clone()), segment.put_op(number, self.moves)];
@@ -399,6 +409,7 @@ impl PartitionLog {
         let class = if has_data_objects { class.with_short_time_spans() } else { class };
         let latest = self.segments.iter().rev().map(|segment| segment.row.prefix).find(|prefix| prefix.class == class);
         let time_span = class.time_span(now_ms).max(latest.map_or(0, |prefix| prefix.time_span));
+
         let mut prefix = SegmentPrefix { class, time_span };
         // A prefix whose merge fails gets no new records: its L0 files would pile up and slow the producers.
         while merges.blocks(prefix) && prefix.time_span < u32::MAX {
@@ -433,12 +444,15 @@ impl PartitionLog {
 
     pub(super) fn log_segments(&self) -> Vec<LogSegment> {
         let last = self.segments.len().saturating_sub(1);
-        let describe = |(index, segment): (usize, &BucketSegment)| LogSegment {
-            offsets: segment.start..segment.row.end,
-            bytes: segment.row.bytes,
-            max_timestamp: segment.row.max_timestamp,
-            closed: index < last,
-        };
-        self.segments.iter().enumerate().map(describe).collect()
+        self.segments
+            .iter()
+            .enumerate()
+            .map(|(index, segment)| LogSegment {
+                offsets: segment.start..segment.row.end,
+                bytes: segment.row.bytes,
+                max_timestamp: segment.row.max_timestamp,
+                closed: index < last,
+            })
+            .collect()
     }
 }

@@ -46,6 +46,7 @@ impl BucketPartitionHandle {
         let mut log = self.partition.log.lock();
         log.check_usable(self.generation)?;
         log.check_batch(batch, bytes.len())?;
+
         let is_internal = log.is_internal();
         if !self.shard.memory.reserve(bytes.len(), is_internal) {
             return Err(rejected(format_args!(
@@ -53,10 +54,12 @@ impl BucketPartitionHandle {
                 self.shard.memory.undurable_bytes()
             )));
         }
+
         let now_ms = self.shard.clock.now_ms();
         let has_data_objects = self.shard.objects.are_enabled();
         let prefix = log.prefix_at(now_ms, has_data_objects, &self.shard.registry.failing_merges);
         let AppendOps { ops, end, bytes } = log.append(self.partition.number, batch, bytes, now_ms, prefix);
+
         let partition = self.partition.clone();
         let may_use_objects = log.may_use_objects();
         let callback = WriteCallback::Appended(AppendedBatch { partition, end, bytes, is_internal, may_use_objects });
@@ -68,6 +71,17 @@ impl BucketPartitionHandle {
         sent
     }
 
+    /// The first readable offset of the first segment that has a record at or after `timestamp`.
+    fn first_segment_since(&self, timestamp: i64) -> Result<Option<Offset>, StoreError> {
+        let log = self.partition.log.lock();
+        log.check_usable(self.generation)?;
+
+        let mut readable =
+            log.segments.iter().filter(|segment| segment.row.bytes > 0 && segment.row.end > log.log_start);
+        let segment = readable.find(|segment| segment.row.max_timestamp >= timestamp);
+        Ok(segment.map(|segment| segment.start.max(log.log_start)))
+    }
+
     async fn close_handle(&self) -> Result<(), StoreError> {
         let (mut durable, end) = {
             let mut log = self.partition.log.lock();
@@ -75,6 +89,7 @@ impl BucketPartitionHandle {
             (log.durable.subscribe(), log.end())
         };
         wait_for_durable_end(&mut durable, end).await?;
+
         let mut log = self.partition.log.lock();
         if log.is_current(self.generation) {
             log.fail(&Arc::from("the partition was closed"));
@@ -137,14 +152,7 @@ impl PartitionStore for BucketPartitionHandle {
     }
 
     fn seek_time(&self, timestamp: i64) -> BoxFuture<'_, Result<Option<Offset>, StoreError>> {
-        let log = self.partition.log.lock();
-        let found = log.check_usable(self.generation).map(|()| {
-            let mut readable =
-                log.segments.iter().filter(|segment| segment.row.bytes > 0 && segment.row.end > log.log_start);
-            let segment = readable.find(|segment| segment.row.max_timestamp >= timestamp);
-            segment.map(|segment| segment.start.max(log.log_start))
-        });
-        futures_util::future::ready(found).boxed()
+        futures_util::future::ready(self.first_segment_since(timestamp)).boxed()
     }
 
     fn segments(&self) -> Vec<LogSegment> {

@@ -52,6 +52,7 @@ impl Shard {
         let registry = self.context.registry.read();
         let mut states: States = registry.by_id.values().map(|partition| (partition.number, Vec::new())).collect();
         let mut unread = 0..registry.next_number;
+
         Box::pin(async move {
             let Ok(mut preloaded) = preloaded else { return };
             tokio::select! {
@@ -69,6 +70,7 @@ impl Shard {
 async fn scan(db: &Db, states: &mut States, unread: &mut Range<PartitionNumber>, max_bytes: usize) -> Option<()> {
     let range = keys::state_range(0).start..keys::state_range(unread.end.checked_sub(1)?).end;
     let mut rows = db.scan_with_options(range, &scan_once_options()).await.ok()?;
+
     let mut left_bytes = max_bytes;
     while let Some(row) = rows.next().await.ok()? {
         let ShardKey::State(number) = ShardKey::parse(&row.key)? else { return None };
@@ -79,6 +81,7 @@ async fn scan(db: &Db, states: &mut States, unread: &mut Range<PartitionNumber>,
         let entry = StateRow::decode(&Bytes::copy_from_slice(&row.value))?;
         state.push((Bytes::copy_from_slice(&row.key[keys::STATE_PREFIX_LEN..]), entry));
     }
+
     unread.start = unread.end;
     Some(())
 }

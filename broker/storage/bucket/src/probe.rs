@@ -49,13 +49,14 @@ pub async fn probe(bucket: &Bucket) -> Result<ProbeResult, ProbeError> {
     let (probed, paths) = try_conditions(bucket).await;
     let deleted = delete(bucket.clone(), paths);
     // After a success, the start does not wait for the deletion: some stores allow one change of an object per second.
-    match probed {
-        Ok(_) => drop(tokio::spawn(async {
+    if probed.is_ok() {
+        tokio::spawn(async {
             if let Err(error) = deleted.await {
                 tracing::warn!(%error, "bucket refuses deletions");
             }
-        })),
-        Err(_) => drop(deleted.await),
+        });
+    } else {
+        _ = deleted.await;
     }
     probed
 }
@@ -73,8 +74,11 @@ async fn try_conditions(bucket: &Bucket) -> (Result<ProbeResult, ProbeError>, Ve
     let probes: Vec<_> = paths.iter().map(|path| Probe { bucket, path }).collect();
     // Waits for all requests, also after a failure, so that no object is written after its deletion.
     let (probed, raced) = join(probes[0].run(), join_all(probes[1..].iter().map(Probe::race))).await;
-    let probed = probed.and_then(|probed| raced.into_iter().collect::<Result<(), _>>().map(|()| probed));
-    (probed, paths)
+    let raced: Result<(), _> = raced.into_iter().collect();
+    match (probed, raced) {
+        (Ok(result), Ok(())) => (Ok(result), paths),
+        (Err(error), _) | (_, Err(error)) => (Err(error), paths),
+    }
 }
 
 /// Deletes the probe's objects. Those that cannot be deleted now are deleted by a controller later.
@@ -82,7 +86,10 @@ async fn delete(bucket: Bucket, paths: Vec<Path>) -> Result<(), DeleteError> {
     let deleted = join_all(paths.iter().map(|path| bucket.store.delete(path))).await;
     // A repeated request does not find the object that its first attempt has deleted.
     let failed = deleted.into_iter().filter_map(Result::err).find(|error| !matches!(error, Error::NotFound { .. }));
-    failed.map_or(Ok(()), |error| Err(DeleteError { url: bucket.url.clone(), reason: error.to_string() }))
+    match failed {
+        Some(error) => Err(DeleteError { url: bucket.url.clone(), reason: error.to_string() }),
+        None => Ok(()),
+    }
 }
 
 struct Probe<'a> {
@@ -96,6 +103,13 @@ enum PutOutcome {
     Refused,
 }
 
+/// The probe's object as the store has it.
+struct StoredStamp {
+    stamp: String,
+    version: UpdateVersion,
+    written_ms: i64,
+}
+
 impl Probe<'_> {
     async fn run(&self) -> Result<ProbeResult, ProbeError> {
         let [first, second, third, fourth] = ["1", "2", "3", "4"].map(|n| format!("{n} {}", Uuid::new_v4()));
@@ -105,6 +119,7 @@ impl Probe<'_> {
                 return Err(self.unsafe_store("reports that an object exists although it was never created"));
             }
         };
+
         if let PutOutcome::Done(_) = self.put(&second, PutMode::Create, "creating an object again").await? {
             return Err(self.unsafe_store("overwrites an object despite a create-if-absent condition"));
         }
@@ -112,12 +127,14 @@ impl Probe<'_> {
         if self.bucket.local {
             return Ok(ProbeResult { store_ms });
         }
+
         let stale = created.clone();
         match self.put(&third, PutMode::Update(created), "replacing an object that is unchanged").await? {
             PutOutcome::Done(_) => {}
             PutOutcome::Refused => return Err(self.unsafe_store("refuses to replace an object that is unchanged")),
         }
         self.expect(&third, "loses a replacement that it acknowledged").await?;
+
         if let PutOutcome::Done(_) =
             self.put(&fourth, PutMode::Update(stale), "replacing an object that changed").await?
         {
@@ -131,6 +148,7 @@ impl Probe<'_> {
     async fn race(&self) -> Result<(), ProbeError> {
         // Opens the connections first, so that the requests arrive at the same time.
         join_all((0..REQUESTS_PER_RACE).map(|_| self.bucket.store.head(self.path))).await;
+
         let several = "lets concurrent requests create an object despite a create-if-absent condition";
         let created = self.race_requests(PutMode::Create, "creating an object", several).await?;
         if !self.bucket.local {
@@ -148,6 +166,7 @@ impl Probe<'_> {
     ) -> Result<UpdateVersion, ProbeError> {
         let stamps: Vec<_> = (0..REQUESTS_PER_RACE).map(|_| Uuid::new_v4().to_string()).collect();
         let answers = join_all(stamps.iter().map(|stamp| self.put(stamp, mode.clone(), operation))).await;
+
         let mut done = None;
         let mut failure = self.request_failed(operation, "all concurrent requests were refused");
         for (stamp, answer) in stamps.iter().zip(answers) {
@@ -158,6 +177,7 @@ impl Probe<'_> {
                 Err(error) => failure = error,
             }
         }
+
         // A failed request beside a successful one says nothing about conditions.
         let (stamp, version) = done.ok_or(failure)?;
         self.expect(stamp, several).await?;
@@ -172,10 +192,8 @@ impl Probe<'_> {
             Ok(put) => Ok(PutOutcome::Done(put.into())),
             // Some stores return NotFound for a changed or deleted object.
             Err(Error::AlreadyExists { .. } | Error::Precondition { .. } | Error::NotFound { .. }) => {
-                match self.read_back().await? {
-                    (stored, version, _) if stored == stamp => Ok(PutOutcome::Done(version)),
-                    _ => Ok(PutOutcome::Refused),
-                }
+                let stored = self.read_back().await?;
+                if stored.stamp == stamp { Ok(PutOutcome::Done(stored.version)) } else { Ok(PutOutcome::Refused) }
             }
             Err(Error::NotImplemented { .. } | Error::NotSupported { .. }) => {
                 Err(self.unsafe_store("does not support conditional writes"))
@@ -186,17 +204,17 @@ impl Probe<'_> {
 
     /// Fails unless the object has this stamp. Returns the time of its last write (ms since 1970).
     async fn expect(&self, stamp: &str, otherwise: &'static str) -> Result<i64, ProbeError> {
-        let (stored, _, written_ms) = self.read_back().await?;
-        if stored == stamp { Ok(written_ms) } else { Err(self.unsafe_store(otherwise)) }
+        let stored = self.read_back().await?;
+        if stored.stamp == stamp { Ok(stored.written_ms) } else { Err(self.unsafe_store(otherwise)) }
     }
 
-    async fn read_back(&self) -> Result<(String, UpdateVersion, i64), ProbeError> {
+    async fn read_back(&self) -> Result<StoredStamp, ProbeError> {
         let failed = |error: Error| self.request_failed("reading an object back", error);
         let got = self.bucket.store.get(self.path).await.map_err(failed)?;
         let written_ms = got.meta.last_modified.timestamp_millis();
         let version = UpdateVersion { e_tag: got.meta.e_tag.clone(), version: got.meta.version.clone() };
         let bytes = got.bytes().await.map_err(failed)?;
-        Ok((String::from_utf8_lossy(&bytes).into_owned(), version, written_ms))
+        Ok(StoredStamp { stamp: String::from_utf8_lossy(&bytes).into_owned(), version, written_ms })
     }
 
     fn unsafe_store(&self, what: &'static str) -> ProbeError {

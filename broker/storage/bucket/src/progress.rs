@@ -35,11 +35,14 @@ impl Progress {
         let timed_out = |after: Duration, cause| {
             unknown(format_args!("opening shard {shard} timed out after {} s {cause}", after.as_secs()))
         };
+
         for _ in 0..CHECKS * MAX_TIMEOUTS {
             if let Ok(done) = tokio::time::timeout(timeout / CHECKS, &mut step).await {
                 return Ok(done);
             }
-            idle = if self.0.swap(false, Ordering::Relaxed) { 0 } else { idle + 1 };
+
+            let has_response = self.0.swap(false, Ordering::Relaxed);
+            idle = if has_response { 0 } else { idle + 1 };
             if idle == CHECKS {
                 return Err(timed_out(timeout, "without a response from the bucket"));
             }

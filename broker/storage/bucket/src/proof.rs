@@ -18,12 +18,14 @@ impl Shard {
         let shard = self.number();
         let path = shard_path(bucket, self.number());
         let failed = |error: &dyn std::fmt::Display| unknown(format_args!("the manifest of shard {shard}: {error}"));
+
         let folder = path.clone().join("manifest");
         // Without its extension, this name sorts just before the known manifest.
         let offset = folder.clone().join(format!("{:020}", self.context.db.manifest().id()));
         let listed = bucket.store.list_with_offset(Some(&folder), &offset).try_collect::<Vec<_>>().await;
         let newest = listed.map_err(|error| failed(&error))?.iter().filter_map(|object| number(&object.location)).max();
         let newest = newest.ok_or_else(|| failed(&"not found"))?;
+
         let mut manifest = self.context.db.manifest();
         if manifest.id() < newest {
             let admin = DatabaseStore::admin(bucket, &path);

@@ -23,8 +23,10 @@ const MIN_SCAN_BYTES: usize = 16 << 10;
 pub(crate) fn catch_damage<T>(
     read: impl Future<Output = Result<T, slatedb::Error>>,
 ) -> impl Future<Output = Result<T, slatedb::Error>> {
-    let damaged = |_| Err(slatedb::Error::data("its decoder panicked".to_owned()));
-    AssertUnwindSafe(read).catch_unwind().map(move |read| read.unwrap_or_else(damaged))
+    AssertUnwindSafe(read).catch_unwind().map(|caught| match caught {
+        Ok(read) => read,
+        Err(_panic) => Err(slatedb::Error::data("its decoder panicked".to_owned())),
+    })
 }
 
 /// Consecutive entries of a partition's stored state.
@@ -48,9 +50,11 @@ impl BucketPartitionHandle {
             }
             (from, log.tail.start())
         };
+
         // The batches before the tail come from the bucket. The lock is not held meanwhile.
         let stored = ReadRange { from, until: read.until.min(tail_start), ..read };
         let is_complete = self.with_read_timeout(from, self.read_stored(stored, tail_start, &mut slice)).await?;
+
         let log = self.partition.log.lock();
         // Batches that were removed from the tail meanwhile are found by the next read.
         if is_complete && log.tail.start() == tail_start {
@@ -73,6 +77,7 @@ impl BucketPartitionHandle {
             scan.advance(left.saturating_add(left / 16).max(MIN_SCAN_BYTES), Offset::MAX).await?;
             scan.is_full |= scan.bytes >= read.max_bytes.max(1);
         }
+
         // The check for gaps needs the end of a batch. Except at the start of the tail, `until` may be within a batch.
         let end = if read.until == tail_start {
             Some(tail_start)
@@ -83,6 +88,7 @@ impl BucketPartitionHandle {
         };
         // A scan that is full has stopped before that end.
         let reached_end = if scan.is_full { None } else { end };
+
         let LoadedBatches { batches, has_all } = self.load_without_gaps(read.from, &scan.rows, reached_end).await?;
         let is_complete = !scan.is_full && has_all;
         for (last_offset, batch) in batches {
@@ -125,6 +131,7 @@ impl ShardContext {
     ) -> Result<StatePage, StoreError> {
         let range = keys::state(number, from)..keys::state_range(number).end;
         let mut rows = catch_damage(self.db.scan_with_options(range, &scan_options(0))).await.map_err(read_error)?;
+
         let mut state = Vec::new();
         let mut bytes = 0;
         while let Some(row) = catch_damage(rows.next()).await.map_err(read_error)? {

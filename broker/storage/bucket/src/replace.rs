@@ -33,10 +33,12 @@ impl BucketPartitionHandle {
         let moves = self.partition.log.lock().moves;
         self.wait_durable(offsets.end).await?;
         self.shard.wait_readable().await?;
+
         let collecting = tokio::task::spawn_blocking(move || collect_batches(batches, &offsets));
         let batches =
             collecting.await.map_err(|error| rejected(format_args!("collecting the batches failed: {error}")))??;
         let mut batches = batches.into_iter().peekable();
+
         let mut ops = Vec::new();
         let mut new = Vec::new();
         for group in old.chunk_by(|one, two| one.row.prefix == two.row.prefix) {
@@ -46,24 +48,15 @@ impl BucketPartitionHandle {
             if in_group.first().is_some_and(|(header, _)| header.base_offset < first.start) {
                 return Err(rejected("a batch spans segments with different prefixes"));
             }
+
             self.push_batch_ops(group, &in_group, &mut ops).await?;
-            let segment = BucketSegment {
-                start: first.start,
-                row: SegmentRow {
-                    prefix: first.row.prefix,
-                    end: last.row.end,
-                    bytes: in_group.iter().map(|(_, bytes)| bytes.len() as u64).sum(),
-                    max_timestamp: in_group.iter().map(|(header, _)| header.max_timestamp).max().unwrap_or(-1),
-                    first_append_ms: first.row.first_append_ms,
-                    compacted: Compacted::Yes,
-                    home: None,
-                },
-            };
+            let segment = compacted_segment(first, last, &in_group);
             let merged = group[1..].iter();
             ops.extend(merged.map(|merged| WriteOp::Delete(keys::segment(self.partition.number, merged.start))));
             ops.push(segment.put_op(self.partition.number, moves));
             new.push(segment);
         }
+
         self.commit_replacement(&old, new, ops).await
     }
 
@@ -71,6 +64,7 @@ impl BucketPartitionHandle {
     fn closed_segments(&self, offsets: &Range<Offset>) -> Result<Vec<BucketSegment>, StoreError> {
         let log = self.partition.log.lock();
         log.check_usable(self.generation)?;
+
         let closed = &log.segments[..log.segments.len().saturating_sub(1)];
         let first = closed.iter().position(|segment| segment.start == offsets.start);
         let last = closed.iter().position(|segment| segment.row.end == offsets.end);
@@ -93,6 +87,7 @@ impl BucketPartitionHandle {
         let number = self.partition.number;
         let mut missing: HashMap<Offset, &Bytes> =
             batches.iter().map(|(header, bytes)| (header.last_offset, bytes)).collect();
+
         let range = keys::batch_range(prefix, number, first.start..last.row.end);
         let mut rows =
             catch_damage(self.shard.db.scan_with_options(range, &scan_once_options())).await.map_err(read_error)?;
@@ -105,6 +100,7 @@ impl BucketPartitionHandle {
                 None => ops.push(WriteOp::Delete(row.key)),
             }
         }
+
         let new = missing.into_iter();
         ops.extend(new.map(|(last, bytes)| WriteOp::Put(keys::batch(prefix, number, last), bytes.clone())));
         Ok(())
@@ -116,25 +112,50 @@ impl BucketPartitionHandle {
         new: Vec<BucketSegment>,
         ops: Vec<WriteOp>,
     ) -> Result<(), StoreError> {
-        let Some((first, last)) = old.first().zip(old.last()) else { return Ok(()) };
-        let has_foreign = usize::from(old.iter().any(|segment| segment.row.home.is_some()));
+        let (Some(first), Some(last)) = (old.first(), old.last()) else { return Ok(()) };
+        let has_foreign = old.iter().any(|segment| segment.row.home.is_some());
+
         let stored = {
             let mut log = self.partition.log.lock();
             log.check_usable(self.generation)?;
             let at = log.segments.iter().position(|segment| segment.start == first.start);
             let at = at.filter(|at| log.segments.get(*at..*at + old.len()) == Some(old));
             let at = at.ok_or_else(|| rejected("the segments were changed concurrently"))?;
+
             log.segments.splice(at..at + old.len(), new);
             log.tail.remove_below(last.row.end);
-            log.unwritten_replacements += has_foreign;
+            if has_foreign {
+                log.unwritten_replacements += 1;
+            }
             self.shard.write_durably(ops, log.next_route())?
         };
         stored.await?;
-        self.partition.log.lock().unwritten_replacements -= has_foreign;
+
+        if has_foreign {
+            self.partition.log.lock().unwritten_replacements -= 1;
+        }
         // Loads that ran before SlateDB had the write found the old batches.
         self.read_ahead.clear();
         Ok(())
     }
+}
+
+/// The segment with these batches that replaces the segments from `first` to `last`.
+fn compacted_segment(
+    first: &BucketSegment,
+    last: &BucketSegment,
+    batches: &[(StoredBatchHeader, Bytes)],
+) -> BucketSegment {
+    let row = SegmentRow {
+        prefix: first.row.prefix,
+        end: last.row.end,
+        bytes: batches.iter().map(|(_, bytes)| bytes.len() as u64).sum(),
+        max_timestamp: batches.iter().map(|(header, _)| header.max_timestamp).max().unwrap_or(-1),
+        first_append_ms: first.row.first_append_ms,
+        compacted: Compacted::Yes,
+        home: None,
+    };
+    BucketSegment { start: first.start, row }
 }
 
 /// Reads the batches of a replacement into memory, and checks that they are in order and within `offsets`.
@@ -149,6 +170,7 @@ fn collect_batches(
         let bytes = bytes?;
         let header = StoredBatchHeader::parse(&bytes).filter(|header| header.size == bytes.len() as u64);
         let header = header.ok_or_else(|| rejected("a replacement is not a valid record batch"))?;
+
         total += header.size;
         if header.base_offset < next || header.last_offset >= offsets.end || total > MAX_REPLACEMENT_BYTES {
             return Err(rejected(format_args!(
@@ -156,6 +178,7 @@ fn collect_batches(
                 header.size, header.base_offset, header.last_offset
             )));
         }
+
         next = header.last_offset + 1;
         collected.push((header, bytes));
     }

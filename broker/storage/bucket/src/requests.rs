@@ -140,8 +140,10 @@ impl RequestStats {
 
     /// The usual time until the response to a read begins. Zero without recent reads.
     pub fn latency(&self) -> Duration {
-        let reads = self.reads.lock().map(|read| read.filter(|(ended, _)| ended.elapsed() < MAX_SAMPLE_AGE));
-        let mut times = reads.map(|read| read.map_or(Duration::ZERO, |(_, took)| took));
+        let mut times = self.reads.lock().map(|read| match read {
+            Some((ended, took)) if ended.elapsed() < MAX_SAMPLE_AGE => took,
+            _ => Duration::ZERO,
+        });
         times.sort_unstable();
         times[LATENCY_SAMPLES / 2]
     }
@@ -171,11 +173,32 @@ impl RequestStats {
         *self.last_error.lock() = Some((Instant::now(), code));
     }
 
+    fn note_read(&self, started: Instant) {
+        let mut reads = self.reads.lock();
+        reads[0] = Some((Instant::now(), started.elapsed()));
+        reads.rotate_left(1);
+    }
+
+    fn note_write(&self, started: Instant, failed: bool) {
+        let mut failed_writes = self.failed_writes.lock();
+        if !failed {
+            *failed_writes = None;
+            return;
+        }
+
+        let first = match *failed_writes {
+            Some((first, last)) if last.elapsed() < MAX_FAILURE_AGE => first,
+            _ => started,
+        };
+        *failed_writes = Some((first, Instant::now()));
+    }
+
     async fn count<T>(&self, kind: RequestKind, request: impl Future<Output = Result<T>>) -> Result<T> {
         let started = Instant::now();
         let open_request = OpenRequest::begin(&self.outage, started);
         let answer = request.await;
         drop(open_request);
+
         let failed = answer.as_ref().is_err_and(|error| !is_definite_answer(error));
         if !failed {
             self.outage.lock().since = None;
@@ -183,20 +206,19 @@ impl RequestStats {
             self.note_error(error);
         }
         if !failed && matches!(kind, RequestKind::Get | RequestKind::List) {
-            let mut reads = self.reads.lock();
-            reads[0] = Some((Instant::now(), started.elapsed()));
-            reads.rotate_left(1);
+            self.note_read(started);
         }
         // An unsupported operation does not mean that writes fail.
         let unsupported = matches!(answer, Err(Error::NotImplemented { .. } | Error::NotSupported { .. }));
         if kind == RequestKind::Put && !unsupported {
-            let mut failed_writes = self.failed_writes.lock();
-            let earlier = failed_writes.filter(|(_, last)| last.elapsed() < MAX_FAILURE_AGE);
-            *failed_writes = failed.then(|| (earlier.map_or(started, |(first, _)| first), Instant::now()));
+            self.note_write(started, failed);
         }
+
         let mut count = self.counts[kind as usize].lock();
         count.requests += 1;
-        count.failed += u64::from(failed);
+        if failed {
+            count.failed += 1;
+        }
         count.took += started.elapsed();
         answer
     }
@@ -255,8 +277,7 @@ impl ObjectStore for CountingStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         match options.mode {
             PutMode::Create => {
-                let put = || self.put_once(location, payload.clone(), options.clone());
-                create_if_absent(self, location, put).await
+                create_if_absent(self, location, || self.put_once(location, payload.clone(), options.clone())).await
             }
             _ => self.put_once(location, payload, options).await,
         }
@@ -319,15 +340,26 @@ fn count_list_requests(
     found: BoxStream<'static, Result<ObjectMeta>>,
     requests: Arc<RequestStats>,
 ) -> BoxStream<'static, Result<ObjectMeta>> {
-    let next = async |(mut found, requests, seen): (BoxStream<'static, _>, Arc<RequestStats>, usize)| {
-        let next = if seen.is_multiple_of(NAMES_PER_LIST_REQUEST) {
-            requests.count(RequestKind::List, found.next().map(Option::transpose)).await.transpose()
+    stream::unfold(CountedListing { found, requests, seen: 0 }, CountedListing::advance).boxed()
+}
+
+struct CountedListing {
+    found: BoxStream<'static, Result<ObjectMeta>>,
+    requests: Arc<RequestStats>,
+    /// The number of names that were returned so far.
+    seen: usize,
+}
+
+impl CountedListing {
+    async fn advance(mut self) -> Option<(Result<ObjectMeta>, Self)> {
+        let next = if self.seen.is_multiple_of(NAMES_PER_LIST_REQUEST) {
+            self.requests.count(RequestKind::List, self.found.next().map(Option::transpose)).await.transpose()
         } else {
-            found.next().await
+            self.found.next().await
         };
-        next.map(|next| (next, (found, requests, seen + 1)))
-    };
-    stream::unfold((found, requests, 0), next).boxed()
+        self.seen += 1;
+        Some((next?, self))
+    }
 }
 
 /// A multipart upload. Each part is a request.

@@ -14,6 +14,12 @@ const VERSION_2: u8 = 2;
 const ASIDE_FLAG: u8 = 1;
 const SEALED_FLAG: u8 = 2;
 const IMPORTED_FLAG: u8 = 4;
+/// The lengths of rows, with the byte of their version. That of a state's row is without its value.
+const SHARD_ROW_LEN: usize = 5;
+const STATE_HEADER_LEN: usize = 9;
+const PARTITION_ROW_V1_LEN: usize = 30;
+const PARTITION_ROW_LEN: usize = 42;
+const SEGMENT_ROW_V1_LEN: usize = 38;
 /// Bytes of a segment's row in version 2.
 pub(super) const SEGMENT_ROW_LEN: usize = 48;
 /// Value of [`super::keys::format`].
@@ -105,7 +111,7 @@ pub(super) struct StateRow {
 
 impl StateRow {
     pub(super) fn encode(&self) -> Bytes {
-        let mut row = BytesMut::with_capacity(9 + self.value.len());
+        let mut row = BytesMut::with_capacity(STATE_HEADER_LEN + self.value.len());
         row.put_u8(VERSION);
         row.put_i64(self.end);
         row.put_slice(&self.value);
@@ -113,22 +119,21 @@ impl StateRow {
     }
 
     pub(super) fn decode(row: &Bytes) -> Option<Self> {
-        let (version, rest) = row.split_first()?;
-        let (end, _) = rest.split_first_chunk()?;
-        (*version == VERSION).then(|| Self { end: i64::from_be_bytes(*end), value: row.slice(9..) })
+        let end = row.strip_prefix(&[VERSION])?.first_chunk()?;
+        Some(Self { end: i64::from_be_bytes(*end), value: row.slice(STATE_HEADER_LEN..) })
     }
 }
 
 impl ShardRow {
     pub(super) fn encode(self) -> Bytes {
-        let mut row = BytesMut::with_capacity(5);
+        let mut row = BytesMut::with_capacity(SHARD_ROW_LEN);
         row.put_u8(VERSION);
         row.put_u32(self.next_number);
         row.freeze()
     }
 
     pub(super) fn decode(row: &[u8]) -> Option<Self> {
-        let mut fields = check_version_and_len(row, 4)?;
+        let mut fields = check_version_and_len(row, VERSION, SHARD_ROW_LEN)?;
         Some(Self { next_number: fields.get_u32() })
     }
 }
@@ -137,16 +142,12 @@ impl PartitionRow {
     pub(super) fn encode(self) -> Bytes {
         let RowMoves { made_by, seal } = self.moves;
         let has_moved = self.moves != RowMoves::default();
-        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
-        let mut row = BytesMut::with_capacity(42);
+
+        let mut row = BytesMut::with_capacity(PARTITION_ROW_LEN);
         row.put_u8(if has_moved { VERSION_2 } else { VERSION });
         row.put_u128(self.id.topic.as_u128());
         row.put_i32(self.id.index);
-        row.put_u8(
-            flag(self.aside, ASIDE_FLAG)
-                | flag(seal.is_some(), SEALED_FLAG)
-                | flag(seal.is_some_and(|seal| seal.is_imported), IMPORTED_FLAG),
-        );
+        row.put_u8(self.flags());
         row.put_i64(self.log_start);
         if has_moved {
             row.put_u32(made_by);
@@ -156,17 +157,35 @@ impl PartitionRow {
         row.freeze()
     }
 
+    fn flags(self) -> u8 {
+        let mut flags = 0;
+        if self.aside {
+            flags |= ASIDE_FLAG;
+        }
+        if let Some(seal) = self.moves.seal {
+            flags |= SEALED_FLAG;
+            if seal.is_imported {
+                flags |= IMPORTED_FLAG;
+            }
+        }
+        flags
+    }
+
     pub(super) fn decode(row: &[u8]) -> Option<Self> {
-        let mut fields = check_version_and_len(row, 29).or_else(|| check_version_2_and_len(row, 41))?;
+        let mut fields = check_version_and_len(row, VERSION, PARTITION_ROW_V1_LEN)
+            .or_else(|| check_version_and_len(row, VERSION_2, PARTITION_ROW_LEN))?;
         let id = PartitionId { topic: Uuid::from_u128(fields.get_u128()), index: fields.get_i32() };
         let flags = fields.get_u8();
         let log_start = fields.get_i64();
+
         let mut moves = RowMoves::default();
         if fields.has_remaining() {
             moves.made_by = fields.get_u32();
             let seal =
                 Seal { number: fields.get_u32(), target: fields.get_u32(), is_imported: flags & IMPORTED_FLAG != 0 };
-            moves.seal = (flags & SEALED_FLAG != 0).then_some(seal);
+            if flags & SEALED_FLAG != 0 {
+                moves.seal = Some(seal);
+            }
         }
         Some(Self { id, aside: flags & ASIDE_FLAG != 0, log_start, moves })
     }
@@ -206,8 +225,8 @@ impl SegmentRow {
     }
 
     pub(super) fn decode(row: &[u8]) -> Option<Self> {
-        let mut fields =
-            check_version_and_len(row, 37).or_else(|| check_version_2_and_len(row, SEGMENT_ROW_LEN - 1))?;
+        let mut fields = check_version_and_len(row, VERSION, SEGMENT_ROW_V1_LEN)
+            .or_else(|| check_version_and_len(row, VERSION_2, SEGMENT_ROW_LEN))?;
         let mut segment = Self {
             prefix: SegmentPrefix { class: RetentionClass::from_byte(fields.get_u8())?, time_span: fields.get_u32() },
             end: fields.get_i64(),
@@ -217,6 +236,7 @@ impl SegmentRow {
             compacted: Compacted::Unknown,
             home: None,
         };
+
         if fields.has_remaining() {
             segment.compacted = match fields.get_u8() {
                 0 => Compacted::Unknown,
@@ -234,14 +254,9 @@ impl SegmentRow {
     }
 }
 
-fn check_version_2_and_len(row: &[u8], len: usize) -> Option<&[u8]> {
-    row.strip_prefix(&[VERSION_2]).filter(|fields| fields.len() == len)
-}
-
 /// The bytes after the version, if version and length are as expected.
-fn check_version_and_len(row: &[u8], len: usize) -> Option<&[u8]> {
-    let (version, fields) = row.split_first()?;
-    (*version == VERSION && fields.len() == len).then_some(fields)
+fn check_version_and_len(row: &[u8], version: u8, len: usize) -> Option<&[u8]> {
+    if row.len() == len { row.strip_prefix(&[version]) } else { None }
 }
 
 #[cfg(test)]

@@ -29,7 +29,8 @@ const MERGE_FETCH_TASKS: usize = 2;
 const MERGE_FETCH_BYTES: usize = 512 << 10;
 /// Size of merged files (bytes), with small and with large blocks. Every flush writes a manifest that lists all files, and a
 /// merge holds the index of one file for each source, about 2 MiB.
-const MERGED_FILE_BYTES: [usize; 2] = [256 << 20, 512 << 20];
+const MERGED_FILE_BYTES: usize = 256 << 20;
+const LARGE_MERGED_FILE_BYTES: usize = 512 << 20;
 /// Blocks are large from this size of memtables on (bytes). A read wastes up to one block in each file.
 const LARGE_BLOCKS_L0_BYTES: usize = 32 << 20;
 const MANIFEST_UPDATE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -141,10 +142,11 @@ impl BucketSettings {
         let [poll_interval, compactions_poll_interval] = poll_intervals(self);
         // The limit is above the broker's slots, because SlateDB does not call the scheduler once it is reached.
         let max_concurrent_compactions = self.large_merges() + SMALL_MERGES + MAX_DRAINS;
+
         let worker = CompactionWorkerOptions {
             max_concurrent_compactions,
             compactions_poll_interval,
-            max_sst_size: MERGED_FILE_BYTES[usize::from(self.has_large_blocks())],
+            max_sst_size: if self.has_large_blocks() { LARGE_MERGED_FILE_BYTES } else { MERGED_FILE_BYTES },
             max_fetch_tasks: MERGE_FETCH_TASKS,
             bytes_to_fetch: MERGE_FETCH_BYTES,
             min_filter_keys: 0,
@@ -152,6 +154,7 @@ impl BucketSettings {
             object_store_max_retries: Some(self.max_retries),
             ..CompactionWorkerOptions::default()
         };
+
         CompactorOptions {
             poll_interval,
             max_concurrent_compactions,

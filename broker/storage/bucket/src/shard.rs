@@ -8,16 +8,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Either, Shared, select, try_join};
+use futures_util::future::{BoxFuture, Shared, try_join};
 use lockgate_bucket::Bucket;
 use lockgate_common::features::Feature;
 use lockgate_log::store::StoreError;
 use object_store::path::Path;
-use slatedb::compactor::CompactorBuilder;
 use slatedb::config::{CloseOptions, FlushOptions, FlushType};
-use slatedb::{BlockCachePolicy, CacheTarget, CloseReason, Db, ErrorKind};
+use slatedb::{CloseReason, Db};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -25,33 +23,28 @@ use tracing::Instrument;
 
 use super::acknowledger::run_acknowledger;
 use super::backup::hold::{HoldRequest, run_checkpoint_cleanup};
-use super::cold::filter::filter_policies;
 use super::cold::warm::warm_headers;
 use super::committer::run_committer;
 use super::context::ShardContext;
-use super::database_store::DatabaseStore;
 use super::floor::run_floor;
 use super::flusher::{run_flusher, run_memtable_flusher};
-use super::integrity::{check_complete, name_damage, read_manifest};
+use super::integrity::read_manifest;
 use super::journal::{read_journal, recover};
-use super::keys::{self, SegmentPrefixExtractor};
+use super::keys;
 use super::load::ShardHeaders;
-use super::merges::ShardMerges;
-use super::merges::polls::MergePolls;
 use super::moves::ShardMoves;
 use super::moves::loans::run_loans;
 use super::objects::DataObjects;
 use super::objects::sweep::task::run_sweep;
+use super::opening::{OpenDatabase, open_database, opened_by_another, wait_for_opening};
 use super::preload::PreloadedState;
 use super::progress::Progress;
-use super::registry::{PartitionRegistry, ShardPartitions};
-use super::repair::LOCKED;
-use super::retention::ShardRetention;
+use super::registry::ShardPartitions;
 use super::rows::FORMAT_ROW;
 use super::settings::ShardEnvironment;
 use super::throttle::run_manifest_refresher;
 use super::writer::{ShardWriter, WriteOp, WriteRoute};
-use super::{corrupt, rejected, unknown};
+use super::{rejected, unknown};
 
 /// Longest interval between two flushes of the memtable. The next owner replays all writes since the last one, and reads one
 /// object for each flush of the write-ahead log, however small it is.
@@ -68,12 +61,6 @@ pub struct Shard {
     stop: CancellationToken,
     /// The shard's tasks. They have finished when the database is closed.
     tasks: TaskTracker,
-}
-
-struct OpenDatabase {
-    db: Db,
-    registry: Arc<PartitionRegistry>,
-    wal_ids: watch::Receiver<u64>,
 }
 
 pub(super) fn shard_path(bucket: &Bucket, number: u32) -> Path {
@@ -101,6 +88,7 @@ impl Shard {
         let progress = Progress::default();
         let opening = open_database(bucket.clone(), number, expected_epoch, environment.clone(), progress.clone());
         let opened = wait_for_opening(&progress, timeout, number, tokio::spawn(opening)).await?;
+
         let db = opened.db.clone();
         match Self::start(bucket, number, opened, environment, &progress).await {
             Ok(shard) => Ok(shard),
@@ -146,6 +134,7 @@ impl Shard {
             partitions.formats.contains(&Feature::DataObjects),
         );
         *registry.write() = ShardPartitions { writer_epoch, ..partitions };
+
         let (command_sender, commands) = mpsc::unbounded_channel();
         let (pending_sender, pending) = mpsc::unbounded_channel();
         let (group_sender, groups) = mpsc::unbounded_channel();
@@ -159,6 +148,7 @@ impl Shard {
         // All writes of earlier owners and of the recovery are durable.
         let writer =
             ShardWriter::new(context.clone(), db.subscribe().borrow().durable_seq, group_sender, pending_sender);
+
         let tasks = TaskTracker::new();
         let span = Self::span(number);
         let spawn =
@@ -173,12 +163,14 @@ impl Shard {
         spawn(Box::pin(run_sweep(context.clone(), stop.clone())));
         spawn(Box::pin(run_loans(context.clone(), stop.clone())));
         spawn(Box::pin(run_checkpoint_cleanup(context.clone(), stop.clone())));
+
         let stopped = stop.clone();
         tasks.spawn(async move {
             stopped.cancelled().await;
             close_database(db, close_timeout).await;
         });
         tasks.close();
+
         Ok(Arc::new(Self {
             number,
             context,
@@ -248,7 +240,8 @@ impl Shard {
         self.context.check_usable()?;
         let read = self.context.db.refresh_manifest().await;
         read.map_err(|error| unknown(format_args!("the manifest of shard {}: {error}", self.number)))?;
-        self.check_writer_epoch(self.context.db.manifest().writer_epoch()).map(|()| started)
+        self.check_writer_epoch(self.context.db.manifest().writer_epoch())?;
+        Ok(started)
     }
 
     /// Flushes the memtable while writes continue, so that the next owner has less to replay.
@@ -325,111 +318,8 @@ async fn fail_on_panic(shard: Arc<ShardContext>, task: impl Future<Output = ()>)
     }
 }
 
-async fn open_database(
-    bucket: Bucket,
-    number: u32,
-    expected_epoch: Option<u64>,
-    environment: ShardEnvironment,
-    progress: Progress,
-) -> Result<OpenDatabase, StoreError> {
-    let ShardEnvironment { settings, clock, cold_reads, merges, .. } = environment;
-    let path = shard_path(&bucket, number);
-    let registry = Arc::new(PartitionRegistry::default());
-    let polls = MergePolls::new(clock.clone(), &settings);
-    let store = DatabaseStore::new(&bucket, &path).with_progress(progress);
-    let store = Arc::new(store.with_merges(polls.clone(), merges.uploads.clone()));
-    let retention = ShardRetention { registry: registry.clone(), clock };
-    let merges =
-        Arc::new(ShardMerges { retention, broker: merges, polls: polls.clone(), l0_bytes: settings.l0_bytes as u64 });
-    let compactor = CompactorBuilder::new(path.clone(), store.clone())
-        .with_options(settings.compactor())
-        .with_scheduler_supplier(merges.clone())
-        .with_compaction_filter_supplier(merges);
-    let mut builder = Db::builder(path, cold_reads.queued_store(store.clone()))
-        .with_sst_block_size(settings.block_size())
-        .with_settings(settings.slatedb(bucket.local))
-        .with_segment_extractor(Arc::new(SegmentPrefixExtractor))
-        .with_compactor_builder(compactor)
-        .with_db_cache(cold_reads.cache.clone(), u64::from(number))
-        .with_system_clock(polls)
-        .with_filter_policies(filter_policies())
-        // New records are read from memory, see `tail`.
-        .with_block_cache_policy(
-            BlockCachePolicy::default().with_flush_targets(&[CacheTarget::Index, CacheTarget::Filters]),
-        );
-    if let Some(expected) = expected_epoch {
-        builder = builder.with_expected_epoch(expected);
-    }
-    // SlateDB reads during the check, so that a failover takes no longer. A failed check drops it before its first write.
-    let locked = store.write_lock.write().await;
-    let checking = async { check_complete(&bucket, number).await.map(|()| drop(locked)) };
-    let building = async {
-        // SlateDB's decoders panic at some damage.
-        let error = match AssertUnwindSafe(builder.build()).catch_unwind().await {
-            Ok(Ok(db)) => return Ok(db),
-            Ok(Err(error)) if is_temporary(&error) => return Err(open_error(number, &error)),
-            Ok(Err(error)) => open_error(number, &error),
-            Err(_) => unknown(format_args!("opening shard {number} panicked")),
-        };
-        Err(name_damage(&bucket, number).await.unwrap_or(error))
-    };
-    let db = match select(Box::pin(checking), Box::pin(building)).await {
-        Either::Left((checked, building)) => checked.map(|()| building)?.await?,
-        // The check has the better message.
-        Either::Right((built, checking)) => checking.await.and(built)?,
-    };
-    Ok(OpenDatabase { db, registry, wal_ids: store.wal_ids.subscribe() })
-}
-
-fn open_error(number: u32, error: &slatedb::Error) -> StoreError {
-    match error.kind() {
-        ErrorKind::Closed(CloseReason::Fenced) => opened_by_another(number),
-        ErrorKind::Data if is_lost_race(error) => opened_by_another(number),
-        ErrorKind::Data => corrupt(format_args!("shard {number}: {error}")),
-        ErrorKind::Invalid if error.to_string().contains(LOCKED) => corrupt(format_args!(
-            "shard {number} is being repaired; if that was interrupted, repeat `lockgate cluster repair`"
-        )),
-        _ => unknown(format_args!("shard {number} cannot be opened: {error}")),
-    }
-}
-
-fn opened_by_another(number: u32) -> StoreError {
-    StoreError::NotOwner(Arc::from(format!("shard {number} was opened by another broker")))
-}
-
-fn is_temporary(error: &slatedb::Error) -> bool {
-    matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Closed(CloseReason::Fenced)) || is_lost_race(error)
-}
-
-/// Whether the next manifest already exists: written by another broker, or by an earlier attempt of the same request. SlateDB
-/// reports this as damaged data, and only the text tells the difference.
-fn is_lost_race(error: &slatedb::Error) -> bool {
-    error.to_string().contains("version already exists")
-}
-
-/// Waits for an opening. After the timeout the opening continues in the background, and its database is closed at once.
-async fn wait_for_opening(
-    progress: &Progress,
-    timeout: Duration,
-    number: u32,
-    mut opening: JoinHandle<Result<OpenDatabase, StoreError>>,
-) -> Result<OpenDatabase, StoreError> {
-    match progress.watch(number, timeout, &mut opening).await {
-        Ok(Ok(opened)) => opened,
-        Ok(Err(error)) => Err(unknown(format_args!("opening shard {number} failed: {error}"))),
-        Err(error) => {
-            tokio::spawn(async move {
-                if let Ok(Ok(OpenDatabase { db, .. })) = opening.await {
-                    close_database(db, timeout).await;
-                }
-            });
-            Err(error)
-        }
-    }
-}
-
 /// Closes a database without a last flush: acknowledged writes are durable, and the next owner replays the write-ahead log.
-async fn close_database(db: Db, timeout: Duration) {
+pub(super) async fn close_database(db: Db, timeout: Duration) {
     let closing = db.close_with_options(CloseOptions::default().with_flush_type(None));
     match tokio::time::timeout(timeout, closing).await {
         Ok(Ok(())) => {}

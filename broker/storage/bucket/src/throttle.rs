@@ -126,6 +126,7 @@ impl Throttle {
         self.wake();
     }
 
+    /// Updates the moving average of the inline share. A larger group has more weight, up to a half.
     pub(super) fn count_group(&self, inline_bytes: usize, object_bytes: usize) {
         let bytes = (inline_bytes + object_bytes) as f64;
         if bytes > 0.0 {
@@ -140,20 +141,22 @@ impl Throttle {
         self.released.notify_waiters();
     }
 
-    /// Bytes per second that may go into SlateDB. `memtables` is their size as a multiple of their limit.
+    /// Bytes per second that may go into SlateDB, or `None` without a limit. `memtables` is their size as a multiple of
+    /// their limit.
     fn rate(&self, memtables: f64) -> Option<f64> {
         let l0_files = self.l0_files.load(Ordering::Relaxed).saturating_sub(FREE_L0_FILES);
         let halvings = (l0_files as f64 / L0_FILES_PER_HALVING).max((memtables - 1.0) * HALVINGS_PER_MEMTABLE_LIMIT);
-        (halvings > 0.0).then(|| FIRST_RATE / halvings.min(MAX_HALVINGS).exp2())
+        if halvings > 0.0 { Some(FIRST_RATE / halvings.min(MAX_HALVINGS).exp2()) } else { None }
     }
 
-    /// Charges a request to the rate, or returns when it is its turn.
+    /// Charges a request to the rate. If it is too early, the error is the time of its turn.
     fn try_charge(&self, bytes: usize, rate: Option<f64>, now: Instant) -> Result<(), Instant> {
         let Some(rate) = rate else { return Ok(()) };
         let mut pace = self.pace.lock();
         if pace.next > now {
             return Err(pace.next);
         }
+
         let cost = Duration::from_secs_f64(bytes as f64 * pace.inline_share / rate);
         pace.next = pace.next.max(now.checked_sub(MAX_CREDIT).unwrap_or(now)) + cost;
         Ok(())
@@ -162,12 +165,15 @@ impl Throttle {
 
 impl ShardContext {
     pub(super) fn count_l0_files(&self, manifest: &VersionedManifest) {
-        let backlog = |segment: &Segment| {
-            let is_blocked = SegmentPrefix::parse(segment.prefix())
-                .is_some_and(|prefix| self.registry.failing_merges.blocks(prefix));
-            segment.l0().len().saturating_sub(if is_blocked { BLOCKED_L0_FILES } else { 0 })
-        };
-        self.throttle.set_l0_files(manifest.segments().iter().map(backlog).max().unwrap_or(0));
+        let backlog = manifest.segments().iter().map(|segment| self.l0_backlog(segment)).max();
+        self.throttle.set_l0_files(backlog.unwrap_or(0));
+    }
+
+    /// The number of a prefix's L0 files that count for the rate.
+    fn l0_backlog(&self, segment: &Segment) -> usize {
+        let is_blocked =
+            SegmentPrefix::parse(segment.prefix()).is_some_and(|prefix| self.registry.failing_merges.blocks(prefix));
+        segment.l0().len().saturating_sub(if is_blocked { BLOCKED_L0_FILES } else { 0 })
     }
 
     /// Returns `None` if a request with this many bytes may append now. Otherwise it may when the future is ready.
@@ -175,6 +181,7 @@ impl ShardContext {
         if !self.throttle.has_waiting_requests() && self.has_room() && self.try_charge(bytes).is_ok() {
             return None;
         }
+
         self.throttle.waiting.fetch_add(1, Ordering::AcqRel);
         let waiting = Waiting { shard: self.clone(), since: Instant::now() };
         Some(
@@ -199,6 +206,7 @@ impl ShardContext {
                 released.await;
                 continue;
             }
+
             match self.try_charge(bytes) {
                 Ok(()) => return,
                 Err(next) => _ = tokio::time::timeout_at(next, released).await,

@@ -43,17 +43,9 @@ pub(super) async fn get_validated(store: &dyn ObjectStore, location: &Path, opti
     let range = options.range.clone();
     let is_head = options.head;
     let response = store.get_opts(location, options).await;
+
     match range {
-        None if has_trailer(location) && !is_head => {
-            let found = response?;
-            let meta = found.meta.clone();
-            let attributes = found.attributes.clone();
-            let extensions = found.extensions.clone();
-            let bytes = verified(found.bytes().await?);
-            let range = 0..bytes.len() as u64;
-            let payload = GetResultPayload::Stream(stream::iter([Ok(bytes)]).boxed());
-            Ok(GetResult { payload, meta, range, attributes, extensions })
-        }
+        None if has_trailer(location) && !is_head => verified_response(response?).await,
         Some(GetRange::Bounded(range)) if location.extension() == Some("sst") => {
             let size = match &response {
                 Ok(found) => found.meta.size,
@@ -70,6 +62,18 @@ pub(super) async fn get_validated(store: &dyn ObjectStore, location: &Path, opti
         }
         _ => response,
     }
+}
+
+/// Replaces the body of a response by what [`verified`] leaves of it.
+async fn verified_response(found: GetResult) -> Result<GetResult> {
+    let meta = found.meta.clone();
+    let attributes = found.attributes.clone();
+    let extensions = found.extensions.clone();
+
+    let bytes = verified(found.bytes().await?);
+    let range = 0..bytes.len() as u64;
+    let payload = GetResultPayload::Stream(stream::iter([Ok(bytes)]).boxed());
+    Ok(GetResult { payload, meta, range, attributes, extensions })
 }
 
 #[cfg(test)]

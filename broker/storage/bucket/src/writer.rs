@@ -164,6 +164,7 @@ impl ShardWriter {
         let mut received = Vec::with_capacity(MAX_RECEIVED_COMMANDS);
         let mut stopped = pin!(stop.cancelled());
         let mut timer = pin!(sleep_until(Instant::now()));
+
         loop {
             let due = self.flush_due();
             if let Some(due) = due
@@ -171,6 +172,7 @@ impl ShardWriter {
             {
                 timer.as_mut().reset(due);
             }
+
             tokio::select! {
                 biased;
                 () = &mut stopped => return,
@@ -204,8 +206,12 @@ impl ShardWriter {
         if self.group.bytes >= self.full_group_bytes() / 4 * 3 && self.shard.is_out_of_room() {
             return Some(since);
         }
+
         let earliest = since + settings.linger;
-        let due = self.last_flush.map_or(earliest, |last_flush| earliest.max(last_flush + settings.flush_interval));
+        let due = match self.last_flush {
+            Some(last_flush) => earliest.max(last_flush + settings.flush_interval),
+            None => earliest,
+        };
         let may_wait = !self.awaits_bucket && self.shard.may_flush_late();
         Some(if may_wait { due.max(since + settings.journal_flush_interval) } else { due })
     }
@@ -227,6 +233,7 @@ impl ShardWriter {
             }
         }
         self.end_write();
+
         // A command without changes waits only for the writes before it.
         let has_only_callers = self.group.ops.is_empty() && !self.group.durable.is_empty();
         if has_only_callers || !self.group.readable.is_empty() {
@@ -244,12 +251,14 @@ impl ShardWriter {
             self.unflushed_since.get_or_insert_with(Instant::now);
             self.group.has_left_out |= !is_journaled;
         }
+
         self.group.bytes += bytes;
         self.group.ops.extend(ops);
         if is_journaled {
             self.write.ops.extend(first..self.group.ops.len());
             self.write.bytes += bytes;
         }
+
         let awaits_bucket = match callback {
             WriteCallback::Appended(batch) => {
                 if batch.may_use_objects {
@@ -285,11 +294,13 @@ impl ShardWriter {
         if self.write.ops.is_empty() {
             return;
         }
+
         let JournalWrite { ops, bytes, batches, names_members } = std::mem::take(&mut self.write);
         let backlog = self.shard.memory.add_journaled(batches.iter().map(|batch| batch.bytes).sum());
         let fits = bytes <= MAX_JOURNALED_BYTES && backlog <= self.shard.settings.max_journal_backlog_bytes;
         let is_withheld = std::mem::take(&mut self.withholds);
         let copy = if fits && !is_withheld { Some(ops.as_slice()) } else { None };
+
         // The acknowledger wakes only when the members have answered, and must find the write then.
         if !batches.is_empty() {
             _ = self.pending.send(PendingWrite::journaled(self.last_sequence + 1, batches));
@@ -329,6 +340,7 @@ impl ShardWriter {
             // Members get an empty write, so that their numbers have no gap. Earlier releases could not recover one.
             self.number_write(has_data_objects.then_some(&[]), false);
         }
+
         let Group { mut ops, candidates, batches, batch_bytes, readable, durable, .. } =
             std::mem::take(&mut self.group);
         let objects = if has_data_objects && batch_bytes >= MIN_OBJECT_BYTES {
@@ -338,6 +350,7 @@ impl ShardWriter {
         };
         let object_bytes = objects.iter().flat_map(|object| &object.batches).map(Bytes::len).sum();
         self.shard.count_written(batch_bytes - object_bytes, object_bytes);
+
         let end = GroupEnd {
             flushed: flush.then(Instant::now),
             bytes: batch_bytes,
@@ -348,6 +361,7 @@ impl ShardWriter {
         let since = self.unflushed_since.unwrap_or_else(Instant::now);
         _ = self.pending.send(PendingWrite::group(self.last_sequence, since, batches, end));
         self.shard.acknowledger_due.notify_one();
+
         let uploads = objects.into_iter().map(|object| Upload::start(self.shard.clone(), object)).collect();
         _ = self.groups.send(EndedGroup {
             sequence: self.last_sequence,

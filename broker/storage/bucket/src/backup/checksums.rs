@@ -35,6 +35,7 @@ pub(super) fn matches_row(mut bytes: &[u8], row: &ObjectRow) -> bool {
     for run in &row.runs {
         let Some((own, rest)) = bytes.split_at_checked(run.bytes as usize) else { return false };
         let Some(batches) = batches(own) else { return false };
+
         let headers = Vec::from_iter(batches.iter().map(|(header, _)| header));
         let matches = headers.first().is_some_and(|first| first.last_offset == run.first_offset)
             && headers.last().is_some_and(|last| last.last_offset == run.last_offset)
@@ -67,6 +68,7 @@ pub(super) async fn matches_pointers(
                 last_damaged = Some(last);
             }
         }
+
         // Pointers to deleted records stay until a merge.
         if let Some(offset) = last_damaged
             && let Some(partition) = Headers::read(shard).await?.partitions.get(&run.partition)
@@ -97,7 +99,7 @@ pub(super) struct FileCheck {
 }
 
 impl FileCheck {
-    /// Checks all but the blocks.
+    /// Checks everything except the file's data blocks, which [`Self::add`] checks as they arrive.
     pub(super) async fn begin(shard: &Snapshot, file: &StoredFile) -> Result<Self, StoreError> {
         let opened = open_file(shard, file).await?;
         let mut bounds = Vec::new();
@@ -105,6 +107,7 @@ impl FileCheck {
             bounds.extend(index.iter().map(|(position, _)| position as usize));
             bounds.push(file.info().filter_offset as usize);
         }
+
         let blocks = bounds.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
         Ok(Self { blocks, begun: Vec::new(), is_damaged: opened.is_damaged })
     }
@@ -112,8 +115,10 @@ impl FileCheck {
     pub(super) fn add(&mut self, mut bytes: &[u8]) {
         while let Some(len) = self.blocks.front() {
             let Some((end, rest)) = bytes.split_at_checked(len - self.begun.len()) else {
-                return self.begun.extend_from_slice(bytes);
+                self.begun.extend_from_slice(bytes);
+                return;
             };
+
             self.begun.extend_from_slice(end);
             self.is_damaged |= !ends_with_crc(&self.begun);
             self.begun.clear();

@@ -20,10 +20,10 @@ use crate::integrity::has_objects;
 use crate::validation::has_valid_checksum;
 use crate::{corrupt, rejected, unknown};
 
-/// What a backup has of a shard, less the data objects that are known to be needed.
+/// The candidates for deletion in a shard of a backup: all that it has, less the data objects known to be needed.
 struct Unused {
     listed: Inventory,
-    /// The files of each prefix whose objects were taken out.
+    /// The file ids of each prefix whose needed objects were already removed from `listed`.
     scanned: BTreeSet<Vec<u128>>,
 }
 
@@ -54,23 +54,33 @@ impl PointStore {
         let locks = Locks::new(&self.bucket, &transfers.progress);
         let copying = Box::pin(self.copy_point(from, point, options.checksums, transfers));
         let unused = locks.hold("copy", "delete", copying).await?;
+
         let Some(keep) = options.keep else { return Ok(Vec::new()) };
-        let deleting = async {
-            let mut kept = self.read_all().await?;
-            kept.retain(|other| other.origin == point.origin);
-            let earlier =
-                kept.iter().position(|other| other.id == point.id).ok_or_else(|| self.not_found(&point.id))?;
-            let surplus = kept.len().saturating_sub(keep).min(earlier);
-            let deleted = Vec::from_iter(kept.drain(..surplus).map(|old| old.id));
-            for id in &deleted {
-                self.delete(id).await?;
-            }
-            for (shard, unused) in unused {
-                unused.delete(&self.data(point), shard, &kept).await?;
-            }
-            Ok(deleted)
-        };
-        locks.hold("delete", "copy", Box::pin(deleting)).await
+        let deleting = Box::pin(self.delete_surplus(point, keep, unused));
+        locks.hold("delete", "copy", deleting).await
+    }
+
+    /// Deletes the oldest points of `point`'s origin until `keep` are left, but only those before `point`. Then deletes
+    /// the objects that are no longer needed, and returns the ids of the deleted points.
+    async fn delete_surplus(
+        &self,
+        point: &RestorePoint,
+        keep: usize,
+        unused: BTreeMap<u32, Unused>,
+    ) -> Result<Vec<String>, StoreError> {
+        let mut kept = self.read_all().await?;
+        kept.retain(|other| other.origin == point.origin);
+        let earlier = kept.iter().position(|other| other.id == point.id).ok_or_else(|| self.not_found(&point.id))?;
+        let surplus = kept.len().saturating_sub(keep).min(earlier);
+
+        let deleted = Vec::from_iter(kept.drain(..surplus).map(|old| old.id));
+        for id in &deleted {
+            self.delete(id).await?;
+        }
+        for (shard, unused) in unused {
+            unused.delete(&self.data(point), shard, &kept).await?;
+        }
+        Ok(deleted)
     }
 
     /// Copies the objects that this backup lacks, and then the point's record.
@@ -86,28 +96,21 @@ impl PointStore {
         if same.is_some_and(|same| same.origin != point.origin) {
             return Err(rejected(format_args!("another cluster has a point {} here; create a new one", point.id)));
         }
+
+        // The objects of a verified point need not be read again, unless the user asks for `checksums`.
         let is_trusted = |other: &&RestorePoint| other.origin == point.origin && other.is_verified && !checksums;
         let trusted = same.filter(is_trusted).or_else(|| stored.iter().rfind(is_trusted));
+
         let source = &from.data(point);
         let target = &self.data(point);
-        let plan_shard = |(number, manifest)| async move {
-            let mut listed = Listings::read(source, target, number).await?;
-            let shard = listed.source.snapshot(source, number, manifest).await?;
-            from.check_manifest(point, &shard)?;
-            let mut verified = Snapshot::empty(target, number);
-            if shard.is_manifest_lost {
-                return Ok((ShardPlan::empty(shard.into(), target), listed.target));
-            }
-            copy_manifest(&shard, &verified).await?;
-            if let Some(manifest) = trusted.and_then(|trusted| trusted.manifests.get(&number)) {
-                let found = listed.target.snapshot(target, number, *manifest).await?;
-                if !found.is_manifest_lost {
-                    verified = found;
-                }
-            }
-            Ok::<_, StoreError>((ShardPlan::copy(shard, &verified, &mut listed).await?, listed.target))
-        };
-        let mut planned = stream::iter(point.manifests.clone()).map(plan_shard).buffered(PARALLEL_SHARDS);
+        let mut planned = stream::iter(point.manifests.clone())
+            .map(|(number, manifest)| async move {
+                let mut listed = Listings::read(source, target, number).await?;
+                let shard = listed.source.snapshot(source, number, manifest).await?;
+                from.check_manifest(point, &shard)?;
+                plan_shard(shard, target, trusted, &mut listed).await.map(|plan| (plan, listed.target))
+            })
+            .buffered(PARALLEL_SHARDS);
         let mut plans = Vec::new();
         let mut unused = BTreeMap::new();
         while let Some((plan, listed)) = planned.try_next().await? {
@@ -115,6 +118,7 @@ impl PointStore {
             unused.insert(plan.source.number, Unused { listed, scanned });
             plans.push(plan);
         }
+
         transfers.run(&plans, CorruptObjects::Skip).await?;
         if let Some(first) = from.status_after(point, &plans).await?.damaged_objects.first() {
             return Err(corrupt(format_args!(
@@ -167,7 +171,7 @@ impl PointStore {
 }
 
 impl Unused {
-    /// Deletes what none of the points needs. Where one is damaged, that is not known, and all stays.
+    /// Deletes what none of the points needs. If a point is damaged, its needs are unknown, so nothing is deleted.
     async fn delete(mut self, data: &Bucket, number: u32, kept: &[RestorePoint]) -> Result<(), StoreError> {
         let folders = Snapshot::empty(data, number);
         let mut manifests = list(&*data.store, &folders.folder("manifest")).await?;
@@ -175,10 +179,12 @@ impl Unused {
         for point in kept {
             let Some(&manifest) = point.manifests.get(&number) else { continue };
             let shard = self.listed.snapshot(data, number, manifest).await?;
+
             manifests.remove(&shard.numbered("manifest", manifest));
             for file in shard.files.values().flatten() {
                 files.remove(&file.meta.location);
             }
+
             let mut prefixes = Vec::from_iter(shard.files.keys().copied());
             prefixes.retain(|prefix| self.scanned.insert(file_ids(&shard, *prefix)));
             let mut prefixes = needed_objects(&shard, prefixes);
@@ -187,15 +193,40 @@ impl Unused {
                     self.listed.objects.remove(name);
                 }
             }
+
             if !shard.damaged.lock().is_empty() {
                 return Ok(());
             }
         }
+
         let records = folders.folder("records");
         let objects = self.listed.objects.into_entries().map(move |(name, _)| name.path(&records));
         delete_all(data, objects.chain(files.into_keys()).chain(manifests.into_keys())).await?;
         store_checksums::prune(data, number, kept.is_empty()).await
     }
+}
+
+/// Copies a shard's manifest to `target`, and plans the copy of its other objects.
+async fn plan_shard(
+    shard: Snapshot,
+    target: &Bucket,
+    trusted: Option<&RestorePoint>,
+    listed: &mut Listings,
+) -> Result<ShardPlan, StoreError> {
+    let number = shard.number;
+    let mut verified = Snapshot::empty(target, number);
+    if shard.is_manifest_lost {
+        return Ok(ShardPlan::empty(shard.into(), target));
+    }
+    copy_manifest(&shard, &verified).await?;
+
+    if let Some(manifest) = trusted.and_then(|trusted| trusted.manifests.get(&number)) {
+        let found = listed.target.snapshot(target, number, *manifest).await?;
+        if !found.is_manifest_lost {
+            verified = found;
+        }
+    }
+    ShardPlan::copy(shard, &verified, listed).await
 }
 
 /// Copies the point's manifest, unless the target has it.
@@ -204,11 +235,13 @@ async fn copy_manifest(source: &Snapshot, target: &Snapshot) -> Result<(), Store
     let to = target.numbered("manifest", source.last_manifest);
     let (original, copy) = tokio::try_join!(get(&source.bucket, &from), get(&target.bucket, &to))?;
     let original = original.ok_or_else(|| unknown(format_args!("{from} was just deleted")))?;
+
     match copy {
         Some(copy) if copy == original => return Ok(()),
         Some(copy) if has_valid_checksum(&copy) => return Err(differs(&to)),
         _ => put(&target.bucket, &to, original.clone()).await?,
     }
+
     if get(&target.bucket, &to).await? != Some(original) {
         return Err(unknown(format_args!("{to} differs from what was written")));
     }

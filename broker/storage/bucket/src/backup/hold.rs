@@ -57,6 +57,7 @@ impl Shard {
         if !self.has_format(Feature::Backups) || self.context.is_ending() {
             return Err(rejected(format_args!("shard {number} is moving to another broker")));
         }
+
         let (sender, stored) = oneshot::channel();
         let registry = self.context.registry.clone();
         registry.write().pending_checkpoints += 1;
@@ -64,6 +65,7 @@ impl Shard {
         // The writer sets the real value when it takes the request.
         let last_object = ObjectId::from_bits(0);
         let checkpoint = PendingCheckpoint { point, registry, stored: Some(sender), last_object };
+
         let (began, has_begun) = oneshot::channel();
         let (release, released) = oneshot::channel();
         // If the writer has ended, the request is dropped and `has_begun` fails.
@@ -79,6 +81,7 @@ impl ShardHold {
         let Self { number, release, stored } = self;
         let (confirm, confirmed) = oneshot::channel();
         _ = release.send(confirm);
+
         async move {
             confirmed
                 .await
@@ -111,6 +114,7 @@ impl PendingCheckpoint {
             shard.db.begin_checkpoint(CheckpointScope::All, &options).await
         };
         let begun = begun.await;
+
         tokio::spawn(async move {
             let stored = async { Ok(begun?.wait().await?.manifest_id) }.await;
             let sender = self.stored.take();
@@ -150,6 +154,7 @@ pub(super) async fn remove_unrecorded(shard: &ShardContext) -> Result<(), StoreE
     if checkpoints.is_empty() {
         return Ok(());
     }
+
     let bucket = &shard.moves.bucket;
     let ids = PointStore::of_cluster(bucket.clone()).ids().await?;
     let path = shard_path(bucket, shard.moves.number);

@@ -17,7 +17,9 @@ use crate::keys::SegmentPrefix;
 use crate::objects::layout::{ObjectId, ObjectName};
 use crate::shard::shard_path;
 
+/// The number of consecutive ids in a chunk of [`ObjectSizes`].
 const CHUNK_LEN: u64 = 64;
+/// Stands in a chunk for an id that has no object.
 const ABSENT: u32 = u32::MAX;
 /// Prefixes of a shard whose rows are read at the same time. Each scan holds up to 1 MiB of each of its files.
 const PARALLEL_PREFIXES: usize = 2;
@@ -82,6 +84,7 @@ impl Inventory {
             }
             Ok(objects)
         };
+
         let (files, objects) = tokio::try_join!(retry(|| list(&*bucket.store, &compacted)), retry(list_objects))?;
         Ok(Self { files, objects })
     }
@@ -105,7 +108,10 @@ impl Inventory {
 
 /// The files of a prefix. Points that have the same ones need the same data objects there, and most prefixes never change.
 pub(super) fn file_ids(shard: &Snapshot, prefix: SegmentPrefix) -> Vec<u128> {
-    shard.files.get(&prefix).into_iter().flatten().map(|file| file.id.value().0).collect()
+    match shard.files.get(&prefix) {
+        Some(files) => files.iter().map(|file| file.id.value().0).collect(),
+        None => Vec::new(),
+    }
 }
 
 /// The data objects that a point needs under each of these prefixes, with their least sizes.
@@ -113,13 +119,17 @@ pub(super) fn needed_objects(
     shard: &Snapshot,
     prefixes: Vec<SegmentPrefix>,
 ) -> BoxStream<'_, Result<(SegmentPrefix, ObjectSizes), StoreError>> {
-    let read = move |prefix| async move {
-        let mut needed = ObjectSizes::default();
-        let mut rows = ObjectRows::of_prefix(shard, prefix);
-        while let Some((name, row)) = rows.next().await? {
-            needed.insert(name, row.bytes());
-        }
-        Ok((prefix, needed))
-    };
-    stream::iter(prefixes).map(move |prefix| retry(move || read(prefix))).buffered(PARALLEL_PREFIXES).boxed()
+    stream::iter(prefixes)
+        .map(move |prefix| retry(move || needed_under(shard, prefix)))
+        .buffered(PARALLEL_PREFIXES)
+        .boxed()
+}
+
+async fn needed_under(shard: &Snapshot, prefix: SegmentPrefix) -> Result<(SegmentPrefix, ObjectSizes), StoreError> {
+    let mut needed = ObjectSizes::default();
+    let mut rows = ObjectRows::of_prefix(shard, prefix);
+    while let Some((name, row)) = rows.next().await? {
+        needed.insert(name, row.bytes());
+    }
+    Ok((prefix, needed))
 }

@@ -54,22 +54,14 @@ impl<'a> Locks<'a> {
         other: &str,
         work: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
-        let path = |number: u32| self.folder.clone().join(format!("{own}-{}-{number:08}", self.holder));
         let mut number = 0;
-        put(self.bucket, &path(number), own.to_owned()).await?;
+        put(self.bucket, &self.path(own, number), own.to_owned()).await?;
+
         let renewing = async {
             loop {
                 sleep(RENEWAL_INTERVAL).await;
                 number += 1;
-                let next = path(number);
-                let renewal = async {
-                    retry(|| put(self.bucket, &next, own.to_owned())).await?;
-                    _ = timeout(RENEWAL_INTERVAL, delete(self.bucket, &path(number - 1))).await;
-                    Ok::<_, StoreError>(())
-                };
-                timeout(LIFETIME / 2, renewal)
-                    .await
-                    .map_err(|_| unknown(format_args!("writing {next} timed out")))??;
+                self.renew(own, number).await?;
             }
         };
         let locked = async {
@@ -81,9 +73,26 @@ impl<'a> Locks<'a> {
             result = locked => result,
             result = renewing => result,
         };
+
         // If the deletion fails, the lock expires.
-        _ = delete(self.bucket, &path(number)).await;
+        _ = delete(self.bucket, &self.path(own, number)).await;
         result
+    }
+
+    /// The path of the lock `own` after `number` renewals.
+    fn path(&self, own: &str, number: u32) -> Path {
+        self.folder.clone().join(format!("{own}-{}-{number:08}", self.holder))
+    }
+
+    /// Writes the lock with this number, and tries to delete the one before it.
+    async fn renew(&self, own: &str, number: u32) -> Result<(), StoreError> {
+        let next = self.path(own, number);
+        let renewal = async {
+            retry(|| put(self.bucket, &next, own.to_owned())).await?;
+            _ = timeout(RENEWAL_INTERVAL, delete(self.bucket, &self.path(own, number - 1))).await;
+            Ok(())
+        };
+        timeout(LIFETIME / 2, renewal).await.map_err(|_| unknown(format_args!("writing {next} timed out")))?
     }
 
     /// Waits until the locks `other` of killed commands have expired. Fails if one is renewed.
@@ -94,6 +103,7 @@ impl<'a> Locks<'a> {
         // Ages are measured by the bucket's clock: the own lock was written just now.
         let own_times = first.values().filter(|lock| is_own(&lock.location)).map(|lock| lock.last_modified);
         let now = own_times.max().ok_or_else(|| unknown(format_args!("{} lacks the new lock", self.folder)))?;
+
         let mut locks = first.clone();
         loop {
             let mut expired = Vec::new();
@@ -106,6 +116,7 @@ impl<'a> Locks<'a> {
                         "`lockgate backup {other}` is using this backup; try again when it has ended"
                     )));
                 }
+
                 let age = (now - lock.last_modified).to_std().unwrap_or_default() + began.elapsed();
                 let lifetime = if lock.size == 0 { EMPTY_LOCK_LIFETIME } else { LIFETIME };
                 if !is_new && age > lifetime {
@@ -114,11 +125,13 @@ impl<'a> Locks<'a> {
                     waits = true;
                 }
             }
+
             self.progress.send_modify(|progress| progress.waits_for_lock = waits);
             if !waits {
                 _ = delete_all(self.bucket, expired.into_iter()).await;
                 return Ok(());
             }
+
             sleep(POLL_INTERVAL).await;
             locks = list(&*self.bucket.store, &self.folder).await?;
         }

@@ -121,13 +121,17 @@ impl RestorePoint {
     }
 
     /// Computes a cluster's `origin`. `restored_ms` is the time when the cluster was restored, or 0. `catalog_id` is empty
-    /// for a catalog that release 0.4 or an earlier one has begun, which so keeps its origin.
+    /// if release 0.4 or an earlier one created the catalog, so that such a cluster keeps its origin.
     pub fn origin_of(bucket: &Bucket, cluster_id: &str, restored_ms: i64, catalog_id: &str) -> u32 {
         crc32c::crc32c(format!("{} {cluster_id} {restored_ms}{catalog_id}", bucket.object_url("")).as_bytes())
     }
 
     pub fn status(&self) -> RestorePointStatus {
-        let lacks_key = !self.trust_files.contains_key(CA_KEY);
+        let mut damaged_objects = Vec::new();
+        if !self.trust_files.contains_key(CA_KEY) {
+            damaged_objects.push(DamagedObject::missing(CA_KEY));
+        }
+
         RestorePointStatus {
             id: self.id.clone(),
             created_ms: self.created_ms,
@@ -135,7 +139,7 @@ impl RestorePoint {
             reason: self.reason.clone(),
             cluster_id: self.cluster_id.clone(),
             origin: format!("{:08x}", self.origin),
-            damaged_objects: Vec::from_iter(lacks_key.then(|| DamagedObject::missing(CA_KEY))),
+            damaged_objects,
             ..RestorePointStatus::default()
         }
     }
@@ -162,7 +166,7 @@ impl PointStore {
         self.is_backup
     }
 
-    /// The URL as a word of a command that a message advises.
+    /// The URL, quoted for a shell, for messages that suggest a command.
     pub fn quoted_url(&self) -> String {
         shell_quoted(&self.bucket.url)
     }
@@ -219,12 +223,18 @@ impl PointStore {
 
     /// Reads the point with this id, or the newest one if there is no id.
     pub async fn read(&self, id: Option<&str>) -> Result<RestorePoint, StoreError> {
-        let none = || rejected(format_args!("there is no restore point at {}", self.bucket.object_url("")));
         let id = match id {
             Some(id) => id.to_owned(),
-            None => self.ids().await?.pop().ok_or_else(none)?,
+            None => self.newest_id().await?,
         };
         self.get(&id).await?.ok_or_else(|| self.not_found(&id))
+    }
+
+    async fn newest_id(&self) -> Result<String, StoreError> {
+        match self.ids().await?.pop() {
+            Some(id) => Ok(id),
+            None => Err(rejected(format_args!("there is no restore point at {}", self.bucket.object_url("")))),
+        }
     }
 
     fn not_found(&self, id: &str) -> StoreError {
@@ -243,6 +253,7 @@ impl PointStore {
                 newest.insert(point.origin, line);
             }
         }
+
         if newest.len() > 1 {
             return Err(rejected(format_args!(
                 "the backup has points of several origins, so name one; --dry-run shows what it has. The newest of each:{}",
@@ -285,6 +296,7 @@ impl PointStore {
         if self.is_backup {
             return Ok(statuses);
         }
+
         let last_shard = points.iter().filter_map(|point| point.manifests.keys().max()).max().copied();
         let Some(last_shard) = last_shard else { return Ok(statuses) };
         for shard in 0..=last_shard {
@@ -296,6 +308,7 @@ impl PointStore {
                 }
                 Err(error) => return Err(error),
             };
+
             for (point, status) in points.iter().zip(&mut statuses) {
                 if point.manifests.get(&shard).is_some_and(|id| !stored.contains(id)) {
                     status.missing_shards.push(shard);

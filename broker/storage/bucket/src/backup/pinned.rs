@@ -61,7 +61,8 @@ pub(super) struct ObjectRows<'a> {
 impl<'a> ObjectRows<'a> {
     fn new(shard: &'a Snapshot, names: RangeInclusive<ObjectName>) -> Self {
         // The range excludes its end, so that is the last key with one more byte.
-        let keys = keys::object(*names.start())..[&keys::object(*names.end())[..], &[0]].concat().into();
+        let end = [&keys::object(*names.end())[..], &[0]].concat();
+        let keys = keys::object(*names.start())..Bytes::from(end);
         Self { cursor: Cursor::new(shard, names.start().prefix, keys.start.clone()), keys }
     }
 
@@ -75,8 +76,10 @@ impl<'a> ObjectRows<'a> {
     pub(super) async fn next(&mut self) -> Result<Option<(ObjectName, ObjectRow)>, StoreError> {
         while let Some((key, value)) = self.cursor.next(&self.keys).await? {
             if let Some(ShardKey::Object(name)) = ShardKey::parse(&key) {
-                let later = || rejected("the restore point has a later format; use the release that wrote it");
-                return Ok(Some((name, ObjectRow::decode(&value).ok_or_else(later)?)));
+                let Some(row) = ObjectRow::decode(&value) else {
+                    return Err(rejected("the restore point has a later format; use the release that wrote it"));
+                };
+                return Ok(Some((name, row)));
             }
         }
         Ok(None)
@@ -97,9 +100,10 @@ async fn object_rows(shard: &Snapshot, names: RangeInclusive<ObjectName>) -> Res
     while let Some((name, _)) = rows.next().await? {
         found.insert(name);
     }
+
     // The cursor skips damaged blocks, which may have had more rows.
     let damaged = shard.damaged.lock();
-    if let Some((path, _)) = damaged.iter().find(|(_, (_, damaged_prefix))| *damaged_prefix == Some(prefix)) {
+    if let Some((path, _)) = damaged.iter().find(|(_, found)| found.prefix == Some(prefix)) {
         return Err(damage(path));
     }
     Ok(found)
@@ -123,12 +127,14 @@ impl PinnedObjects {
         if shard.registry.read().pending_checkpoints > 0 {
             return Ok(Vec::new());
         }
+
         shard.db.refresh_manifest().await.map_err(unknown)?;
         let points = PointCheckpoint::all(&shard.db.manifest());
         let manifests = BTreeSet::from_iter(points.iter().map(|point| point.manifest));
         // Objects that an earlier call has found in a point stay pinned as long as that point exists.
         self.0.retain(|_, manifest| manifests.contains(manifest));
         dead.retain(|name| !self.0.contains_key(name));
+
         let mut snapshots = BTreeMap::new();
         for names in dead.chunk_by(|one, other| one.prefix == other.prefix) {
             self.find_points(shard, &points, names.to_vec(), &mut snapshots).await?;
@@ -151,6 +157,7 @@ impl PinnedObjects {
             if names.is_empty() || range.is_empty() {
                 continue;
             }
+
             let at = if range.len() == points.len() { range.end - 1 } else { range.start + range.len() / 2 };
             let PointCheckpoint { manifest, last_object, .. } = points[at];
             let mut rows = BTreeSet::new();
@@ -164,6 +171,7 @@ impl PinnedObjects {
                 rows = object_rows(snapshot, names[0]..=*last).await?;
             }
             self.0.extend(names.iter().filter(|name| rows.contains(name)).map(|name| (*name, manifest)));
+
             // An object that this point has, or that is newer, may be in later points. The others were dead before it.
             let (later, earlier) = names.into_iter().partition(|name| name.id > last_object || rows.contains(name));
             searches.extend([(earlier, range.start..at), (later, at + 1..range.end)]);

@@ -32,7 +32,7 @@ pub(super) struct ShardPlan {
     pub(super) target: Bucket,
     pub(super) files: Vec<(StoredFile, Action)>,
     pub(super) objects: BTreeMap<Action, ObjectSizes>,
-    /// The size of all these.
+    /// The total size of `files` and `objects`.
     pub(super) bytes: u64,
     /// The number of objects with which nothing has to be done.
     pub(super) skipped: u64,
@@ -70,8 +70,11 @@ impl ShardPlan {
     pub(super) async fn copy(source: Snapshot, verified: &Snapshot, listed: &mut Listings) -> Result<Self, StoreError> {
         let source = Arc::new(source);
         let mut plan = Self::empty(source.clone(), &verified.bucket);
-        let named = verified.manifest.iter().flat_map(|manifest| manifest.all_sst_views());
-        let trusted_files = BTreeSet::from_iter(named.map(|view| view.sst.id.value()));
+
+        let trusted_files = match &verified.manifest {
+            Some(manifest) => manifest.all_sst_views().map(|view| view.sst.id.value()).collect(),
+            None => BTreeSet::new(),
+        };
         for file in source.files.values().flatten() {
             let location = file_path(&verified.path, file.id);
             let copy = listed.target.files.insert(location.clone(), ObjectMeta { location, ..file.meta.clone() });
@@ -80,13 +83,16 @@ impl ShardPlan {
                 None => plan.skipped += 1,
             }
         }
+
         let mut prefixes = needed_objects(&source, source.files.keys().copied().collect());
         while let Some((prefix, needed)) = prefixes.try_next().await? {
+            // With the same files, the verified point needs the same objects.
             let mut trusted = needed.clone();
             if file_ids(verified, prefix) != file_ids(&source, prefix) {
                 let read = needed_objects(verified, vec![prefix]).try_next().await?;
                 trusted = read.map(|(_, objects)| objects).unwrap_or_default();
             }
+
             for (name, least_size) in needed.into_entries() {
                 let original = listed.source.objects.get(name);
                 let copy = listed.target.objects.get(name);
@@ -95,6 +101,7 @@ impl ShardPlan {
                     source.note(name.path(&source.folder("records")), Fault::Missing, Some(prefix));
                     continue;
                 }
+
                 let size = original.unwrap_or(0).max(least_size);
                 match action(size, copy, trusted.get(name).is_some()) {
                     Some(action) => plan.add_object(name, size, action),
@@ -116,6 +123,7 @@ impl ShardPlan {
     }
 }
 
+/// Decides what to do with one object. `copy_size` is `None` if the target lacks it.
 fn action(size: u64, copy_size: Option<u64>, is_trusted: bool) -> Option<Action> {
     match copy_size {
         Some(copy_size) if is_trusted && copy_size == size => None,

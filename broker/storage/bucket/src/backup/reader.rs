@@ -79,8 +79,9 @@ impl PointReader {
             while let Some((snapshot, headers)) = reads.try_next().await? {
                 for (number, partition) in headers.partitions {
                     let row = partition.row;
-                    let known = reader.rows.get(&row.id);
-                    if !row.aside && known.is_none_or(|(_, known)| known.row.moves.made_by <= row.moves.made_by) {
+                    let is_newest =
+                        reader.rows.get(&row.id).is_none_or(|(_, known)| known.row.moves.made_by <= row.moves.made_by);
+                    if !row.aside && is_newest {
                         reader.rows.insert(row.id, (SegmentHome { shard: snapshot.number, number }, partition));
                     }
                 }
@@ -131,7 +132,7 @@ impl PointReader {
 
 /// Fails with the name of a damaged object that may have had rows of this prefix.
 fn check_prefix(shard: &Snapshot, prefix: SegmentPrefix) -> Result<(), StoreError> {
-    match shard.damaged.lock().iter().find(|(_, (_, damaged))| *damaged == Some(prefix)) {
+    match shard.damaged.lock().iter().find(|(_, damage)| damage.prefix == Some(prefix)) {
         Some((path, _)) => Err(corrupt(format_args!("{path} is missing or corrupt"))),
         None => Ok(()),
     }
@@ -173,8 +174,9 @@ struct SegmentReader<'a> {
     number: PartitionNumber,
     segment: BucketSegment,
     cursor: Cursor<'a>,
-    /// The offset after the batches so far, and their size.
+    /// The offset after the batches that were read so far.
     next: Offset,
+    /// The size of those batches.
     bytes: u64,
 }
 
@@ -223,6 +225,7 @@ impl SegmentReader<'_> {
                 };
                 return Err(corrupt(format_args!("the batch with offset {} in {place} is corrupt", row.last)));
             };
+
             // Files are shared with other topics, so their damage counts only at a hole. After a compaction, it can
             // also bring removed batches back.
             if first > self.next || prefix.class == RetentionClass::COMPACTED {
@@ -252,6 +255,7 @@ async fn read_run(shard: &Snapshot, prefix: SegmentPrefix, run: &[BatchRow]) -> 
     let path = ObjectName { prefix, id: first.object }.path(&shard.folder("records"));
     let start = first.range().start;
     let len: u64 = run.iter().map(|row| batch_len(&row.value)).sum();
+
     let mut bytes = read_range(&shard.bucket, &path, start..start + len).await?;
     if bytes.len() as u64 != len {
         return Err(corrupt(format_args!("{path} is truncated")));

@@ -67,9 +67,12 @@ impl Restore {
         let point = target.point.clone();
         let source = &from.data(&point);
         let memory = &memory_bucket();
-        let plan_shard =
-            |(number, manifest)| plan(source, if number == 0 { memory } else { target.bucket }, number, manifest);
-        let planned = stream::iter(point.manifests.clone()).map(plan_shard).buffered(PARALLEL_SHARDS);
+        let planned = stream::iter(point.manifests.clone())
+            .map(|(number, manifest)| {
+                let bucket = if number == 0 { memory } else { target.bucket };
+                plan(source, bucket, number, manifest)
+            })
+            .buffered(PARALLEL_SHARDS);
         let plans: Vec<_> = planned.try_collect().await?;
         for plan in &plans {
             from.check_manifest(&point, &plan.source)?;
@@ -78,12 +81,14 @@ impl Restore {
         let first = plans.first().filter(|plan| plan.source.number == 0 && !plan.files.is_empty());
         let first = first.ok_or_else(|| corrupt("the restore point has lost its catalog, shard 0; use another one"))?;
         let time_ms = write_catalog(first, 0).await?;
+
         let mut catalog_damage = None;
         if !first.source.damaged.lock().is_empty() {
             for report in check(memory, true).await? {
                 catalog_damage = repair(memory, &report, true).await?.map(|repaired| repaired.report);
             }
         }
+
         let clock = Arc::new(FixedClock(time_ms));
         let environment =
             ShardEnvironment::new(BucketSettings::default(), ClusterClock::new(clock.clone()), CACHE_BYTES);
@@ -112,7 +117,10 @@ impl Restore {
             // A partition that has moved has rows in several shards.
             for partition in retry(|| Headers::read(&plan.source)).await?.partitions.values() {
                 let end = ends.entry(partition.row.id).or_default();
-                for segment in partition.segments.iter().filter(|_| !partition.row.aside) {
+                if partition.row.aside {
+                    continue;
+                }
+                for segment in &partition.segments {
                     end.offset = end.offset.max(segment.row.end);
                     if segment.row.bytes > 0 && segment.row.max_timestamp >= 0 {
                         end.newest_ms = end.newest_ms.max(Some(segment.row.max_timestamp));
@@ -128,11 +136,11 @@ impl Restore {
         self.from.status_after(&self.point, &self.plans).await
     }
 
-    /// The prefixes with that damage.
+    /// The prefixes in which damage was found so far.
     pub fn damaged_scope(&self) -> Scope {
         let mut prefixes = Vec::new();
         for plan in &self.plans {
-            prefixes.extend(plan.source.damaged.lock().values().filter_map(|(_, prefix)| *prefix));
+            prefixes.extend(plan.source.damaged.lock().values().filter_map(|damage| damage.prefix));
         }
         Scope(Some(prefixes.into_iter().collect()))
     }
@@ -148,11 +156,13 @@ impl Restore {
         // A checkpoint of the shard in memory captures the caller's changes.
         let (_, manifest) = self.catalog.hold_writes(&self.point.id).await?.release().await?;
         self.catalog.abort();
+
         transfers.run(&self.plans[1..], CorruptObjects::Copy).await?;
         target.check_own().await?;
         for plan in &self.plans[1..] {
             write_manifest(plan, epoch_step).await?;
         }
+
         // The description leaves out the addresses of the original cluster's brokers.
         let description = serde_json::json!({"cluster_id": self.point.cluster_id, "bootstrap_servers": []}).to_string();
         put(bucket, &bucket.path("public/cluster.json"), description).await?;
@@ -165,8 +175,11 @@ impl Restore {
                 None => {}
             }
         }
+
         // The catalog comes last, because brokers of release 0.3 wait only for its manifest.
-        write_catalog(&plan(&self.plans[0].target, bucket, 0, manifest).await?, epoch_step).await.map(drop)
+        let catalog_plan = plan(&self.plans[0].target, bucket, 0, manifest).await?;
+        write_catalog(&catalog_plan, epoch_step).await?;
+        Ok(())
     }
 }
 
@@ -193,8 +206,9 @@ async fn write_catalog(plan: &ShardPlan, epoch_step: u64) -> Result<i64, StoreEr
 async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<i64, StoreError> {
     let shard = &plan.source;
     // Names of files begin with their time.
-    let time_ms =
-        shard.files.values().flatten().map(|file| file.id.value().timestamp_ms() as i64).max().unwrap_or(0) + 1;
+    let newest_file_ms = shard.files.values().flatten().map(|file| file.id.value().timestamp_ms() as i64).max();
+    let time_ms = newest_file_ms.unwrap_or(0) + 1;
+
     let stored = match &shard.manifest {
         Some(stored) => Manifest::of(stored),
         None => Manifest { last_write: Headers::read(shard).await?.last_write, ..Manifest::default() },
@@ -206,6 +220,7 @@ async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<i64, StoreE
         trees: stored.trees,
         ..Manifest::default()
     };
+
     let new = Snapshot::empty(&plan.target, shard.number);
     // One more file has the rows that differ from the original's.
     let mut files = FileWriter::new(&new, manifest.writer_epoch, manifest.last_write, time_ms);
@@ -213,11 +228,13 @@ async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<i64, StoreE
     files.add(WriteOp::Delete(keys::journal_members())).await?;
     files.add(WriteOp::Put(keys::format(Feature::Backups), FORMAT_ROW)).await?;
     let new_files = files.finish().await?;
+
     if shard.is_manifest_lost {
         // The repair builds a manifest from the files, with an epoch above the floor's.
         write_floor(&plan.target, shard.number, Floor { epoch: manifest.writer_epoch, wal_id: 0 }).await?;
         return Ok(time_ms);
     }
+
     // L0 files are listed newest first.
     let headers = manifest.trees.entry(SegmentPrefix::META.to_bytes()).or_default();
     headers.l0.splice(..0, new_files);

@@ -23,7 +23,7 @@ use crate::objects::layout::ObjectName;
 use crate::shard::shard_path;
 
 const FOLDER: &str = "checksums";
-/// More lists of a shard are merged. That needs a listing of the shard, so not every copy does it.
+/// A shard's lists are merged when there are more than this. That needs a listing, so not every copy does it.
 const MAX_LISTS: usize = 32;
 /// The most entries of a list, so that it has at most 8 MiB, like the other requests of a copy.
 const MAX_ENTRIES: usize = 1 << 19;
@@ -50,9 +50,9 @@ impl Fingerprint {
 /// The fingerprints of one shard during a command.
 #[derive(Default)]
 pub(super) struct StoreChecksums {
-    /// Those that the backup has recorded, and that its objects still have, in order.
+    /// The fingerprints that the backup has recorded and that its objects still have, sorted.
     recorded: Vec<Fingerprint>,
-    /// Those of the copies that this command has verified.
+    /// The fingerprints of the copies that this command has verified.
     verified: Mutex<Vec<Fingerprint>>,
 }
 
@@ -62,6 +62,7 @@ impl StoreChecksums {
         let shard = &plan.source;
         let records = shard.folder("records");
         let files = BTreeMap::from_iter(plan.files.iter().map(|(file, _)| (&file.meta.location, file.meta.size)));
+
         let mut recorded = Vec::new();
         let mut bytes = 0;
         let lists = list_names(&shard.bucket, shard.number).await?;

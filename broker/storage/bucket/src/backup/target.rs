@@ -78,7 +78,8 @@ pub async fn check_start(bucket: &Bucket, may_create: bool) -> Result<(), StoreE
     Ok(())
 }
 
-/// Brokers that outlive their bucket can write shards again, but none of these files.
+/// Whether the CA's key or the admin's credential exists. Brokers that outlive their bucket can write shards again,
+/// but neither of these files.
 async fn has_secrets(bucket: &Bucket) -> Result<bool, StoreError> {
     Ok(has_object(bucket, CA_KEY).await? || has_object(bucket, ADMIN_CREDENTIAL).await?)
 }
@@ -168,6 +169,7 @@ impl<'a> RestoreTarget<'a> {
             }
             return Err(self.not_empty(&format!("an unfinished restore of the point {id:?}")));
         }
+
         if let Some(json) = get(self.bucket, &self.bucket.path(OUTCOME)).await?
             && let Ok(outcome) = serde_json::from_slice::<RestoreOutcome>(&json)
             && has_folder(self.bucket, "shards/0").await?
@@ -177,6 +179,7 @@ impl<'a> RestoreTarget<'a> {
             }
             return Err(self.not_empty(&format!("a cluster that was restored from the point {}", outcome.point.id)));
         }
+
         for folder in ["shards", "floors", CONTROLLERS, BACKUP, POINTS] {
             if has_folder(self.bucket, folder).await? {
                 return Err(self.not_empty(&format!("{folder}/")));
@@ -200,6 +203,7 @@ impl<'a> RestoreTarget<'a> {
             }
             return Ok(());
         }
+
         let mut folders = Vec::new();
         for shard in self.point.manifests.keys() {
             folders.extend(["manifest", "wal", "compactions"].map(|folder| format!("shards/{shard}/{folder}")));

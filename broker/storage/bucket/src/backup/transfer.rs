@@ -125,6 +125,7 @@ impl Transfers {
                 progress.copied.skipped += plan.skipped;
             });
         }
+
         let mut running = JoinSet::new();
         for plan in plans {
             let job = |object, size, action| Job {
@@ -141,6 +142,7 @@ impl Transfers {
                 running.spawn(job(Object::File(file.clone().into()), file.meta.size, *action).run());
                 join_until(&mut running, self.max_objects - 1).await?;
             }
+
             for &prefix in plan.source.files.keys() {
                 if !plan.objects.values().any(|objects| objects.has_prefix(prefix)) {
                     continue;
@@ -194,6 +196,7 @@ impl Job {
             let _reserved = self.transfers.window.reserve(self.size).await;
             retry(|| self.attempt()).await?
         };
+
         if let Some(fault) = fault {
             let prefix = match &self.object {
                 Object::File(file) => file.prefix(),
@@ -220,11 +223,14 @@ impl Job {
                 self.pass_through(&old.bytes).await?
             }
         };
+
         if fault.is_none() {
             progress.send_modify(|progress| {
                 progress.copied.objects += 1;
                 progress.copied.bytes += self.size;
-                progress.copied.mended += u64::from(self.action == Action::Mend);
+                if self.action == Action::Mend {
+                    progress.copied.mended += 1;
+                }
             });
         }
         Ok(fault)
@@ -306,34 +312,50 @@ impl Job {
     /// Reads the source's object, writes it in place of `old`, and reads it back.
     async fn pass_through(&self, old: &[u8]) -> Result<Option<Fault>, StoreError> {
         let to = self.path(&self.target);
-        let not_written = |error| failed("writing", &to, &error);
-        let is_wanted = |fault: Option<Fault>| {
-            fault.is_none() || (fault == Some(Fault::Corrupt) && self.corrupt_objects == CorruptObjects::Copy)
+        let fault = match self.large_file() {
+            Some(file) => self.upload_in_parts(file, &to).await?,
+            None => self.upload_whole(old, &to).await?,
         };
-        let fault = if let Some(file) = self.large_file() {
-            let mut upload = self.target.store.put_multipart(&to).await.map_err(not_written)?;
-            let read = self.stream(&self.source.bucket, file, Some(&mut upload)).await;
-            if read.as_ref().is_ok_and(|found| is_wanted(found.fault)) {
-                upload.complete().await.map_err(not_written)?;
-            } else {
-                _ = upload.abort().await;
-            }
-            read?.fault
-        } else {
-            let Found { bytes, fault, .. } = self.read(&self.source.bucket).await?;
-            let replaces_batches = matches!(self.object, Object::Data(..)) && !old.is_empty();
-            if replaces_batches && fault.is_none() && !may_replace(&bytes, old) {
-                return Err(differs(&to));
-            }
-            if is_wanted(fault) {
-                let mut options = PutOptions::default();
-                options.extensions.insert(BulkUpload);
-                self.target.store.put_opts(&to, bytes.into(), options).await.map_err(not_written)?;
-            }
-            fault
-        };
+
         if fault.is_none() && self.check_target().await?.fault.is_some() {
             return Err(unknown(format_args!("{to} differs from what was written")));
+        }
+        Ok(fault)
+    }
+
+    /// Whether an object with this fault in the source is written to the target.
+    fn is_wanted(&self, fault: Option<Fault>) -> bool {
+        fault.is_none() || (fault == Some(Fault::Corrupt) && self.corrupt_objects == CorruptObjects::Copy)
+    }
+
+    async fn upload_in_parts(&self, file: &StoredFile, to: &Path) -> Result<Option<Fault>, StoreError> {
+        let not_written = |error| failed("writing", to, &error);
+        let mut upload = self.target.store.put_multipart(to).await.map_err(not_written)?;
+        let read = self.stream(&self.source.bucket, file, Some(&mut upload)).await;
+
+        if read.as_ref().is_ok_and(|found| self.is_wanted(found.fault)) {
+            upload.complete().await.map_err(not_written)?;
+        } else {
+            _ = upload.abort().await;
+        }
+        Ok(read?.fault)
+    }
+
+    async fn upload_whole(&self, old: &[u8], to: &Path) -> Result<Option<Fault>, StoreError> {
+        let Found { bytes, fault, .. } = self.read(&self.source.bucket).await?;
+        let replaces_batches = matches!(self.object, Object::Data(..)) && !old.is_empty();
+        if replaces_batches && fault.is_none() && !may_replace(&bytes, old) {
+            return Err(differs(to));
+        }
+
+        if self.is_wanted(fault) {
+            let mut options = PutOptions::default();
+            options.extensions.insert(BulkUpload);
+            self.target
+                .store
+                .put_opts(to, bytes.into(), options)
+                .await
+                .map_err(|error| failed("writing", to, &error))?;
         }
         Ok(fault)
     }
@@ -343,6 +365,7 @@ impl Job {
         if let Some(file) = self.large_file() {
             return self.stream(bucket, file, None).await;
         }
+
         let Some((meta, bytes)) = self.load(bucket).await? else { return Ok(Found::missing()) };
         let mut fingerprint = Fingerprint::of(&meta);
         let is_intact = match &self.object {
@@ -381,6 +404,7 @@ impl Job {
             let bytes = response.bytes().await.map_err(|error| failed("reading", &path, &error))?;
             return Ok(Some((meta, bytes)));
         }
+
         let Some(meta) = head(bucket, &path).await? else { return Ok(None) };
         let mut bytes = Vec::with_capacity(meta.size as usize);
         for range in parts(meta.size) {
@@ -399,10 +423,17 @@ impl Job {
         let path = &self.path(bucket);
         let Some(meta) = head(bucket, path).await? else { return Ok(Found::missing()) };
         let fingerprint = Fingerprint::of(&meta);
+
         // Parts are reserved in order, so none waits for memory that a later one holds.
-        let reserve = |range| async move { (range, self.transfers.window.reserve(PART_BYTES).await) };
-        let read = |(range, reserved)| async move { read_range(bucket, path, range).await.map(|it| (it, reserved)) };
-        let mut reads = stream::iter(parts(meta.size)).then(reserve).map(read).buffered(PARALLEL_PARTS).boxed();
+        let mut reads = stream::iter(parts(meta.size))
+            .then(|range| async move { (range, self.transfers.window.reserve(PART_BYTES).await) })
+            .map(|(range, reserved)| async move {
+                let bytes = read_range(bucket, path, range).await?;
+                Ok::<_, StoreError>((bytes, reserved))
+            })
+            .buffered(PARALLEL_PARTS)
+            .boxed();
+
         let mut check = self.begin_check(bucket, file, meta).await?;
         let mut writes = JoinSet::new();
         while let Some((bytes, reserved)) = reads.try_next().await? {
@@ -416,6 +447,7 @@ impl Job {
                 });
             }
         }
+
         join_until(&mut writes, 0).await?;
         Ok(Found { bytes: Bytes::new(), fault: (!check.is_intact()).then_some(Fault::Corrupt), fingerprint })
     }

@@ -43,33 +43,49 @@ impl PointStore {
             let listed = if id.is_some() { Vec::new() } else { self.ids().await? };
             let points = if id.is_some() { vec![self.read(id).await?] } else { self.read_valid().await? };
             let mut statuses = self.statuses_of(&points).await?;
-            // For each shard of each origin: the indexes of its points, with their manifests.
-            let mut shards = BTreeMap::<_, BTreeMap<_, _>>::new();
-            for (index, point) in points.iter().enumerate() {
-                for (&number, &manifest) in &point.manifests {
-                    shards.entry((self.data(point).prefix, number)).or_default().insert(index, manifest);
-                }
-            }
-            let verify = |((prefix, number), manifests)| async move {
-                let data = Bucket { prefix, ..self.bucket.clone() };
-                verify_shard(&data, number, manifests, checksums).await.map(|found| (number, found))
-            };
-            let mut verified = stream::iter(shards).map(verify).buffered(PARALLEL_SHARDS);
-            while let Some((number, found)) = verified.try_next().await? {
-                for (index, faults) in found {
-                    self.add_faults(&mut statuses[index], number, faults);
-                }
-            }
+            self.verify_objects(&points, checksums, &mut statuses).await?;
+
+            // A point that is listed but could not be read has a corrupt record.
             for id in listed.into_iter().filter(|id| points.iter().all(|point| point.id != *id)) {
                 let record = Fault::Corrupt.of_object(&self.bucket, &self.folder().join(id.as_str()));
                 statuses.push(RestorePointStatus { id, damaged_objects: vec![record], ..Default::default() });
             }
             statuses.sort_by(|one, other| one.id.cmp(&other.id));
+
             // A point that was deleted meanwhile is not damaged.
             let ids = self.ids().await?;
             statuses.retain(|status| ids.contains(&status.id));
             Ok(statuses)
         })
+    }
+
+    /// Adds the damaged objects of each point to its status. `statuses` has the order of `points`.
+    async fn verify_objects(
+        &self,
+        points: &[RestorePoint],
+        checksums: Option<&Arc<Transfers>>,
+        statuses: &mut [RestorePointStatus],
+    ) -> Result<(), StoreError> {
+        // For each shard of each origin: the indexes of its points, with their manifests.
+        let mut shards = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for (index, point) in points.iter().enumerate() {
+            for (&number, &manifest) in &point.manifests {
+                shards.entry((self.data(point).prefix, number)).or_default().insert(index, manifest);
+            }
+        }
+
+        let mut verified = stream::iter(shards)
+            .map(|((prefix, number), manifests)| async move {
+                let data = Bucket { prefix, ..self.bucket.clone() };
+                verify_shard(&data, number, manifests, checksums).await.map(|found| (number, found))
+            })
+            .buffered(PARALLEL_SHARDS);
+        while let Some((number, found)) = verified.try_next().await? {
+            for (index, faults) in found {
+                self.add_faults(&mut statuses[index], number, faults);
+            }
+        }
+        Ok(())
     }
 
     /// The status of a point with the damage that its transfer has found. Fails if the cause is the point's deletion.
@@ -98,9 +114,10 @@ impl PointStore {
 }
 
 fn faults_of(shard: &Snapshot) -> Faults {
-    shard.damaged.lock().iter().map(|(path, (fault, _))| (path.clone(), *fault)).collect()
+    shard.damaged.lock().iter().map(|(path, damage)| (path.clone(), damage.fault)).collect()
 }
 
+/// Finds the faults of one shard in several points. The keys of `manifests` and of the result are indexes of points.
 async fn verify_shard(
     data: &Bucket,
     number: u32,
@@ -112,6 +129,7 @@ async fn verify_shard(
     // The files of the prefixes that an earlier point had without damage.
     let mut intact = BTreeSet::new();
     let mut found = BTreeMap::new();
+
     for (index, manifest) in manifests {
         let shard = Arc::new(listed.snapshot(data, number, manifest).await?);
         let records = shard.folder("records");
@@ -121,15 +139,21 @@ async fn verify_shard(
                 plan.add_file(file, Action::Verify);
             }
         }
+
         let mut prefixes = Vec::from_iter(shard.files.keys().copied());
         prefixes.retain(|prefix| !intact.contains(&file_ids(&shard, *prefix)));
         let mut scans = needed_objects(&shard, prefixes.clone());
         while let Some((prefix, needed)) = scans.try_next().await? {
             let mut named = 0;
             for (name, least_size) in needed.into_entries() {
-                let size = listed.objects.get(name);
-                if size < Some(least_size) && named < MAX_NAMED_OBJECTS {
-                    let fault = if size.is_some() { Fault::Corrupt } else { Fault::Missing };
+                let fault = match listed.objects.get(name) {
+                    None => Some(Fault::Missing),
+                    Some(size) if size < least_size => Some(Fault::Corrupt),
+                    Some(_) => None,
+                };
+                if let Some(fault) = fault
+                    && named < MAX_NAMED_OBJECTS
+                {
                     shard.note(name.path(&records), fault, Some(prefix));
                     named += 1;
                 } else if let Some(size) = unread.objects.get(name) {
@@ -138,6 +162,7 @@ async fn verify_shard(
                 }
             }
         }
+
         if let Some(transfers) = checksums {
             transfers.run(&[plan], CorruptObjects::Skip).await?;
             // A damaged object is read again for each later point that needs it.
@@ -145,6 +170,7 @@ async fn verify_shard(
                 unread.add_from(&listed, &records, path);
             }
         }
+
         prefixes.retain(|prefix| !shard.lacks_rows(*prefix));
         intact.extend(prefixes.into_iter().map(|prefix| file_ids(&shard, prefix)));
         found.insert(index, faults_of(&shard).into_iter().take(MAX_NAMED_OBJECTS).collect());

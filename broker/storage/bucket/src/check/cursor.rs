@@ -25,11 +25,26 @@ pub(crate) struct Cursor<'a> {
     prefix: SegmentPrefix,
     from: Bytes,
     /// The files and the write-ahead log, ordered by their next rows. A file is opened when the scan reaches its first key.
-    sources: BTreeMap<(Bytes, Reverse<u64>, usize), Box<Source<'a>>>,
+    sources: BTreeMap<Position, Box<Source<'a>>>,
     last_key: Bytes,
     /// The highest number and time (ms since 1970) of the writes so far.
     pub last_write: u64,
     pub last_write_ms: i64,
+}
+
+/// Where a source stands. Sources are ordered by their next key, and for equal keys the newest write comes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    key: Bytes,
+    sequence: Reverse<u64>,
+    /// The write-ahead log is source 0, and the files count from 1.
+    source: usize,
+}
+
+impl Position {
+    fn of(row: &RowEntry, source: usize) -> Self {
+        Self { key: row.key.clone(), sequence: Reverse(row.seq), source }
+    }
 }
 
 #[derive(Default)]
@@ -45,38 +60,53 @@ impl<'a> Cursor<'a> {
     /// Starts a scan of a prefix. Blocks before the key `from` are not read.
     pub(crate) fn new(shard: &'a Snapshot, prefix: SegmentPrefix, from: Bytes) -> Self {
         let mut sources = BTreeMap::new();
-        for (index, file) in shard.files.get(&prefix).into_iter().flatten().enumerate() {
-            if file.handle.as_ref().and_then(|named| named.info.last_entry.as_ref()).is_some_and(|last| *last < from) {
+        let files = shard.files.get(&prefix).map(Vec::as_slice).unwrap_or_default();
+        for (index, file) in files.iter().enumerate() {
+            if let Some(handle) = &file.handle
+                && let Some(last_key) = &handle.info.last_entry
+                && *last_key < from
+            {
                 continue;
             }
-            let source = Box::new(Source { file: Some(file), ..Source::default() });
-            sources.insert((file.first_key.clone(), Reverse(u64::MAX), index + 1), source);
+            let position = Position { key: file.first_key.clone(), sequence: Reverse(u64::MAX), source: index + 1 };
+            sources.insert(position, Box::new(Source { file: Some(file), ..Source::default() }));
         }
+
         // The write-ahead log comes first among equal sequence numbers, which a fenced owner may have given to other rows.
         let rows: VecDeque<_> = shard.wal.range(key_range(prefix)).map(|(_, row)| row.clone()).collect();
-        if let Some(position) = rows.front().map(|row| (row.key.clone(), Reverse(row.seq), 0)) {
+        if let Some(first) = rows.front() {
+            let position = Position::of(first, 0);
             sources.insert(position, Box::new(Source { rows, ..Source::default() }));
         }
+
         Self { shard, prefix, from, sources, last_key: Bytes::new(), last_write: 0, last_write_ms: 0 }
     }
 
     /// The next key in a range, with its value. Rows before the range are skipped.
     pub(crate) async fn next(&mut self, keys: &Range<Bytes>) -> Result<Option<(Bytes, Bytes)>, StoreError> {
-        while let Some(first) = self.sources.first_entry().filter(|first| first.key().0 < keys.end) {
-            let ((_, _, index), mut source) = first.remove_entry();
+        while let Some(first) = self.sources.first_entry()
+            && first.key().key < keys.end
+        {
+            let (position, mut source) = first.remove_entry();
             let row = source.rows.pop_front();
-            if let Some(file) = source.file.filter(|_| source.rows.is_empty()) {
+            if let Some(file) = source.file
+                && source.rows.is_empty()
+            {
                 Box::pin(self.read_block(file, &mut source)).await?;
             }
             if let Some(next) = source.rows.front() {
-                self.sources.insert((next.key.clone(), Reverse(next.seq), index), source);
+                self.sources.insert(Position::of(next, position.source), source);
             }
             tokio::task::coop::consume_budget().await;
+
+            // A row with the same key as the last one is an older version of it.
             let Some(row) = row.filter(|row| row.key != self.last_key) else { continue };
             self.last_key = row.key.clone();
             self.last_write = self.last_write.max(row.seq);
             self.last_write_ms = self.last_write_ms.max(row.create_ts.unwrap_or(0));
-            if let (ValueDeletable::Value(value), true) = (row.value, row.key >= keys.start) {
+            if let ValueDeletable::Value(value) = row.value
+                && row.key >= keys.start
+            {
                 return Ok(Some((row.key, value)));
             }
         }
@@ -105,7 +135,8 @@ impl<'a> Cursor<'a> {
             self.note(file);
         }
         let Some((file, index)) = opened.content else { return Ok(None) };
-        Ok(Some((file, index.partition_point(|key| *key < *self.from).saturating_sub(1)..index.len())))
+        let first_block = index.partition_point(|key| *key < *self.from).saturating_sub(1);
+        Ok(Some((file, first_block..index.len())))
     }
 
     fn note(&self, file: &StoredFile) {
@@ -124,12 +155,16 @@ pub(crate) async fn open_file(shard: &Snapshot, file: &StoredFile) -> Result<Ope
     let store = WindowStore::new(&shard.bucket.store, &file.meta);
     let cache = SplitCache::new().with_meta_cache(Some(Arc::new(ClockCache::new(INDEX_CACHE_BYTES))));
     let reader = SstReader::new(shard.path.clone(), store.clone(), Some(Arc::new(cache.build())), None);
+
     let opened = decoded(reader.open(file.id.value())).await?;
-    let has_footer =
-        opened.as_ref().is_some_and(|opened| file.handle.as_ref().is_none_or(|named| named.info == *opened.info()));
+    let has_footer = match &opened {
+        Some(opened) => file.handle.as_ref().is_none_or(|named| named.info == *opened.info()),
+        None => false,
+    };
     let Some(opened) = opened.or_else(|| reader.open_with_handle(file.handle.clone()?).ok()) else {
         return Ok(OpenedFile { content: None, is_damaged: true });
     };
+
     let info = opened.info();
     let filter = store.read(info.filter_offset..info.filter_offset + info.filter_len).await.map_err(unknown)?;
     let index = decoded(opened.index()).await?;

@@ -1,6 +1,7 @@
 //! The headers of a shard, completed where rows are lost: from its batches, and from what other shards know through moves.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
 use lockgate_common::features::Feature;
@@ -47,13 +48,17 @@ impl Headers {
         let keys = key_range(SegmentPrefix::META);
         let mut rows = Cursor::new(shard, SegmentPrefix::META, Bytes::new());
         while let Some((key, value)) = rows.next(&keys).await? {
-            let later =
-                || rejected(format_args!("shard {} has a later format; use the release that wrote it", shard.number));
-            headers.add(key, value).ok_or_else(later)?;
+            if headers.add(key, value).is_none() {
+                return Err(rejected(format_args!(
+                    "shard {} has a later format; use the release that wrote it",
+                    shard.number
+                )));
+            }
         }
         Ok(Self { last_write: rows.last_write, last_write_ms: rows.last_write_ms, ..headers })
     }
 
+    /// Adds a stored row. Returns `None` if this release cannot decode it.
     fn add(&mut self, key: Bytes, value: Bytes) -> Option<()> {
         match ShardKey::parse(&key)? {
             ShardKey::Shard => self.next_number = ShardRow::decode(&value)?.next_number,
@@ -79,35 +84,16 @@ impl Headers {
         self.partitions.entry(number).or_insert(StoredPartition { row, segments: Vec::new() })
     }
 
-    /// Makes the rows lend what other shards borrow. Returns the offsets that they did not lend.
+    /// Completes the rows, so that they lend all that other shards borrow. Returns the offsets that were not lent before.
     fn add_loans(&mut self, shard: u32, moved: &MovedRows) -> Vec<PartitionOffsets> {
         let mut refused = Vec::new();
         for (place, StoredPartition { row, segments }) in moved.iter().filter(|(_, other)| other.is_served()) {
             for segment in segments.iter().filter(|segment| segment.row.end > row.log_start) {
                 let Some(home) = segment.row.home.filter(|home| home.shard == shard) else { continue };
-                let lender = self.partition(home.number);
                 let from = segment.start.max(row.log_start);
                 let lent = BucketSegment { start: segment.start, row: SegmentRow { home: None, ..segment.row } };
-                let is_sealed = lender.row.id == row.id && lender.row.moves.seal.is_some();
-                let has_segment = lender.covers(lent.row.prefix, lent.row.end - 1);
-                let until =
-                    if is_sealed && has_segment { lender.row.log_start.min(lent.row.end) } else { lent.row.end };
-                if from >= until {
-                    continue;
-                }
-                refused.push(PartitionOffsets { id: row.id, offsets: from..until });
-                if lender.row.id.topic.is_nil() {
-                    lender.row = PartitionRow { id: row.id, aside: false, log_start: from, ..lender.row };
-                }
-                if lender.row.id == row.id {
-                    let seal = Seal { number: row.moves.made_by, target: place.shard, is_imported: true };
-                    lender.row.moves.seal.get_or_insert(seal);
-                    lender.row.log_start = lender.row.log_start.min(from);
-                    // The write that is lost may have compacted a borrowed segment into an own one.
-                    lender
-                        .segments
-                        .retain(|old| old.row.home.is_none() || old.row.end <= lent.start || lent.row.end <= old.start);
-                    lender.add_segments([lent]);
+                if let Some(offsets) = self.partition(home.number).lend(lent, from, row, place.shard) {
+                    refused.push(PartitionOffsets { id: row.id, offsets });
                 }
             }
         }
@@ -119,11 +105,15 @@ impl Headers {
         let mut imports = Vec::new();
         for (home, source) in moved {
             let Some(seal) = source.row.moves.seal.filter(|seal| seal.target == shard) else { continue };
-            let is_later =
-                |other: &StoredPartition| other.row.id == source.row.id && other.row.moves.made_by >= seal.number;
-            if self.partitions.values().chain(moved.iter().map(|(_, other)| other)).any(is_later) {
+            let is_imported = self
+                .partitions
+                .values()
+                .chain(moved.iter().map(|(_, other)| other))
+                .any(|other| other.row.id == source.row.id && other.row.moves.made_by >= seal.number);
+            if is_imported {
                 continue;
             }
+
             let row = PartitionRow { moves: RowMoves { made_by: seal.number, seal: None }, ..source.row };
             imports.push(StoredPartition {
                 row,
@@ -144,36 +134,49 @@ impl ShardScan {
             self.shard.add_replaced_wal().await?;
             self.headers = Headers::read(&self.shard).await?;
         }
+
         for partition in self.headers.partitions.values_mut() {
-            partition.add_segments([]);
+            partition.remove_overlaps();
         }
         self.offline.extend(self.headers.add_loans(self.shard.number, moved));
         if self.lacks_headers {
-            let shard = self.shard.number;
-            let imports = self.headers.lost_imports(self.shard.number, moved);
-            // A partition that has returned borrows from its own shard.
-            let own = self.headers.partitions.values().chain(&imports).filter(|one| one.row.moves.made_by > 0);
-            let own = own.map(|one| (SegmentHome { shard, number: 0 }, one.clone())).collect();
-            self.headers.add_loans(shard, &own);
-            for prefix in self.prefixes() {
-                self.add_batches(prefix).await?;
-            }
-            for import in imports {
-                *self.headers.partition(self.headers.next_number) = import;
-                self.headers.others.insert(keys::format(Feature::PartitionMoves), FORMAT_ROW);
-            }
+            self.rebuild_lost_rows(moved).await?;
         }
+
         let mut served = BTreeSet::new();
         for partition in self.headers.partitions.values_mut().rev() {
+            // The first partition of shard 0 is the catalog, even if its row is lost.
             if self.shard.number == 0 && partition.row.id == (PartitionId { topic: Uuid::nil(), index: 0 }) {
                 partition.row = PartitionRow { id: CATALOG_PARTITION, aside: false, ..partition.row };
             }
             // With a lost seal or deletion, an id has two rows. The later one counts.
-            partition.row.aside |= partition.is_served() && !served.insert(partition.row.id);
+            if partition.is_served() && !served.insert(partition.row.id) {
+                partition.row.aside = true;
+            }
             partition.close_holes();
             if self.lacks_headers {
                 partition.roll();
             }
+        }
+        Ok(())
+    }
+
+    /// Rebuilds rows from the shard's batches, and from the sources of the partitions that have moved here.
+    async fn rebuild_lost_rows(&mut self, moved: &MovedRows) -> Result<(), StoreError> {
+        let shard = self.shard.number;
+        let imports = self.headers.lost_imports(shard, moved);
+
+        // A partition that has returned borrows from its own shard.
+        let own = self.headers.partitions.values().chain(&imports).filter(|one| one.row.moves.made_by > 0);
+        let own = own.map(|one| (SegmentHome { shard, number: 0 }, one.clone())).collect();
+        self.headers.add_loans(shard, &own);
+
+        for prefix in self.prefixes() {
+            self.add_batches(prefix).await?;
+        }
+        for import in imports {
+            *self.headers.partition(self.headers.next_number) = import;
+            self.headers.others.insert(keys::format(Feature::PartitionMoves), FORMAT_ROW);
         }
         Ok(())
     }
@@ -190,6 +193,7 @@ impl ShardScan {
             if last < row.log_start || segments.get(at).is_some_and(|segment| segment.start <= last) {
                 continue;
             }
+
             added += batch_len(&value);
             let found = SegmentRow {
                 bytes: UNKNOWN_BYTES,
@@ -200,7 +204,7 @@ impl ShardScan {
             match segments[..at].last_mut() {
                 Some(before) if before.start == before.row.end => before.row = found,
                 Some(BucketSegment { row, .. })
-                    if (row.prefix, row.home) == (prefix, None) && added < MAX_SEGMENT_BYTES =>
+                    if row.prefix == prefix && row.home.is_none() && added < MAX_SEGMENT_BYTES =>
                 {
                     let max_timestamp = row.max_timestamp.max(found.max_timestamp);
                     *row = SegmentRow { end: found.end, bytes: UNKNOWN_BYTES, max_timestamp, ..*row };
@@ -227,19 +231,55 @@ impl StoredPartition {
 
     fn covers(&self, prefix: SegmentPrefix, offset: Offset) -> bool {
         let found = self.segments.get(self.segments.partition_point(|segment| segment.row.end <= offset));
-        found.is_some_and(|segment| segment.start <= offset && (segment.row.prefix, segment.row.home) == (prefix, None))
+        found.is_some_and(|segment| {
+            segment.start <= offset && segment.row.prefix == prefix && segment.row.home.is_none()
+        })
     }
 
-    /// Adds segments. Where two overlap, the wider one counts: the other is an earlier version, or was merged into it.
-    fn add_segments(&mut self, segments: impl IntoIterator<Item = BucketSegment>) {
-        self.segments.extend(segments);
+    /// Makes this partition lend a segment, from the offset `from` on, to `borrower` in the shard `target`. Returns the
+    /// offsets that it did not lend before, if any.
+    fn lend(
+        &mut self,
+        lent: BucketSegment,
+        from: Offset,
+        borrower: &PartitionRow,
+        target: u32,
+    ) -> Option<Range<Offset>> {
+        let is_sealed = self.row.id == borrower.id && self.row.moves.seal.is_some();
+        let has_segment = self.covers(lent.row.prefix, lent.row.end - 1);
+        let until = if is_sealed && has_segment { self.row.log_start.min(lent.row.end) } else { lent.row.end };
+        if from >= until {
+            return None;
+        }
+
+        if self.row.id.topic.is_nil() {
+            self.row = PartitionRow { id: borrower.id, aside: false, log_start: from, ..self.row };
+        }
+        if self.row.id == borrower.id {
+            let seal = Seal { number: borrower.moves.made_by, target, is_imported: true };
+            self.row.moves.seal.get_or_insert(seal);
+            self.row.log_start = self.row.log_start.min(from);
+
+            // The write that is lost may have compacted a borrowed segment into an own one.
+            self.segments
+                .retain(|old| old.row.home.is_none() || old.row.end <= lent.start || lent.row.end <= old.start);
+            self.segments.push(lent);
+            self.remove_overlaps();
+        }
+        Some(from..until)
+    }
+
+    /// Sorts the segments. Where two overlap, the wider one counts: the other is an earlier version, or was merged into it.
+    fn remove_overlaps(&mut self) {
         self.segments.sort_by_key(|segment| (segment.start, -segment.row.end));
         self.segments.dedup_by(|next, kept| next.start < kept.row.end || next.start == kept.start);
     }
 
+    /// Makes the segments contiguous from the log start on, and ends them with one that is stored in this shard.
     fn close_holes(&mut self) {
         let log_start = self.row.log_start;
         self.segments.retain(|segment| segment.row.end > log_start || segment.start == log_start);
+
         let mut end = log_start;
         let mut closed = Vec::new();
         for mut segment in std::mem::take(&mut self.segments) {
@@ -252,6 +292,7 @@ impl StoredPartition {
             end = segment.row.end;
             closed.push(segment);
         }
+
         if closed.last().is_none_or(|open| open.row.home.is_some()) {
             closed.push(first_own_segment(end));
         }
@@ -261,7 +302,10 @@ impl StoredPartition {
     /// Starts a new open segment. If the row of the open one is lost, the last one may be compacted, and brokers would
     /// take its holes for damage.
     fn roll(&mut self) {
-        let last = self.segments.last().filter(|last| last.start < last.row.end);
-        self.segments.extend(last.map(|last| BucketSegment::empty(last.row.end, last.row.prefix)));
+        if let Some(&last) = self.segments.last()
+            && last.start < last.row.end
+        {
+            self.segments.push(BucketSegment::empty(last.row.end, last.row.prefix));
+        }
     }
 }

@@ -33,6 +33,8 @@ const MAX_MISSING_OBJECTS: usize = 1_000;
 const SEARCH_ROUNDS: u32 = 12;
 /// Pause before a damaged shard is opened again. An attempt may write a manifest and a fence.
 const REOPEN_PAUSE: Duration = Duration::from_secs(10);
+/// Stands in place of an offset for a failed read of a partition's state.
+const STATE_OFFSET: Offset = Offset::MAX;
 
 /// The shards that a broker could not open because they are damaged.
 #[derive(Default)]
@@ -53,9 +55,12 @@ impl OfflineShards {
         if self.is_emptied.load(Ordering::Relaxed) {
             return Err(StoreError::Corrupt("the bucket was emptied".into()));
         }
-        if let Some((reason, _)) = self.failures.lock().get(&shard).filter(|(_, at)| at.elapsed() < REOPEN_PAUSE) {
+        if let Some((reason, failed_at)) = self.failures.lock().get(&shard)
+            && failed_at.elapsed() < REOPEN_PAUSE
+        {
             return Err(StoreError::Corrupt(reason.clone()));
         }
+
         let result = step.await;
         if let Err(error @ StoreError::Corrupt(reason)) = &result {
             tracing::error!(shard, %error, "shard offline: see `lockgate cluster check`");
@@ -90,10 +95,10 @@ impl ShardHealth {
     ) -> Result<T, StoreError> {
         let mut unreadable = self.unreadable.lock();
         if let Err(StoreError::Corrupt(reason)) = read {
-            unreadable.insert(partition, (Offset::MAX, reason.clone()));
+            unreadable.insert(partition, (STATE_OFFSET, reason.clone()));
             return Err(StoreError::Rejected(reason));
         }
-        unreadable.retain(|number, (offset, _)| (*number, *offset) != (partition, Offset::MAX));
+        unreadable.retain(|number, (offset, _)| *number != partition || *offset != STATE_OFFSET);
         read
     }
 
@@ -170,11 +175,15 @@ impl Shard {
         if !missing.is_empty() {
             // The objects may have become garbage meanwhile, or a later owner may have deleted them.
             self.prove_ownership().await?;
-            missing = &missing & &self.unlisted_objects().await?;
+            let still_missing = self.unlisted_objects().await?;
+            missing.retain(|path| still_missing.contains(path));
         }
-        let numbered = find_missing(bucket, self.number()).await?;
-        let numbered = numbered.map(|objects| format!("{objects} of {}", shard_path(bucket, self.number())));
-        Ok(missing.iter().map(Path::to_string).chain(numbered).collect())
+
+        let mut names: BTreeSet<_> = missing.iter().map(Path::to_string).collect();
+        if let Some(numbered) = find_missing(bucket, self.number()).await? {
+            names.insert(format!("{numbered} of {}", shard_path(bucket, self.number())));
+        }
+        Ok(names)
     }
 
     async fn unlisted_objects(&self) -> Result<BTreeSet<Path>, StoreError> {
@@ -197,8 +206,11 @@ impl Shard {
         for prefix in prefixes {
             result = result.and(self.find_missing_data_objects(ObjectName { prefix, id: last }, &mut missing).await);
         }
-        // A missing file fails the scan of its prefix.
-        if missing.is_empty() { result.map(|()| missing) } else { Ok(missing) }
+        // A missing file fails the scan of its prefix, so an error counts only if nothing is missing.
+        if missing.is_empty() {
+            result?;
+        }
+        Ok(missing)
     }
 
     /// Adds the missing data objects under the prefix of `last`, up to that one.

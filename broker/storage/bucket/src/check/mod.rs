@@ -61,7 +61,10 @@ impl Fault {
             Self::Corrupt => "corrupt",
             Self::RepairUnfinished => "repair unfinished",
         };
-        let name = path.prefix_match(&bucket.prefix).map_or_else(|| path.clone(), Path::from_iter);
+        let name = match path.prefix_match(&bucket.prefix) {
+            Some(parts) => Path::from_iter(parts),
+            None => path.clone(),
+        };
         DamagedObject { name: name.to_string(), state: state.to_owned() }
     }
 }
@@ -100,17 +103,21 @@ impl ShardReport {
         !(self.objects.is_empty() && self.lost.is_empty() && self.offline.is_empty())
     }
 
+    /// Keeps only the damage that an earlier scan has found too.
     fn keep_confirmed(&mut self, earlier: &Self) {
         self.objects.retain(|path, _| earlier.objects.contains_key(path));
-        for (now, earlier) in [(&mut self.lost, &earlier.lost), (&mut self.offline, &earlier.offline)] {
-            let starts: BTreeMap<_, _> =
-                earlier.iter().map(|one| ((one.id, one.offsets.start), &one.offsets)).collect();
-            now.retain(|PartitionOffsets { id, offsets }| {
-                let before = starts.range((*id, 0)..=(*id, offsets.start)).next_back();
-                before.is_some_and(|(_, before)| offsets.start < before.end || offsets == *before)
-            });
-        }
+        keep_confirmed_offsets(&mut self.lost, &earlier.lost);
+        keep_confirmed_offsets(&mut self.offline, &earlier.offline);
     }
+}
+
+/// Keeps the ranges that begin within an earlier range of the same partition, or are equal to one.
+fn keep_confirmed_offsets(now: &mut Vec<PartitionOffsets>, earlier: &[PartitionOffsets]) {
+    let starts: BTreeMap<_, _> = earlier.iter().map(|one| ((one.id, one.offsets.start), &one.offsets)).collect();
+    now.retain(|PartitionOffsets { id, offsets }| {
+        let before = starts.range((*id, 0)..=(*id, offsets.start)).next_back();
+        before.is_some_and(|(_, before)| offsets.start < before.end || offsets == *before)
+    });
 }
 
 /// Returns a report for each shard, by number. With `checksums`, it also reads the data objects.
@@ -129,6 +136,7 @@ pub fn check_scope(
         let checks =
             stream::iter(shards).map(|number| check_shard(bucket, number, &moved, checksums, scope.0.as_ref()));
         let mut reports: Vec<_> = checks.buffered(PARALLEL_SHARDS).try_collect().await?;
+
         if reports.iter().any(ShardReport::is_damaged) {
             tokio::time::sleep(CONFIRMATION_DELAY).await;
             let moved = read_moved_rows(bucket).await?;
@@ -181,19 +189,25 @@ async fn list_shards(bucket: &Bucket) -> Result<BTreeSet<u32>, StoreError> {
     let folders = bucket.store.list_with_delimiter(Some(&bucket.path("shards"))).await.map_err(unknown)?;
     let floors = list(&*bucket.store, &bucket.path("floors")).await?;
     let mut shards: BTreeSet<_> = folders.common_prefixes.iter().chain(floors.keys()).filter_map(stem).collect();
-    shards.extend((!shards.is_empty()).then_some(0));
+    if !shards.is_empty() {
+        // Every cluster has shard 0, even if all of its objects are lost.
+        shards.insert(0);
+    }
     Ok(shards)
 }
 
 pub(super) async fn read_moved_rows(bucket: &Bucket) -> Result<MovedRows, StoreError> {
-    let read = |shard| async move {
-        let headers = retry(|| async { Headers::read(&Snapshot::read(bucket, shard).await?).await }).await?;
-        let rows = headers.partitions.into_iter().filter(|(_, partition)| partition.row.moves.last() > 0);
-        Ok::<MovedRows, StoreError>(
-            rows.map(|(number, partition)| (SegmentHome { shard, number }, partition)).collect(),
-        )
-    };
-    stream::iter(list_shards(bucket).await?).map(read).buffered(PARALLEL_SHARDS).try_concat().await
+    stream::iter(list_shards(bucket).await?)
+        .map(|shard| moved_rows_of(bucket, shard))
+        .buffered(PARALLEL_SHARDS)
+        .try_concat()
+        .await
+}
+
+async fn moved_rows_of(bucket: &Bucket, shard: u32) -> Result<MovedRows, StoreError> {
+    let headers = retry(|| async { Headers::read(&Snapshot::read(bucket, shard).await?).await }).await?;
+    let rows = headers.partitions.into_iter().filter(|(_, partition)| partition.row.moves.last() > 0);
+    Ok(rows.map(|(number, partition)| (SegmentHome { shard, number }, partition)).collect())
 }
 
 /// The batches of the catalog that can be read, in order.

@@ -40,8 +40,24 @@ pub(crate) struct SegmentContent {
     pub gaps: Vec<Range<Offset>>,
 }
 
-/// A batch that can be read, with its first offset if that is known.
-type Readable = Option<Option<Offset>>;
+/// What the check of one batch has found.
+#[derive(PartialEq)]
+enum Readable {
+    No,
+    /// The batch is intact, and this is its first offset.
+    From(Offset),
+    /// The batch was not read, but its data object is long enough to hold it.
+    Presumably,
+}
+
+impl Readable {
+    fn of(batch: &[u8], last: Offset) -> Self {
+        match first_offset(batch, last) {
+            Some(first) => Self::From(first),
+            None => Self::No,
+        }
+    }
+}
 
 impl ShardScan {
     pub(crate) async fn new(
@@ -69,9 +85,15 @@ impl ShardScan {
 
     /// The segments whose batches are stored here under a prefix, in the order of their keys.
     pub(crate) fn segments(&self, prefix: SegmentPrefix) -> Vec<(PartitionNumber, BucketSegment)> {
-        let all =
-            self.headers.partitions.iter().flat_map(|(number, one)| one.segments.iter().map(|one| (*number, *one)));
-        all.filter(|(_, one)| (one.row.prefix, one.row.home) == (prefix, None) && one.row.bytes > 0).collect()
+        let mut found = Vec::new();
+        for (&number, partition) in &self.headers.partitions {
+            for &segment in &partition.segments {
+                if segment.row.prefix == prefix && segment.row.home.is_none() && segment.row.bytes > 0 {
+                    found.push((number, segment));
+                }
+            }
+        }
+        found
     }
 
     /// Adds what is damaged from the key `position` on, and advances it. `only` limits this to prefixes that an earlier
@@ -82,11 +104,16 @@ impl ShardScan {
         position: &mut Bytes,
         report: &mut ShardReport,
     ) -> Result<(), StoreError> {
-        let examined = self.examine_segments(only.filter(|_| !self.lacks_headers), position, report).await;
-        for (path, (fault, prefix)) in self.shard.damaged.lock().iter() {
-            report.objects.insert(path.clone(), *fault);
-            report.prefixes.extend(prefix);
+        let only = if self.lacks_headers { None } else { only };
+        let examined = self.examine_segments(only, position, report).await;
+
+        for (path, damage) in self.shard.damaged.lock().iter() {
+            report.objects.insert(path.clone(), damage.fault);
+            if let Some(prefix) = damage.prefix {
+                report.prefixes.insert(prefix);
+            }
         }
+
         let rows = self.headers.partitions.values();
         report.ends =
             rows.clone().filter(|one| !one.row.aside).map(|one| (one.row.id, one.offsets().offsets.end)).collect();
@@ -108,6 +135,7 @@ impl ShardScan {
             if end <= *position || only.is_some_and(|only| !only.contains(&prefix)) {
                 continue;
             }
+
             let mut rows = Cursor::new(&self.shard, prefix, position.clone());
             for (number, segment) in self.segments(prefix) {
                 if keys::batch(prefix, number, segment.start) < *position {
@@ -116,13 +144,16 @@ impl ShardScan {
                 let row = self.headers.partitions[&number].row;
                 for offsets in self.read_segment(&mut rows, number, segment).await?.gaps {
                     report.prefixes.insert(prefix);
-                    report.lost.extend((!row.aside).then_some(PartitionOffsets { id: row.id, offsets }));
+                    if !row.aside {
+                        report.lost.push(PartitionOffsets { id: row.id, offsets });
+                    }
                 }
                 if segment.row.bytes == UNKNOWN_BYTES {
                     report.prefixes.insert(prefix);
                 }
                 *position = keys::batch(prefix, number, segment.row.end);
             }
+
             // Merges read the remaining blocks, too.
             rows.next(&(end.clone()..end.clone())).await?;
             *position = end;
@@ -146,36 +177,25 @@ impl ShardScan {
         while let Some((key, value)) = cursor.next(&keys).await? {
             let Some(ShardKey::Batch(_, _, last)) = ShardKey::parse(&key) else { continue };
             bytes += batch_len(&value);
-            rows.extend((last >= from).then_some((last, value)));
+            if last >= from {
+                rows.push((last, value));
+            }
         }
+
         let is_incomplete = if self.lacks_headers || !self.offline.is_empty() || self.shard.lacks_rows(prefix) {
             bytes != segment.bytes
         } else {
             // Merges drop the batches below the log start.
             bytes < segment.bytes && from == start
         };
+
         let object = |(_, value): &(Offset, Bytes)| BatchPointer::decode(value).map(|pointer| pointer.object);
         let runs = rows.chunk_by(|one, two| object(one) == object(two));
         let reads: Vec<_> = runs.map(|run| self.read_run(prefix, run, self.checksums || is_incomplete)).collect();
         let batches: Vec<Readable> = stream::iter(reads).buffered(PARALLEL_READS).try_concat().await?;
         // A lost tombstone can bring back as many bytes as the lost batches had.
         let is_incomplete = is_incomplete || (self.shard.lacks_rows(prefix) && segment.compacted != Compacted::Never);
-        let mut content = SegmentContent::default();
-        let mut next = from;
-        for ((last, value), batch) in rows.into_iter().zip(batches) {
-            match batch {
-                None => content.add_gap(next..last + 1),
-                Some(first) => {
-                    content.add_gap(next..first.filter(|_| is_incomplete).unwrap_or(next));
-                    content.rows.push((last, value));
-                }
-            }
-            next = last + 1;
-        }
-        if is_incomplete {
-            content.add_gap(next..segment.end);
-        }
-        Ok(content)
+        Ok(SegmentContent::new(rows, batches, from..segment.end, is_incomplete))
     }
 
     /// Checks a run, which consists of batches, or of pointers into one object.
@@ -186,9 +206,10 @@ impl ShardScan {
         reads_object: bool,
     ) -> Result<Vec<Readable>, StoreError> {
         let pointers: Vec<_> = run.iter().filter_map(|(_, value)| BatchPointer::decode(value)).collect();
-        let Some((first, last)) = pointers.first().zip(pointers.last()) else {
-            return Ok(run.iter().map(|(last, batch)| first_offset(batch, *last).map(Some)).collect());
+        let (Some(first), Some(last)) = (pointers.first(), pointers.last()) else {
+            return Ok(run.iter().map(|(last, batch)| Readable::of(batch, *last)).collect());
         };
+
         let name = ObjectName { prefix, id: first.object };
         let path = name.path(&self.shard.folder("records"));
         let size = self.objects.get(&name).copied();
@@ -198,25 +219,63 @@ impl ShardScan {
         } else {
             Bytes::new()
         };
-        let read = |(pointer, (last, _)): (&BatchPointer, &(Offset, Bytes))| {
-            if !reads_object {
-                return (pointer.range().end <= range.end).then_some(None);
-            }
-            let batch = bytes.get(pointer.position.checked_sub(first.position)? as usize..)?;
-            first_offset(batch.get(..pointer.len as usize)?, *last).map(Some)
-        };
-        let batches: Vec<_> = pointers.iter().zip(run).map(read).collect();
-        if batches.contains(&None) {
+
+        let mut batches = Vec::with_capacity(pointers.len());
+        for (pointer, (last_offset, _)) in pointers.iter().zip(run) {
+            let readable = if reads_object {
+                match batch_in_run(&bytes, first, pointer) {
+                    Some(batch) => Readable::of(batch, *last_offset),
+                    None => Readable::No,
+                }
+            } else if pointer.range().end <= range.end {
+                Readable::Presumably
+            } else {
+                Readable::No
+            };
+            batches.push(readable);
+        }
+
+        if batches.contains(&Readable::No) {
             self.shard.note(path, if size.is_some() { Fault::Corrupt } else { Fault::Missing }, None);
         }
         Ok(batches)
     }
 }
 
+/// Cuts the batch of `pointer` out of `bytes`, which begin with the batch of `first`.
+fn batch_in_run<'a>(bytes: &'a [u8], first: &BatchPointer, pointer: &BatchPointer) -> Option<&'a [u8]> {
+    let start = pointer.position.checked_sub(first.position)? as usize;
+    bytes.get(start..)?.get(..pointer.len as usize)
+}
+
 impl SegmentContent {
+    /// Keeps the readable rows, and makes gaps of the others. In an incomplete segment, the holes are gaps too.
+    fn new(rows: Vec<(Offset, Bytes)>, batches: Vec<Readable>, offsets: Range<Offset>, is_incomplete: bool) -> Self {
+        let mut content = Self::default();
+        let mut next = offsets.start;
+        for ((last, value), batch) in rows.into_iter().zip(batches) {
+            match batch {
+                Readable::No => content.add_gap(next..last + 1),
+                Readable::From(first) if is_incomplete => {
+                    content.add_gap(next..first);
+                    content.rows.push((last, value));
+                }
+                Readable::From(_) | Readable::Presumably => content.rows.push((last, value)),
+            }
+            next = last + 1;
+        }
+
+        if is_incomplete {
+            content.add_gap(next..offsets.end);
+        }
+        content
+    }
+
     fn add_gap(&mut self, gap: Range<Offset>) {
+        if gap.is_empty() {
+            return;
+        }
         match self.gaps.last_mut() {
-            _ if gap.is_empty() => {}
             Some(last) if last.end == gap.start => last.end = gap.end,
             _ => self.gaps.push(gap),
         }
@@ -226,8 +285,8 @@ impl SegmentContent {
 /// The first offset of a batch, or `None` if the batch is damaged.
 pub(crate) fn first_offset(batch: &[u8], last: Offset) -> Option<Offset> {
     let header = StoredBatchHeader::parse(batch)?;
-    (header.size == batch.len() as u64 && header.last_offset == last && crc_matches(batch))
-        .then_some(header.base_offset)
+    let is_intact = header.size == batch.len() as u64 && header.last_offset == last && crc_matches(batch);
+    is_intact.then_some(header.base_offset)
 }
 
 /// Bytes of the batch that a row has, or points to.
@@ -239,7 +298,9 @@ pub(crate) async fn list_objects(bucket: &Bucket, folder: &Path) -> Result<BTree
     let mut listing = bucket.store.list(Some(folder));
     let mut objects = BTreeMap::new();
     while let Some(object) = listing.try_next().await.map_err(unknown)? {
-        objects.extend(ObjectName::parse(folder, &object.location).map(|name| (name, object.size)));
+        if let Some(name) = ObjectName::parse(folder, &object.location) {
+            objects.insert(name, object.size);
+        }
     }
     Ok(objects)
 }

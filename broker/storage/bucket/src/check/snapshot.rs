@@ -47,8 +47,15 @@ pub(crate) struct Snapshot {
     /// Files that the manifest does not name.
     pub other_files: Vec<Path>,
     pub wal: BTreeMap<Bytes, RowEntry>,
-    /// The damaged objects, each with the prefix whose rows it may have had. Scans add to them.
-    pub damaged: Mutex<BTreeMap<Path, (Fault, Option<SegmentPrefix>)>>,
+    /// The damaged objects. Scans add to them.
+    pub damaged: Mutex<BTreeMap<Path, Damage>>,
+}
+
+/// What is wrong with one object.
+pub(crate) struct Damage {
+    pub fault: Fault,
+    /// The prefix whose rows the object may have had.
+    pub prefix: Option<SegmentPrefix>,
 }
 
 impl Snapshot {
@@ -98,6 +105,7 @@ impl Snapshot {
         if shard.manifest.is_none() {
             shard.lose_manifest(path, fault);
         }
+
         shard.add_files(files, false).await?;
         for file in shard.files.values().flatten().filter(|file| file.is_truncated()) {
             shard.note(file.meta.location.clone(), Fault::Corrupt, Some(file.prefix()));
@@ -110,6 +118,7 @@ impl Snapshot {
             Self { floor: read_floor(bucket, number).await?.unwrap_or_default(), ..Self::empty(bucket, number) };
         shard.read_compactions().await?;
         shard.read_manifest().await?;
+
         let replayed = shard.manifest.as_ref().map_or(0, VersionedManifest::replay_after_wal_id);
         let wal = shard.list_wal(replayed).await?;
         let files = list(&*bucket.store, &shard.folder("compacted")).await?;
@@ -117,15 +126,13 @@ impl Snapshot {
         if wal.is_empty() || shard.manifest.is_none() {
             shard.find_missing_folders().await?;
         }
+
         let seen = shard.manifest.as_ref().map_or(0, |manifest| manifest.next_wal_sst_id().saturating_sub(1));
         shard.last_wal = wal.keys().copied().chain([replayed, seen, shard.floor.wal_id]).max().unwrap_or(0);
         // An earlier manifest with all its files and the log after it is exact. A listing also has files of fenced owners.
-        let is_complete = |manifest: &VersionedManifest| {
-            manifest.segment_extractor_name() == Some(SegmentPrefixExtractor.name())
-                && manifest.all_sst_views().all(|view| files.contains_key(&file_path(&shard.path, view.sst.id)))
-                && (replayed + 1..=shard.last_wal).all(|id| wal.contains_key(&id))
-        };
-        shard.is_manifest_lost &= wal.is_empty() || !shard.manifest.as_ref().is_some_and(is_complete);
+        if !wal.is_empty() && shard.has_complete_manifest(&files, &wal) {
+            shard.is_manifest_lost = false;
+        }
         if !shard.is_manifest_lost {
             for id in (replayed + 1..=shard.last_wal).filter(|id| !wal.contains_key(id)).take(MAX_NAMED_HOLES) {
                 shard.note(shard.numbered("wal", id), Fault::Missing, Some(SegmentPrefix::META));
@@ -139,21 +146,30 @@ impl Snapshot {
         Ok(shard)
     }
 
+    /// Whether the bucket has all files of the manifest, and the whole write-ahead log after it.
+    fn has_complete_manifest(&self, files: &BTreeMap<Path, ObjectMeta>, wal: &BTreeMap<u64, ObjectMeta>) -> bool {
+        let Some(manifest) = &self.manifest else { return false };
+        manifest.segment_extractor_name() == Some(SegmentPrefixExtractor.name())
+            && manifest.all_sst_views().all(|view| files.contains_key(&file_path(&self.path, view.sst.id)))
+            && (manifest.replay_after_wal_id() + 1..=self.last_wal).all(|id| wal.contains_key(&id))
+    }
+
     pub(crate) fn folder(&self, name: &str) -> Path {
         self.path.clone().join(name)
     }
 
     pub(crate) fn numbered(&self, folder: &str, id: u64) -> Path {
-        self.folder(folder).join(format!("{id:020}.{}", if folder == "wal" { "sst" } else { folder }))
+        let extension = if folder == "wal" { "sst" } else { folder };
+        self.folder(folder).join(format!("{id:020}.{extension}"))
     }
 
     pub(crate) fn note(&self, path: Path, fault: Fault, prefix: Option<SegmentPrefix>) {
-        self.damaged.lock().insert(path, (fault, prefix));
+        self.damaged.lock().insert(path, Damage { fault, prefix });
     }
 
     /// Whether rows of this prefix may be lost. Lost writes count for the headers.
     pub(crate) fn lacks_rows(&self, prefix: SegmentPrefix) -> bool {
-        self.damaged.lock().values().any(|(_, of)| *of == Some(prefix))
+        self.damaged.lock().values().any(|damage| damage.prefix == Some(prefix))
     }
 
     async fn find_missing_folders(&mut self) -> Result<(), StoreError> {
@@ -177,8 +193,10 @@ impl Snapshot {
     /// The numbers in a folder that garbage collection has not passed, newest first, and the highest number that was used.
     async fn list_versions(&self, folder: &str) -> Result<(Vec<u64>, u64), StoreError> {
         let path = self.folder("gc").join(format!("{folder}.boundary"));
-        let stored = get(&self.bucket, &path).await?;
-        let boundary = stored.map_or(Some(0), |text| String::from_utf8_lossy(&text).trim().parse().ok());
+        let boundary: Option<u64> = match get(&self.bucket, &path).await? {
+            Some(text) => String::from_utf8_lossy(&text).trim().parse().ok(),
+            None => Some(0),
+        };
         let listed = match boundary {
             Some(_) => list(&DatabaseStore::new(&self.bucket, &self.path), &self.folder(folder)).await?,
             None => {
@@ -186,7 +204,11 @@ impl Snapshot {
                 list(&*self.bucket.store, &self.folder(folder)).await?
             }
         };
-        let ids: Vec<_> = listed.keys().rev().filter_map(stem).filter(|id| Some(*id) > boundary).collect();
+
+        let mut ids: Vec<u64> = listed.keys().rev().filter_map(stem).collect();
+        if let Some(boundary) = boundary {
+            ids.retain(|id| *id > boundary);
+        }
         let last = ids.first().copied().or(boundary).unwrap_or(0);
         Ok((ids, last))
     }
@@ -218,6 +240,7 @@ impl Snapshot {
     pub(crate) async fn read_manifest(&mut self) -> Result<(), StoreError> {
         let (ids, last) = self.list_versions("manifest").await?;
         self.last_manifest = last;
+
         let mut later_formats = 0;
         for id in ids {
             let path = self.numbered("manifest", id);
@@ -228,8 +251,9 @@ impl Snapshot {
                 Some(name) if name == SegmentPrefixExtractor.name() => {}
                 _ => {
                     // Damage can change the version of one manifest, but hardly that of two.
-                    later_formats +=
-                        u32::from(matches!(get(&self.bucket, &path).await?.as_deref(), Some([0, 3..16, ..])));
+                    if get(&self.bucket, &path).await?.is_some_and(|bytes| has_later_format(&bytes)) {
+                        later_formats += 1;
+                    }
                     if later_formats > 1 {
                         return Err(rejected(format_args!("{path} has a later format; use the release that wrote it")));
                     }
@@ -239,38 +263,56 @@ impl Snapshot {
             }
             break;
         }
-        let epoch = self.manifest.as_ref().map(VersionedManifest::writer_epoch);
-        if !self.is_manifest_lost && (epoch.unwrap_or(0) < self.floor.epoch || (epoch.is_none() && last > 0)) {
+
+        let lacks_manifests = match &self.manifest {
+            Some(manifest) => manifest.writer_epoch() < self.floor.epoch,
+            None => self.floor.epoch > 0 || last > 0,
+        };
+        if !self.is_manifest_lost && lacks_manifests {
             self.lose_manifest(self.folder("manifest"), Fault::Missing);
         }
         Ok(())
     }
 
     async fn add_files(&mut self, listed: BTreeMap<Path, ObjectMeta>, lacks_first_wal: bool) -> Result<(), StoreError> {
-        let named = self.manifest.iter().flat_map(|manifest| manifest.all_sst_views());
-        let mut files: BTreeMap<_, _> =
-            named.map(|view| (file_path(&self.path, view.sst.id), view.sst.clone())).collect();
-        self.other_files = listed.keys().filter(|path| !files.contains_key(path)).cloned().collect();
-        // A later manifest is gone if the log lacks its start and an unnamed file is the newest. Names of files begin
-        // with their time.
-        self.is_manifest_lost |= lacks_first_wal && self.other_files.last() > files.keys().next_back();
-        if self.is_manifest_lost {
-            files.clear();
-            for (path, meta) in &listed {
-                let Some(id) = stem(path) else { continue };
-                let reader = SstReader::new(self.path.clone(), WindowStore::new(&self.bucket.store, meta), None, None);
-                match decoded(reader.open(id)).await? {
-                    Some(file) => self.add_file(StoredFile::new(SsTableId::new(id), file.info(), None, meta)),
-                    None => self.note(path.clone(), Fault::Corrupt, None),
-                }
+        let mut files = BTreeMap::new();
+        if let Some(manifest) = &self.manifest {
+            for view in manifest.all_sst_views() {
+                files.insert(file_path(&self.path, view.sst.id), view.sst.clone());
             }
         }
+        self.other_files = listed.keys().filter(|path| !files.contains_key(path)).cloned().collect();
+
+        // A later manifest is gone if the log lacks its start and an unnamed file is the newest. Names of files begin
+        // with their time.
+        let newest_is_unnamed =
+            self.other_files.last().is_some_and(|unnamed| files.keys().all(|named| named < unnamed));
+        if lacks_first_wal && newest_is_unnamed {
+            self.is_manifest_lost = true;
+        }
+        if self.is_manifest_lost {
+            return self.add_listed_files(&listed).await;
+        }
+
         for (path, handle) in files {
             match listed.get(&path) {
                 Some(meta) => self.add_file(StoredFile::new(handle.id, &handle.info, Some(handle.clone()), meta)),
                 None => {
                     self.note(path, Fault::Missing, handle.info.first_entry.as_deref().and_then(SegmentPrefix::parse))
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds every listed file that can be opened, for want of a manifest.
+    async fn add_listed_files(&mut self, listed: &BTreeMap<Path, ObjectMeta>) -> Result<(), StoreError> {
+        for (path, meta) in listed {
+            let Some(id) = stem(path) else { continue };
+            let reader = SstReader::new(self.path.clone(), WindowStore::new(&self.bucket.store, meta), None, None);
+            match decoded(reader.open(id)).await? {
+                Some(file) => self.add_file(StoredFile::new(SsTableId::new(id), file.info(), None, meta)),
+                None => self.note(path.clone(), Fault::Corrupt, None),
             }
         }
         Ok(())
@@ -294,7 +336,8 @@ impl Snapshot {
     /// Adds the headers from the part of the log that files have replaced, if it still exists.
     pub(super) async fn add_replaced_wal(&mut self) -> Result<(), StoreError> {
         let mut objects = self.list_wal(0).await?;
-        objects.split_off(&self.manifest.as_ref().map_or(0, |manifest| manifest.replay_after_wal_id() + 1));
+        let first_not_replaced = self.manifest.as_ref().map_or(0, |manifest| manifest.replay_after_wal_id() + 1);
+        objects.retain(|id, _| *id < first_not_replaced);
         self.add_wal(objects, true).await
     }
 
@@ -302,20 +345,14 @@ impl Snapshot {
     async fn add_wal(&mut self, objects: BTreeMap<u64, ObjectMeta>, is_replaced: bool) -> Result<(), StoreError> {
         let store = self.bucket.store.clone();
         let path = self.path.clone();
-        let read = move |(id, meta): (u64, ObjectMeta)| {
-            let file = WalReader::new(path.clone(), WindowStore::new(&store, &meta)).get(id);
-            let rows = async move {
-                let mut entries = file.iterator().await?;
-                let mut rows = Vec::new();
-                while let Some(row) = entries.next().await? {
-                    rows.push(row);
-                }
-                Ok(rows)
-            };
-            async move { Ok::<_, StoreError>((meta, decoded(rows).await?)) }.boxed()
-        };
+        let mut objects = stream::iter(objects)
+            .map(move |(id, meta)| {
+                let reader = WalReader::new(path.clone(), WindowStore::new(&store, &meta));
+                async move { decoded(read_wal_rows(reader, id)).await.map(|rows| (meta, rows)) }.boxed()
+            })
+            .buffered(PARALLEL_READS);
+
         let flushed = self.manifest.as_ref().map_or(0, VersionedManifest::last_l0_seq);
-        let mut objects = stream::iter(objects).map(read).buffered(PARALLEL_READS);
         while let Some((meta, rows)) = objects.try_next().await? {
             let rows = rows.unwrap_or_default();
             if rows.is_empty() && meta.size > 0 && !is_replaced {
@@ -328,6 +365,7 @@ impl Snapshot {
                 }
             }
         }
+
         // A file of a fenced owner may have other records at the same offsets, with higher numbers.
         if self.is_manifest_lost && !is_replaced {
             let newest = self.wal.values().map(|row| row.seq).max().unwrap_or(0);
@@ -339,6 +377,21 @@ impl Snapshot {
         }
         Ok(())
     }
+}
+
+async fn read_wal_rows(reader: WalReader, id: u64) -> Result<Vec<RowEntry>, slatedb::Error> {
+    let file = reader.get(id);
+    let mut entries = file.iterator().await?;
+    let mut rows = Vec::new();
+    while let Some(row) = entries.next().await? {
+        rows.push(row);
+    }
+    Ok(rows)
+}
+
+/// Whether a manifest begins with a plausible format version (two bytes) that this release cannot read.
+fn has_later_format(manifest: &[u8]) -> bool {
+    matches!(manifest, [0, 3..16, ..])
 }
 
 /// One of SlateDB's files that the bucket has.
@@ -384,16 +437,16 @@ pub(crate) async fn list(store: &dyn ObjectStore, folder: &Path) -> Result<BTree
 pub(crate) async fn get(bucket: &Bucket, path: &Path) -> Result<Option<Bytes>, StoreError> {
     match async { bucket.store.get(path).await?.bytes().await }.await {
         Err(object_store::Error::NotFound { .. }) => Ok(None),
-        read => read
-            .map(Some)
-            .map_err(|error| unknown(format_args!("reading {path} failed: {}", store_error_reason(&error)))),
+        Err(error) => Err(unknown(format_args!("reading {path} failed: {}", store_error_reason(&error)))),
+        Ok(bytes) => Ok(Some(bytes)),
     }
 }
 
 /// Runs a read, and returns `None` if the bytes are damaged. SlateDB's decoders panic at some damage that no checksum covers.
 pub(super) async fn decoded<T>(read: impl Future<Output = Result<T, slatedb::Error>>) -> Result<Option<T>, StoreError> {
     match AssertUnwindSafe(read).catch_unwind().await {
+        Ok(Ok(value)) => Ok(Some(value)),
         Ok(Err(error)) if error.kind() == ErrorKind::Unavailable => Err(unknown(error)),
-        read => Ok(read.ok().and_then(Result::ok)),
+        Ok(Err(_)) | Err(_) => Ok(None),
     }
 }

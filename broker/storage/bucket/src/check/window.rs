@@ -1,4 +1,4 @@
-//! One listed object as a store for SlateDB's readers, which ask for each block by itself. It reads ahead.
+//! Presents one listed object as a store to SlateDB's readers. They ask for each block separately, so it reads ahead.
 //!
 //! Invariant: only a range outside of the object is "not found". SlateDB reports that as damage, and all other errors as an outage.
 
@@ -38,14 +38,18 @@ impl WindowStore {
         if range.is_empty() || range.end > *size {
             return Ok(None);
         }
+
         let (mut start, mut bytes) = self.window.lock().clone();
         if range.start < start || range.end > start + bytes.len() as u64 {
             start = range.start.min(size.saturating_sub(WINDOW_BYTES));
-            let read = self.store.get_range(location, start..range.end.max(start + WINDOW_BYTES).min(*size)).await;
+            let end = range.end.max(start + WINDOW_BYTES).min(*size);
+            let read = self.store.get_range(location, start..end).await;
             bytes = read.map_err(|error| Error::Generic { store: "bucket", source: error.into() })?;
             *self.window.lock() = (start, bytes.clone());
         }
-        Ok(bytes.get((range.start - start) as usize..(range.end - start) as usize).map(Bytes::copy_from_slice))
+
+        let in_window = (range.start - start) as usize..(range.end - start) as usize;
+        Ok(bytes.get(in_window).map(Bytes::copy_from_slice))
     }
 }
 
@@ -68,13 +72,20 @@ fn refuse<T>() -> Result<T> {
 #[async_trait]
 impl ObjectStore for WindowStore {
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
-        let outside = || Error::NotFound { path: location.to_string(), source: "the object lacks this range".into() };
         let range = match options.range {
             Some(GetRange::Bounded(range)) => range,
             Some(_) => return refuse(),
             None => 0..self.meta.size,
         };
-        let bytes = if options.head { Bytes::new() } else { self.read(range.clone()).await?.ok_or_else(outside)? };
+        let bytes = if options.head {
+            Bytes::new()
+        } else {
+            self.read(range.clone()).await?.ok_or_else(|| Error::NotFound {
+                path: location.to_string(),
+                source: "the object lacks this range".into(),
+            })?
+        };
+
         let payload = GetResultPayload::Stream(stream::iter([Ok(bytes)]).boxed());
         let meta = self.meta.clone();
         Ok(GetResult { range, payload, meta, attributes: Default::default(), extensions: Default::default() })

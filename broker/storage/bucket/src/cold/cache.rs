@@ -38,28 +38,35 @@ struct Entry {
 
 impl Entries {
     fn remove(&mut self, key: &CachedKey) {
-        self.bytes -= self.by_key.remove(key).map_or(0, |entry| entry.bytes);
+        if let Some(entry) = self.by_key.remove(key) {
+            self.bytes -= entry.bytes;
+        }
     }
 
     fn evict(&mut self, max_bytes: usize) {
         while self.bytes > max_bytes
             && let Some(key) = self.order.pop_front()
         {
-            if self.by_key.get_mut(&key).is_some_and(|entry| std::mem::take(&mut entry.is_used)) {
-                self.order.push_back(key)
-            } else {
-                self.remove(&key)
+            match self.by_key.get_mut(&key) {
+                Some(entry) if entry.is_used => {
+                    entry.is_used = false;
+                    self.order.push_back(key);
+                }
+                _ => self.remove(&key),
             }
         }
     }
 }
 
 /// Ends the sharing of a load, also when it is cancelled.
-struct SharedLoad<'a>(&'a ClockCache, &'a CachedKey);
+struct SharedLoad<'a> {
+    cache: &'a ClockCache,
+    key: &'a CachedKey,
+}
 
 impl Drop for SharedLoad<'_> {
     fn drop(&mut self) {
-        self.0.loading.lock().remove(self.1);
+        self.cache.loading.lock().remove(self.key);
     }
 }
 
@@ -90,8 +97,9 @@ impl ClockCache {
         if let Some(entry) = self.get(&key) {
             return Ok(CacheFetch::hit(entry));
         }
+
         let cell = self.loading.lock().entry(key.clone()).or_default().clone();
-        let _load = SharedLoad(self, &key);
+        let _load = SharedLoad { cache: self, key: &key };
         let entry = cell.get_or_try_init(loader).await?.clone();
         self.put(key.clone(), entry.clone());
         Ok(CacheFetch::miss(entry))

@@ -61,7 +61,8 @@ struct OffsetFilterBuilder(Option<OffsetFilter>);
 
 impl FilterBuilder for OffsetFilterBuilder {
     fn add_entry(&mut self, entry: &RowEntry) {
-        if self.0.as_mut().is_some_and(|filter| filter.add(&entry.key).is_none()) {
+        let Some(filter) = &mut self.0 else { return };
+        if filter.add(&entry.key).is_none() {
             self.0 = None;
         }
     }
@@ -91,16 +92,23 @@ impl OffsetFilter {
     }
 
     fn decode(data: &[u8]) -> Option<Self> {
-        let entry = |entry: &[u8]| {
-            let (first, last_offset) = entry.split_first_chunk::<KEY_LEN>().filter(|_| entry.len() == ENTRY_LEN)?;
+        if !data.len().is_multiple_of(ENTRY_LEN) {
+            return None;
+        }
+
+        let mut partitions = Vec::with_capacity(data.len() / ENTRY_LEN);
+        for entry in data.chunks(ENTRY_LEN) {
+            let (first, last_offset) = entry.split_first_chunk::<KEY_LEN>()?;
             let mut last = *first;
             last[PARTITION_LEN..].copy_from_slice(last_offset);
-            Some((*first, last))
-        };
-        let partitions: Vec<_> = data.chunks(ENTRY_LEN).map(entry).collect::<Option<_>>()?;
-        partitions.iter().flat_map(|(first, last)| [first, last]).is_sorted().then_some(Self { partitions })
+            partitions.push((*first, last));
+        }
+
+        let is_sorted = partitions.iter().flat_map(|(first, last)| [first, last]).is_sorted();
+        is_sorted.then_some(Self { partitions })
     }
 
+    /// Whether the file may have keys between these bounds.
     fn overlaps(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> bool {
         let below = self.partitions.partition_point(|(_, last)| match lower {
             Bound::Included(lower) => last.as_slice() < lower,

@@ -75,6 +75,7 @@ impl RangeQueue {
                 break;
             }
         }
+
         // More ranges are collected while earlier requests wait.
         drop(self.limits.requests.acquire().await);
         let queued = std::mem::take(&mut *self.queued.lock());
@@ -92,6 +93,7 @@ impl RangeQueue {
 fn merge(mut queued: Vec<QueuedRange>) -> Vec<MergedRequest> {
     queued.retain(|part| !part.response.is_closed());
     queued.sort_unstable_by(|one, two| (&one.path, one.range.start).cmp(&(&two.path, two.range.start)));
+
     let mut requests: Vec<MergedRequest> = Vec::new();
     for part in queued {
         match requests.last_mut() {
@@ -129,6 +131,7 @@ impl MergedRequest {
             result = get => result,
             () = abandoned => return,
         };
+
         match result {
             Ok((meta, bodies)) => {
                 for (part, body) in parts.into_iter().zip(bodies) {
@@ -153,6 +156,7 @@ async fn split_body(result: GetResult, ranges: &[Range<u64>]) -> Result<Vec<Byte
     let Range { start: mut position, end } = result.range;
     let capacity = |range: &Range<u64>| range.end.min(end).saturating_sub(range.start) as usize;
     let mut bodies: Vec<_> = ranges.iter().map(|range| BytesMut::with_capacity(capacity(range))).collect();
+
     let mut add = |piece: &[u8]| {
         let at = |offset: u64| (offset.saturating_sub(position) as usize).min(piece.len());
         for (range, body) in ranges.iter().zip(&mut bodies) {

@@ -24,9 +24,10 @@ pub(super) struct QueuedStore {
 
 /// Whether a request reads records for consumers. Merges, the write-ahead log, headers and state must not wait for those.
 fn reads_records(options: &GetOptions) -> bool {
-    let tag = options.extensions.get::<ObjectStoreCallTag>().filter(|tag| tag.kind == TableStoreKind::Main);
-    let prefix = tag.and_then(|tag| SegmentPrefix::parse(tag.segment.as_ref()?));
-    prefix.is_some_and(|prefix| prefix.class != RetentionClass::META)
+    let Some(tag) = options.extensions.get::<ObjectStoreCallTag>() else { return false };
+    let Some(segment) = &tag.segment else { return false };
+    tag.kind == TableStoreKind::Main
+        && SegmentPrefix::parse(segment).is_some_and(|prefix| prefix.class != RetentionClass::META)
 }
 
 impl fmt::Debug for QueuedStore {

@@ -104,9 +104,13 @@ enum ChunkBytes {
 
 /// Why a read of chunks ended.
 enum ReadEnd {
+    /// The next batch does not fit.
     Full,
+    /// The read has reached the end of its range.
     Until,
+    /// The next batch is not loaded.
     Missing,
+    /// The next batch is in the partition's tail, which is in memory.
     Tail,
 }
 
@@ -118,7 +122,8 @@ impl LoadedChunk {
     /// Index of the first batch from `from` on, and the bytes before it.
     fn seek(&self, from: Offset) -> (usize, usize) {
         let first = self.batches.partition_point(|(last_offset, _)| *last_offset < from);
-        (first, first.checked_sub(1).map_or(0, |before| self.batches[before].1))
+        let bytes_before = if first == 0 { 0 } else { self.batches[first - 1].1 };
+        (first, bytes_before)
     }
 
     /// Adds batches to a slice. Returns why it stopped, or `None` if the slice got all batches from `from` on.
@@ -129,14 +134,19 @@ impl LoadedChunk {
         let mut count = 0;
         let mut reason = None;
         for &(last_offset, batch_end) in &self.batches[first..] {
-            if last_offset >= read.until || !read.fits(len + end - start, batch_end - end) {
-                reason = Some(if last_offset >= read.until { ReadEnd::Until } else { ReadEnd::Full });
+            if last_offset >= read.until {
+                reason = Some(ReadEnd::Until);
+                break;
+            }
+            if !read.fits(len + end - start, batch_end - end) {
+                reason = Some(ReadEnd::Full);
                 break;
             }
             end = batch_end;
             count += 1;
             slice.next_offset = last_offset + 1;
         }
+
         match &self.bytes {
             ChunkBytes::Joined(_) if count == 0 => {}
             ChunkBytes::Joined(bytes) => slice.pieces.push(ByteSource::Memory(bytes.slice(start..end))),
@@ -144,6 +154,7 @@ impl LoadedChunk {
                 slice.pieces.extend(batches[first..first + count].iter().cloned().map(ByteSource::Memory));
             }
         }
+
         self.is_consumed |= reason.is_none();
         self.is_started |= end > start || self.is_consumed;
         reason
@@ -184,14 +195,12 @@ impl Chunks {
     /// The chunk that has the batch at `offset`, or is going to, and its start.
     fn find(&mut self, offset: Offset) -> Option<(Offset, &mut Chunk)> {
         let mut before = self.by_start.range_mut(..=offset).rev().take(2 * MAX_POSITIONS);
-        let found = before.find(|(start, chunk)| match &chunk.state {
+        let (start, chunk) = before.find(|(start, chunk)| match &chunk.state {
             ChunkState::Loaded(loaded) => offset < loaded.end,
             ChunkState::Loading { .. } | ChunkState::Failed(_) => **start == offset,
-        });
-        found.map(|(start, chunk)| {
-            chunk.used = Instant::now();
-            (*start, chunk)
-        })
+        })?;
+        chunk.used = Instant::now();
+        Some((*start, chunk))
     }
 
     fn get(&mut self, start: Offset, id: u64) -> Option<&mut Chunk> {
@@ -259,10 +268,14 @@ impl Chunks {
                 }
                 return None;
             };
+
             if !loaded.batches.is_empty() || !loaded.is_started {
                 waiter.notify_one();
             }
-            from = loaded.is_started.then_some(loaded.end)?;
+            if !loaded.is_started {
+                return None;
+            }
+            from = loaded.end;
         }
         Some(from)
     }
@@ -294,26 +307,33 @@ impl BucketPartitionHandle {
             log.tail.read(from, &read, &mut slice);
             return Ok(BufferedRead { slice, cold: None });
         }
+
         let mut chunks = self.read_ahead.0.lock();
-        let end = chunks.read(&mut from, tail_start, &read, &mut slice, waiter)?;
-        if let ReadEnd::Tail = end {
-            log.tail.read(from, &read, &mut slice);
-        }
-        let cold = matches!(end, ReadEnd::Full | ReadEnd::Missing).then(|| ColdRead {
-            is_missing: matches!(end, ReadEnd::Missing),
-            bytes_ahead: chunks.bytes_ahead(from.max(slice.next_offset)),
-        });
+        let cold = match chunks.read(&mut from, tail_start, &read, &mut slice, waiter)? {
+            ReadEnd::Until => None,
+            ReadEnd::Tail => {
+                log.tail.read(from, &read, &mut slice);
+                None
+            }
+            end @ (ReadEnd::Full | ReadEnd::Missing) => Some(ColdRead {
+                is_missing: matches!(end, ReadEnd::Missing),
+                bytes_ahead: chunks.bytes_ahead(from.max(slice.next_offset)),
+            }),
+        };
         Ok(BufferedRead { slice, cold })
     }
 
+    /// Starts to load the next chunk for a consumer at `from`. Returns its size, or 0 if no load is needed.
     pub(crate) fn start_load(&self, from: Offset, max_bytes: usize, waiter: &Arc<Notify>) -> usize {
         let tail_start = self.partition.log.lock().tail.start();
         let mut chunks = self.read_ahead.0.lock();
         let Some(from) = chunks.next_start(from, waiter).filter(|from| *from < tail_start) else { return 0 };
+
         let previous = chunks.positions.iter().rev().find(|position| position.end == from).copied();
         // A consumer gets its first records soon, and one that seeks wastes little.
         let bytes = previous.map_or(FIRST_READ_AHEAD_BYTES, |previous| previous.next_bytes(max_bytes));
         let bytes = bytes.min(MAX_READ_AHEAD_BYTES).min(self.shard.reads.broker.memory_bytes() / 4).max(1);
+
         chunks.last_id += 1;
         let id = chunks.last_id;
         let consumed = Arc::new(Notify::new());
@@ -337,18 +357,20 @@ impl BucketPartitionHandle {
         // The end of a scan is an estimate, and its last rows should not be thrown away.
         let max_bytes = load.bytes + load.bytes / 4;
         let memory = limits.reserve(max_bytes).await;
+
         let is_wanted = self.read_ahead.0.lock().get(load.from, load.id).is_some_and(|chunk| {
             chunk.used.elapsed() < READ_AHEAD_IDLE || chunk.waiters.iter().any(|waiter| waiter.strong_count() > 0)
         });
         if !is_wanted {
             return None;
         }
+
         let loading = async {
             let until = self.partition.log.lock().tail.start();
             let read = ReadRange { from: load.from, until, max_bytes, at_least_one: true };
             let rows = self.with_read_timeout(load.from, self.scan_chunk(read, load)).await?;
-            let memory =
-                limits.resize(memory, rows.iter().map(|row| row.len() + size_of::<(Offset, usize)>()).sum()).await;
+            let needed_bytes = rows.iter().map(|row| row.len() + size_of::<(Offset, usize)>()).sum();
+            let memory = limits.resize(memory, needed_bytes).await;
             self.with_read_timeout(load.from, self.load_rows(read, rows, memory)).await
         };
         Some(loading.await)
@@ -356,10 +378,14 @@ impl BucketPartitionHandle {
 
     async fn scan_chunk(&self, read: ReadRange, load: &Load) -> Result<Vec<BatchRow>, StoreError> {
         // Sizes of records may change within a segment.
-        let (batch_offsets, max_offsets) = load.previous.map_or((1, Offset::MAX), |previous| {
-            let offsets = previous.offsets as f64 * load.bytes as f64 / previous.bytes as f64;
-            (previous.offsets / previous.batches as Offset, offsets.ceil() as Offset)
-        });
+        let (batch_offsets, max_offsets) = match load.previous {
+            Some(previous) => {
+                let offsets = previous.offsets as f64 * load.bytes as f64 / previous.bytes as f64;
+                (previous.offsets / previous.batches as Offset, offsets.ceil() as Offset)
+            }
+            None => (1, Offset::MAX),
+        };
+
         let mut scan = RowScan::new(self, read, batch_offsets);
         while scan.rows.is_empty() && !scan.is_done() {
             scan.advance(load.bytes, max_offsets).await?;
@@ -376,6 +402,7 @@ impl BucketPartitionHandle {
         // A scan finds no rows only if it has reached the end of the range.
         let reached_end = if rows.is_empty() { Some(read.until) } else { None };
         let loaded = self.load_without_gaps(read.from, &rows, reached_end).await?.batches;
+
         let mut batches = Vec::with_capacity(loaded.len());
         let mut len = 0;
         for (last_offset, batch) in &loaded {
@@ -388,16 +415,16 @@ impl BucketPartitionHandle {
         } else {
             ChunkBytes::Separate(pieces)
         };
+
         // The consumer continues after the last batch, so the next chunk has to start there.
         let end = batches.last().map_or(read.until, |(last_offset, _)| last_offset + 1);
         let largest_inline = rows.iter().filter(|row| row.is_inline()).map(BatchRow::len).max().unwrap_or(0);
         let now = Instant::now();
         let position =
             Position { end, offsets: end - read.from, bytes: len, batches: batches.len(), largest_inline, loaded: now };
-        Ok((
-            LoadedChunk { end, bytes, batches, is_started: false, is_consumed: false, loaded: now, _memory: memory },
-            position,
-        ))
+        let chunk =
+            LoadedChunk { end, bytes, batches, is_started: false, is_consumed: false, loaded: now, _memory: memory };
+        Ok((chunk, position))
     }
 }
 
@@ -418,13 +445,17 @@ async fn run_chunk(handle: BucketPartitionHandle, load: Load, consumed: Arc<Noti
         chunk.state = state;
         chunk.used = Instant::now();
         chunk.wake_waiters();
-        if let Some(position) = position.filter(|position| position.batches > 0) {
+
+        if let Some(position) = position
+            && position.batches > 0
+        {
             if chunks.positions.len() == MAX_POSITIONS {
                 chunks.positions.pop_front();
             }
             chunks.positions.push_back(position);
         }
     }
+
     // The chunks of a closed partition are dropped with its handle.
     let chunks = Arc::downgrade(&handle.read_ahead);
     let limits = handle.shard.reads.broker.clone();
@@ -447,6 +478,7 @@ async fn expire(chunks: &Weak<ReadAhead>, load: &Load, limits: &ColdReads, consu
             }
             time_left
         };
+
         tokio::select! {
             () = tokio::time::sleep(time_left) => {}
             () = consumed.notified() => {}

@@ -9,6 +9,7 @@ use tokio::task::JoinHandle;
 const THREAD_NAME: &str = "cold-read";
 
 /// The runtime of cold reads. It starts its threads with the first task, so a broker whose consumers keep up has none.
+/// It holds `None` if the tasks run on the caller's runtime.
 #[derive(Default)]
 pub(super) struct ColdRuntime(OnceLock<Option<Runtime>>);
 

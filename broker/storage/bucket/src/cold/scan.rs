@@ -99,6 +99,7 @@ impl<'a> RowScan<'a> {
         if has_unwritten_rows {
             self.handle.shard.wait_readable().await?;
         }
+
         for range in ranges {
             match range.home {
                 Some(home) => self.scan_foreign(home, &range).await?,
@@ -108,6 +109,7 @@ impl<'a> RowScan<'a> {
                 return Ok(());
             }
         }
+
         self.min_offsets = match self.rows.len() - found {
             0 => (until - from).saturating_mul(EMPTY_SCAN_GROWTH),
             rows => ((until - from) / rows as Offset).max(1),
@@ -134,7 +136,10 @@ impl<'a> RowScan<'a> {
         while !self.is_full && from < range.until {
             let read = self.handle.read_loan(home, range.prefix, from..range.until, self.bytes_left());
             let (rows, next_len) = read.await?;
-            from = rows.last().filter(|_| next_len.is_some()).map_or(range.until, |row| row.last_offset + 1);
+            from = match rows.last() {
+                Some(row) if next_len.is_some() => row.last_offset + 1,
+                _ => range.until,
+            };
             for row in rows {
                 self.add(row);
             }
@@ -183,11 +188,12 @@ pub(crate) fn scan_ranges(segments: &[BucketSegment], from: Offset, until: Offse
         if from >= until || segment.row.bytes == 0 {
             continue;
         }
+
         let home = segment.row.home;
         let prefix = segment.row.prefix;
         match ranges.last_mut() {
             // A loan still has the batches of a segment that compaction has emptied.
-            Some(last) if (last.home, last.prefix) == (home, prefix) && (home.is_none() || last.until == from) => {
+            Some(last) if last.home == home && last.prefix == prefix && (home.is_none() || last.until == from) => {
                 last.until = until;
             }
             _ => ranges.push(ScanRange { home, prefix, from, until }),

@@ -48,15 +48,17 @@ pub(crate) async fn warm_headers(db: &Db) {
 /// Loads the filters of one prefix. Errors are ignored: the scan that needs the file reports them.
 async fn warm_prefix(db: &Db, prefix: SegmentPrefix) {
     let manifest = db.manifest();
-    let mut loads = Vec::new();
     let segment = manifest.segments().iter().find(|segment| SegmentPrefix::parse(segment.prefix()) == Some(prefix));
-    for file in segment.into_iter().flat_map(files) {
-        let id = file.sst.id;
-        let info = &file.sst.info;
-        let filter = (info.filter_len > 0).then_some(CacheTarget::Filters);
-        let index = (info.index_len <= SMALL_INDEX_BYTES).then_some(CacheTarget::Index);
-        for target in filter.into_iter().chain(index) {
-            loads.push(async move { _ = db.warm_sst(id, &[target]).await });
+    let Some(segment) = segment else { return };
+
+    let load = |id, target| async move { _ = db.warm_sst(id, &[target]).await };
+    let mut loads = Vec::new();
+    for file in files(segment) {
+        if file.sst.info.filter_len > 0 {
+            loads.push(load(file.sst.id, CacheTarget::Filters));
+        }
+        if file.sst.info.index_len <= SMALL_INDEX_BYTES {
+            loads.push(load(file.sst.id, CacheTarget::Index));
         }
     }
     stream::iter(loads).buffer_unordered(PARALLEL_LOADS).count().await;

@@ -168,9 +168,10 @@ pub(super) fn batch(ops: Vec<WriteOp>) -> WriteBatch {
 /// Encodes a write for journal members: its time (ms since 1970), and for each change the lengths of key and value, the key,
 /// and the value.
 pub(super) fn encode_write<'a>(written_ms: i64, ops: impl Iterator<Item = &'a WriteOp> + Clone) -> Bytes {
-    let size = ops.clone().map(|op| 8 + op.len()).sum::<usize>();
-    let mut write = BytesMut::with_capacity(8 + size);
+    let size: usize = ops.clone().map(|op| 2 * size_of::<u32>() + op.len()).sum();
+    let mut write = BytesMut::with_capacity(size_of::<i64>() + size);
     write.put_i64(written_ms);
+
     for op in ops {
         let (key, value) = match op {
             WriteOp::Put(key, value) => (key, Some(value)),
@@ -179,7 +180,9 @@ pub(super) fn encode_write<'a>(written_ms: i64, ops: impl Iterator<Item = &'a Wr
         write.put_u32(key.len() as u32);
         write.put_u32(value.map_or(DELETED, |value| value.len() as u32));
         write.put_slice(key);
-        write.put_slice(value.map_or(&[], |value| value));
+        if let Some(value) = value {
+            write.put_slice(value);
+        }
     }
     write.freeze()
 }
@@ -194,6 +197,7 @@ pub(super) fn decode_write(mut write: Bytes) -> Option<(i64, Vec<WriteOp>)> {
         if key_len == 0 || key_len > write.len() {
             return None;
         }
+
         let key = write.split_to(key_len);
         ops.push(match value_len {
             DELETED => WriteOp::Delete(key),

@@ -27,6 +27,21 @@ enum Progress {
     Failing,
 }
 
+impl Progress {
+    /// What is known of a merge, given what was known `before` and the status that SlateDB reports now.
+    fn next(before: Option<Self>, status: CompactionStatus, start_time: Duration) -> Option<Self> {
+        match (before, status) {
+            (Some(Self::Failing), _) | (Some(Self::Started), CompactionStatus::Scheduled) => Some(Self::Failing),
+            (Some(Self::Scheduled(at)), CompactionStatus::Scheduled) if at.elapsed() > start_time => {
+                Some(Self::Failing)
+            }
+            (None, CompactionStatus::Scheduled) => Some(Self::Scheduled(Instant::now())),
+            (_, CompactionStatus::Running) => Some(Self::Started),
+            _ => before,
+        }
+    }
+}
+
 impl FailingMerges {
     /// Returns those of the unfinished merges that have not failed. SlateDB reports no failure, but schedules the merge
     /// again. The worker takes a scheduled merge within `start_time`.
@@ -37,27 +52,23 @@ impl FailingMerges {
     ) -> Vec<&'a Compaction> {
         let mut progress = self.progress.lock();
         let before = std::mem::take(&mut *progress);
+
         let mut working = Vec::new();
         let mut prefixes = Vec::new();
         for merge in active {
             let id = merge.id().into();
-            let now = match (before.get(&id).copied(), merge.status()) {
-                (Some(Progress::Failing), _) | (Some(Progress::Started), CompactionStatus::Scheduled) => {
-                    Some(Progress::Failing)
-                }
-                (Some(Progress::Scheduled(at)), CompactionStatus::Scheduled) if at.elapsed() > start_time => {
-                    Some(Progress::Failing)
-                }
-                (None, CompactionStatus::Scheduled) => Some(Progress::Scheduled(Instant::now())),
-                (_, CompactionStatus::Running) => Some(Progress::Started),
-                (before, _) => before,
-            };
-            progress.extend(now.map(|now| (id, now)));
-            match now {
-                Some(Progress::Failing) => prefixes.extend(SegmentPrefix::parse(merge.spec().segment())),
-                _ => working.push(merge),
+            let now = Progress::next(before.get(&id).copied(), merge.status(), start_time);
+            if let Some(now) = now {
+                progress.insert(id, now);
+            }
+
+            if now != Some(Progress::Failing) {
+                working.push(merge);
+            } else if let Some(prefix) = SegmentPrefix::parse(merge.spec().segment()) {
+                prefixes.push(prefix);
             }
         }
+
         self.prefixes.store(Arc::new(prefixes));
         working
     }

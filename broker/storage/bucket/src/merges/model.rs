@@ -36,12 +36,14 @@ impl Outcome {
 fn finish(files: &mut PrefixFiles, merge: &Merge, new_run: u32) -> u64 {
     let bytes = merge.sources.iter().map(|source| source.bytes).sum();
     let run = Source { id: SourceId::SortedRun(merge.replaced_run.unwrap_or(new_run)), bytes, is_busy: false };
-    let first = files.runs.iter().position(|run| run.is_busy).filter(|_| merge.replaced_run.is_some());
-    match merge.replaced_run {
-        Some(_) => files.runs.retain(|run| !run.is_busy),
-        None => files.l0.retain(|file| !file.is_busy),
+    let mut position = 0;
+    if merge.replaced_run.is_some() {
+        position = files.runs.iter().position(|run| run.is_busy).unwrap_or(0);
+        files.runs.retain(|run| !run.is_busy);
+    } else {
+        files.l0.retain(|file| !file.is_busy);
     }
-    files.runs.insert(first.unwrap_or(0), run);
+    files.runs.insert(position, run);
     bytes
 }
 
@@ -55,6 +57,7 @@ fn simulate(class: RetentionClass, days: i64, files_per_step: i64) -> Outcome {
     let mut flushed = 0;
     let mut merged = 0;
     let mut ids = 0..;
+
     for now_ms in (0..days * DAY_MS).step_by((files_per_step * L0_FILE_MS) as usize) {
         let prefix = SegmentPrefix { class, time_span: class.time_span(now_ms) };
         if prefixes.first().is_none_or(|files| files.prefix != prefix) {
@@ -69,10 +72,12 @@ fn simulate(class: RetentionClass, days: i64, files_per_step: i64) -> Outcome {
         }
         outcome.most_l0_files = outcome.most_l0_files.max(prefixes[0].l0.len());
         outcome.most_runs = outcome.most_runs.max(prefixes[0].runs.len());
+
         for (_, merge) in running.extract_if(.., |(end_ms, _)| *end_ms <= now_ms) {
             let files = prefixes.iter_mut().find(|files| files.prefix == merge.prefix).expect("its prefix");
             merged += finish(files, &merge, ids.next().expect("an id"));
         }
+
         let merges = planner.plan(&prefixes);
         let running_kinds: Vec<_> = running.iter().map(|(_, merge)| merge.kind).collect();
         let granted = slots.update(&running_kinds, &merges.iter().map(|merge| merge.kind).collect::<Vec<_>>());
@@ -80,6 +85,7 @@ fn simulate(class: RetentionClass, days: i64, files_per_step: i64) -> Outcome {
         if merges.is_empty() {
             prefixes.retain(|files| !files.is_over || !files.is_idle());
         }
+
         for merge in merges.into_iter().filter(|merge| granted.contains(&merge.kind)) {
             let files = prefixes.iter_mut().find(|files| files.prefix == merge.prefix).expect("its prefix");
             for source in files.l0.iter_mut().chain(&mut files.runs) {
@@ -89,6 +95,7 @@ fn simulate(class: RetentionClass, days: i64, files_per_step: i64) -> Outcome {
             running.push((now_ms + MERGE_LATENCY_MS + (bytes / MERGE_BYTES_PER_MS) as i64, merge));
         }
     }
+
     outcome.merges = merged as f64 / flushed as f64;
     println!("{class:?}, {days} days: {outcome:?}, {:.2} bytes written for each", outcome.bytes_written());
     outcome

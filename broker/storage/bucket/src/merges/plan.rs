@@ -101,7 +101,7 @@ enum Cleanup {
 
 impl Merge {
     fn new(files: &PrefixFiles, sources: &[Source], is_l0: bool, cleanup: Option<Cleanup>) -> Self {
-        let replaced_run = sources.last().and_then(Source::run).filter(|_| !is_l0);
+        let replaced_run = if is_l0 { None } else { sources.last().and_then(Source::run) };
         let kind = merge_kind(files.prefix, total_bytes(sources), is_l0);
         Self { prefix: files.prefix, sources: sources.to_vec(), replaced_run, kind, cleanup }
     }
@@ -115,6 +115,14 @@ pub(crate) fn merge_kind(prefix: SegmentPrefix, bytes: u64, is_l0: bool) -> Merg
     } else {
         MergeKind::Runs
     }
+}
+
+/// How urgent a merge is, with the number of such files in its prefix. Too many runs only slow reads, but too many L0
+/// files slow producers, so those are more urgent.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    Runs(usize),
+    L0(usize),
 }
 
 /// Plans the merges of one shard.
@@ -134,18 +142,24 @@ impl MergePlanner {
         let mut merges = Vec::new();
         for files in prefixes {
             let has_deleted = self.has_many_deleted_bytes(files);
-            let cleanup = cleanups.get(&files.prefix).copied().filter(|_| has_deleted);
-            self.cleanups.extend(cleanup.map(|cleanup| (files.prefix, cleanup)));
+            let cleanup = if has_deleted { cleanups.get(&files.prefix).copied() } else { None };
+            if let Some(cleanup) = cleanup {
+                self.cleanups.insert(files.prefix, cleanup);
+            }
+
             let is_starting = matches!(cleanup, None | Some(Cleanup::Finished)) || files.runs.is_empty();
             // L0 files come first: they may hold the tombstones of the records in the runs.
             let cleans_l0 = has_deleted && is_starting && !files.l0.is_empty();
-            let l0_merge = self.l0_merge(files, cleans_l0 && are_idle(&files.runs));
-            let cleanup_merge = (has_deleted && !cleans_l0).then(|| cleanup_merge(files, cleanup)).flatten();
-            // Too many L0 files slow producers; too many runs only slow reads.
-            merges.extend(l0_merge.map(|merge| ((true, files.l0.len()), merge)));
-            let run_merge = cleanup_merge.or_else(|| self.run_merge(files));
-            merges.extend(run_merge.map(|merge| ((false, files.runs.len()), merge)));
+            if let Some(merge) = self.l0_merge(files, cleans_l0 && are_idle(&files.runs)) {
+                merges.push((Urgency::L0(files.l0.len()), merge));
+            }
+
+            let cleanup_merge = if has_deleted && !cleans_l0 { cleanup_merge(files, cleanup) } else { None };
+            if let Some(merge) = cleanup_merge.or_else(|| self.run_merge(files)) {
+                merges.push((Urgency::Runs(files.runs.len()), merge));
+            }
         }
+
         merges.sort_by_key(|(urgency, merge)| (merge.kind, std::cmp::Reverse(*urgency)));
         merges.dedup_by_key(|(_, merge)| merge.kind);
         merges.into_iter().map(|(_, merge)| merge).collect()
@@ -153,13 +167,19 @@ impl MergePlanner {
 
     /// Notes that a planned merge has got a slot.
     pub(crate) fn start(&mut self, merge: &Merge) {
-        self.cleanups.extend(merge.cleanup.map(|cleanup| (merge.prefix, cleanup)));
+        if let Some(cleanup) = merge.cleanup {
+            self.cleanups.insert(merge.prefix, cleanup);
+        }
     }
 
     /// Whether a prefix has more deleted than live bytes. Rows are at most twice as long as the smallest batch, so this
     /// is false after a merge of all files.
     fn has_many_deleted_bytes(&self, files: &PrefixFiles) -> bool {
-        let Some(live) = files.live_bytes.filter(|_| files.prefix.class != RetentionClass::META) else { return false };
+        if files.prefix.class == RetentionClass::META {
+            return false;
+        }
+        let Some(live) = files.live_bytes else { return false };
+
         let min_deleted = (2 * self.l0_bytes).clamp(MIN_DELETED_BYTES.0, MIN_DELETED_BYTES.1);
         total_bytes(&files.l0) + total_bytes(&files.runs) > live.saturating_mul(2).saturating_add(min_deleted)
     }
@@ -173,8 +193,12 @@ impl MergePlanner {
         } else {
             MAX_SOURCES
         };
-        (files.l0.len() >= min_files && are_idle(&files.l0))
-            .then(|| Merge::new(files, oldest(&files.l0), true, is_cleanup.then_some(Cleanup::L0Merged)))
+        if files.l0.len() < min_files || !are_idle(&files.l0) {
+            return None;
+        }
+
+        let cleanup = is_cleanup.then_some(Cleanup::L0Merged);
+        Some(Merge::new(files, oldest(&files.l0), true, cleanup))
     }
 
     /// Whether a run counts as small. Headers are overwritten, so they do not grow with the number of merges.
@@ -199,18 +223,21 @@ impl MergePlanner {
         if runs.len() <= MANY_RUNS {
             return None;
         }
+
         let is_at_limit = runs.len() > MAX_RUNS;
-        // Each run has to grow fourfold, or one run would be written again for every few newer ones.
-        let is_worthwhile = |sources: &&[Source]| {
-            let largest = sources.iter().map(|run| run.bytes).max().unwrap_or(0);
-            largest <= total_bytes(sources) / 4 && (is_at_limit || largest <= LARGE_RUN * self.l0_bytes)
-        };
-        let worthwhile = || runs.windows(MAX_SOURCES).filter(is_worthwhile);
+        let worthwhile = || runs.windows(MAX_SOURCES).filter(|sources| self.is_worthwhile(sources, is_at_limit));
         match worthwhile().map(total_bytes).min() {
             // Among the cheap merges the oldest is taken, so that no smaller runs are left between larger ones.
             Some(least) => worthwhile().rfind(|sources| total_bytes(sources) <= least + least / 2),
-            None => runs.windows(MAX_SOURCES).filter(|_| is_at_limit).min_by_key(|sources| total_bytes(sources)),
+            None if is_at_limit => runs.windows(MAX_SOURCES).min_by_key(|sources| total_bytes(sources)),
+            None => None,
         }
+    }
+
+    /// Each run has to grow fourfold, or one run would be written again for every few newer ones.
+    fn is_worthwhile(&self, sources: &[Source], is_at_limit: bool) -> bool {
+        let largest = sources.iter().map(|run| run.bytes).max().unwrap_or(0);
+        largest <= total_bytes(sources) / 4 && (is_at_limit || largest <= LARGE_RUN * self.l0_bytes)
     }
 }
 
@@ -219,12 +246,16 @@ fn cleanup_merge(files: &PrefixFiles, cleanup: Option<Cleanup>) -> Option<Merge>
     if !files.is_idle() {
         return None;
     }
+
     let newer = match cleanup {
-        Some(Cleanup::MergedUpTo(merged)) => files.runs.iter().take_while(|run| run.run() > Some(merged)).count(),
+        Some(Cleanup::MergedUpTo(merged)) => {
+            files.runs.iter().take_while(|source| source.run().is_some_and(|run| run > merged)).count()
+        }
         Some(Cleanup::L0Merged | Cleanup::Finished) | None => 0,
     };
     let remaining = if newer > 0 { &files.runs[..newer] } else { &files.runs[..] };
     let sources = oldest(remaining);
+
     let newest = sources.first()?.run()?;
     let cleanup = if sources.len() == remaining.len() { Cleanup::Finished } else { Cleanup::MergedUpTo(newest) };
     Some(Merge::new(files, sources, false, Some(cleanup)))

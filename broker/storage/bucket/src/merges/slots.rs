@@ -78,6 +78,7 @@ impl ShardSlots {
                 state.waiting.push(Waiting { shard: self.shard, kind, wake: self.wake.clone() });
             }
         }
+
         state.running.remove(&self.shard);
         let mut taken: Vec<_> = state.running.values().flatten().chain(running).copied().collect();
         let mut granted = Vec::new();
@@ -86,14 +87,16 @@ impl ShardSlots {
                 return true;
             }
             taken.push(waiting.kind);
-            if waiting.shard == self.shard {
-                granted.push(waiting.kind)
+            let is_own = waiting.shard == self.shard;
+            if is_own {
+                granted.push(waiting.kind);
             } else {
                 // The slot stays free until that shard takes it or no longer wants it.
-                waiting.wake.notify_one()
+                waiting.wake.notify_one();
             }
-            waiting.shard != self.shard
+            !is_own
         });
+
         if !running.is_empty() || !granted.is_empty() {
             state.running.insert(self.shard, [running, &granted].concat());
         }

@@ -19,20 +19,27 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 impl BucketStore {
     pub(crate) async fn ask_for_damage(&self, ids: Vec<PartitionId>) -> HashMap<PartitionId, String> {
         let mut by_shard = BTreeMap::<u32, Vec<_>>::new();
-        for (shard, id) in ids.into_iter().filter_map(|id| Some((self.placement.shard_of(id)?, id))) {
-            by_shard.entry(shard).or_default().push(id);
+        for id in ids {
+            if let Some(shard) = self.placement.shard_of(id) {
+                by_shard.entry(shard).or_default().push(id);
+            }
         }
+
         let mut calls = Vec::new();
         for (shard, ids) in by_shard {
             for ids in ids.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
                 calls.push(tokio::time::timeout(ANSWER_TIMEOUT, self.call(shard, Request::Damage(ids.to_vec()))));
             }
         }
-        let damaged = join_all(calls).await.into_iter().flat_map(|response| match response {
-            Ok(Ok(Response::Damage(damaged))) => damaged,
-            _ => Vec::new(),
-        });
-        damaged.map(|(id, reason)| (id, String::from_utf8_lossy(&reason).into_owned())).collect()
+
+        let mut reasons = HashMap::new();
+        for response in join_all(calls).await {
+            let Ok(Ok(Response::Damage(damaged))) = response else { continue };
+            for (id, reason) in damaged {
+                reasons.insert(id, String::from_utf8_lossy(&reason).into_owned());
+            }
+        }
+        reasons
     }
 }
 

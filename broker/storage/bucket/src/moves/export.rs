@@ -22,17 +22,14 @@ impl ShardContext {
     pub(super) async fn export(&self, requests: &[ExportRequest]) -> Vec<Result<ExportPage, String>> {
         let max_bytes = (MAX_SHARD_RESPONSE_BYTES / requests.len().max(1)).max(SEGMENT_BYTES);
         let pages = join_all(requests.iter().map(|request| self.export_page(request, max_bytes))).await;
-        let reason = |error| match error {
-            StoreError::Rejected(reason) => reason.to_string(),
-            error => error.to_string(),
-        };
-        pages.into_iter().map(|page| page.map_err(reason)).collect()
+        pages.into_iter().map(|page| page.map_err(refusal_reason)).collect()
     }
 
     async fn export_page(&self, request: &ExportRequest, max_bytes: usize) -> Result<ExportPage, StoreError> {
         let partition = self.exportable(request)?;
         partition.check_undamaged()?;
         self.confirm_moved_row(&partition, request.number).await?;
+
         let mut page = {
             let log = partition.log.lock();
             let own = SegmentHome { shard: self.moves.number, number: partition.number };
@@ -40,14 +37,18 @@ impl ShardContext {
             let segments = segments.take(max_bytes / SEGMENT_BYTES).collect();
             ExportPage { log_start: log.log_start, end: log.end(), segments, state: Vec::new(), is_last: false }
         };
+
+        // The state follows the last segment, in the room that is left.
         if page.segments.len() < max_bytes / SEGMENT_BYTES {
             let left = max_bytes - page.segments.len() * SEGMENT_BYTES;
             let state = self.read_state(partition.number, &request.state_from, left).await?;
             page.state = state.entries;
             page.is_last = state.is_last;
         }
+
         // The rows may have been deleted during the scan.
-        self.exportable(request).map(|_| page)
+        self.exportable(request)?;
+        Ok(page)
     }
 
     fn exportable(&self, request: &ExportRequest) -> Result<Arc<BucketPartition>, StoreError> {
@@ -55,5 +56,12 @@ impl ShardContext {
         let partitions = self.registry.read();
         let found = partitions.rows_of(id).find(|partition| is_exportable(partition.log.lock().moves, number, target));
         found.cloned().ok_or_else(|| rejected(format_args!("it is not sealed for move {number} to shard {target}")))
+    }
+}
+
+fn refusal_reason(error: StoreError) -> String {
+    match error {
+        StoreError::Rejected(reason) => reason.to_string(),
+        error => error.to_string(),
     }
 }

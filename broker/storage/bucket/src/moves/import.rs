@@ -22,25 +22,31 @@ use crate::limits::MAX_SHARD_REQUEST_PARTITIONS;
 type Fetched = Result<Option<ExportPage>, StoreError>;
 
 impl Shard {
-    /// Returns a result for each move, when the bucket has the partitions. Repeating it changes nothing. `Rejected` while the
-    /// source cannot be reached, or has not sealed the partition.
+    /// Imports partitions, and returns a result for each move when the bucket has them. Repeating it changes nothing. A
+    /// result is `Rejected` while the source cannot be reached, or has not sealed the partition.
     pub fn import<'a>(&'a self, moves: &'a [PartitionMove]) -> BoxFuture<'a, Vec<Result<(), StoreError>>> {
         Box::pin(async move {
             let mut fetched = self.fetch_missing(moves).await;
+
             let mut ops = Vec::new();
             let mut rows = Vec::new();
-            let (results, sent) = {
+            let mut results = Vec::with_capacity(moves.len());
+            let sent = {
                 let mut partitions = self.context.registry.write();
-                let import = |(index, wanted)| {
+                for (index, wanted) in moves.iter().enumerate() {
                     let exported = fetched.remove(&index).unwrap_or(Ok(None));
-                    self.import_in_memory(&mut partitions, wanted, exported, &mut ops).map(|row| rows.extend(row))
-                };
-                let results: Vec<_> = moves.iter().enumerate().map(import).collect();
+                    let imported = self.import_in_memory(&mut partitions, wanted, exported, &mut ops);
+                    if let Ok(Some(row)) = &imported {
+                        rows.push(row.clone());
+                    }
+                    results.push(imported.map(drop));
+                }
                 if !ops.is_empty() {
                     ops.push(WriteOp::Put(keys::shard(), ShardRow { next_number: partitions.next_number }.encode()));
                 }
-                (results, self.context.send_moved_rows(ops))
+                self.context.send_moved_rows(ops)
             };
+
             let stored = self.context.confirm_moved_rows(sent, &rows).await;
             results.into_iter().map(|result| result.and_then(|()| stored.clone())).collect()
         })
@@ -54,6 +60,7 @@ impl Shard {
                 by_source.entry(wanted.source).or_default().push(index);
             }
         }
+
         let mut fetches = Vec::new();
         for (source, indexes) in &by_source {
             for indexes in indexes.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
@@ -76,9 +83,11 @@ impl Shard {
                     break;
                 }
             };
+
             for ((index, rows), page) in std::mem::take(&mut unfinished).into_iter().zip(pages) {
-                let refused = |reason| rejected(format_args!("shard {source} did not export the partition: {reason}"));
-                match page.map_err(refused).and_then(|page| add_page(rows, page)) {
+                let page = page
+                    .map_err(|reason| rejected(format_args!("shard {source} did not export the partition: {reason}")));
+                match page.and_then(|page| add_page(rows, page)) {
                     Ok(rows) if !rows.is_last => unfinished.push((index, Some(rows))),
                     rows => finished.push((index, rows.map(Some))),
                 }
@@ -114,9 +123,17 @@ impl Shard {
 }
 
 fn next_request(wanted: &PartitionMove, rows: Option<&ExportPage>) -> ExportRequest {
-    let segments_from = rows.and_then(|rows| rows.segments.last()).map_or(0, |segment| segment.row.end);
-    let last_key = rows.and_then(|rows| rows.state.last());
-    let state_from = last_key.map_or_else(Bytes::new, |(key, _)| [&key[..], b"\0"].concat().into());
+    let mut segments_from = 0;
+    let mut state_from = Bytes::new();
+    if let Some(rows) = rows {
+        if let Some(segment) = rows.segments.last() {
+            segments_from = segment.row.end;
+        }
+        if let Some((key, _)) = rows.state.last() {
+            // This is the smallest key after the last one.
+            state_from = [&key[..], b"\0"].concat().into();
+        }
+    }
     ExportRequest { id: wanted.id, number: wanted.number, target: wanted.target, segments_from, state_from }
 }
 
@@ -125,9 +142,10 @@ fn add_page(rows: Option<ExportPage>, page: ExportPage) -> Result<ExportPage, St
         return Err(invalid_response());
     }
     let Some(mut rows) = rows else { return Ok(page) };
-    if (rows.log_start, rows.end) != (page.log_start, page.end) {
+    if rows.log_start != page.log_start || rows.end != page.end {
         return Err(rejected("the partition changed during its export"));
     }
+
     rows.segments.extend(page.segments);
     rows.state.extend(page.state);
     Ok(ExportPage { is_last: page.is_last, ..rows })
@@ -149,12 +167,14 @@ fn add_partition(
             wanted.source
         )));
     }
+
     let number = partitions.next_number;
     partitions.next_number =
         number.checked_add(1).ok_or_else(|| rejected("the shard has no unused partition numbers"))?;
     ops.push(WriteOp::Put(keys::partition(number), row.encode()));
     ops.extend(segments.iter().map(|segment| segment.put_op(number, moves)));
     ops.extend(state.iter().map(|(key, row)| WriteOp::Put(keys::state(number, key), row.encode())));
+
     let partition = Arc::new(BucketPartition::imported(number, row, segments));
     partitions.by_number.insert(number, partition.clone());
     partitions.by_id.insert(wanted.id, partition);

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use lockgate_log::store::{Offset, StoreError};
@@ -35,7 +36,10 @@ impl Shard {
             let log = partition.log.lock();
             let own = log.segments_in(log.log_start..log.end()).iter().filter(|segment| segment.row.home.is_none());
             let bytes: u64 = own.map(|segment| segment.row.bytes).sum();
-            usage = LoanUsage { loans: usage.loans + u64::from(bytes > 0), bytes: usage.bytes + bytes };
+            if bytes > 0 {
+                usage.loans += 1;
+                usage.bytes += bytes;
+            }
         }
         usage
     }
@@ -69,12 +73,13 @@ struct LoanAnswer {
 impl LoanAnswers {
     /// Applies the answers that are old enough at `now`, and asks for new ones. A failure affects only its own loans.
     pub(crate) async fn round(&mut self, shard: &ShardContext, now: Instant) -> Result<(), StoreError> {
-        let is_due = |answer: &LoanAnswer| now.saturating_duration_since(answer.received) >= shard.settings.garbage_age;
-        let due: Vec<_> = self.0.extract_if(|_, answer| is_due(answer)).map(|(_, answer)| answer).collect();
+        let due = self.take_due(now, shard.settings.garbage_age);
         let mut results = Vec::new();
         for due in due.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
             results.extend(join_all(due.iter().map(|due| shard.shrink_loan(&due.partition, due.needed_from))).await);
         }
+
+        // Each sealed row is either obsolete, or its partition's present shard may have to be asked about it.
         let mut questions = BTreeMap::<u32, Vec<_>>::new();
         let mut obsolete = Vec::new();
         let Some(store) = shard.moves.store() else { return Ok(()) };
@@ -95,18 +100,29 @@ impl LoanAnswers {
             }
         }
         drop(store);
+
         for obsolete in obsolete.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
             results.extend(join_all(obsolete.iter().map(|(row, moves)| shard.delete_row(row, *moves))).await);
         }
+
         let mut asking = Vec::new();
         for (current, loans) in &questions {
             asking.extend(loans.chunks(MAX_SHARD_REQUEST_PARTITIONS).map(|loans| shard.ask_loans(*current, loans)));
         }
         for answers in join_all(asking).await {
-            results
-                .push(answers.map(|answers| self.0.extend(answers.into_iter().map(|one| (one.partition.number, one)))));
+            match answers {
+                Ok(answers) => self.0.extend(answers.into_iter().map(|answer| (answer.partition.number, answer))),
+                Err(error) => results.push(Err(error)),
+            }
         }
         results.into_iter().collect()
+    }
+
+    fn take_due(&mut self, now: Instant, age: Duration) -> Vec<LoanAnswer> {
+        self.0
+            .extract_if(|_, answer| now.saturating_duration_since(answer.received) >= age)
+            .map(|(_, answer)| answer)
+            .collect()
     }
 }
 
@@ -120,34 +136,41 @@ impl ShardContext {
         current: u32,
         rows: &[(Arc<BucketPartition>, Seal)],
     ) -> Result<Vec<LoanAnswer>, StoreError> {
-        let loan = |(partition, seal): &(Arc<BucketPartition>, Seal)| Loan {
-            id: partition.id,
-            home: SegmentHome { shard: self.moves.number, number: partition.number },
-            sealed_by: seal.number,
-        };
-        let needed = match self.call(current, Request::Loans(rows.iter().map(loan).collect())).await? {
+        let mut loans = Vec::with_capacity(rows.len());
+        for (partition, seal) in rows {
+            let home = SegmentHome { shard: self.moves.number, number: partition.number };
+            loans.push(Loan { id: partition.id, home, sealed_by: seal.number });
+        }
+
+        let needed = match self.call(current, Request::Loans(loans)).await? {
             Response::Loans(needed) if needed.len() == rows.len() => needed,
             _ => return Err(invalid_response()),
         };
+
         let received = Instant::now();
-        let answered =
-            rows.iter().zip(needed).filter_map(|((partition, _), needed)| Some((partition.clone(), needed?)));
-        Ok(answered.map(|(partition, needed_from)| LoanAnswer { partition, needed_from, received }).collect())
+        let mut answers = Vec::new();
+        for ((partition, _), needed_from) in rows.iter().zip(needed) {
+            if let Some(needed_from) = needed_from {
+                answers.push(LoanAnswer { partition: partition.clone(), needed_from, received });
+            }
+        }
+        Ok(answers)
     }
 
     /// Returns the offset from which this shard needs each loan. An answer stays true, even from a former owner: needs
     /// only shrink.
     pub(super) async fn answer_loans(&self, loans: &[Loan]) -> Result<Vec<Option<Offset>>, StoreError> {
-        let answer = |loan: &Loan| {
-            let partition = self.registry.read().by_id.get(&loan.id).cloned()?;
-            partition.check_undamaged().ok()?;
-            let log = partition.log.lock();
-            needed_from(log.moves, log.log_start, &log.segments, loan.home, loan.sealed_by)
-        };
-        let answers = loans.iter().map(answer).collect();
+        let answers = loans.iter().map(|loan| self.answer_loan(loan)).collect();
         // Imports, trims and replacements are in memory before the bucket has them.
         self.wait_durable().await?;
         Ok(answers)
+    }
+
+    fn answer_loan(&self, loan: &Loan) -> Option<Offset> {
+        let partition = self.registry.read().by_id.get(&loan.id).cloned()?;
+        partition.check_undamaged().ok()?;
+        let log = partition.log.lock();
+        needed_from(log.moves, log.log_start, &log.segments, loan.home, loan.sealed_by)
     }
 
     /// Moves the start of a loan to `needed_from`. It also deletes the state, because an answer shows that the move's
@@ -156,6 +179,7 @@ impl ShardContext {
         let number = partition.number;
         let is_imported = partition.log.lock().moves.seal.is_some_and(|seal| seal.is_imported);
         let state = if is_imported { Vec::new() } else { self.read_state(number, &[], usize::MAX).await?.entries };
+
         let (start, removed, stored) = {
             let partitions = self.registry.read();
             let mut log = partition.log.lock();
@@ -164,15 +188,20 @@ impl ShardContext {
             if !partitions.sealed.contains_key(&(partition.id, number)) || (is_imported && start == log.log_start) {
                 return Ok(());
             }
+
             log.log_start = start;
-            log.moves.seal = log.moves.seal.map(|seal| Seal { is_imported: true, ..seal });
+            if let Some(seal) = &mut log.moves.seal {
+                seal.is_imported = true;
+            }
             log.tail.remove_below(start);
             let removed = log.closed_below(start);
+
             let mut ops = vec![partition.put_op(&log, false)];
             ops.extend(removed.iter().map(|start| WriteOp::Delete(keys::segment(number, *start))));
             ops.extend(state.iter().map(|(key, _)| WriteOp::Delete(keys::state(number, key))));
             (start, removed, self.write_durably(ops, WriteRoute::Withheld)?)
         };
+
         stored.await?;
         partition.finish_trim(start, &removed);
         Ok(())

@@ -109,13 +109,15 @@ impl Request {
             DAMAGE => Self::Damage(Field::read(&mut input)?),
             _ => return None,
         };
+
         let partitions = match &request {
             Self::Export(requests) => requests.len(),
             Self::Read(_) => 1,
             Self::Loans(loans) => loans.len(),
             Self::Damage(ids) => ids.len(),
         };
-        (input.is_empty() && partitions <= MAX_SHARD_REQUEST_PARTITIONS).then_some(request)
+        let is_valid = input.is_empty() && partitions <= MAX_SHARD_REQUEST_PARTITIONS;
+        is_valid.then_some(request)
     }
 }
 
@@ -194,7 +196,7 @@ fields! {
 }
 
 fn take_bytes(input: &mut Bytes, len: usize) -> Option<Bytes> {
-    (len <= input.len()).then(|| input.split_to(len))
+    if len <= input.len() { Some(input.split_to(len)) } else { None }
 }
 
 impl Field for bool {
@@ -203,7 +205,11 @@ impl Field for bool {
     }
 
     fn read(input: &mut Bytes) -> Option<Self> {
-        input.try_get_u8().ok().filter(|byte| *byte <= 1).map(|byte| byte == 1)
+        match input.try_get_u8().ok()? {
+            0 => Some(false),
+            1 => Some(true),
+            _ => None,
+        }
     }
 }
 

@@ -99,10 +99,13 @@ impl BucketStore {
     async fn call(&self, shard: u32, request: Request) -> Result<Response, StoreError> {
         let remote = self.remote.get();
         let has_lease = || remote.is_none_or(|remote| remote.has_lease(shard));
-        if let Some(local) = self.shard(shard).filter(|_| has_lease()).map(|local| local.context.clone()) {
+        if let Some(local) = self.shard(shard).map(|local| local.context.clone())
+            && has_lease()
+        {
             let response = local.answer(request).await?;
             return if has_lease() { Ok(response) } else { Err(rejected("its lease has expired")) };
         }
+
         let remote = remote.ok_or_else(|| rejected("it is not open here"))?;
         let response = remote.call(shard, request.encode()).await?;
         Response::decode(response).ok_or_else(invalid_response)
@@ -124,8 +127,9 @@ impl ShardContext {
 
     async fn with_call_timeout<T>(&self, call: impl Future<Output = Result<T, StoreError>>) -> Result<T, StoreError> {
         let timeout = self.settings.read_timeout;
-        let timed_out = |_| rejected(format_args!("timed out after {} s", timeout.as_secs()));
-        tokio::time::timeout(timeout, call).await.map_err(timed_out)?
+        tokio::time::timeout(timeout, call)
+            .await
+            .map_err(|_| rejected(format_args!("timed out after {} s", timeout.as_secs())))?
     }
 
     fn answer(&self, request: Request) -> BoxFuture<'_, Result<Response, StoreError>> {
@@ -137,7 +141,8 @@ impl ShardContext {
                 Request::Damage(ids) => Response::Damage(self.answer_damage(ids).await),
                 Request::Loans(loans) => Response::Loans(self.answer_loans(&loans).await?),
             };
-            self.check_usable().map(|()| response)
+            self.check_usable()?;
+            Ok(response)
         })
     }
 
@@ -166,6 +171,7 @@ impl ShardContext {
             None if rows.iter().all(|(partition, number)| partition.is_move_durable(*number)) => return Ok(()),
             None => self.wait_durable().await?,
         }
+
         for (partition, number) in rows {
             partition.advance_durable_move(*number);
         }

@@ -51,13 +51,16 @@ impl BucketPartitionHandle {
         let Response::Read(LentRows { rows, next_len }) = self.ask_home(home.shard, read).await? else {
             return Err(invalid_response());
         };
+
         let is_ordered = rows.is_sorted_by(|(one, _), (two, _)| one < two);
         let is_in_range = rows.iter().all(|(last_offset, _)| offsets.contains(last_offset));
         if !is_ordered || !is_in_range || (rows.is_empty() && next_len > 0) {
             return Err(invalid_response());
         }
+
         let rows = rows.into_iter().map(|(last, value)| BatchRow::decode(Some(home.shard), prefix, last, value));
-        Ok((rows.collect::<Result<_, _>>()?, (next_len > 0).then_some(next_len as usize)))
+        let next_len = if next_len == 0 { None } else { Some(next_len as usize) };
+        Ok((rows.collect::<Result<_, _>>()?, next_len))
     }
 }
 
@@ -76,6 +79,7 @@ impl ShardContext {
         let max_bytes = read.max_bytes as usize;
         let scanned_bytes = max_bytes.min(MAX_SHARD_RESPONSE_BYTES);
         let mut stored = StoredRows::scan(self, read.prefix, read.number, read.offsets.clone(), scanned_bytes).await?;
+
         let mut lent = LentRows { rows: Vec::new(), next_len: 0 };
         let mut batch_bytes = 0;
         let mut response_bytes = 0;
@@ -89,8 +93,10 @@ impl ShardContext {
             }
             lent.rows.push((last_offset, value));
         }
+
         // The loan may have shrunk during the scan.
-        self.check_lent(read).map(|()| lent)
+        self.check_lent(read)?;
+        Ok(lent)
     }
 
     /// Fails unless the loan still has the whole range. Unlike the read of a log, this one must not begin later than it
@@ -99,6 +105,7 @@ impl ShardContext {
         let partition = self.registry.read().sealed.get(&(read.id, read.number)).cloned();
         let partition = partition.ok_or_else(|| rejected("it has no loan of the partition"))?;
         partition.check_undamaged()?;
+
         let log = partition.log.lock();
         let offsets = &read.offsets;
         let mut segments = log.segments_in(offsets.clone()).iter();
@@ -106,7 +113,9 @@ impl ShardContext {
             && offsets.start < offsets.end
             && offsets.end <= log.end()
             && segments.all(|segment| segment.row.home.is_none() && segment.row.prefix == read.prefix);
-        let refused = || rejected(format_args!("its loan of {}..{} lacks {offsets:?}", log.log_start, log.end()));
-        is_lent.then_some(()).ok_or_else(refused)
+        if !is_lent {
+            return Err(rejected(format_args!("its loan of {}..{} lacks {offsets:?}", log.log_start, log.end())));
+        }
+        Ok(())
     }
 }

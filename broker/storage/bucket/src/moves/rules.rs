@@ -18,9 +18,10 @@ pub(super) enum Step {
 /// Decides whether a move has to seal the partition. `rows` are all that the source has of it.
 pub(super) fn decide_seal(rows: &[RowMoves], wanted: &PartitionMove) -> Result<Step, StoreError> {
     let PartitionMove { number, target, .. } = *wanted;
-    if rows.iter().filter_map(|row| row.seal).any(|seal| (seal.number, seal.target) == (number, target)) {
+    if rows.iter().filter_map(|row| row.seal).any(|seal| seal.number == number && seal.target == target) {
         return Ok(Step::IsWritten);
     }
+
     match rows.iter().find(|row| row.seal.is_none()) {
         Some(row) if row.made_by < number => Ok(Step::Write),
         _ => match rows.iter().map(|row| row.last()).max() {
@@ -32,7 +33,7 @@ pub(super) fn decide_seal(rows: &[RowMoves], wanted: &PartitionMove) -> Result<S
 
 /// Whether a row is the one that `target` may import for a move.
 pub(super) fn is_exportable(row: RowMoves, number: MoveNumber, target: u32) -> bool {
-    row.seal.is_some_and(|seal| (seal.number, seal.target) == (number, target) && !seal.is_imported)
+    row.seal.is_some_and(|seal| seal.number == number && seal.target == target && !seal.is_imported)
 }
 
 /// Decides whether a move has to import the partition. `rows` are all that the target has of it.
@@ -53,7 +54,7 @@ pub(crate) fn exported_segments(
     own: SegmentHome,
 ) -> impl Iterator<Item = BucketSegment> {
     segments.iter().filter(move |segment| segment.row.end > segment.start.max(log_start)).map(move |segment| {
-        let home = (segment.row.bytes > 0).then(|| segment.row.home.unwrap_or(own));
+        let home = if segment.row.bytes == 0 { None } else { Some(segment.row.home.unwrap_or(own)) };
         BucketSegment { start: segment.start, row: SegmentRow { home, ..segment.row } }
     })
 }
@@ -72,9 +73,12 @@ pub(super) fn needed_from(
     home: SegmentHome,
     sealed_by: MoveNumber,
 ) -> Option<Offset> {
+    if row.seal.is_some() || row.made_by < sealed_by {
+        return None;
+    }
+
     let first = segments.iter().find(|segment| segment.row.home == Some(home) && segment.row.end > log_start);
-    let needed = first.map_or(Offset::MAX, |segment| segment.start.max(log_start));
-    (row.seal.is_none() && row.made_by >= sealed_by).then_some(needed)
+    Some(first.map_or(Offset::MAX, |segment| segment.start.max(log_start)))
 }
 
 /// Whether a sealed row can be removed: its loan is empty, and a newer row of the partition takes over its refusals.

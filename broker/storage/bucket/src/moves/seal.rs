@@ -12,7 +12,8 @@ use super::rules::{Step, decide_seal};
 use super::{MovedRow, PartitionMove};
 
 impl Shard {
-    /// Returns a result for each move, when the bucket has the seals. Appends that were accepted before are acknowledged.
+    /// Seals partitions, and returns a result for each move when the bucket has the seals. Appends that were accepted
+    /// before are still acknowledged.
     ///
     /// `release` is called for each sealed partition, before the wait for the bucket.
     pub(crate) async fn seal(
@@ -22,15 +23,23 @@ impl Shard {
     ) -> Vec<Result<(), StoreError>> {
         let mut ops = Vec::new();
         let mut rows = Vec::new();
-        let (results, sent) = {
+        let mut results = Vec::with_capacity(moves.len());
+        let sent = {
             let mut partitions = self.context.registry.write();
-            let seal = |wanted| self.seal_in_memory(&mut partitions, wanted, &mut ops).map(|row| rows.extend(row));
-            let results: Vec<_> = moves.iter().map(seal).collect();
-            (results, self.context.send_moved_rows(ops))
+            for wanted in moves {
+                let sealed = self.seal_in_memory(&mut partitions, wanted, &mut ops);
+                if let Ok(Some(row)) = &sealed {
+                    rows.push(row.clone());
+                }
+                results.push(sealed.map(drop));
+            }
+            self.context.send_moved_rows(ops)
         };
+
         for (sealed, _) in moves.iter().zip(&results).filter(|(_, result)| result.is_ok()) {
             release(sealed);
         }
+
         let stored = self.context.confirm_moved_rows(sent, &rows).await;
         let reason: Arc<str> = Arc::from("the partition has moved to another shard");
         for (partition, _) in &rows {
@@ -50,6 +59,7 @@ impl Shard {
         if source != self.number() || target == source {
             return Err(rejected(format_args!("shard {} cannot seal a move from {source} to {target}", self.number())));
         }
+
         if decide_seal(&partitions.moves_of(id), wanted)? == Step::Write {
             let partition = partitions.by_id.get(&id).cloned().ok_or(StoreError::NotFound)?;
             partition.check_undamaged()?;
@@ -60,6 +70,7 @@ impl Shard {
             partitions.remove_id(id, partition.number);
             partitions.sealed.insert((id, partition.number), partition.clone());
         }
+
         let sealed = partitions.rows_of(id).find(|partition| partition.log.lock().moves.last() == number);
         Ok(sealed.map(|partition| (partition.clone(), number)))
     }

@@ -64,6 +64,7 @@ impl ObjectName {
         let id = parts.next()?;
         let (class, time_span) = prefix.as_ref().split_once('-')?;
         let (epoch, counter) = id.as_ref().split_once('-')?;
+
         let class = RetentionClass::from_byte(class.parse().ok()?)?;
         let name = Self {
             prefix: SegmentPrefix { class, time_span: time_span.parse().ok()? },
@@ -102,7 +103,10 @@ impl BatchPointer {
     }
 
     pub(crate) fn decode(row: &[u8]) -> Option<Self> {
-        let mut fields = row.strip_prefix(&[POINTER_MARK, VERSION]).filter(|_| row.len() == POINTER_LEN)?;
+        if row.len() != POINTER_LEN {
+            return None;
+        }
+        let mut fields = row.strip_prefix(&[POINTER_MARK, VERSION])?;
         Some(Self { object: ObjectId::from_bits(fields.get_u64()), position: fields.get_u32(), len: fields.get_u32() })
     }
 }
@@ -148,14 +152,18 @@ impl ObjectRow {
     }
 
     pub(crate) fn decode(row: &[u8]) -> Option<Self> {
-        let runs = row.strip_prefix(&[VERSION]).filter(|runs| !runs.is_empty() && runs.len() % RUN_LEN == 0)?;
-        let run = |mut run: &[u8]| ObjectRun {
+        let runs = row.strip_prefix(&[VERSION])?;
+        if runs.is_empty() || !runs.len().is_multiple_of(RUN_LEN) {
+            return None;
+        }
+
+        let runs = runs.chunks_exact(RUN_LEN).map(|mut run| ObjectRun {
             partition: run.get_u32(),
             first_offset: run.get_i64(),
             last_offset: run.get_i64(),
             bytes: run.get_u32(),
-        };
-        Some(Self { runs: runs.chunks_exact(RUN_LEN).map(run).collect() })
+        });
+        Some(Self { runs: runs.collect() })
     }
 }
 
@@ -167,6 +175,7 @@ pub fn fuzz_object_layout(input: &[u8]) {
     if let Some(row) = ObjectRow::decode(input) {
         assert_eq!(row.encode(), input);
     }
+
     let folder = Path::from("records");
     let text = format!("records/{}", String::from_utf8_lossy(input));
     if let Ok(path) = Path::parse(text)

@@ -45,6 +45,7 @@ impl BatchRow {
         if !BatchPointer::is_pointer(&value) {
             return Ok(Self { last_offset, value: BatchValue::Inline(value) });
         }
+
         let pointer = BatchPointer::decode(&value)
             .ok_or_else(|| corrupt(format_args!("the pointer to the batch at offset {last_offset} is invalid")))?;
         let object = ObjectName { prefix, id: pointer.object };
@@ -63,6 +64,14 @@ impl BatchRow {
         matches!(self.value, BatchValue::Inline(_))
     }
 
+    /// The batch, if the row itself has it.
+    fn inline_batch(&self) -> Option<LoadedBatch> {
+        match &self.value {
+            BatchValue::Inline(batch) => Some((self.last_offset, batch.clone())),
+            BatchValue::Pointer { .. } => None,
+        }
+    }
+
     /// Whether one request reads this batch and the next one, or neither needs a request.
     fn is_followed_by(&self, next: &Self) -> bool {
         match (&self.value, &next.value) {
@@ -70,7 +79,7 @@ impl BatchRow {
             (
                 BatchValue::Pointer { home, object, range },
                 BatchValue::Pointer { home: other_home, object: other, range: next },
-            ) => (home, object) == (other_home, other) && range.end == next.start,
+            ) => home == other_home && object == other && range.end == next.start,
             _ => false,
         }
     }
@@ -84,6 +93,7 @@ pub(crate) type LoadedBatch = (Offset, Bytes);
 pub(crate) async fn load_batches(shard: &ShardContext, rows: &[BatchRow]) -> Result<Vec<LoadedBatch>, StoreError> {
     let loads: Vec<_> = rows.chunk_by(BatchRow::is_followed_by).map(|run| load_run(shard, run)).collect();
     let mut runs = stream::iter(loads).buffered(PARALLEL_REQUESTS);
+
     let mut batches = Vec::with_capacity(rows.len());
     while let Some(run) = runs.next().await {
         for batch in run {
@@ -99,12 +109,9 @@ pub(crate) async fn load_batches(shard: &ShardContext, rows: &[BatchRow]) -> Res
 
 async fn load_run(shard: &ShardContext, run: &[BatchRow]) -> Vec<Result<LoadedBatch, StoreError>> {
     let Some(BatchValue::Pointer { home, object, range }) = run.first().map(|row| &row.value) else {
-        let inline = |row: &BatchRow| match &row.value {
-            BatchValue::Inline(batch) => Some(Ok((row.last_offset, batch.clone()))),
-            BatchValue::Pointer { .. } => None,
-        };
-        return run.iter().filter_map(inline).collect();
+        return run.iter().filter_map(BatchRow::inline_batch).map(Ok).collect();
     };
+
     let path = match home {
         Some(home) => object.path(&objects_folder(&shard_path(&shard.moves.bucket, *home))),
         None => shard.objects.path(*object),
@@ -117,22 +124,26 @@ async fn load_run(shard: &ShardContext, run: &[BatchRow]) -> Vec<Result<LoadedBa
         }
         Err(error) => return vec![Err(rejected(format_args!("reading data object {path} failed: {error}")))],
     };
-    let check = |row: &BatchRow| {
+
+    let mut batches = Vec::with_capacity(run.len());
+    for row in run {
         let batch = rest.split_to(row.len().min(rest.len()));
-        match find_damage(row, &batch) {
+        batches.push(match find_damage(row, &batch) {
             None => Ok((row.last_offset, batch)),
             Some(damage) => Err(corrupt(format_args!(
                 "data object {path} is damaged: the batch that ends at offset {} {damage}; {REMEDY}",
                 row.last_offset
             ))),
-        }
-    };
-    run.iter().map(check).collect()
+        });
+    }
+    batches
 }
 
 fn find_damage(row: &BatchRow, batch: &[u8]) -> Option<&'static str> {
+    if batch.len() < row.len() {
+        return Some("is incomplete");
+    }
     match StoredBatchHeader::parse(batch) {
-        _ if batch.len() < row.len() => Some("is incomplete"),
         None => Some("has an invalid header"),
         Some(header) if header.size != batch.len() as u64 => Some("has the wrong length"),
         Some(header) if header.last_offset != row.last_offset => Some("has the wrong offset"),

@@ -25,8 +25,22 @@ struct Candidate {
     index: usize,
 }
 
+impl Candidate {
+    /// Describes the write at `index`, if it stores a batch.
+    fn at(ops: &[WriteOp], index: usize) -> Option<Self> {
+        let WriteOp::Put(key, batch) = &ops[index] else { return None };
+        let ShardKey::Batch(prefix, partition, last_offset) = ShardKey::parse(key)? else { return None };
+        Some(Self { prefix, partition, last_offset, len: batch.len(), index })
+    }
+}
+
 fn total_len(batches: &[Candidate]) -> usize {
     batches.iter().map(|batch| batch.len).sum()
+}
+
+/// Whether a run is large enough for a data object, both as a whole and in the average size of its batches.
+fn is_large(run: &[Candidate]) -> bool {
+    total_len(run) >= MIN_OBJECT_RUN_BYTES.max(run.len() * MIN_OBJECT_BATCH_BYTES)
 }
 
 /// Replaces the batches of large runs in `ops` by pointers, and adds a row for each returned object.
@@ -34,19 +48,14 @@ fn total_len(batches: &[Candidate]) -> usize {
 /// `candidates` are the indexes of the batches whose topics allow it. `last` is the id before the first new one, and is advanced.
 /// When an epoch has used up its ids, batches stay in SlateDB.
 pub(crate) fn move_into_objects(ops: &mut Vec<WriteOp>, candidates: &[usize], last: &mut ObjectId) -> Vec<NewObject> {
-    let candidate = |index: &usize| {
-        let WriteOp::Put(key, batch) = &ops[*index] else { return None };
-        let ShardKey::Batch(prefix, partition, last_offset) = ShardKey::parse(key)? else { return None };
-        Some(Candidate { prefix, partition, last_offset, len: batch.len(), index: *index })
-    };
-    let mut candidates: Vec<_> = candidates.iter().filter_map(candidate).collect();
+    let mut candidates: Vec<_> = candidates.iter().filter_map(|index| Candidate::at(ops, *index)).collect();
     candidates.sort_unstable();
+
     let mut objects = Vec::new();
     // Each segment prefix gets an object of its own. A run is the batches of one partition in it.
     for batches in candidates.chunk_by(|one, two| one.prefix == two.prefix) {
-        let is_large =
-            |run: &&[Candidate]| total_len(run) >= MIN_OBJECT_RUN_BYTES.max(run.len() * MIN_OBJECT_BATCH_BYTES);
-        let runs: Vec<_> = batches.chunk_by(|one, two| one.partition == two.partition).filter(is_large).collect();
+        let runs: Vec<_> =
+            batches.chunk_by(|one, two| one.partition == two.partition).filter(|run| is_large(run)).collect();
         let len: usize = runs.iter().map(|run| total_len(run)).sum();
         if (MIN_OBJECT_BYTES..=u32::MAX as usize).contains(&len) && last.counter < u32::MAX {
             last.counter += 1;
@@ -66,19 +75,21 @@ fn new_object(ops: &mut Vec<WriteOp>, name: ObjectName, runs: &[&[Candidate]]) -
             position += pointer.len;
         }
     }
-    let describe = |run: &&[Candidate]| {
-        let first_offset = run.first()?.last_offset;
-        let last = run.last()?;
-        Some(ObjectRun {
-            partition: last.partition,
-            first_offset,
-            last_offset: last.last_offset,
-            bytes: total_len(run) as u32,
-        })
-    };
-    let row = ObjectRow { runs: runs.iter().filter_map(describe).collect() };
+
+    let row = ObjectRow { runs: runs.iter().filter_map(|run| describe_run(run)).collect() };
     ops.push(WriteOp::Put(keys::object(name), row.encode()));
     NewObject { name, batches }
+}
+
+fn describe_run(run: &[Candidate]) -> Option<ObjectRun> {
+    let first_offset = run.first()?.last_offset;
+    let last = run.last()?;
+    Some(ObjectRun {
+        partition: last.partition,
+        first_offset,
+        last_offset: last.last_offset,
+        bytes: total_len(run) as u32,
+    })
 }
 
 #[cfg(test)]

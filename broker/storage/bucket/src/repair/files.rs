@@ -63,7 +63,10 @@ impl<'a> FileWriter<'a> {
     pub(crate) async fn add(&mut self, op: WriteOp) -> Result<(), StoreError> {
         self.bytes += op.len();
         self.ops.push(op);
-        if self.bytes >= self.max_bytes { Box::pin(self.write_file()).await } else { Ok(()) }
+        if self.bytes >= self.max_bytes {
+            Box::pin(self.write_file()).await?;
+        }
+        Ok(())
     }
 
     /// Writes the remaining rows, and returns the files since the last call.
@@ -77,6 +80,7 @@ impl<'a> FileWriter<'a> {
     async fn write_file(&mut self) -> Result<(), StoreError> {
         self.bytes = 0;
         self.seed += SEEDS_PER_FILE;
+
         let memory = Arc::new(InMemory::new());
         let builder = Db::builder(self.shard.path.clone(), memory.clone())
             .with_settings(Settings { garbage_collector_options: None, ..BucketSettings::default().slatedb(false) })
@@ -85,15 +89,17 @@ impl<'a> FileWriter<'a> {
             .with_db_cache_disabled()
             .with_seed(self.seed);
         let db = builder.build().await.map_err(unknown)?;
+
         let options = WriteOptions { seqnum: self.last_write };
         db.write_with_options(batch(std::mem::take(&mut self.ops)), &options).await.map_err(unknown)?;
         db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable }).await.map_err(unknown)?;
         db.close().await.map_err(unknown)?;
+
         let files = db.manifest().l0().clone();
         assert_eq!(files.len(), 1, "one write becomes one file");
         let path = file_path(&self.shard.path, files[0].sst.id);
-        let copy = async { self.shard.bucket.store.put(&path, memory.get(&path).await?.bytes().await?.into()).await };
-        copy.await.map_err(unknown)?;
+        let bytes = memory.get(&path).await.map_err(unknown)?.bytes().await.map_err(unknown)?;
+        self.shard.bucket.store.put(&path, bytes.into()).await.map_err(unknown)?;
         self.files.extend(files);
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Encodes SlateDB's manifest and its list of compactions, both in version 2. SlateDB has no call that removes a file.
 //!
-//! They are FlatBuffers; the numbers here are the positions of the fields in its schema.
+//! They are FlatBuffers. Each field is a pair of its position in SlateDB's schema and its value. A comment has the field's
+//! name in that schema where the value does not tell it.
 
 use std::collections::BTreeMap;
 
@@ -80,41 +81,64 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self, key_format: &str) -> Bytes {
-        let views = |views: &[SsTableView]| {
-            List(views.iter().map(|view| Table(vec![(0, ulid(view.id.0)), (1, ulid(view.sst.id.value().0))])).collect())
-        };
         let trees = self.trees.iter().filter(|(_, tree)| !(tree.l0.is_empty() && tree.runs.is_empty()));
-        let segments = trees.map(|(prefix, tree)| {
-            let runs = tree.runs.iter().map(|(id, files)| Table(vec![(0, U32(*id)), (1, views(files))]));
-            Table(vec![(0, Data(prefix.clone())), (2, views(&tree.l0)), (3, List(runs.collect()))])
-        });
+        let segments = trees.map(|(prefix, tree)| segment(prefix, tree));
         let files = self.trees.values().flat_map(|tree| tree.runs.iter().flat_map(|(_, run)| run).chain(&tree.l0));
-        let mut fields = vec![
+
+        encode(vec![
             (2, Byte(1)), // initialized
             (3, U64(self.writer_epoch)),
             (4, U64(self.compactor_epoch)),
             (5, U64(self.replay_after)),
             (6, U64(self.last_wal)),
-            (8, List(files.map(|view| file(&view.sst)).collect())),
+            (8, List(files.map(|view| file(&view.sst)).collect())), // ssts
             (12, List(self.checkpoints.iter().map(checkpoint).collect())),
-            (13, U64(self.last_write)),
-            (14, U64(self.last_write)), // the oldest snapshot
+            (13, U64(self.last_write)), // last_l0_seq
+            (14, U64(self.last_write)), // recent_snapshot_min_seq
             (16, List(segments.collect())),
-            (17, Text(key_format.to_owned())),
-        ];
-        // These fields are for L0 files and runs outside of segments, of which there are none.
-        fields.extend([9, 10].map(|field| (field, List(Vec::new()))));
-        encode(fields)
+            (17, Text(key_format.to_owned())), // segment_extractor_name
+            // There are no L0 files or runs outside of segments.
+            (9, List(Vec::new())),  // l0
+            (10, List(Vec::new())), // compacted
+        ])
     }
 
     /// Encodes an empty list of compactions: those of the last owner may name files that are gone.
     pub(crate) fn encode_compactions(&self) -> Bytes {
-        encode(vec![(0, U64(self.compactor_epoch)), (1, List(Vec::new()))])
+        encode(vec![
+            (0, U64(self.compactor_epoch)),
+            (1, List(Vec::new())), // recent_compactions
+        ])
     }
 }
 
+fn segment(prefix: &Bytes, tree: &Tree) -> Value {
+    let runs = tree.runs.iter().map(|(id, files)| sorted_run(*id, files));
+    Table(vec![
+        (0, Data(prefix.clone())),
+        (2, views(&tree.l0)),
+        (3, List(runs.collect())), // compacted
+    ])
+}
+
+fn sorted_run(id: u32, files: &[SsTableView]) -> Value {
+    Table(vec![(0, U32(id)), (1, views(files))])
+}
+
+fn views(views: &[SsTableView]) -> Value {
+    List(views.iter().map(view).collect())
+}
+
+fn view(view: &SsTableView) -> Value {
+    let view_id = ulid(view.id.0);
+    let file_id = ulid(view.sst.id.value().0);
+    Table(vec![(0, view_id), (1, file_id)])
+}
+
 fn ulid(bits: u128) -> Value {
-    Table(vec![(0, U64((bits >> 64) as u64)), (1, U64(bits as u64))])
+    let high = (bits >> 64) as u64;
+    let low = bits as u64;
+    Table(vec![(0, U64(high)), (1, U64(low))])
 }
 
 fn checkpoint(Checkpoint { id, manifest_id, created_seconds, name }: &Checkpoint) -> Value {
@@ -124,6 +148,7 @@ fn checkpoint(Checkpoint { id, manifest_id, created_seconds, name }: &Checkpoint
 }
 
 fn file(SsTableHandle { id, info, .. }: &SsTableHandle) -> Value {
+    let filter_format = if info.filter_format == Default::default() { 1 } else { 0 };
     let mut fields = vec![
         (1, U64(info.index_offset)),
         (2, U64(info.index_len)),
@@ -131,10 +156,15 @@ fn file(SsTableHandle { id, info, .. }: &SsTableHandle) -> Value {
         (4, U64(info.filter_len)),
         (8, U64(info.stats_offset)),
         (9, U64(info.stats_len)),
-        (10, Byte((info.filter_format == Default::default()).into())),
+        (10, Byte(filter_format)),
     ];
-    fields.extend(info.first_entry.clone().map(|key| (0, Data(key))));
-    fields.extend(info.last_entry.clone().map(|key| (7, Data(key))));
+    if let Some(key) = &info.first_entry {
+        fields.push((0, Data(key.clone())));
+    }
+    if let Some(key) = &info.last_entry {
+        fields.push((7, Data(key.clone())));
+    }
+
     Table(vec![(0, ulid(id.value().0)), (1, Table(fields)), (2, U16(VERSION))])
 }
 

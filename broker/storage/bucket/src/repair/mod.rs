@@ -33,6 +33,7 @@ use super::check::{Fault, ShardReport, check_shard, read_moved_rows, retry};
 use super::create_if_absent::create_if_absent;
 use super::floor::{Floor, write_floor};
 use super::keys::SegmentPrefixExtractor;
+use super::objects::layout::ObjectName;
 use super::{rejected, unknown};
 
 /// The name that a manifest has in place of the format of the keys while a repair runs.
@@ -66,43 +67,56 @@ pub fn repair<'a>(
         if !before.is_damaged() {
             return Ok(None);
         }
+
         let (mut manifest, lock) = retry(|| fence(bucket, number)).await?;
         let moved = read_moved_rows(bucket).await?;
         let scan = retry(|| ShardScan::new(bucket, number, &moved, checksums)).await?;
-        let mut report = ShardReport { shard: number, ..ShardReport::default() };
         let shard = &scan.shard;
         if shard.last_manifest != lock {
             return Err(rejected(format_args!("shard {number} was changed meanwhile; repeat the repair")));
         }
+
+        let mut report = ShardReport { shard: number, ..ShardReport::default() };
         scan.examine(only, &mut Bytes::new(), &mut report).await?;
         // The fence hides damaged manifests and lists of compactions.
         report.objects.remove(&shard.numbered("manifest", lock));
         report.objects.extend(before.objects);
 
         let orphans = rewrite::rewrite(&scan, &report.prefixes, &mut manifest).await?;
-        let mut kept: BTreeSet<_> = orphans.into_iter().map(|name| name.path(&shard.folder("records"))).collect();
-        kept.extend(report.objects.iter().filter(|(_, fault)| **fault == Fault::Corrupt).map(|(path, _)| path.clone()));
-        if !shard.is_manifest_lost && report.objects.keys().any(|path| path.prefix_matches(&shard.folder("compacted")))
-        {
-            // The sources of a lost merge may be among them.
-            kept.extend(shard.other_files.iter().cloned());
-        }
         let set_aside = format!("set-aside/{number}/{}", manifest.writer_epoch);
-        let copies: Vec<_> = kept.into_iter().map(|path| copy(shard, path, bucket.path(&set_aside))).collect();
-        stream::iter(copies).buffer_unordered(PARALLEL_COPIES).try_collect::<()>().await.map_err(unknown)?;
+        copy_endangered(shard, &report, orphans, &bucket.path(&set_aside)).await?;
 
         manifest.replay_after = shard.last_wal;
         manifest.last_wal = shard.last_wal;
         write_floor(bucket, number, Floor { epoch: manifest.writer_epoch, wal_id: shard.last_wal }).await?;
-        if !create(bucket, &shard.numbered("manifest", lock + 1), manifest.encode(SegmentPrefixExtractor.name()))
-            .await?
-        {
+        let unlocked = manifest.encode(SegmentPrefixExtractor.name());
+        if !create(bucket, &shard.numbered("manifest", lock + 1), unlocked).await? {
             return Err(rejected(format_args!("another repair of shard {number} has begun")));
         }
+
         let moved = read_moved_rows(bucket).await?;
         let after = check_shard(bucket, number, &moved, checksums, Some(&report.prefixes)).await?;
         Ok(Some(RepairedShard { report, set_aside, is_complete: !after.is_damaged() }))
     })
+}
+
+/// Copies to `folder` the objects that may have lost records, and that garbage collection would delete after the repair.
+async fn copy_endangered(
+    shard: &Snapshot,
+    report: &ShardReport,
+    orphans: BTreeSet<ObjectName>,
+    folder: &Path,
+) -> Result<(), StoreError> {
+    let mut kept: BTreeSet<_> = orphans.into_iter().map(|name| name.path(&shard.folder("records"))).collect();
+    kept.extend(report.objects.iter().filter(|(_, fault)| **fault == Fault::Corrupt).map(|(path, _)| path.clone()));
+    let has_damaged_file = report.objects.keys().any(|path| path.prefix_matches(&shard.folder("compacted")));
+    if has_damaged_file && !shard.is_manifest_lost {
+        // The sources of a lost merge may be among them.
+        kept.extend(shard.other_files.iter().cloned());
+    }
+
+    let copies: Vec<_> = kept.into_iter().map(|path| copy(shard, path, folder.clone())).collect();
+    stream::iter(copies).buffer_unordered(PARALLEL_COPIES).try_collect::<()>().await.map_err(unknown)
 }
 
 /// Fences the owner. Returns the manifest that keeps brokers out, and its number.
@@ -116,30 +130,29 @@ async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreErr
         epoch = list(&*bucket.store, &bucket.path("controller")).await?.keys().filter_map(stem).fold(epoch, u64::max);
     }
     let step = if is_epoch_lost { EPOCH_MARGIN } else { 1 };
+
     let manifest = loop {
         let mut manifest = shard.manifest.as_ref().map(Manifest::of).unwrap_or_default();
         manifest.writer_epoch = manifest.writer_epoch.max(epoch) + step;
         manifest.compactor_epoch = manifest.writer_epoch.max(manifest.compactor_epoch + step);
-        manifest.trees.retain(|_, _| !is_lost);
+        if is_lost {
+            manifest.trees.clear();
+        }
+
         let encoded = manifest.encode(if is_lost { LOCKED_WITHOUT_FILES } else { LOCKED });
         let path = shard.numbered("manifest", shard.last_manifest + 1);
         // `create` does not fit here: another repair would write the same bytes, and both would succeed.
         match bucket.store.put_opts(&path, encoded.into(), PutMode::Create.into()).await {
+            Ok(_) => break manifest,
             Err(Error::AlreadyExists { .. }) if !is_lost => shard.read_manifest().await?,
-            created => break created.map(|_| manifest).map_err(unknown)?,
+            Err(error) => return Err(unknown(error)),
         }
     };
-    let ends =
-        [("wal", shard.last_wal, Bytes::new()), ("compactions", shard.last_compactions, manifest.encode_compactions())];
-    for (folder, mut last, content) in ends {
-        // The owner may have gone on, and garbage collection behind it.
-        let newer = bucket.store.list_with_offset(Some(&shard.folder(folder)), &shard.numbered(folder, last));
-        let newer: Vec<_> = newer.map_ok(|meta| stem(&meta.location)).try_collect().await.map_err(unknown)?;
-        last = newer.into_iter().flatten().fold(last, u64::max);
-        while !create(bucket, &shard.numbered(folder, last + 1), content.clone()).await? {
-            last += 1;
-        }
-    }
+
+    create_next(&shard, "wal", shard.last_wal, Bytes::new()).await?;
+    create_next(&shard, "compactions", shard.last_compactions, manifest.encode_compactions()).await?;
+
+    // Corrupt boundaries of garbage collection are reset.
     let boundaries = shard.folder("gc");
     for path in shard.damaged.into_inner().into_keys() {
         if path.prefix_matches(&boundaries) {
@@ -149,13 +162,28 @@ async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreErr
     Ok((manifest, shard.last_manifest + 1))
 }
 
+/// Creates the next object in a folder of numbered objects. `last` is the highest number that is known to be used.
+async fn create_next(shard: &Snapshot, folder: &str, mut last: u64, content: Bytes) -> Result<(), StoreError> {
+    let bucket = &shard.bucket;
+    // The owner may have gone on, and garbage collection behind it.
+    let newer = bucket.store.list_with_offset(Some(&shard.folder(folder)), &shard.numbered(folder, last));
+    let newer: Vec<_> = newer.map_ok(|meta| stem(&meta.location)).try_collect().await.map_err(unknown)?;
+    last = newer.into_iter().flatten().fold(last, u64::max);
+
+    while !create(bucket, &shard.numbered(folder, last + 1), content.clone()).await? {
+        last += 1;
+    }
+    Ok(())
+}
+
 /// Creates an object if it is absent. Returns false if it exists with another content.
 async fn create(bucket: &Bucket, path: &Path, content: Bytes) -> Result<bool, StoreError> {
-    let put = || bucket.store.put_opts(path, content.clone().into(), PutMode::Create.into());
-    match create_if_absent(&*bucket.store, path, put).await {
+    let store = &*bucket.store;
+    match create_if_absent(store, path, || store.put_opts(path, content.clone().into(), PutMode::Create.into())).await {
         // The fence of an owner is empty too, but that owner writes on behind it.
         Err(Error::AlreadyExists { .. }) => Ok(!content.is_empty() && get(bucket, path).await? == Some(content)),
-        created => created.map(|_| true).map_err(|error| unknown(format_args!("writing {path} failed: {error}"))),
+        Err(error) => Err(unknown(format_args!("writing {path} failed: {error}"))),
+        Ok(_) => Ok(true),
     }
 }
 
@@ -168,6 +196,7 @@ async fn copy(shard: &Snapshot, path: Path, folder: Path) -> std::io::Result<()>
         Err(Error::NotFound { .. }) => return Ok(()),
         found => found?.into_stream(),
     };
+
     let mut writer = BufWriter::new(shard.bucket.store.clone(), target).with_max_concurrency(1);
     while let Some(piece) = pieces.try_next().await? {
         writer.put(piece).await?;

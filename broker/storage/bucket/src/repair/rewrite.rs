@@ -36,6 +36,7 @@ pub(super) async fn rewrite(
     manifest.last_write = logged.fold(manifest.last_write.max(scan.headers.last_write).max(1), u64::max);
     let files = FileWriter::new(&scan.shard, manifest.writer_epoch, manifest.last_write, scan.headers.last_write_ms);
     let mut rewrite = Rewrite { scan, files, sizes: BTreeMap::new(), orphans: BTreeSet::new() };
+
     let mut run = manifest.trees.values().flat_map(|tree| &tree.runs).map(|(id, _)| *id).max().unwrap_or(0);
     let mut prefixes = &scan.prefixes() | damaged;
     prefixes.extend(scan.objects.keys().map(|name| name.prefix).chain([SegmentPrefix::META]));
@@ -52,9 +53,13 @@ pub(super) async fn rewrite(
             tree.l0.splice(..0, files);
             continue;
         }
+
         let files = rewrite.files.finish().await?;
         run += 1;
-        *tree = Tree { l0: Vec::new(), runs: Vec::from_iter((!files.is_empty()).then_some((run, files))) };
+        *tree = Tree::default();
+        if !files.is_empty() {
+            tree.runs.push((run, files));
+        }
     }
     Ok(rewrite.orphans)
 }
@@ -82,10 +87,13 @@ impl Rewrite<'_> {
         let mut rows = Cursor::new(&self.scan.shard, prefix, keys.start.clone());
         while let Some((key, value)) = rows.next(&keys).await? {
             let Some(ShardKey::Object(name)) = ShardKey::parse(&key) else { continue };
-            found.extend(
-                ObjectRow::decode(&value).filter(|_| self.scan.objects.contains_key(&name)).map(|row| (name, row)),
-            );
+            if let Some(row) = ObjectRow::decode(&value)
+                && self.scan.objects.contains_key(&name)
+            {
+                found.insert(name, row);
+            }
         }
+
         let stored = self.scan.objects.range(first..).map(|(name, _)| *name).take_while(|name| name.prefix == prefix);
         self.orphans.extend(stored.filter(|name| !found.contains_key(name)));
         Ok(found)
@@ -104,31 +112,21 @@ impl Rewrite<'_> {
             }
             rows.sort_by_key(|(last, _)| *last);
             self.sizes.insert((number, segment.start), rows.iter().map(|(_, value)| batch_len(value)).sum());
+
             for (last, value) in rows {
                 if let Some(BatchPointer { object, len, .. }) = BatchPointer::decode(&value) {
-                    let runs = runs.entry(ObjectName { prefix, id: object }).or_default();
-                    match runs.last_mut().filter(|run| run.partition == number) {
-                        Some(run) => {
-                            run.last_offset = last;
-                            run.bytes += len;
-                        }
-                        None => runs.push(ObjectRun {
-                            partition: number,
-                            first_offset: last,
-                            last_offset: last,
-                            bytes: len,
-                        }),
-                    }
+                    add_to_runs(runs.entry(ObjectName { prefix, id: object }).or_default(), number, last, len);
                 }
                 self.files.add(WriteOp::Put(keys::batch(prefix, number, last), value)).await?;
             }
         }
-        let has_gap = |run: &ObjectRun| {
-            let before = gap_ends.range(..=(run.partition, run.last_offset)).next_back();
-            before.is_some_and(|((number, _), end)| *number == run.partition && run.first_offset < *end)
-        };
-        let objects = self.object_rows(prefix).await?;
-        self.orphans.extend(objects.iter().filter(|(_, row)| row.runs.iter().any(has_gap)).map(|(name, _)| *name));
+
+        for (name, row) in self.object_rows(prefix).await? {
+            if row.runs.iter().any(|run| has_gap(run, &gap_ends)) {
+                self.orphans.insert(name);
+            }
+        }
+
         for (name, runs) in runs {
             self.files.add(WriteOp::Put(keys::object(name), ObjectRow { runs }.encode())).await?;
         }
@@ -151,15 +149,31 @@ impl Rewrite<'_> {
                 let mut row = segment.row;
                 row.bytes = self.sizes.get(&(*number, segment.start)).copied().unwrap_or(row.bytes);
                 let has_moved = partition.row.moves.made_by > 0 || row.home.is_some();
-                rows.insert(
-                    keys::segment(*number, segment.start),
-                    if has_moved { row.encode_version_2() } else { row.encode() },
-                );
+                let encoded = if has_moved { row.encode_version_2() } else { row.encode() };
+                rows.insert(keys::segment(*number, segment.start), encoded);
             }
         }
+
         for (key, value) in rows {
             self.files.add(WriteOp::Put(key, value)).await?;
         }
         Ok(())
     }
+}
+
+/// Adds a batch to the runs of its data object.
+fn add_to_runs(runs: &mut Vec<ObjectRun>, partition: PartitionNumber, last_offset: Offset, bytes: u32) {
+    match runs.last_mut() {
+        Some(run) if run.partition == partition => {
+            run.last_offset = last_offset;
+            run.bytes += bytes;
+        }
+        _ => runs.push(ObjectRun { partition, first_offset: last_offset, last_offset, bytes }),
+    }
+}
+
+/// Whether a run overlaps a gap. `gap_ends` has the end of each gap, by its partition and start.
+fn has_gap(run: &ObjectRun, gap_ends: &BTreeMap<(PartitionNumber, Offset), Offset>) -> bool {
+    let before = gap_ends.range(..=(run.partition, run.last_offset)).next_back();
+    before.is_some_and(|((number, _), end)| *number == run.partition && run.first_offset < *end)
 }

@@ -44,14 +44,19 @@ struct RetentionScheduler {
 
 impl CompactionScheduler for RetentionScheduler {
     fn propose(&self, state: &CompactorStateView) -> Vec<CompactionSpec> {
-        let compactions = || state.compactions().into_iter().flat_map(|compactions| compactions.recent_compactions());
-        let active: Vec<_> = compactions().filter(|one| one.active()).map(|one| one.spec()).collect();
+        let compactions = match state.compactions() {
+            Some(compactions) => compactions.recent_compactions().collect(),
+            None => Vec::new(),
+        };
+        let unfinished = compactions.iter().copied().filter(|one| one.active());
+        let active: Vec<_> = unfinished.clone().map(|one| one.spec()).collect();
         let live_bytes = self.retention.live_bytes(state.manifest().writer_epoch());
         let prefixes = self.files_by_prefix(state, &active, live_bytes.as_ref());
-        let unfinished = compactions().filter(|one| one.active());
+
         // A merge that fails would keep its slot from all other shards.
         let working = self.retention.registry.failing_merges.update(unfinished, self.start_time);
         let running: Vec<_> = working.iter().filter_map(|one| running_kind(one.spec(), &prefixes)).collect();
+
         // Prefixes that are about to be drained are not merged.
         let (empty, kept): (Vec<_>, Vec<_>) =
             prefixes.into_iter().partition(|files| can_be_drained(files.prefix, live_bytes.as_ref()));
@@ -59,8 +64,9 @@ impl CompactionScheduler for RetentionScheduler {
         let merges = planner.plan(&kept);
         let granted = self.slots.update(&running, &merges.iter().map(|merge| merge.kind).collect::<Vec<_>>());
         // SlateDB submits the merges that the last owner has left.
-        let has_submitted = compactions().any(|one| one.status() == CompactionStatus::Submitted);
+        let has_submitted = compactions.iter().any(|one| one.status() == CompactionStatus::Submitted);
         self.polls.set_has_new_merges(has_submitted || !granted.is_empty());
+
         let starting = merges.iter().filter(|merge| granted.contains(&merge.kind));
         let mut proposed = Vec::new();
         for (merge, new_run) in starting.zip(first_unused_run(state, &active)..) {
@@ -91,24 +97,30 @@ impl RetentionScheduler {
     ) -> Vec<PrefixFiles> {
         let busy: HashSet<_> = active.iter().flat_map(|spec| spec.sources()).collect();
         let source = |id: SourceId, bytes| Source { id, bytes, is_busy: busy.contains(&id) };
-        let describe = |segment: &slatedb::manifest::Segment| {
-            let prefix = SegmentPrefix::parse(segment.prefix())?;
+
+        let mut prefixes = Vec::new();
+        for segment in state.manifest().segments() {
+            let Some(prefix) = SegmentPrefix::parse(segment.prefix()) else { continue };
             let runs = segment.compacted().iter();
-            Some(PrefixFiles {
+            prefixes.push(PrefixFiles {
                 prefix,
                 l0: segment.l0().iter().map(|file| source(SourceId::SstView(file.id), file.estimate_size())).collect(),
                 runs: runs.map(|run| source(SourceId::SortedRun(run.id), run.estimate_size())).collect(),
                 is_over: self.retention.is_time_span_over(prefix),
                 live_bytes: live_bytes.map(|live| live.get(&prefix).copied().unwrap_or(0)),
-            })
-        };
-        state.manifest().segments().iter().filter_map(describe).collect()
+            });
+        }
+        prefixes
     }
 }
 
 /// The slot that a compaction uses, also one that an earlier owner has scheduled. Drains need none.
 fn running_kind(spec: &CompactionSpec, prefixes: &[PrefixFiles]) -> Option<MergeKind> {
-    let prefix = SegmentPrefix::parse(spec.segment()).filter(|_| !spec.is_drain())?;
+    if spec.is_drain() {
+        return None;
+    }
+
+    let prefix = SegmentPrefix::parse(spec.segment())?;
     let files = prefixes.iter().find(|files| files.prefix == prefix)?;
     let sources = files.l0.iter().chain(&files.runs).filter(|source| spec.sources().contains(&source.id));
     Some(merge_kind(prefix, sources.map(|source| source.bytes).sum(), !spec.has_sr_sources()))
@@ -129,7 +141,10 @@ fn can_be_drained(prefix: SegmentPrefix, live_bytes: Option<&HashMap<SegmentPref
 /// Drops all present files. Files that are flushed later stay.
 fn drain_spec(files: &PrefixFiles) -> Option<CompactionSpec> {
     let sources: Vec<_> = files.l0.iter().chain(&files.runs).map(|source| source.id).collect();
-    (files.is_idle() && !sources.is_empty()).then(|| CompactionSpec::drain_segment(files.prefix.to_bytes(), sources))
+    if sources.is_empty() || !files.is_idle() {
+        return None;
+    }
+    Some(CompactionSpec::drain_segment(files.prefix.to_bytes(), sources))
 }
 
 #[cfg(test)]

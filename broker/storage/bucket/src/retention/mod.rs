@@ -59,9 +59,12 @@ impl ShardRetention {
     fn live_bytes(&self, writer_epoch: u64) -> Option<HashMap<SegmentPrefix, u64>> {
         let partitions = {
             let partitions = self.registry.read();
-            let is_current = partitions.loaded && partitions.writer_epoch == writer_epoch;
-            is_current.then(|| partitions.by_number.values().cloned().collect::<Vec<_>>())?
+            if !partitions.loaded || partitions.writer_epoch != writer_epoch {
+                return None;
+            }
+            partitions.by_number.values().cloned().collect::<Vec<_>>()
         };
+
         let mut live = HashMap::new();
         for partition in partitions {
             // Repairing a damaged partition may need all of its records.
@@ -80,7 +83,10 @@ impl ShardRetention {
         }
 
         // This is read last: a log start may have moved after a hold that began meanwhile.
-        (self.registry.read().pending_checkpoints == 0).then_some(live)
+        if self.registry.read().pending_checkpoints > 0 {
+            return None;
+        }
+        Some(live)
     }
 
     /// Whether a batch can be dropped: its partition was deleted, or its log starts after the batch.

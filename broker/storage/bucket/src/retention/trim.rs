@@ -24,18 +24,21 @@ impl BucketPartitionHandle {
             }
         }
         self.wait_durable(log_start).await?;
+
         let (removed, stored) = {
             let mut log = self.partition.log.lock();
             log.check_usable(self.generation)?;
             debug_assert!(log_start <= log.durable.borrow().end, "the log start does not pass the durable end");
             log.log_start = log.log_start.max(log_start);
             log.tail.remove_below(log_start);
+
             let removed = log.closed_below(log_start);
             // A concurrent trim may have gone further, and its records may be dropped.
             let mut ops = vec![self.partition.put_op(&log, false)];
             ops.extend(removed.iter().map(|start| WriteOp::Delete(keys::segment(self.partition.number, *start))));
             (removed, self.shard.write_durably(ops, log.next_route())?)
         };
+
         stored.await?;
         self.partition.finish_trim(log_start, &removed);
         Ok(())

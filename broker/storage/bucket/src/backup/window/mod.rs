@@ -24,6 +24,12 @@ struct State {
     running: Vec<Instant>,
 }
 
+impl State {
+    fn has_late_transfer(&self) -> bool {
+        self.running.first().is_some_and(|began| began.elapsed() >= TARGET_TIME)
+    }
+}
+
 /// A part of the window, which is free again when this is dropped.
 pub(super) struct Reservation {
     window: Arc<Window>,
@@ -42,10 +48,11 @@ impl Window {
     pub(super) async fn reserve(self: &Arc<Self>, bytes: u64) -> Reservation {
         let bytes = (bytes as usize).min(MIN_BYTES);
         let permit = self.free_bytes.acquire_many(bytes as u32).await.expect("the semaphore is never closed");
+
         // Connections share a link evenly, so a stream of small objects would starve a large one.
-        let none_is_late = |state: &State| state.running.first().is_none_or(|began| began.elapsed() < TARGET_TIME);
-        _ = self.state.subscribe().wait_for(none_is_late).await;
+        _ = self.state.subscribe().wait_for(|state| !state.has_late_transfer()).await;
         permit.forget();
+
         let began = Instant::now();
         self.state.send_modify(|state| state.running.push(began));
         Reservation { window: self.clone(), bytes, began, done_before: self.state.borrow().done_bytes }
@@ -59,8 +66,12 @@ impl Drop for Reservation {
                 state.running.remove(index);
             }
             state.done_bytes += self.bytes as u64;
+
+            // The link is fast if, at the rate seen during this transfer, a whole window arrives within `TARGET_TIME`.
             let turnover = (state.done_bytes - self.done_before) as f64 / state.size as f64;
             let is_fast = self.began.elapsed() < TARGET_TIME.mul_f64(turnover.min(1.0));
+
+            // The window grows or shrinks by the size of this transfer.
             let others = state.size - self.bytes;
             let wanted = if is_fast { state.size + self.bytes } else { others };
             state.size = wanted.clamp(MIN_BYTES, self.window.max_bytes);

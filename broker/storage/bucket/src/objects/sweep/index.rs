@@ -79,6 +79,14 @@ impl Block {
         self.objects.binary_search_by_key(&name.id.counter, |object| object.counter)
     }
 
+    /// Whether the block has new objects, or a run that may have died.
+    fn has_changed(&self, replaced: &OffsetRanges, is_deleted: impl Fn(PartitionNumber, Offset) -> bool) -> bool {
+        self.has_new_objects
+            || self.live.iter().any(|(partition, runs)| {
+                is_deleted(*partition, runs.first_end) || replaced.overlaps(*partition, &runs.offsets)
+            })
+    }
+
     fn set_live_runs(&mut self, objects: &[(ObjectName, Vec<ObjectRun>)]) {
         let mut by_partition = BTreeMap::new();
         for (name, runs) in objects {
@@ -135,20 +143,28 @@ impl ObjectIndex {
         replaced: &OffsetRanges,
         is_deleted: impl Fn(PartitionNumber, Offset) -> bool,
     ) -> Vec<RangeInclusive<ObjectName>> {
-        let has_changed = |block: &Block| {
-            block.has_new_objects
-                || block.live.iter().any(|(partition, runs)| {
-                    is_deleted(*partition, runs.first_end) || replaced.overlaps(*partition, &runs.offsets)
-                })
-        };
-        let blocks: Vec<_> = self.blocks.iter().map(|(start, block)| (*start, has_changed(block))).collect();
-        let adjacent = blocks.chunk_by(|one, two| one.0.prefix == two.0.prefix && one.1 == two.1);
-        let names = |blocks: &[(ObjectName, bool)]| {
-            let (first, has_changed) = blocks.first()?;
-            let (last, _) = blocks.last()?;
-            has_changed.then(|| *first..=with_counter(*last, last.id.counter + (BLOCK_LEN - 1)))
-        };
-        adjacent.flat_map(|blocks| blocks.chunks(MAX_SCANNED_BLOCKS)).filter_map(names).collect()
+        let mut ranges: Vec<RangeInclusive<ObjectName>> = Vec::new();
+        // The number of blocks that the last range can still take. An unchanged block ends it.
+        let mut room = 0;
+        for (&start, block) in &self.blocks {
+            if !block.has_changed(replaced, &is_deleted) {
+                room = 0;
+                continue;
+            }
+
+            let end = with_counter(start, start.id.counter + (BLOCK_LEN - 1));
+            match ranges.last_mut() {
+                Some(last) if room > 0 && last.start().prefix == start.prefix => {
+                    *last = *last.start()..=end;
+                    room -= 1;
+                }
+                _ => {
+                    ranges.push(start..=end);
+                    room = MAX_SCANNED_BLOCKS - 1;
+                }
+            }
+        }
+        ranges
     }
 
     /// All objects of a range of whole blocks.

@@ -155,14 +155,17 @@ impl Sweeper {
         let due = shard.unpinned(due.map(|(name, _)| *name).collect()).await?;
         let deletions = stream::iter(due).map(|name| async move { (name, shard.delete(name).await) });
         let mut deletions = deletions.buffered(CONCURRENT_DELETIONS);
+
         let mut outcome = Ok(());
         let mut failures = 0;
         while failures < MAX_FAILED_DELETIONS
             && let Some((name, deleted)) = deletions.next().await
         {
-            failures = if deleted.is_ok() { 0 } else { failures + 1 };
             if deleted.is_ok() {
                 self.dead.remove(&name);
+                failures = 0;
+            } else {
+                failures += 1;
             }
             outcome = outcome.and(deleted);
         }
@@ -181,8 +184,10 @@ impl Sweeper {
 
         let mut outcome = self.list_if_due(shard).await;
         if !self.replaced.is_empty() {
+            // An empty write waits until the bucket has the replacements.
             shard.write_rows(Vec::new()).await?;
         }
+
         // The bound is read before any row is: a row that is missing then will never be written.
         let bound = shard.last_durable();
         for (name, bytes) in self.uploaded.extract_if(.., |(name, _)| name.id <= bound) {
@@ -190,6 +195,7 @@ impl Sweeper {
                 self.index.insert(name, bytes);
             }
         }
+
         // Repairing a damaged partition may need any object.
         if shard.has_damaged_partition() {
             return outcome;
@@ -232,6 +238,7 @@ impl Sweeper {
                 None => dead.push(name),
             }
         }
+
         let pointers = self.remaining_pointers(shard, names.start().prefix, &rows).await?;
         let mut live = Vec::new();
         let mut writes = Vec::new();
@@ -242,22 +249,29 @@ impl Sweeper {
                     shrink_run(run, name.id, pointers);
                 }
             }
+
             let runs: Vec<_> = row.runs.iter().copied().filter(|run| is_live(shard, run)).collect();
             if runs.is_empty() {
                 writes.push((name, None));
                 dead.push(name);
             } else {
-                writes.extend((row != stored).then_some((name, Some(row))));
+                if row != stored {
+                    writes.push((name, Some(row)));
+                }
                 live.push((name, runs));
             }
         }
+
         if !writes.is_empty() || !dead.is_empty() {
             // Scans also see replacements that a crash would undo.
             shard.write_rows(writes).await?;
         }
+
         let since = shard.now();
         for name in dead {
-            self.dead.extend(self.index.remove(name).map(|bytes| (name, DeadObject { since, bytes })));
+            if let Some(bytes) = self.index.remove(name) {
+                self.dead.insert(name, DeadObject { since, bytes });
+            }
         }
         self.index.set_live_runs(&names, live);
         Ok(())
@@ -277,6 +291,7 @@ impl Sweeper {
                 ranges.add(run.partition, run.offsets());
             }
         }
+
         let mut pointers = BTreeMap::new();
         for (partition, offsets) in ranges.into_ranges() {
             pointers.insert(partition, shard.pointers(prefix, partition, offsets).await?);
@@ -292,8 +307,12 @@ fn is_live(shard: &impl SweptShard, run: &ObjectRun) -> bool {
 /// Limits a run that is not empty to the batches that still point to its object.
 fn shrink_run(run: &mut ObjectRun, object: ObjectId, pointers: &BTreeMap<Offset, ObjectId>) {
     let mut offsets = pointers.range(run.offsets()).filter(|(_, id)| **id == object).map(|(offset, _)| *offset);
-    (run.first_offset, run.last_offset) = match offsets.next() {
-        Some(first) => (first, offsets.next_back().unwrap_or(first)),
-        None => (run.last_offset + 1, run.last_offset),
-    };
+    match offsets.next() {
+        Some(first) => {
+            run.first_offset = first;
+            run.last_offset = offsets.next_back().unwrap_or(first);
+        }
+        // A first offset after the last one marks the run as empty.
+        None => run.first_offset = run.last_offset + 1,
+    }
 }

@@ -64,11 +64,13 @@ pub(crate) async fn run_sweep(shard: Arc<ShardContext>, stop: CancellationToken)
         Sweeper::new(shard.settings.garbage_age, shard.registry.read().formats.contains(&Feature::DataObjects));
     let swept = OpenShard::new(shard.clone());
     let mut last_warning = None::<Instant>;
+
     let sweeping = async {
         loop {
             tokio::time::sleep(shard.settings.garbage_interval).await;
             let errors = sweeper.sweep(&swept).await;
             *shard.objects.sweep.usage.lock() = sweeper.usage();
+
             if shard.is_ending() || last_warning.is_some_and(|last| last.elapsed() < WARNING_INTERVAL) {
                 continue;
             }
@@ -141,9 +143,10 @@ impl SweptShard for OpenShard {
 
     async fn list(&self, mut found: impl FnMut(SizedObject)) -> Result<(), StoreError> {
         let folder = &self.shard.objects.folder;
-        let failed = |error: object_store::Error| rejected(format_args!("listing {folder} failed: {error}"));
         let mut listing = self.shard.objects.store.list(Some(folder));
-        while let Some(object) = listing.try_next().await.map_err(failed)? {
+        while let Some(object) =
+            listing.try_next().await.map_err(|error| rejected(format_args!("listing {folder} failed: {error}")))?
+        {
             if let Some(name) = ObjectName::parse(folder, &object.location) {
                 found((name, u32::try_from(object.size).unwrap_or(u32::MAX)));
             }
@@ -153,12 +156,13 @@ impl SweptShard for OpenShard {
 
     async fn rows(&self, names: RangeInclusive<ObjectName>) -> Result<BTreeMap<ObjectName, ObjectRow>, StoreError> {
         let mut rows = BTreeMap::new();
-        let take = |key: ShardKey, value: &[u8]| {
+        let range = keys::object(*names.start())..=keys::object(*names.end());
+        self.scan(range, |key, value| {
             let ShardKey::Object(name) = key else { return None };
             rows.insert(name, ObjectRow::decode(value)?);
             Some(())
-        };
-        self.scan(keys::object(*names.start())..=keys::object(*names.end()), take).await?;
+        })
+        .await?;
         Ok(rows)
     }
 
@@ -169,15 +173,15 @@ impl SweptShard for OpenShard {
         offsets: RangeInclusive<Offset>,
     ) -> Result<BTreeMap<Offset, ObjectId>, StoreError> {
         let mut pointers = BTreeMap::new();
-        let take = |key: ShardKey, value: &[u8]| {
+        let range = keys::batch(prefix, partition, *offsets.start())..=keys::batch(prefix, partition, *offsets.end());
+        self.scan(range, |key, value| {
             let ShardKey::Batch(_, _, last_offset) = key else { return None };
             if BatchPointer::is_pointer(value) {
                 pointers.insert(last_offset, BatchPointer::decode(value)?.object);
             }
             Some(())
-        };
-        let range = keys::batch(prefix, partition, *offsets.start())..=keys::batch(prefix, partition, *offsets.end());
-        self.scan(range, take).await?;
+        })
+        .await?;
         Ok(pointers)
     }
 
@@ -200,9 +204,10 @@ impl SweptShard for OpenShard {
 }
 
 pub(super) fn row_ops(rows: Vec<(ObjectName, Option<ObjectRow>)>) -> Vec<WriteOp> {
-    let op = |(name, row): (ObjectName, Option<ObjectRow>)| match row {
-        Some(row) => WriteOp::Put(keys::object(name), row.encode()),
-        None => WriteOp::Delete(keys::object(name)),
-    };
-    rows.into_iter().map(op).collect()
+    rows.into_iter()
+        .map(|(name, row)| match row {
+            Some(row) => WriteOp::Put(keys::object(name), row.encode()),
+            None => WriteOp::Delete(keys::object(name)),
+        })
+        .collect()
 }

@@ -1,0 +1,148 @@
+//! Opens the SlateDB database of a shard, and says why if that fails.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{Either, select};
+use lockgate_bucket::Bucket;
+use lockgate_log::store::StoreError;
+use slatedb::compactor::CompactorBuilder;
+use slatedb::{BlockCachePolicy, CacheTarget, CloseReason, Db, ErrorKind};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::cold::filter::filter_policies;
+use super::database_store::DatabaseStore;
+use super::integrity::{check_complete, name_damage};
+use super::keys::SegmentPrefixExtractor;
+use super::merges::ShardMerges;
+use super::merges::polls::MergePolls;
+use super::progress::Progress;
+use super::registry::PartitionRegistry;
+use super::repair::LOCKED;
+use super::retention::ShardRetention;
+use super::settings::ShardEnvironment;
+use super::shard::{close_database, shard_path};
+use super::{corrupt, unknown};
+
+pub(super) struct OpenDatabase {
+    pub(super) db: Db,
+    pub(super) registry: Arc<PartitionRegistry>,
+    pub(super) wal_ids: watch::Receiver<u64>,
+}
+
+pub(super) async fn open_database(
+    bucket: Bucket,
+    number: u32,
+    expected_epoch: Option<u64>,
+    environment: ShardEnvironment,
+    progress: Progress,
+) -> Result<OpenDatabase, StoreError> {
+    let ShardEnvironment { settings, clock, cold_reads, merges, .. } = environment;
+    let path = shard_path(&bucket, number);
+    let registry = Arc::new(PartitionRegistry::default());
+    let polls = MergePolls::new(clock.clone(), &settings);
+    let store = DatabaseStore::new(&bucket, &path).with_progress(progress);
+    let store = Arc::new(store.with_merges(polls.clone(), merges.uploads.clone()));
+
+    let retention = ShardRetention { registry: registry.clone(), clock };
+    let merges =
+        Arc::new(ShardMerges { retention, broker: merges, polls: polls.clone(), l0_bytes: settings.l0_bytes as u64 });
+    let compactor = CompactorBuilder::new(path.clone(), store.clone())
+        .with_options(settings.compactor())
+        .with_scheduler_supplier(merges.clone())
+        .with_compaction_filter_supplier(merges);
+
+    let mut builder = Db::builder(path, cold_reads.queued_store(store.clone()))
+        .with_sst_block_size(settings.block_size())
+        .with_settings(settings.slatedb(bucket.local))
+        .with_segment_extractor(Arc::new(SegmentPrefixExtractor))
+        .with_compactor_builder(compactor)
+        .with_db_cache(cold_reads.cache.clone(), u64::from(number))
+        .with_system_clock(polls)
+        .with_filter_policies(filter_policies())
+        // New records are read from memory, see `tail`.
+        .with_block_cache_policy(
+            BlockCachePolicy::default().with_flush_targets(&[CacheTarget::Index, CacheTarget::Filters]),
+        );
+    if let Some(expected) = expected_epoch {
+        builder = builder.with_expected_epoch(expected);
+    }
+
+    // SlateDB reads during the check, so that a failover takes no longer. A failed check drops it before its first write.
+    let locked = store.write_lock.write().await;
+    let checking = async {
+        check_complete(&bucket, number).await?;
+        drop(locked);
+        Ok::<_, StoreError>(())
+    };
+    let building = async {
+        // SlateDB's decoders panic at some damage.
+        let error = match AssertUnwindSafe(builder.build()).catch_unwind().await {
+            Ok(Ok(db)) => return Ok(db),
+            Ok(Err(error)) if is_temporary(&error) => return Err(open_error(number, &error)),
+            Ok(Err(error)) => open_error(number, &error),
+            Err(_) => unknown(format_args!("opening shard {number} panicked")),
+        };
+        Err(name_damage(&bucket, number).await.unwrap_or(error))
+    };
+
+    let db = match select(Box::pin(checking), Box::pin(building)).await {
+        Either::Left((checked, building)) => {
+            checked?;
+            building.await?
+        }
+        // The check has the better message.
+        Either::Right((built, checking)) => checking.await.and(built)?,
+    };
+    Ok(OpenDatabase { db, registry, wal_ids: store.wal_ids.subscribe() })
+}
+
+fn open_error(number: u32, error: &slatedb::Error) -> StoreError {
+    match error.kind() {
+        ErrorKind::Closed(CloseReason::Fenced) => opened_by_another(number),
+        ErrorKind::Data if is_lost_race(error) => opened_by_another(number),
+        ErrorKind::Data => corrupt(format_args!("shard {number}: {error}")),
+        ErrorKind::Invalid if error.to_string().contains(LOCKED) => corrupt(format_args!(
+            "shard {number} is being repaired; if that was interrupted, repeat `lockgate cluster repair`"
+        )),
+        _ => unknown(format_args!("shard {number} cannot be opened: {error}")),
+    }
+}
+
+pub(super) fn opened_by_another(number: u32) -> StoreError {
+    StoreError::NotOwner(Arc::from(format!("shard {number} was opened by another broker")))
+}
+
+fn is_temporary(error: &slatedb::Error) -> bool {
+    matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Closed(CloseReason::Fenced)) || is_lost_race(error)
+}
+
+/// Whether the next manifest already exists: written by another broker, or by an earlier attempt of the same request. SlateDB
+/// reports this as damaged data, and only the text tells the difference.
+fn is_lost_race(error: &slatedb::Error) -> bool {
+    error.to_string().contains("version already exists")
+}
+
+/// Waits for an opening. After the timeout the opening continues in the background, and its database is closed at once.
+pub(super) async fn wait_for_opening(
+    progress: &Progress,
+    timeout: Duration,
+    number: u32,
+    mut opening: JoinHandle<Result<OpenDatabase, StoreError>>,
+) -> Result<OpenDatabase, StoreError> {
+    match progress.watch(number, timeout, &mut opening).await {
+        Ok(Ok(opened)) => opened,
+        Ok(Err(error)) => Err(unknown(format_args!("opening shard {number} failed: {error}"))),
+        Err(error) => {
+            tokio::spawn(async move {
+                if let Ok(Ok(OpenDatabase { db, .. })) = opening.await {
+                    close_database(db, timeout).await;
+                }
+            });
+            Err(error)
+        }
+    }
+}
