@@ -61,11 +61,12 @@ fn build(
     container_url: &Url,
 ) -> Result<Arc<dyn ObjectStore>> {
     let store = builder.clone().build().map_err(setup_error)?;
+    let is_signed = !is_enabled(&builder, AzureConfigKey::SkipSignature);
     let deleter = BlobDeleter {
         client: connector.connect(&ClientOptions::default()).map_err(setup_error)?,
         account: account.to_owned(),
         container_url: container_url.clone(),
-        credentials: (!is_enabled(&builder, AzureConfigKey::SkipSignature)).then(|| store.credentials().clone()),
+        credentials: is_signed.then(|| store.credentials().clone()),
     };
     Ok(Arc::new(SingleDeletionStore { store, deleter: Arc::new(deleter) }))
 }
@@ -78,17 +79,20 @@ fn container_url(
     variables: &Variables,
 ) -> Result<Url> {
     let is_emulator = is_enabled(builder, AzureConfigKey::UseEmulator);
-    let service = match builder.get_config_value(&AzureConfigKey::Endpoint) {
-        _ if is_emulator => variables.get("AZURITE_BLOB_STORAGE_URL").unwrap_or(EMULATOR_URL).to_owned(),
-        Some(endpoint) => endpoint,
-        None if is_enabled(builder, AzureConfigKey::UseFabricEndpoint) => {
-            format!("https://{account}.blob.fabric.microsoft.com")
-        }
-        None => format!("https://{account}.blob.core.windows.net"),
+    let service = if is_emulator {
+        variables.get("AZURITE_BLOB_STORAGE_URL").unwrap_or(EMULATOR_URL).to_owned()
+    } else if let Some(endpoint) = builder.get_config_value(&AzureConfigKey::Endpoint) {
+        endpoint
+    } else if is_enabled(builder, AzureConfigKey::UseFabricEndpoint) {
+        format!("https://{account}.blob.fabric.microsoft.com")
+    } else {
+        format!("https://{account}.blob.core.windows.net")
     };
+
     let invalid = || "the store's endpoint is not an http:// or https:// URL".to_owned();
     let mut url = Url::parse(&service).map_err(|_| invalid())?;
-    url.path_segments_mut().map_err(|()| invalid())?.extend(is_emulator.then_some(account)).push(container);
+    let segments: &[&str] = if is_emulator { &[account, container] } else { &[container] };
+    url.path_segments_mut().map_err(|()| invalid())?.extend(segments);
     Ok(url)
 }
 

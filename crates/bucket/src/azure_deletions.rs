@@ -45,10 +45,12 @@ impl BlobDeleter {
             let credential = credentials.get_credential().await?;
             AzureAuthorizer::new(&credential, &self.account).try_authorize(&mut request)?;
         }
+
         let TextResponse { status, body } = send_with_retries(&self.client, &request).await.map_err(failure)?;
         if status.is_success() {
             return Ok(location);
         }
+
         let path = location.to_string();
         let source = response_reason(status, &body).into();
         Err(match status {

@@ -33,6 +33,7 @@ impl StoreCopier {
             let encoded = String::from_iter(byte_serialize(part.as_ref().as_bytes())).replace('+', "%20");
             source.value += &format!("/{encoded}");
         }
+
         let mut options = PutOptions::default();
         options.extensions.insert(source);
         self.store.put_opts(to, PutPayload::new(), options).await.map(drop)
@@ -43,6 +44,7 @@ impl StoreCopier {
 pub(super) fn add_source(request: &mut HttpRequest) -> Result<(), HttpError> {
     let Some(CopySource { header, value }) = request.extensions_mut().remove() else { return Ok(()) };
     let refused = |reason| HttpError::new(HttpErrorKind::Unknown, std::io::Error::other(reason));
+
     let headers = request.headers_mut();
     if header == AZURE_HEADER {
         // A key or a signature is valid for the target only.

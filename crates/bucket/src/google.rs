@@ -36,6 +36,7 @@ pub(super) async fn open(
     if let Some(endpoint) = endpoint {
         builder = builder.with_base_url(endpoint);
     }
+
     let builder = match chain {
         CredentialChain::Standard(user) => {
             with_current_credentials(builder, variables, RightsCheck::new(user, prefix), build).await?

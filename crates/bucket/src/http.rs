@@ -6,7 +6,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,7 +28,8 @@ use crate::s3_deletions::{is_delete_objects, normalize_response};
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The limit for a copy by the store, which is silent until it has copied up to 512 MiB.
 const COPY_TIMEOUT: Duration = Duration::from_secs(300);
-/// Requests that send less get their response within some tens of milliseconds (bytes). Size and times are what AWS recommends.
+/// Requests below this size (bytes) usually get their response within some tens of milliseconds. This size and the
+/// timeouts below are what AWS recommends.
 const SMALL_REQUEST: usize = 512 << 10;
 /// How long the first attempts at a small request wait for the response to begin, beyond twice the usual time.
 const FIRST_ATTEMPT_TIMEOUTS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(4)];
@@ -77,11 +78,15 @@ pub(super) struct SharedHttpConnector(Arc<OnceLock<HttpClient>>);
 
 impl HttpConnector for SharedHttpConnector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        match self.0.get() {
-            _ if is_metadata(options) => StoreHttpConnector.connect(options),
-            Some(client) => Ok(client.clone()),
-            None => StoreHttpConnector.connect(options).map(|client| self.0.get_or_init(|| client).clone()),
+        if is_metadata(options) {
+            return StoreHttpConnector.connect(options);
         }
+        if let Some(client) = self.0.get() {
+            return Ok(client.clone());
+        }
+
+        let client = StoreHttpConnector.connect(options)?;
+        Ok(self.0.get_or_init(|| client).clone())
     }
 }
 
@@ -164,7 +169,13 @@ impl StoreHttpService {
             if let Ok(response) = timeout(wait, self.send_timed(client, request.clone())).await {
                 return response;
             }
-            tracing::debug!(target: "lockgate_client::bucket::http", method = %request.method(), patience = ?wait, "no response from the store: request repeated on a new connection");
+
+            tracing::debug!(
+                target: "lockgate_client::bucket::http",
+                method = %request.method(),
+                patience = ?wait,
+                "no response from the store: request repeated on a new connection"
+            );
             client = unpooled;
         }
         self.send_timed(client, request).await
@@ -187,10 +198,12 @@ impl HttpService for StoreHttpService {
         let is_small = is_repeatable && request.body().content_length() < SMALL_REQUEST && !is_copy(request.headers());
         let is_bulk = request.extensions().get::<BulkUpload>().is_some();
         let is_deletion = is_delete_objects(&request);
+
         let response = match &self.unpooled {
             Some(unpooled) if is_small && !is_bulk => self.send_small(unpooled, request).await?,
             _ => send(self.pooled(&request), request).await?,
         };
+
         if response.status() == StatusCode::TOO_MANY_REQUESTS {
             sleep(TOO_MANY_REQUESTS_PAUSE).await;
         }
@@ -212,6 +225,7 @@ async fn send(client: &Client, request: HttpRequest) -> Result<HttpResponse, Htt
         Some(bytes) => Body::from(bytes.clone()),
         None => Body::wrap(body),
     });
+
     let response = client.execute(request).await.map_err(http_error)?;
     let response: hyper::Response<Body> = response.into();
     let (parts, body) = response.into_parts();
@@ -236,10 +250,12 @@ impl hyper::body::Body for TimedBody {
             self.silence = None;
             return Poll::Ready(frame.map(|frame| frame.map_err(http_error)));
         }
+
         let timeout = self.timeout;
         let silence = self.silence.get_or_insert_with(|| Box::pin(sleep(timeout)));
-        let stalled = || HttpError::new(HttpErrorKind::Timeout, io::Error::from(io::ErrorKind::TimedOut));
-        silence.as_mut().poll(cx).map(|()| Some(Err(stalled())))
+        ready!(silence.as_mut().poll(cx));
+        let stalled = HttpError::new(HttpErrorKind::Timeout, io::Error::from(io::ErrorKind::TimedOut));
+        Poll::Ready(Some(Err(stalled)))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -276,6 +292,7 @@ fn kind_of_cause(error: &reqwest::Error) -> HttpErrorKind {
                 return HttpErrorKind::Timeout;
             }
         }
+
         if let Some(error) = error.downcast_ref::<io::Error>() {
             match error.kind() {
                 io::ErrorKind::TimedOut => return HttpErrorKind::Timeout,

@@ -38,6 +38,7 @@ impl Bucket {
         if got.meta.size > MAX_TEXT {
             return Err(ReadError::Unusable("it is too large"));
         }
+
         let bytes = got.bytes().await.map_err(|error| ReadError::Failed(reason(&error)))?;
         // People edit some of them, such as the CA bundle.
         io::read_to_string(Utf8Reader::new(&*bytes)).map_err(|_| ReadError::Unusable("it is not UTF-8 text"))
@@ -101,11 +102,14 @@ pub fn store_error_code(error: &Error) -> Option<String> {
     let text = causes(error).last()?.to_string();
     let (_, response) = text.split_once("status code: ")?;
     let status: u16 = response.get(..3)?.parse().ok()?;
-    let is_word = |code: &&str| code.len() <= MAX_CODE && code.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    Some(match xml_element(response, "Code").filter(is_word) {
-        Some(code) => format!("HTTP {status} {code}"),
-        None => format!("HTTP {status}"),
+    Some(match xml_element(response, "Code") {
+        Some(code) if is_error_code(code) => format!("HTTP {status} {code}"),
+        _ => format!("HTTP {status}"),
     })
+}
+
+fn is_error_code(text: &str) -> bool {
+    text.len() <= MAX_CODE && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 /// The message of an error response.
@@ -118,7 +122,7 @@ fn shortened(reason: &str) -> String {
     line.chars().take(MAX_REASON).collect()
 }
 
-/// Parsers quote what they do not understand, and that may be a key.
+/// The text of an error without what a parser has quoted, which may be a key.
 fn redacted_text(error: &(dyn StdError + 'static)) -> String {
     if error.is::<rustls::pki_types::pem::Error>() {
         return "it is not PEM text".to_owned();
@@ -129,13 +133,15 @@ fn redacted_text(error: &(dyn StdError + 'static)) -> String {
     }
 }
 
-/// `<Code>` and `<Message>` of the XML that S3, Azure and Google return; `error_description` of a token service's JSON.
+/// Finds the message in an error response: `<Code>` and `<Message>` in the XML of S3, Azure and Google, or
+/// `error_description` in the JSON of a token service.
 fn store_message(body: &str) -> Option<String> {
     match (xml_element(body, "Code"), xml_element(body, "Message")) {
         (Some(code), Some(message)) => return Some(format!("{code}: {message}")),
         (Some(code), None) => return Some(code.to_owned()),
         _ => {}
     }
+
     let json: serde_json::Value = serde_json::from_str(body).ok()?;
     let text =
         json.get("error_description").or_else(|| json.get("error")?.get("message")).or_else(|| json.get("error"));

@@ -16,9 +16,11 @@ pub(super) async fn send_with_retries(client: &HttpClient, request: &HttpRequest
     let config = retry_config();
     let deadline = Instant::now() + config.retry_timeout;
     let mut backoff = super::Backoff::default();
+
     for _ in 0..config.max_retries {
         let response = send(client, request).await;
-        if response.as_ref().is_ok_and(|response| !is_transient(response.status)) || Instant::now() >= deadline {
+        let is_final = response.as_ref().is_ok_and(|response| !is_transient(response.status));
+        if is_final || Instant::now() >= deadline {
             return response;
         }
         sleep(backoff.next_delay()).await;

@@ -43,6 +43,7 @@ pub(super) fn open_copier(target: AmazonS3Builder, source: &str) -> Option<Arc<d
         Some(endpoint) => format!("{}/{bucket}", endpoint.trim_end_matches('/')),
         None => format!("https://s3.{}.amazonaws.com/{bucket}", setting(AmazonS3ConfigKey::Region)?),
     };
+
     let builder = target.with_config(AmazonS3ConfigKey::S3Endpoint, url).with_virtual_hosted_style_request(true);
     Some(Arc::new(builder.with_bucket_name(source).build().ok()?))
 }
@@ -69,6 +70,7 @@ pub(super) async fn configure(
     if let Some(endpoint) = endpoint {
         builder = builder.with_endpoint(endpoint).with_allow_http(is_http(endpoint));
     }
+
     let configured = builder.get_config_value(&AmazonS3ConfigKey::Region);
     let is_amazon = [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint]
         .iter()
@@ -79,6 +81,7 @@ pub(super) async fn configure(
         None => configured.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
     };
     let builder = builder.with_region(region);
+
     Ok(match identity {
         None => {
             let check = RightsCheck::new(user, prefix);
@@ -101,13 +104,15 @@ async fn bucket_region(bucket: &str, configured: Option<String>) -> Result<Strin
     if bucket.ends_with(DIRECTORY_BUCKET_SUFFIX) {
         return configured.ok_or_else(|| OpenError::Permanent(format!("a directory bucket needs its region; {HINT}")));
     }
+
     let host = match &configured {
         Some(region) => format!("s3.{region}.amazonaws.com"),
         None => "s3.amazonaws.com".to_owned(),
     };
-    // The certificate of S3 covers one more name before the domain, so one without dots.
+    // The wildcard in S3's certificate matches only a name without dots.
     let address =
         if bucket.contains('.') { format!("https://{host}/{bucket}") } else { format!("https://{bucket}.{host}") };
+
     match (fetch_region(&address).await, configured) {
         (Ok(region), _) => Ok(region),
         (Err(RegionError::NoBucket), _) => {
@@ -132,7 +137,7 @@ pub(super) enum RegionError {
     Missing,
 }
 
-/// Needs no credentials: S3 reports the region of a bucket without authentication.
+/// Asks S3 for the region of a bucket, which it reports without authentication.
 pub(super) async fn fetch_region(address: &str) -> Result<String, RegionError> {
     let client = client(Duration::from_secs(3)).map_err(|error| RegionError::Unreachable(error.to_string()))?;
     let response = client.head(address).send().await;
@@ -140,6 +145,7 @@ pub(super) async fn fetch_region(address: &str) -> Result<String, RegionError> {
     if response.status() == StatusCode::NOT_FOUND {
         return Err(RegionError::NoBucket);
     }
+
     let region = response.headers().get(REGION_HEADER).and_then(|region| region.to_str().ok());
     region.map(str::to_owned).ok_or(RegionError::Missing)
 }

@@ -58,6 +58,7 @@ impl UnsignedPayloadStore {
             Some(_) => unsigned.clone(),
             None => unsigned.clone().with_checksum_algorithm(Checksum::CRC64NVME),
         };
+
         Ok(Arc::new(Self {
             clients: [with_checksum.build()?, unsigned.build()?, builder.build()?],
             mode: AtomicUsize::new(0),
@@ -74,10 +75,12 @@ impl UnsignedPayloadStore {
     /// The mode to try after an error. Once a mode has worked, only a new policy is a reason to leave it: a checksum that does not
     /// match is a "bad request", too.
     fn next_mode(&self, mode: usize, error: &Error) -> Option<usize> {
-        match self.is_confirmed.load(Ordering::Acquire) {
-            _ if mode == SIGNED => None,
-            true => matches!(error, Error::PermissionDenied { .. }).then_some(SIGNED),
-            false => is_refusal(error).then_some(mode + 1),
+        if mode == SIGNED {
+            None
+        } else if self.is_confirmed.load(Ordering::Acquire) {
+            matches!(error, Error::PermissionDenied { .. }).then_some(SIGNED)
+        } else {
+            is_refusal(error).then_some(mode + 1)
         }
     }
 
@@ -88,10 +91,12 @@ impl UnsignedPayloadStore {
         self.is_confirmed.store(true, Ordering::Release);
     }
 
-    /// Some stores know a checksum only for whole objects, and refuse an upload only when it is completed.
+    /// Finds the mode for multipart uploads with a test upload. Some stores know a checksum only for whole objects, and
+    /// refuse an upload only when it is completed.
     async fn probe_multipart(&self) -> Result<usize> {
         let nanos = chrono::Utc::now().timestamp_nanos_opt().unwrap_or_default();
         let location = self.probes.clone().join(format!("multipart-{}-{nanos}", std::process::id()));
+
         for (mode, client) in self.clients.iter().enumerate().take(SIGNED).skip(self.mode.load(Ordering::Acquire)) {
             match upload_one_part(client, &location).await {
                 Ok(()) => {

@@ -45,7 +45,7 @@ impl StartFailure {
     }
 
     fn has_release_of(&self, other: &Self) -> bool {
-        (&self.version, &self.revision) == (&other.version, &other.revision)
+        self.version == other.version && self.revision == other.revision
     }
 
     /// Whether `stored` is recent and tells the same. Reasons of other failures than bad settings may differ in each
@@ -107,6 +107,7 @@ impl Bucket {
             }
             failure.is_repeated = failure.host == stored.host && failure.has_release_of(&stored);
         }
+
         let json = serde_json::to_vec(&failure).expect("strings and numbers serialize to JSON");
         self.store.put(&self.path(&object_name(slot)), json.into()).await.map(drop)
     }

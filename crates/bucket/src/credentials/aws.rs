@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use chrono::DateTime;
-use futures_util::FutureExt;
 use lockgate_common::Secret;
 use object_store::StaticCredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
@@ -33,16 +32,19 @@ pub(crate) async fn with_credentials(
     if builder.get_config_value(&AmazonS3ConfigKey::SkipSignature).as_deref() == Some("true") {
         return Ok(builder);
     }
+
     let mut search = CredentialSearch::default();
     if variables.has(ACCESS_KEY) || variables.has("AWS_SECRET_ACCESS_KEY") {
         return Ok(builder);
     }
     search.skip(ACCESS_KEY, "not set");
+
     if variables.has(WEB_IDENTITY) && variables.has("AWS_ROLE_ARN") {
         *files = CredentialFiles::of(variables.get(WEB_IDENTITY));
         return Ok(builder);
     }
     search.skip(WEB_IDENTITY, "not set");
+
     let profile_files = CredentialFiles::of(Profile::files(variables).into_iter().flatten());
     match Profile::read(variables)? {
         Some(profile) => match profile_credentials(&profile, variables, &search).await? {
@@ -54,7 +56,8 @@ pub(crate) async fn with_credentials(
         },
         None => search.skip("~/.aws/config and ~/.aws/credentials", "no default profile"),
     }
-    if variables.has(CONTAINER) || variables.has(CONTAINER_FULL) && variables.has(CONTAINER_TOKEN) {
+
+    if variables.has(CONTAINER) || (variables.has(CONTAINER_FULL) && variables.has(CONTAINER_TOKEN)) {
         *files = CredentialFiles::of(variables.get(CONTAINER_TOKEN));
         return Ok(builder);
     }
@@ -64,6 +67,7 @@ pub(crate) async fn with_credentials(
         return Ok(builder.with_credentials(provider));
     }
     search.skip(CONTAINER, "not set");
+
     with_instance_credentials(builder, variables, search).await
 }
 
@@ -77,12 +81,14 @@ async fn with_instance_credentials(
         search.skip(metadata::PLACE, "disabled by AWS_EC2_METADATA_DISABLED");
         return Err(search.exhausted(ADVICE));
     }
+
     let configured = builder.get_config_value(&AmazonS3ConfigKey::MetadataEndpoint);
     let endpoint = configured.or_else(|| variables.get("AWS_EC2_METADATA_SERVICE_ENDPOINT").map(str::to_owned));
     let builder = match &endpoint {
         Some(endpoint) => builder.with_metadata_endpoint(endpoint.trim_end_matches('/')),
         None => builder,
     };
+
     let store = builder.clone().build().map_err(setup_error)?;
     let provider = metadata::instance_identity(endpoint.as_deref(), store.credentials(), search, ADVICE).await?;
     Ok(builder.with_credentials(provider))
@@ -117,47 +123,40 @@ async fn profile_credentials(
 
 /// Runs a program of the user's own, which prints the same JSON as the AWS command.
 async fn fetch_by_process(line: &str, variables: &Variables) -> Result<Provider> {
-    let line = line.to_owned();
-    let variables = variables.clone();
-    let fetch = move || {
-        let line = line.clone();
-        let variables = variables.clone();
-        async move {
-            let output = command::run_shell(&variables, &line).await.map_err(|error| match error {
-                CommandError::NotInstalled => "there is no sh to run its credential_process".to_owned(),
-                CommandError::Failed(reason) => {
-                    format!("its credential_process failed: {reason}; run it to see why")
-                }
-            })?;
-            parse_printed(&output).map_err(|error| error.context("the output of its credential_process is invalid"))
+    let source = (line.to_owned(), variables.clone());
+    Ok(RenewingProvider::start_with(source, |(line, variables)| run_process(line, variables)).await?)
+}
+
+async fn run_process(line: String, variables: Variables) -> Result<NewCredential<AwsCredential>> {
+    let output = command::run_shell(&variables, &line).await.map_err(|error| match error {
+        CommandError::NotInstalled => "there is no sh to run its credential_process".to_owned(),
+        CommandError::Failed(reason) => {
+            format!("its credential_process failed: {reason}; run it to see why")
         }
-        .boxed()
-    };
-    Ok(RenewingProvider::start(Box::new(fetch)).await?)
+    })?;
+    parse_printed(&output).map_err(|error| error.context("the output of its credential_process is invalid"))
 }
 
 /// Runs the AWS command, which knows single sign-on, assumed roles and the service of containers.
 async fn fetch_by_command(profile: Option<&str>, variables: &Variables) -> Result<Provider> {
-    let profile = profile.map(str::to_owned);
-    let variables = variables.clone();
-    let fetch = move || {
-        let profile = profile.clone();
-        let variables = variables.clone();
-        async move {
-            let mut args = vec!["configure", "export-credentials", "--format", "process"];
-            args.extend(profile.iter().flat_map(|name| ["--profile", name]));
-            let output = command::query(&variables, "aws", &args).await.map_err(|error| match error {
-                CommandError::NotInstalled => "they need the aws command, which is not installed".to_owned(),
-                CommandError::Failed(reason) if reason.contains("Invalid choice") => {
-                    "they need version 2 of the aws command, and an older one is installed".to_owned()
-                }
-                CommandError::Failed(reason) => format!("`aws {}` says: {reason}", args.join(" ")),
-            })?;
-            parse_printed(&output).map_err(|error| error.context("the output of the aws command is invalid"))
+    let source = (profile.map(str::to_owned), variables.clone());
+    Ok(RenewingProvider::start_with(source, |(profile, variables)| run_command(profile, variables)).await?)
+}
+
+async fn run_command(profile: Option<String>, variables: Variables) -> Result<NewCredential<AwsCredential>> {
+    let mut args = vec!["configure", "export-credentials", "--format", "process"];
+    if let Some(name) = &profile {
+        args.extend(["--profile", name]);
+    }
+
+    let output = command::query(&variables, "aws", &args).await.map_err(|error| match error {
+        CommandError::NotInstalled => "they need the aws command, which is not installed".to_owned(),
+        CommandError::Failed(reason) if reason.contains("Invalid choice") => {
+            "they need version 2 of the aws command, and an older one is installed".to_owned()
         }
-        .boxed()
-    };
-    Ok(RenewingProvider::start(Box::new(fetch)).await?)
+        CommandError::Failed(reason) => format!("`aws {}` says: {reason}", args.join(" ")),
+    })?;
+    parse_printed(&output).map_err(|error| error.context("the output of the aws command is invalid"))
 }
 
 /// What a `credential_process` prints.
@@ -179,15 +178,19 @@ fn parse_printed(output: &str) -> Result<NewCredential<AwsCredential>> {
     if printed.version != 1 {
         return Err(format!("its version is {}, but only 1 is supported", printed.version).into());
     }
-    let lifetime = match printed.expiration.as_deref().filter(|text| !text.is_empty()).map(DateTime::parse_from_rfc3339)
-    {
-        None => None,
-        Some(Ok(end)) => Some(lifetime_until(end.into())),
-        Some(Err(_)) => return Err("its Expiration is not a timestamp such as 2026-01-31T12:00:00Z".into()),
+
+    let lifetime = match printed.expiration.as_deref() {
+        None | Some("") => None,
+        Some(text) => {
+            let end = DateTime::parse_from_rfc3339(text)
+                .map_err(|_| "its Expiration is not a timestamp such as 2026-01-31T12:00:00Z")?;
+            Some(lifetime_until(end.into()))
+        }
     };
     if lifetime == Some(Duration::ZERO) {
         return Err("they have expired; log in again".into());
     }
+
     let credential = AwsCredential {
         key_id: printed.access_key_id,
         secret_key: printed.secret_access_key.expose().to_owned(),

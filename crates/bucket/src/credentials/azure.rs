@@ -2,7 +2,6 @@
 
 use std::time::{Duration, SystemTime};
 
-use futures_util::FutureExt;
 use lockgate_common::Secret;
 use object_store::azure::{AzureConfigKey, AzureCredential, MicrosoftAzureBuilder};
 use serde::Deserialize;
@@ -35,18 +34,15 @@ pub(crate) async fn with_credentials(
     if let Some(endpoint) = variables.get("IDENTITY_ENDPOINT") {
         return Ok(builder.with_msi_endpoint(endpoint));
     }
+
     let mut search = CredentialSearch::default();
     search.skip("AZURE_… variables", "no key, token, secret or federated token");
-    let asked = variables.clone();
-    let fetch = move || {
-        let variables = asked.clone();
-        async move { fetch_by_command(&variables).await }.boxed()
-    };
-    match RenewingProvider::start(Box::new(fetch)).await {
+    match RenewingProvider::start_with(variables.clone(), fetch_by_command).await {
         Ok(provider) => return Ok(builder.with_credentials(provider)),
         // On a machine of Azure the command may be installed without a login.
         Err(reason) => search.skip("the az command", &reason.to_string()),
     }
+
     let host = variables.get(METADATA_HOST);
     let builder = match host {
         Some(host) => {
@@ -77,16 +73,19 @@ struct PrintedCredential {
     expires_on: Option<u64>,
 }
 
-async fn fetch_by_command(variables: &Variables) -> Result<NewCredential<AzureCredential>> {
-    let output = command::query(variables, "az", &COMMAND_ARGS).await.map_err(|error| match error {
+async fn fetch_by_command(variables: Variables) -> Result<NewCredential<AzureCredential>> {
+    let output = command::query(&variables, "az", &COMMAND_ARGS).await.map_err(|error| match error {
         CommandError::NotInstalled => "not installed".to_owned(),
         CommandError::Failed(reason) => reason,
     })?;
     let printed: PrintedCredential = serde_json::from_str(&output).map_err(|error| {
         format!("unexpected content at line {}, column {} of its output", error.line(), error.column())
     })?;
-    let lifetime =
-        printed.expires_on.map(|seconds| lifetime_until(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)));
+
+    let lifetime = match printed.expires_on {
+        Some(seconds) => lifetime_until(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)),
+        None => SHORTEST_LIFETIME,
+    };
     let credential = AzureCredential::BearerToken(printed.access_token.expose().to_owned());
-    Ok(NewCredential { credential, lifetime: Some(lifetime.unwrap_or(SHORTEST_LIFETIME)) })
+    Ok(NewCredential { credential, lifetime: Some(lifetime) })
 }

@@ -48,6 +48,7 @@ async fn output(variables: &Variables, mut command: Command) -> Result<String, C
         io::ErrorKind::NotFound => CommandError::NotInstalled,
         _ => CommandError::Failed(error.to_string()),
     })?;
+
     let failed = |reason: String| Err(CommandError::Failed(reason));
     match tokio::time::timeout(TIMEOUT, running.wait_with_output()).await {
         Err(_) => failed(format!("it timed out after {} s", TIMEOUT.as_secs())),

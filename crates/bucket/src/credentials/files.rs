@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
@@ -40,15 +40,18 @@ struct FileVersion {
     modified: SystemTime,
 }
 
+impl FileVersion {
+    fn of(path: &Path) -> Option<Self> {
+        // A pipe cannot be read again.
+        let file = path.metadata().ok().filter(|file| file.is_file())?;
+        Some(Self { inode: file.ino(), size: file.len(), modified: file.modified().ok()? })
+    }
+}
+
 impl CredentialFiles {
     pub(super) fn of(paths: impl IntoIterator<Item = impl Into<PathBuf>>) -> Self {
         let paths: Vec<PathBuf> = paths.into_iter().map(Into::into).collect();
-        let version = |path: &PathBuf| {
-            // A pipe cannot be read again.
-            let file = path.metadata().ok().filter(|file| file.is_file())?;
-            Some(FileVersion { inode: file.ino(), size: file.len(), modified: file.modified().ok()? })
-        };
-        Self { versions: paths.iter().map(version).collect(), paths }
+        Self { versions: paths.iter().map(|path| FileVersion::of(path)).collect(), paths }
     }
 }
 
@@ -102,6 +105,7 @@ pub(crate) async fn with_current_credentials<B: StoreBuilder>(
     if files.paths.is_empty() {
         return Ok(first);
     }
+
     let provider = first.clone().build_provider()?;
     let current = Arc::new(CurrentProvider(RwLock::new(provider)));
     let reloader = Reloader { builder, variables: variables.clone(), check, open: Box::new(open), files };
@@ -145,6 +149,7 @@ impl<B: StoreBuilder> Reloader<B> {
             if CredentialFiles::of(&self.files.paths) == self.files {
                 continue;
             }
+
             match self.reload(current.clone()).await {
                 Ok(provider) => {
                     *current.0.write().await = provider;
@@ -155,7 +160,11 @@ impl<B: StoreBuilder> Reloader<B> {
                 Err(error) => {
                     let reason = error.to_string();
                     if reason != last_reason {
-                        tracing::warn!(files = ?self.files.paths, reason, "bucket credentials not reloaded: the previous ones stay in use");
+                        tracing::warn!(
+                            files = ?self.files.paths,
+                            reason,
+                            "bucket credentials not reloaded: the previous ones stay in use"
+                        );
                     }
                     last_reason = reason;
                     sleep(backoff.next_delay()).await;

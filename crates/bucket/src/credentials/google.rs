@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use lockgate_common::{pem, text};
 use object_store::gcp::{GcpCredential, GcpCredentialProvider, GoogleCloudStorageBuilder, GoogleConfigKey};
 use serde::Deserialize;
@@ -36,24 +35,34 @@ pub(crate) async fn with_credentials(
     if is_complete(&builder) {
         return Ok(builder);
     }
+
     let mut search = CredentialSearch::default();
-    let named = variables.get("GOOGLE_APPLICATION_CREDENTIALS").map(PathBuf::from);
-    let usual = || match variables.get("CLOUDSDK_CONFIG") {
-        Some(folder) => Some(Path::new(folder).join("application_default_credentials.json")),
-        None => variables.at_home(".config/gcloud/application_default_credentials.json"),
-    };
-    match named.clone().or_else(usual).filter(|path| named.is_some() || path.exists()) {
+    match application_credentials_path(variables) {
         Some(path) => {
             *files = CredentialFiles::of([&path]);
             return with_credentials_file(builder, &path, variables).await;
         }
         None => search.skip("application-default credentials", "there are none"),
     }
+
     let host =
         ["GCE_METADATA_HOST", "GCE_METADATA_ROOT", "GCE_METADATA_IP"].iter().find_map(|name| variables.get(name));
     let store = builder.clone().build().map_err(setup_error)?;
     let provider = metadata::instance_identity(host, store.credentials(), search, ADVICE).await?;
     Ok(builder.with_credentials(provider))
+}
+
+/// The file with the application-default credentials: the one that the variable names, or else gcloud's, if it exists.
+fn application_credentials_path(variables: &Variables) -> Option<PathBuf> {
+    if let Some(named) = variables.get("GOOGLE_APPLICATION_CREDENTIALS") {
+        return Some(PathBuf::from(named));
+    }
+
+    let usual = match variables.get("CLOUDSDK_CONFIG") {
+        Some(folder) => Some(Path::new(folder).join("application_default_credentials.json")),
+        None => variables.at_home(".config/gcloud/application_default_credentials.json"),
+    };
+    usual.filter(|path| path.exists())
 }
 
 /// Whether the environment has credentials.
@@ -63,7 +72,7 @@ fn is_complete(builder: &GoogleCloudStorageBuilder) -> bool {
         || builder.get_config_value(&GoogleConfigKey::SkipSignature).as_deref() == Some("true")
 }
 
-/// The file of a service account, which `GOOGLE_SERVICE_ACCOUNT` names.
+/// Adds the key from the file of a service account, which `GOOGLE_SERVICE_ACCOUNT` names.
 pub(crate) fn with_account_file(builder: GoogleCloudStorageBuilder, path: &Path) -> Result<GoogleCloudStorageBuilder> {
     let text = text::read(path)
         .map_err(SetupError::unreadable(format!("the key of the service account in {}", path.display())))?;
@@ -76,9 +85,10 @@ pub(crate) fn normalized_account(json: &str) -> Result<String> {
         |reason: String| SetupError::Invalid(reason).context("the key of the Google service account cannot be used");
     let mut account: serde_json::Map<String, serde_json::Value> = serde_json::from_str(json)
         .map_err(|error| unusable(format!("it is not a valid JSON key file (line {})", error.line())))?;
+
     // Emulators take any key, also none.
     let unsigned = account.get("disable_oauth").and_then(serde_json::Value::as_bool) == Some(true);
-    if let (false, Some(serde_json::Value::String(key))) = (unsigned, account.get_mut("private_key")) {
+    if !unsigned && let Some(serde_json::Value::String(key)) = account.get_mut("private_key") {
         let parsed = pem::private_key(key).map_err(|error| unusable(error.to_string()))?;
         *key = pem::private_key_text(&parsed);
     }
@@ -94,16 +104,19 @@ async fn with_credentials_file(
     struct CredentialType {
         r#type: String,
     }
+
     let place = format!("the application-default credentials in {}", path.display());
     let text = text::read(path).map_err(SetupError::unreadable(&place))?;
     let CredentialType { r#type: kind } = serde_json::from_str(&text)
         .map_err(|error| format!("{place} cannot be used: unexpected content at line {}", error.line()))?;
+
     match &*kind {
         "service_account" => return Ok(builder.with_service_account_key(normalized_account(&text)?)),
         "authorized_user" => return Ok(builder.with_application_credentials(path.display().to_string())),
         _ => {}
     }
-    // Federation of workload identities, or another service account's identity.
+
+    // Other types, such as a federated or an impersonated identity, need the gcloud command.
     let provider = command_credentials(variables).await;
     let provider = provider.map_err(|error| error.context(format!("{place} ({kind}) cannot be used")))?;
     Ok(builder.with_credentials(provider))
@@ -111,16 +124,11 @@ async fn with_credentials_file(
 
 /// The application-default credentials, from the gcloud command.
 pub(super) async fn command_credentials(variables: &Variables) -> Result<GcpCredentialProvider> {
-    let variables = variables.clone();
-    let fetch = move || {
-        let variables = variables.clone();
-        async move { fetch_by_command(&variables).await }.boxed()
-    };
-    Ok(RenewingProvider::start(Box::new(fetch)).await?)
+    Ok(RenewingProvider::start_with(variables.clone(), fetch_by_command).await?)
 }
 
-async fn fetch_by_command(variables: &Variables) -> Result<NewCredential<GcpCredential>> {
-    let output = command::query(variables, "gcloud", &COMMAND_ARGS).await.map_err(|error| match error {
+async fn fetch_by_command(variables: Variables) -> Result<NewCredential<GcpCredential>> {
+    let output = command::query(&variables, "gcloud", &COMMAND_ARGS).await.map_err(|error| match error {
         CommandError::NotInstalled => "they need the gcloud command, which is not installed".to_owned(),
         CommandError::Failed(reason) => format!("`gcloud {}` says: {reason}", COMMAND_ARGS.join(" ")),
     })?;

@@ -20,8 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 type Provider<C> = Arc<dyn CredentialProvider<Credential = C>>;
 
-/// The last place of a search. `endpoint` is another address or URL than the usual one, and `provider` sends its requests there.
-/// Fetches a credential, so that a machine without an identity gets an error that says so.
+/// Tries the instance's identity, which is the last place of a search. It fetches a credential, so that a machine without
+/// an identity gets an error that says so. `endpoint` is where `provider` sends its requests, if not to the usual address.
 pub(super) async fn instance_identity<C>(
     endpoint: Option<&str>,
     provider: &Provider<C>,
@@ -36,6 +36,7 @@ pub(super) async fn instance_identity<C>(
     } else {
         "no answer within 1 s".to_owned()
     };
+
     search.skip(PLACE, &why);
     Err(search.exhausted(advice))
 }

@@ -58,10 +58,13 @@ impl std::fmt::Debug for Variables {
 impl Variables {
     /// The environment variables of this process, except those that are not valid UTF-8.
     pub fn of_process() -> Self {
-        let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
-        };
-        Self(Arc::new(std::env::vars_os().filter_map(text).collect()))
+        let mut variables = BTreeMap::new();
+        for (name, value) in std::env::vars_os() {
+            if let (Ok(name), Ok(value)) = (name.into_string(), value.into_string()) {
+                variables.insert(name, value);
+            }
+        }
+        Self(Arc::new(variables))
     }
 
     /// Empty variables count as not set. Some files of variables leave an end of line in them, which no header may have.

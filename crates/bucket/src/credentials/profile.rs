@@ -65,12 +65,14 @@ impl Profile {
     }
 
     fn find(name: &str, variables: &Variables) -> Result<Option<Self>> {
+        let [config, credentials] = Self::files(variables);
+        let config_section = if name == "default" { name.to_owned() } else { format!("profile {name}") };
+
         let mut found = None;
-        // What the second one says counts more.
-        for (path, is_config) in Self::files(variables).into_iter().zip([true, false]) {
+        // Settings in the credentials file override those in the config file.
+        for (path, section) in [(config, config_section.as_str()), (credentials, name)] {
             let Some(path) = path else { continue };
-            let section = if is_config && name != "default" { format!("profile {name}") } else { name.to_owned() };
-            if let Some(settings) = parse_section(&read_optional(&path)?, &section) {
+            if let Some(settings) = parse_section(&read_optional(&path)?, section) {
                 found.get_or_insert_with(BTreeMap::new).extend(settings);
             }
         }
@@ -86,10 +88,12 @@ impl Profile {
         if COMMAND_SETTINGS.iter().any(|key| self.settings.contains_key(*key)) {
             return CredentialSource::Command;
         }
-        match (get("aws_access_key_id"), get("aws_secret_access_key"), get("credential_process")) {
-            (Some(id), Some(secret), _) => CredentialSource::Keys { id, secret, token: get("aws_session_token") },
-            (_, _, Some(line)) => CredentialSource::Process(line),
-            _ => CredentialSource::None,
+        if let (Some(id), Some(secret)) = (get("aws_access_key_id"), get("aws_secret_access_key")) {
+            return CredentialSource::Keys { id, secret, token: get("aws_session_token") };
+        }
+        match get("credential_process") {
+            Some(line) => CredentialSource::Process(line),
+            None => CredentialSource::None,
         }
     }
 }
@@ -102,7 +106,8 @@ fn read_optional(path: &Path) -> Result<String> {
     }
 }
 
-/// `None` when the text has no such section. Indented lines belong to the setting above them, which is none of ours.
+/// Returns the settings of a section, or `None` if the text has no such section. Indented lines are skipped: they belong
+/// to the setting above them, which is none of ours.
 fn parse_section(text: &str, name: &str) -> Option<BTreeMap<String, String>> {
     let mut found: Option<BTreeMap<_, _>> = None;
     let mut inside = false;
@@ -110,13 +115,14 @@ fn parse_section(text: &str, name: &str) -> Option<BTreeMap<String, String>> {
         if line.starts_with(['#', ';', ' ', '\t']) {
             continue;
         }
+
         if let Some(section) = line.strip_prefix('[').and_then(|rest| rest.split(']').next()) {
             let words: Vec<_> = section.split_whitespace().map(|word| word.trim_matches(['"', '\''])).collect();
             inside = words.join(" ") == name;
             if inside {
                 found.get_or_insert_default();
             }
-        } else if let (true, Some((key, value))) = (inside, line.split_once('=')) {
+        } else if inside && let Some((key, value)) = line.split_once('=') {
             let key = key.trim().to_ascii_lowercase();
             let value = value.trim().to_owned();
             found.get_or_insert_default().insert(key, value);

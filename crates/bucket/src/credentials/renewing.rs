@@ -57,6 +57,15 @@ impl<C> RenewingProvider<C> {
         let cached = Mutex::new(fetch().await?.into());
         Ok(Arc::new(Self { fetch, cached }))
     }
+
+    /// Like [`Self::start`], and gives each call of `fetch` its own clone of `source`.
+    pub(super) async fn start_with<S, F>(source: S, fetch: impl Fn(S) -> F + Send + Sync + 'static) -> Result<Arc<Self>>
+    where
+        S: Clone + Send + Sync + 'static,
+        F: Future<Output = Result<NewCredential<C>>> + Send + 'static,
+    {
+        Self::start(Box::new(move || Box::pin(fetch(source.clone())))).await
+    }
 }
 
 impl<C> fmt::Debug for RenewingProvider<C> {
@@ -72,6 +81,7 @@ impl<C: Send + Sync + 'static> CredentialProvider for RenewingProvider<C> {
     async fn get_credential(&self) -> object_store::Result<Arc<C>> {
         let mut cached = self.cached.lock().await;
         let now = Instant::now();
+
         if cached.renew_at.is_some_and(|renew_at| now >= renew_at) {
             match (self.fetch)().await {
                 Ok(renewed) => *cached = renewed.into(),
@@ -82,7 +92,11 @@ impl<C: Send + Sync + 'static> CredentialProvider for RenewingProvider<C> {
                     });
                 }
                 Err(reason) => {
-                    tracing::warn!(target: "lockgate_client::bucket::credentials::renewing", reason = reason.to_string(), "bucket credential renewal failed");
+                    tracing::warn!(
+                        target: "lockgate_client::bucket::credentials::renewing",
+                        reason = reason.to_string(),
+                        "bucket credential renewal failed"
+                    );
                     cached.renew_at = Some(now + RETRY_PAUSE);
                 }
             }

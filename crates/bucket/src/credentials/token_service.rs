@@ -45,6 +45,7 @@ impl TokenClient {
         if status.is_success() {
             return Ok(body);
         }
+
         let secrets = secrets.iter().filter(|secret| !secret.is_empty());
         let body = secrets.fold(body, |body, secret| body.replace(secret, "…"));
         Err(SetupError::Refused { host: host.to_owned(), status, reason: response_reason(status, &body) })
@@ -69,6 +70,7 @@ impl TokenClient {
             /// The token's lifetime in seconds.
             expires_in: Option<u32>,
         }
+
         let response: TokenResponse = self.json(&form_request(url, fields)?, secrets).await?;
         let lifetime = response.expires_in.map_or(DEFAULT_LIFETIME, |seconds| Duration::from_secs(seconds.into()));
         Ok(NewCredential { credential: checked_token(response.access_token.expose())?, lifetime: Some(lifetime) })

@@ -51,6 +51,7 @@ impl AwsKeySource {
             None => self.profile()?.and_then(|profile| profile.region().map(str::to_owned)),
         };
         let region = region.ok_or("the AWS region is unknown; set it in the SASL settings, or with AWS_REGION")?;
+
         // It becomes part of a host name.
         if !region.is_empty() && region.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-')) {
             Ok(region)
@@ -74,19 +75,25 @@ impl AwsKeySource {
     }
 
     async fn credential(&self, region: &str) -> Result<std::sync::Arc<AwsCredential>> {
-        let find = || async {
-            let options = self.variables.options::<AmazonS3ConfigKey>("AWS_");
-            // object_store finds credentials only as a part of a store. This one gets no request.
-            let builder = options
-                .filter(|(key, _)| *key != AmazonS3ConfigKey::SkipSignature)
-                .fold(AmazonS3Builder::new(), |builder, (key, value)| builder.with_config(key, value))
-                .with_bucket_name("unused")
-                .with_region(region)
-                .with_http_connector(SharedHttpConnector::default())
-                .with_retry(retry_config());
-            credentials(&builder, &self.identity, &self.variables).await
-        };
-        self.provider.get_or_try_init(find).await?.get_credential().await.map_err(SetupError::from)
+        let provider = self.provider.get_or_try_init(|| self.find_provider(region)).await?;
+        provider.get_credential().await.map_err(SetupError::from)
+    }
+
+    async fn find_provider(&self, region: &str) -> Result<AwsCredentialProvider> {
+        // object_store finds credentials only as a part of a store. This one gets no request.
+        let mut builder = AmazonS3Builder::new();
+        for (key, value) in self.variables.options::<AmazonS3ConfigKey>("AWS_") {
+            if key != AmazonS3ConfigKey::SkipSignature {
+                builder = builder.with_config(key, value);
+            }
+        }
+
+        let builder = builder
+            .with_bucket_name("unused")
+            .with_region(region)
+            .with_http_connector(SharedHttpConnector::default())
+            .with_retry(retry_config());
+        credentials(&builder, &self.identity, &self.variables).await
     }
 
     /// Gets a token from STS, with the default lifetime of five minutes: STS refuses a token that would outlive the
@@ -94,6 +101,7 @@ impl AwsKeySource {
     pub(super) async fn web_identity_token(&self, audience: &str) -> Result<Secret> {
         let region = self.region(None)?;
         let credential = self.credential(&region).await?;
+
         let fields = [
             ("Action", "GetWebIdentityToken"),
             ("Version", "2011-06-15"),
@@ -101,8 +109,8 @@ impl AwsKeySource {
             ("SigningAlgorithm", "RS256"),
         ];
         let mut request = form_request(&sts_url(&region, &self.variables), &fields)?;
-        let signed = AwsAuthorizer::new(&credential, "sts", &region).try_authorize(&mut request, None);
-        signed?;
+        AwsAuthorizer::new(&credential, "sts", &region).try_authorize(&mut request, None)?;
+
         let body = TokenClient::new()?.text(&request, credential.token.as_deref().as_slice()).await?;
         let token = xml_element(&body, "WebIdentityToken").ok_or("the response of STS has no WebIdentityToken")?;
         checked_token(token).map(Secret::new)

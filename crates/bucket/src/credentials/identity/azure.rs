@@ -35,6 +35,7 @@ async fn workload_token(file: &Path, audience: &str, variables: &Variables) -> R
     let assertion = text::read_secret(file).map_err(SetupError::unreadable(FEDERATED_TOKEN))?;
     let authority = variables.get("AZURE_AUTHORITY_HOST").unwrap_or(DEFAULT_AUTHORITY).trim_end_matches('/');
     let url = format!("{authority}/{}/oauth2/v2.0/token", required("AZURE_TENANT_ID")?);
+
     let scope = format!("{audience}/.default");
     let fields = [
         ("grant_type", "client_credentials"),
@@ -49,16 +50,24 @@ async fn workload_token(file: &Path, audience: &str, variables: &Variables) -> R
 
 async fn managed_token(audience: &str, variables: &Variables) -> Result<TokenResponse> {
     let query = |version| {
-        let identity = variables.get(CLIENT_ID).map(|id| ("client_id", id));
-        [("api-version", version), ("resource", audience)].into_iter().chain(identity).collect::<Vec<_>>()
+        let mut query = vec![("api-version", version), ("resource", audience)];
+        if let Some(id) = variables.get(CLIENT_ID) {
+            query.push(("client_id", id));
+        }
+        query
     };
+
     // App Service and Container Apps have a service of their own.
     if let (Some(url), Some(secret)) = (variables.get("IDENTITY_ENDPOINT"), variables.get("IDENTITY_HEADER")) {
         let request = get_request(url, &query("2019-08-01"), ("X-IDENTITY-HEADER", secret))?;
         return TokenClient::for_metadata()?.json(&request, &[secret]).await;
     }
+
     let host = variables.get(METADATA_HOST);
-    let base = host.map_or_else(|| format!("http://{}", metadata::ADDRESS), |url| url.trim_end_matches('/').to_owned());
+    let base = match host {
+        Some(url) => url.trim_end_matches('/').to_owned(),
+        None => format!("http://{}", metadata::ADDRESS),
+    };
     let url = format!("{base}/metadata/identity/oauth2/token");
     let request = get_request(&url, &query("2018-02-01"), ("Metadata", "true"))?;
     metadata_client(host, ADVICE).await?.json(&request, &[]).await

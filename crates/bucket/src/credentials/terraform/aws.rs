@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsAuthorizer, AwsCredential, AwsCredentialProvider};
 
 use crate::credentials::renewing::{NewCredential, RenewingProvider};
@@ -32,7 +31,7 @@ pub struct AwsRole {
     pub session_name: Option<String>,
 }
 
-/// `builder` must have its region.
+/// Finds the credentials of the identity, and assumes its role if it has one. `builder` must have its region.
 pub(crate) async fn credentials(
     builder: &AmazonS3Builder,
     identity: &AwsIdentity,
@@ -47,14 +46,11 @@ pub(crate) async fn credentials(
         }
     };
     let Some(role) = &identity.role else { return Ok(source) };
+
     let region = builder.get_config_value(&AmazonS3ConfigKey::Region).unwrap_or_default();
     let url = sts_url(&region, variables);
     let session = Arc::new(RoleSession { client: TokenClient::new()?, url, region, role: role.clone(), source });
-    let fetch = move || {
-        let session = session.clone();
-        async move { session.assume().await }.boxed()
-    };
-    let provider = RenewingProvider::start(Box::new(fetch)).await;
+    let provider = RenewingProvider::start_with(session, |session| async move { session.assume().await }).await;
     Ok(provider.map_err(|error| error.context(format!("the role {} cannot be assumed", role.arn)))?)
 }
 
@@ -85,11 +81,14 @@ impl RoleSession {
             ("RoleSessionName", self.role.session_name.as_deref().unwrap_or(DEFAULT_SESSION_NAME)),
             ("DurationSeconds", &*seconds),
         ];
-        fields.extend(self.role.external_id.as_deref().map(|id| ("ExternalId", id)));
+        if let Some(id) = &self.role.external_id {
+            fields.push(("ExternalId", id));
+        }
+
         let mut request = form_request(&self.url, &fields)?;
-        let signed = AwsAuthorizer::new(&source, "sts", &self.region).try_authorize(&mut request, None);
-        signed?;
+        AwsAuthorizer::new(&source, "sts", &self.region).try_authorize(&mut request, None)?;
         let body = self.client.text(&request, source.token.as_deref().as_slice()).await?;
+
         let element = |name: &str| {
             checked_token(xml_element(&body, name).ok_or_else(|| format!("the response of STS has no {name}"))?)
         };

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use futures_util::FutureExt;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE};
 use hyper::{Method, Request};
 use lockgate_common::{Secret, text};
@@ -29,27 +28,22 @@ pub(crate) fn is_configured(variables: &Variables) -> bool {
 }
 
 pub(crate) async fn credentials(variables: &Variables) -> Result<AzureCredentialProvider> {
-    let client = TokenClient::new()?;
-    let variables = variables.clone();
-    let fetch = move || {
-        let client = client.clone();
-        let variables = variables.clone();
-        async move { fetch_token(&client, &variables).await }.boxed()
-    };
-    let provider = RenewingProvider::start(Box::new(fetch)).await;
+    let source = (TokenClient::new()?, variables.clone());
+    let provider = RenewingProvider::start_with(source, |(client, variables)| fetch_token(client, variables)).await;
     Ok(provider.map_err(|error| error.context("the credentials of ARM_CLIENT_ID cannot be obtained"))?)
 }
 
-async fn fetch_token(client: &TokenClient, variables: &Variables) -> Result<NewCredential<AzureCredential>> {
-    let client_id = value_or_file(variables, "ARM_CLIENT_ID")?.unwrap_or_default();
+async fn fetch_token(client: TokenClient, variables: Variables) -> Result<NewCredential<AzureCredential>> {
+    let client_id = value_or_file(&variables, "ARM_CLIENT_ID")?.unwrap_or_default();
     let tenant = variables.get("ARM_TENANT_ID").ok_or("ARM_TENANT_ID is not set")?;
-    let url = format!("{}/{tenant}/oauth2/v2.0/token", authority_host(variables)?);
+    let url = format!("{}/{tenant}/oauth2/v2.0/token", authority_host(&variables)?);
+
     let mut fields = vec![("grant_type", "client_credentials"), ("client_id", &*client_id), ("scope", SCOPE)];
-    let (name, secret) = match value_or_file(variables, "ARM_CLIENT_SECRET")? {
+    let (name, secret) = match value_or_file(&variables, "ARM_CLIENT_SECRET")? {
         Some(secret) => ("client_secret", secret),
         None => {
             fields.push(("client_assertion_type", ASSERTION_TYPE));
-            ("client_assertion", oidc_token(client, variables).await?)
+            ("client_assertion", oidc_token(&client, &variables).await?)
         }
     };
     fields.push((name, &secret));
@@ -72,18 +66,18 @@ fn authority_host(variables: &Variables) -> Result<&str> {
 
 /// The variable `name`, or the content of the file in `<name>_FILE_PATH`. Files are read for each token, since they are rotated.
 fn value_or_file(variables: &Variables, name: &str) -> Result<Option<String>> {
-    let path_name = format!("{name}_FILE_PATH");
-    match (variables.get(name), variables.get(&path_name)) {
-        (None, Some(path)) => match text::read(Path::new(path)) {
-            Ok(text) => Ok(Some(text.trim().to_owned())),
-            // The error does not name the path: the variable may contain the secret by mistake.
-            Err(error) => Err(SetupError::unreadable(format!("the file in {path_name}"))(error)),
-        },
-        (value, _) => Ok(value.map(str::to_owned)),
+    if let Some(value) = variables.get(name) {
+        return Ok(Some(value.to_owned()));
     }
+
+    let path_name = format!("{name}_FILE_PATH");
+    let Some(path) = variables.get(&path_name) else { return Ok(None) };
+    // The error does not name the path: the variable may contain the secret by mistake.
+    let text = text::read(Path::new(path)).map_err(SetupError::unreadable(format!("the file in {path_name}")))?;
+    Ok(Some(text.trim().to_owned()))
 }
 
-/// `ARM_USE_OIDC` need not be set, since `use_oidc` may be in the block of `azurerm` instead.
+/// Finds or requests an OIDC token. `ARM_USE_OIDC` need not be set, since `use_oidc` may be in the block of `azurerm`.
 async fn oidc_token(client: &TokenClient, variables: &Variables) -> Result<String> {
     if variables.get("ARM_USE_OIDC").is_some_and(|value| value.eq_ignore_ascii_case("false") || value == "0") {
         return Err("ARM_CLIENT_SECRET is not set, and ARM_USE_OIDC is false".into());
@@ -91,6 +85,7 @@ async fn oidc_token(client: &TokenClient, variables: &Variables) -> Result<Strin
     if let Some(token) = value_or_file(variables, "ARM_OIDC_TOKEN")? {
         return Ok(token);
     }
+
     match (variables.first(&REQUEST_URL), variables.first(&REQUEST_TOKEN)) {
         (Some((name, url)), Some((_, bearer))) => {
             let connection = variables.first(&SERVICE_CONNECTION).map(|(_, id)| id);
@@ -118,6 +113,7 @@ async fn request_oidc_token(
         #[serde(alias = "oidcToken")]
         value: Secret,
     }
+
     let mut url = Url::parse(url).map_err(|error| format!("it is not a valid URL: {error}"))?;
     let (method, defaults) = match service_connection {
         Some(id) => (Method::POST, vec![("api-version", "7.1"), ("serviceConnectionId", id)]),
@@ -128,6 +124,7 @@ async fn request_oidc_token(
             url.query_pairs_mut().append_pair(name, value);
         }
     }
+
     let request = Request::builder()
         .method(method)
         .uri(url.as_str())

@@ -39,15 +39,18 @@ pub(crate) fn is_configured(variables: &Variables) -> bool {
 
 /// The variable with a credentials file, and its value.
 fn credentials_variable(variables: &Variables) -> Option<(&'static str, &str)> {
-    variables.first(&CREDENTIALS).or_else(|| {
-        let path = variables.get(APPLICATION_CREDENTIALS)?;
-        let file: CredentialsType = parse_json(&text::read(Path::new(path)).ok()?).ok()?;
-        let is_federated = matches!(&*file.r#type, "external_account" | "impersonated_service_account");
-        is_federated.then_some((APPLICATION_CREDENTIALS, path))
-    })
+    if let Some(found) = variables.first(&CREDENTIALS) {
+        return Some(found);
+    }
+
+    let path = variables.get(APPLICATION_CREDENTIALS)?;
+    let file: CredentialsType = parse_json(&text::read(Path::new(path)).ok()?).ok()?;
+    let is_federated = matches!(&*file.r#type, "external_account" | "impersonated_service_account");
+    is_federated.then_some((APPLICATION_CREDENTIALS, path))
 }
 
-/// `builder` has the standard settings of the environment.
+/// Finds the credentials, and impersonates a service account if one is set. `builder` has the standard settings of the
+/// environment.
 pub(crate) async fn credentials(
     builder: &GoogleCloudStorageBuilder,
     variables: &Variables,
@@ -64,6 +67,7 @@ pub(crate) async fn credentials(
         let store = builder.build().map_err(setup_error)?;
         store.credentials().clone()
     };
+
     let Some(account) = variables.get(IMPERSONATE) else { return Ok(source) };
     let service = variables.get("GOOGLE_IAM_CREDENTIALS_CUSTOM_ENDPOINT").unwrap_or(IAM_CREDENTIALS_URL);
     let url = format!("{}/projects/-/serviceAccounts/{account}:generateAccessToken", service.trim_end_matches('/'));
@@ -73,7 +77,7 @@ pub(crate) async fn credentials(
     impersonated.map_err(|error| error.context(what).advise(advice))
 }
 
-/// `value` is JSON or a path. No error shows it: a damaged key looks like a path.
+/// Makes credentials from `value`, which is JSON or a path. No error shows it: a damaged key looks like a path.
 async fn from_variable(client: &TokenClient, value: &str, variables: &Variables) -> Result<GcpCredentialProvider> {
     if value.starts_with('{') {
         return from_json(client, value, None).await;
@@ -117,6 +121,7 @@ fn from_json<'a>(
             }
             _ => {}
         }
+
         let inline = "this type of credentials needs the gcloud command, and a path instead of JSON";
         google::command_credentials(for_gcloud.ok_or(inline)?).await
     }
@@ -183,14 +188,16 @@ impl SubjectTokenSource {
         let content = match &self.file {
             Some(path) => text::read(path).map_err(SetupError::unreadable(path.display()))?,
             None => {
-                let request = Request::get(self.url.as_deref().unwrap_or_default());
-                let request =
-                    self.headers.iter().fold(request, |request, (name, value)| request.header(name, value.expose()));
+                let mut request = Request::get(self.url.as_deref().unwrap_or_default());
+                for (name, value) in &self.headers {
+                    request = request.header(name, value.expose());
+                }
                 let secrets: Vec<_> =
                     self.headers.values().map(|value| value.expose().trim_start_matches("Bearer ")).collect();
                 client.text(&with_body(request, String::new())?, &secrets).await?
             }
         };
+
         let Some(field) = self.format.as_ref().and_then(|format| format.subject_token_field_name.as_ref()) else {
             return Ok(content.trim().to_owned());
         };
@@ -208,22 +215,17 @@ enum Grant {
 }
 
 async fn renewing(client: &TokenClient, grant: Grant) -> Result<GcpCredentialProvider> {
-    let client = client.clone();
-    let grant = Arc::new(grant);
-    let fetch = move || {
-        let client = client.clone();
-        let grant = grant.clone();
-        async move {
-            let token = match &*grant {
-                Grant::User(user) => refresh(&client, user).await,
-                Grant::Federation(account) => exchange(&client, account).await,
-                Grant::Impersonation { source, url, delegates } => impersonate(&client, source, url, delegates).await,
-            };
-            token.map(|token| token.map(|bearer| GcpCredential { bearer }))
-        }
-        .boxed()
+    let source = (client.clone(), Arc::new(grant));
+    Ok(RenewingProvider::start_with(source, |(client, grant)| fetch_token(client, grant)).await?)
+}
+
+async fn fetch_token(client: TokenClient, grant: Arc<Grant>) -> Result<NewCredential<GcpCredential>> {
+    let token = match &*grant {
+        Grant::User(user) => refresh(&client, user).await,
+        Grant::Federation(account) => exchange(&client, account).await,
+        Grant::Impersonation { source, url, delegates } => impersonate(&client, source, url, delegates).await,
     };
-    Ok(RenewingProvider::start(Box::new(fetch)).await?)
+    Ok(token?.map(|bearer| GcpCredential { bearer }))
 }
 
 async fn refresh(client: &TokenClient, user: &AuthorizedUser) -> Result<NewCredential<String>> {
@@ -249,7 +251,9 @@ async fn exchange(client: &TokenClient, account: &ExternalAccount) -> Result<New
         ("subject_token_type", &*account.subject_token_type),
         ("subject_token", &*token),
     ];
-    fields.extend(options.as_deref().map(|options| ("options", options)));
+    if let Some(options) = &options {
+        fields.push(("options", options));
+    }
     client.access_token(&account.token_url, &fields, &[&token]).await
 }
 
@@ -264,12 +268,14 @@ async fn impersonate(
         #[serde(rename = "accessToken")]
         access_token: Secret,
     }
+
     let source = source.get_credential().await?;
     let lifetime = format!("{}s", IMPERSONATION_LIFETIME.as_secs());
     let body = json!({ "scope": [SCOPE], "delegates": delegates, "lifetime": lifetime }).to_string();
     let request = Request::post(url)
         .header(AUTHORIZATION, format!("Bearer {}", source.bearer))
         .header(CONTENT_TYPE, "application/json");
+
     let generated: GeneratedToken = client.json(&with_body(request, body)?, &[&source.bearer]).await?;
     let credential = checked_token(generated.access_token.expose())?;
     Ok(NewCredential { credential, lifetime: Some(IMPERSONATION_LIFETIME) })

@@ -1,11 +1,12 @@
 //! The cluster URL: `s3://bucket/prefix[?region=…&endpoint=…&env_prefix=…]`, `az://account/container/prefix[?endpoint=…]`,
 //! `gs://bucket/prefix[?endpoint=…]` or `file:///path`.
 
+mod parse;
+
 use std::fmt;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
@@ -14,7 +15,6 @@ use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use thiserror::Error;
-use url::Url;
 
 use super::copier::{AZURE_HEADER, CopySource, GOOGLE_HEADER, StoreCopier};
 use super::credentials::rights::StoreUser;
@@ -62,158 +62,17 @@ enum StoreLocation {
     File { path: PathBuf },
 }
 
-impl FromStr for ClusterUrl {
-    type Err = UrlError;
-
-    fn from_str(text: &str) -> Result<Self, UrlError> {
-        let (location, prefix) = parse(text).map_err(|reason| {
-            let url = redact_secrets(text);
-            let reason = reason.to_owned();
-            UrlError { url, reason, transient: false }
-        })?;
-        Ok(Self { text: text.to_owned(), location, prefix, aws: None })
-    }
-}
-
 impl fmt::Display for ClusterUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
 }
 
-/// A URL that is refused must not show a password before its host, or a signature behind its `?`, in a log.
-fn redact_secrets(text: &str) -> String {
-    let (address, query) = text.split_once('?').map_or((text, None), |(address, query)| (address, Some(query)));
-    let query = query.map(|query| {
-        let is_known = |option: &str| option.starts_with("region=") || option.starts_with("endpoint=");
-        let hidden = query.contains('@') || !query.split('&').all(is_known);
-        if hidden { "?…".to_owned() } else { format!("?{query}") }
-    });
-    let address = match (address.split_once("://"), address.rsplit_once('@')) {
-        (Some((scheme, _)), Some((_, rest))) => format!("{scheme}://…@{rest}"),
-        (None, Some((_, rest))) => format!("…@{rest}"),
-        _ => address.to_owned(),
-    };
-    address + &query.unwrap_or_default()
-}
-
-const SCHEMES: &str =
-    "a cluster URL must begin with s3://, az://, gs:// or file://; write for instance s3://bucket/prefix";
-const THREE_SLASHES: &str = "the path is missing, is relative or begins with a host name; write file:///path with three slashes and the whole path";
-
-/// Why `text` is not a URL.
-fn describe_malformed(text: &str) -> &'static str {
-    let scheme = text.split_once(':').map(|(scheme, _)| scheme.to_ascii_lowercase());
-    match scheme.as_deref() {
-        Some("file") => THREE_SLASHES,
-        Some("s3" | "gs") => "the bucket's name contains an invalid character; write for instance s3://bucket/prefix",
-        Some("az") => "the account's name contains an invalid character; write az://account/container/prefix",
-        _ if text.starts_with(['/', '.', '~']) => "a folder needs an absolute path after file://, as in file:///path",
-        _ => SCHEMES,
-    }
-}
-
-fn parse(text: &str) -> Result<(StoreLocation, Path), &'static str> {
-    let url = Url::parse(text).map_err(|_| describe_malformed(text))?;
-    if !url.username().is_empty() || url.password().is_some() {
-        return Err(
-            "credentials do not belong in the URL; put them into the environment, or give the machine an identity",
-        );
-    }
-    if url.port().is_some() || url.fragment().is_some() {
-        return Err("a cluster URL must not have a port or #; set another address with ?endpoint=https://…");
-    }
-    let options = UrlOptions::parse(&url)?;
-    let host = url.host_str().unwrap_or_default().to_owned();
-    let path = url.path().trim_matches('/');
-    match url.scheme() {
-        "s3" if host.is_empty() => Err("the bucket is missing; write s3://bucket/prefix"),
-        "s3" => Ok((
-            StoreLocation::S3 {
-                bucket: host,
-                region: options.region,
-                endpoint: options.endpoint,
-                env_prefix: options.env_prefix,
-            },
-            parse_prefix(path)?,
-        )),
-        _ if options.region.is_some() => Err("only s3:// has a region; leave it out"),
-        _ if options.env_prefix.is_some() => Err("only s3:// has an env_prefix; leave it out"),
-        "gs" if host.is_empty() => Err("the bucket is missing; write gs://bucket/prefix"),
-        "gs" => Ok((StoreLocation::Google { bucket: host, endpoint: options.endpoint }, parse_prefix(path)?)),
-        "az" => {
-            let (container, prefix) = path.split_once('/').unwrap_or((path, ""));
-            if host.is_empty() || container.is_empty() {
-                return Err("the account or the container is missing; write az://account/container/prefix");
-            }
-            let location =
-                StoreLocation::Azure { account: host, container: container.to_owned(), endpoint: options.endpoint };
-            Ok((location, parse_prefix(prefix)?))
-        }
-        "file" if options.endpoint.is_some() => Err("file:// has no endpoint; leave it out"),
-        "file" if host.is_empty() && !path.is_empty() => {
-            let path = url.to_file_path().map_err(|()| "the path is not absolute; write file:///path")?;
-            Ok((StoreLocation::File { path }, Path::default()))
-        }
-        "file" => Err(THREE_SLASHES),
-        _ => Err(SCHEMES),
-    }
-}
-
-fn parse_prefix(path: &str) -> Result<Path, &'static str> {
-    Path::from_url_path(path).map_err(|_| "the prefix has an empty part, or one that is . or ..; remove that part")
-}
-
-#[derive(Default)]
-struct UrlOptions {
-    region: Option<String>,
-    endpoint: Option<String>,
-    env_prefix: Option<String>,
-}
-
-impl UrlOptions {
-    fn parse(url: &Url) -> Result<Self, &'static str> {
-        let mut options = Self::default();
-        for (key, value) in url.query_pairs() {
-            let option = match &*key {
-                "region" => &mut options.region,
-                "endpoint" => &mut options.endpoint,
-                "env_prefix" => &mut options.env_prefix,
-                _ => return Err("the only supported query parameters are region, endpoint and env_prefix"),
-            };
-            if value.is_empty() || option.replace(value.into_owned()).is_some() {
-                return Err("a query parameter is empty or repeated");
-            }
-        }
-        if let Some(endpoint) = &options.endpoint {
-            let wrong = "the endpoint must be an http:// or https:// URL without user name, query or #";
-            let endpoint = Url::parse(endpoint).map_err(|_| wrong)?;
-            let plain = endpoint.username().is_empty() && endpoint.password().is_none();
-            let bare = endpoint.query().is_none() && endpoint.fragment().is_none() && endpoint.has_host();
-            if !matches!(endpoint.scheme(), "http" | "https") || !plain || !bare {
-                return Err(wrong);
-            }
-        }
-        if options.env_prefix.as_deref().is_some_and(|prefix| !is_env_prefix(prefix)) {
-            return Err(
-                "env_prefix must be the start of a variable's name in capitals and end with _, such as BACKUP_",
-            );
-        }
-        Ok(options)
-    }
-}
-
-/// No key has this form, so one that was pasted here by mistake does not reach a log.
-fn is_env_prefix(text: &str) -> bool {
-    text.starts_with(|first: char| first.is_ascii_uppercase())
-        && text.ends_with('_')
-        && text.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_')
-}
-
 impl ClusterUrl {
     /// Sets a profile or role for [`Self::open_as_client`]. Only `s3://` uses them.
     pub fn with_aws_identity(self, identity: AwsIdentity) -> Self {
-        Self { aws: (identity != AwsIdentity::default()).then(|| Arc::new(identity)), ..self }
+        let aws = if identity == AwsIdentity::default() { None } else { Some(Arc::new(identity)) };
+        Self { aws, ..self }
     }
 
     /// Prepares the store for a broker, with the standard credentials. Makes nothing there, except for a probe object when
@@ -233,6 +92,7 @@ impl ClusterUrl {
         if !self.has_terraform_credentials(variables) {
             return standard;
         }
+
         // The standard credentials may still work later: a new permission takes a while to apply.
         let (before, transient) = match standard {
             Ok(bucket) => match bucket.text(name).await {
@@ -244,6 +104,7 @@ impl ClusterUrl {
             Err(error) if error.transient => return Err(error),
             Err(error) => (error.reason, false),
         };
+
         self.open_with(variables, CredentialChain::Terraform).await.map_err(|error| {
             if error.reason == before {
                 error
@@ -289,6 +150,7 @@ impl ClusterUrl {
             }
             StoreLocation::File { path } => open_folder(path),
         };
+
         let store = store.map_err(|error| match error {
             OpenError::Missing(reason) => self.error(reason, true),
             OpenError::Permanent(reason) => match self.env_prefix() {
@@ -353,16 +215,21 @@ impl ClusterUrl {
     /// Creates the folder of `file:///path` if it is missing, with access for the broker's user only. Buckets have to exist.
     pub fn make_folder(&self) -> Result<(), UrlError> {
         let StoreLocation::File { path } = &self.location else { return Ok(()) };
-        let parent = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-        let created = parent.and_then(|()| match std::fs::DirBuilder::new().mode(0o700).create(path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            created => created,
-        });
-        created.map_err(|error| self.error(format!("the folder cannot be created: {error}"), false))
+        create_private_folder(path).map_err(|error| self.error(format!("the folder cannot be created: {error}"), false))
     }
 
     fn error(&self, reason: String, transient: bool) -> UrlError {
         UrlError { url: self.text.clone(), reason, transient }
+    }
+}
+
+fn create_private_folder(path: &std::path::Path) -> io::Result<()> {
+    if let Some(parent) = path.parent() {
+        std::fs::create_dir_all(parent)?;
+    }
+    match std::fs::DirBuilder::new().mode(0o700).create(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        created => created,
     }
 }
 
@@ -378,6 +245,7 @@ fn open_folder(path: &std::path::Path) -> Result<Arc<dyn ObjectStore>, OpenError
 
 #[cfg(test)]
 mod tests {
+    use super::parse::redact_secrets;
     use super::*;
 
     fn parsed(text: &str) -> (StoreLocation, String) {
